@@ -1,7 +1,7 @@
-//! The replies of commands that were started together. The last one wakes the waiter, so that sixteen
-//! pipelined commands cost one wake-up.
+//! Collects the replies to commands that were started together. Only the last reply wakes the caller, so a
+//! whole pipeline costs one wake-up.
 //!
-//! *Invariant:* a record that is not admitted is dropped at once, so that admission bounds the memory of
+//! *Invariant:* a record that is not admitted is dropped immediately, so admission limits the memory of
 //! unconsumed replies.
 
 use std::future::{Future, poll_fn};
@@ -21,7 +21,7 @@ pub trait AdmitValue: Send + Sync {
     fn admit(&self, bytes: usize) -> bool;
 }
 
-/// What a command has come to.
+/// The result of one command.
 pub type Outcome = Result<Reply, RouteError>;
 
 pub(super) struct ReplyBatch {
@@ -37,7 +37,8 @@ impl ReplyBatch {
         Arc::new(ReplyBatch { outcomes, remaining: AtomicUsize::new(size), waker: AtomicWaker::new(), admit })
     }
 
-    /// `is_kept`: also without room.
+    /// Stores the outcome of the command at `index`. If `is_kept` is true, the reply is kept even if its
+    /// value is not admitted.
     pub fn complete(&self, index: usize, mut outcome: Outcome, is_kept: bool) {
         let bytes = outcome.as_ref().map_or(0, Reply::value_bytes);
         if let Some(admit) = &self.admit
@@ -53,6 +54,7 @@ impl ReplyBatch {
     }
 }
 
+/// Waits until all commands of the batch are complete, and returns their outcomes in order.
 pub(super) fn all_done(batch: Arc<ReplyBatch>) -> impl Future<Output = Vec<Outcome>> {
     poll_fn(move |context| {
         batch.waker.register(context.waker());

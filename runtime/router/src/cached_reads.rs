@@ -1,4 +1,5 @@
-//! A cache of what was read through the router. Servers tell what has changed of the reads that they track.
+//! Connects the router to a cache of reads. Servers track the cached reads and push invalidations when the
+//! keys change.
 
 use std::sync::Arc;
 
@@ -6,18 +7,18 @@ use bytes::Bytes;
 use dkc_cluster::wire::decode_invalidate;
 use dkc_net::Unrequested;
 
-/// Implemented by the cache. Called on the tasks that read connections, so it must not block.
+/// The interface of a read cache. The methods run on the tasks that read connections, so they must not block.
 pub trait CachedReads: Send + Sync {
-    /// The keys with these fingerprints have changed.
+    /// Invalidates the keys with these fingerprints.
     fn forget(&self, fingerprints: &[u64]);
-    /// Anything may have changed.
+    /// Invalidates the whole cache, because any key may have changed.
     fn forget_all(&self);
-    /// A read that should be tracked was answered in a way that cannot be, and the caller is about to get the
-    /// reply.
+    /// Reports that no server tracks a read although the call asked for it, for example because the read was
+    /// relayed. It is called just before the caller gets the reply.
     fn note_untracked(&self);
 }
 
-/// What servers say to the cache.
+/// Forwards the servers' invalidations to the cache, and clears the cache when a connection ends.
 pub(super) struct CacheListener(pub Arc<dyn CachedReads>);
 
 impl Unrequested for CacheListener {

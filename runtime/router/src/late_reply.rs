@@ -1,5 +1,5 @@
 //! Keeps the reply to an attempt that has timed out. A tablet does not remember large replies, so the reply
-//! to the first attempt may be the only copy of what a write has removed.
+//! to the first attempt may be the only copy of a value that the write has removed.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use crate::RouteError;
 use crate::batch::Outcome;
 
-/// Shared by a command and the connections that still listen for its earlier attempts.
+/// A slot for a late reply. A command shares it with the connections that still wait for its earlier
+/// attempts.
 #[derive(Clone)]
 pub(super) struct LateReply {
     outcome: Arc<Mutex<Option<Outcome>>>,
@@ -25,7 +26,8 @@ impl LateReply {
         LateReply { outcome: Arc::default(), has_script }
     }
 
-    /// The reply to a script counts only if it is final; see `is_final_for_all_attempts`.
+    /// Stores the answer if it settles the command. The reply to a script counts only if it is final (see
+    /// [`is_final_for_all_attempts`]).
     fn keep(&self, answer: Answer, is_final: bool) {
         // Any other answer is about this one attempt, and a later attempt may still succeed.
         let outcome = match answer {
@@ -55,14 +57,14 @@ impl Receive for LateReply {
     }
 }
 
-/// The same for the commands of one attempt of a run, in their order.
+/// The late-reply slots of all commands in one attempt of a run, in order.
 pub(super) struct LateReplies(pub Vec<LateReply>);
 
 impl Receive for LateReplies {
     fn receive(self: Box<Self>, answer: Result<Frame, NetError>) {
         let Ok(Ok(answers)) = answer.map(|frame| decode_answers(frame.body)) else { return };
-        // The answers come from one rehearsal. Using only some of them could put an older read after a newer
-        // one.
+        // The answers come from one evaluation on the leader. Using only some of them could put an older read
+        // after a newer one.
         let is_final = answers.iter().any(is_final);
         for (late, answer) in self.0.iter().zip(answers) {
             late.keep(answer, is_final);

@@ -1,17 +1,18 @@
-//! How fast a server answers.
+//! Tracks how quickly a server answers follower reads.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// The part of a new time in the mean.
+/// A new sample has the weight `1 / NEW_PART` in the moving average.
 const NEW_PART: u32 = 8;
 
-/// How long a server takes for such reads, in microseconds; 0 while that is not known.
+/// The exponential moving average of a server's follower-read latency, in microseconds. It is 0 until the
+/// first sample.
 #[derive(Default)]
 pub(super) struct Pace(AtomicU32);
 
 impl Pace {
-    /// Concurrent notes may lose one of them.
+    /// Adds a sample. One of two concurrent samples may be lost.
     pub fn note(&self, took: Duration) {
         let took_us = u32::try_from(took.as_micros()).unwrap_or(u32::MAX).max(1);
         let before = self.0.load(Ordering::Relaxed);

@@ -1,14 +1,48 @@
-//! Sends a command to the leader of its tablet and returns the reply, while leadership moves, servers fail
-//! and the ring changes. Used by slaves and by a server's control socket.
+//! Sends each key-value command to the leader of its tablet, and retries it until it has a reply or reaches
+//! its deadline.
 //!
-//! *Invariant:* a write is applied at most once: every attempt carries the same session and sequence, and
-//! a retry is marked as one if an earlier attempt may have arrived.
-//! *Invariant:* `RouteError::Unreachable` and `Refused` mean that the command was not applied and never will
-//! be; every other error is `Unknown`.
-//! *Invariant:* a command is not sent again while its leader confirms that it still leads (`net::progress`).
+//! The [`Router`] hides leader changes, server failures and ring changes from its caller. Slaves use it for
+//! the commands of applications, and servers use it for their control socket. It does not parse client
+//! protocols, and it leaves connections to [`dkc_net`]. The tablets detect duplicate writes, using the
+//! session and sequence numbers that the router assigns.
 //!
-//! The ring map here is a hint: safety depends on the leader's check and on the epoch check when the write is
-//! applied.
+//! ```text
+//! Router::execute*                                     watch.rs or Router::set_ring
+//!      |                                                     | new ring map
+//!      v                                                     v
+//!   InFlight  <---- key -> slot -> tablet -> leader ------ View
+//!    |    ^
+//!    |    +---- redirect, or backoff (retry.rs) <---------------+
+//!    v                                                          | no result yet
+//!   presumed leader, a relay or the nearest replica ----> reply or error
+//!                                                               | result, or deadline
+//! caller  <---- ReplyBatch (one wake-up per batch) <------------+
+//! ```
+//!
+//! A *run* is a sequence of commands that must take effect in order ([`Router::execute_in_order`]).
+//!
+//! The router's ring map is only a hint. Safety depends on the leader's own check, and on the epoch check
+//! when a write is applied (M5).
+//!
+//! # Invariants
+//!
+//! - (X1) A write is applied at most once. Every attempt carries the same session and sequence number, and is
+//!   marked as a retry if an earlier attempt may have arrived. A write without a session is not sent again
+//!   once it may have arrived.
+//! - (O1) No command of a run takes effect before its predecessor.
+//! - [`RouteError::Unreachable`] and [`RouteError::Refused`] mean that the command was not applied and never
+//!   will be. A write that may have been applied fails with [`RouteError::Unknown`].
+//! - A command is not sent again while its leader confirms that it still leads (see
+//!   [`dkc_net::ExtensionLimits`]).
+//!
+//! # Where to start reading
+//!
+//! 1. [`Router`] and [`RouteError`] define what a caller can ask for and rely on.
+//! 2. `in_flight/mod.rs` follows one command through its attempts, and decides when to retry.
+//! 3. `routes.rs` maps a key to its tablet and to the links to its servers.
+//! 4. `session.rs` assigns the sequence numbers that make retries safe.
+//! 5. `in_flight/run.rs` extends the retry logic to ordered commands.
+//! 6. `watch.rs` keeps a slave's ring map up to date.
 
 mod batch;
 mod cached_reads;
@@ -63,27 +97,29 @@ use routes::{Tablets, View};
 use session::TabletState;
 use tokio::time::Instant;
 
-/// For servers that are off; others are connected within milliseconds.
+/// How long [`Router::try_again`] waits. Only servers that are down reach this limit, because the others
+/// connect within milliseconds.
 const TRY_AGAIN_MAX: Duration = Duration::from_secs(1);
-/// How often a request that waits for a ring map looks whether there will ever be one.
+/// How often a request that waits for the first ring map checks whether this node's identity was revoked.
 const REVOKED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Begins the reason of `RouteError::Unreachable` when the leader was alive but did not finish in time.
+/// The prefix of the reason in [`RouteError::Unreachable`] when the leader was alive but too slow.
 const TOO_SLOW: &str = "too slow for request_deadline_ms";
 
-/// Why a command got no reply.
+/// The reason why a command got no reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RouteError {
-    /// Not carried out, and never will be.
+    /// The command was refused. It was not executed and never will be.
     #[error("{0}")]
     Refused(String),
-    /// Not carried out: no server accepted it within the deadline.
+    /// The command was not executed, because no server accepted it before the deadline.
     #[error("no server carried it out within {after_ms} ms: {why}")]
     Unreachable { after_ms: u64, why: String },
-    /// It may or may not have been carried out.
+    /// The command may or may not have been executed.
     #[error("outcome unknown after {after_ms} ms: {why}")]
     Unknown { after_ms: u64, why: String },
-    /// It was carried out; the record's value of this size was not admitted, or not even sent.
+    /// The command was executed, but its value of `bytes` bytes was dropped. Either [`AdmitValue`] rejected
+    /// the value, or the server did not send it ([`Call::reply_is_bounded`]).
     #[error("no room for a reply of {bytes} bytes")]
     NoRoom { bytes: usize },
 }
@@ -93,28 +129,31 @@ impl RouteError {
         matches!(self, RouteError::Unknown { .. })
     }
 
-    /// The command was not carried out because its leader was slow or busy. No server has failed.
+    /// Returns true if the command was not executed because its leader was slow or busy, not because a server
+    /// failed.
     pub fn is_too_slow(&self) -> bool {
         matches!(self, RouteError::Unreachable { why, .. } if why.starts_with(TOO_SLOW))
     }
 
-    /// Nothing has changed, and nothing will.
+    /// Returns true if the command has had no effect and never will.
     pub fn is_not_carried_out(&self) -> bool {
         matches!(self, RouteError::Refused(_) | RouteError::Unreachable { .. })
     }
 }
 
-/// A command, and its tablet if it names no key.
+/// A command with its routing options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
     pub command: Command,
+    /// The target tablet, for a command without a key.
     pub tablet: Option<TabletId>,
-    /// A reply with a value larger than `REPLY_BOUNDED_MAX_BYTES` ends with `NoRoom`, and the value is not
-    /// sent.
+    /// If true, the server does not send a value larger than `REPLY_BOUNDED_MAX_BYTES`. The call then fails
+    /// with [`RouteError::NoRoom`].
     pub reply_is_bounded: bool,
-    /// A read that any replica may answer with what was acknowledged longer ago than this, in milliseconds.
+    /// If set, any replica may answer this read. The reply reflects all writes that were acknowledged more
+    /// than this many milliseconds ago.
     pub staleness_max_ms: Option<u32>,
-    /// A read of a record that `RouterOptions::cache` is to keep.
+    /// Whether the server should track this read, so that [`RouterOptions::cache`] can keep the record.
     pub is_tracked: bool,
 }
 impl From<Command> for Call {
@@ -131,47 +170,49 @@ impl Call {
 
 pub struct RouterOptions {
     pub tls: Arc<Tls>,
-    /// `Slave` for a slave, `Peer` for a server.
+    /// The connection purpose: [`Alpn::Slave`] on a slave, [`Alpn::Peer`] on a server.
     pub alpn: Alpn,
-    /// 0 for a slave.
+    /// This server's node id, or 0 on a slave.
     pub node_id: NodeId,
-    /// Servers to ask when no ring map is known.
+    /// The configured servers, which the router asks for its first ring map.
     pub servers: Vec<ServerEntry>,
     /// The last known ring map.
     pub ring: Option<RingMap>,
+    /// The time that a command may take, including all retries.
     pub deadline: Duration,
-    /// Watch the servers for newer ring maps and keep connections to them. A server does not: `set_ring`
-    /// gives it the map, and it routes little.
+    /// Whether the router watches the servers for newer ring maps and keeps connections to them open. It is
+    /// false on a server, which routes few commands and supplies the map through [`Router::set_ring`].
     pub is_following: bool,
-    /// Keeps what tracked calls have read.
+    /// The cache that holds the results of tracked reads and receives their invalidations.
     pub cache: Option<Arc<dyn CachedReads>>,
 }
 
-/// Shared by all parts of the router.
+/// The state that the router's tasks and all commands in flight share.
 pub(crate) struct Shared {
     peers: Peers,
     cluster: dkc_base::ids::ClusterId,
     servers: Vec<ServerEntry>,
     deadline_ms: AtomicU64,
     view: RwLock<Option<Arc<View>>>,
-    /// Sessions and leaders outlive a ring map.
+    /// The session and presumed leader of each tablet. They are kept across ring maps.
     tablets: Mutex<Tablets>,
     ring: tokio::sync::watch::Sender<Option<Arc<RingMap>>>,
     ring_version: Arc<AtomicU64>,
-    /// A request waits for the first ring map, or a server reported a newer one than ours.
+    /// Notified when a request needs the first ring map, or when a server reports a newer version.
     ring_wanted: tokio::sync::Notify,
-    /// Why there is no ring map yet, for errors.
+    /// The reason why there is no ring map yet, for error messages.
     ring_error: Mutex<String>,
     retries: Retries,
     operations: AtomicU64,
-    /// Reads that any replica might answer.
+    /// The number of follower reads so far. It decides which reads measure a replica's latency.
     reads_any: AtomicU32,
     relayed: Relayed,
     is_following: bool,
     cache: Option<Arc<dyn CachedReads>>,
 }
 
-/// Cheap to clone; its tasks end with the last clone.
+/// Routes commands to the servers of one cluster. It is cheap to clone, and its background tasks end when the
+/// last clone is dropped.
 #[derive(Clone)]
 pub struct Router {
     shared: Arc<Shared>,
@@ -186,12 +227,12 @@ impl Drop for Tasks {
 }
 
 impl Router {
-    /// As `Peers::set_moved`.
+    /// Sets the new addresses of servers that have moved. See [`Peers::set_moved`].
     pub fn set_moved(&self, moved: &dkc_cluster::config::Moved) {
         self.shared.peers.set_moved(moved);
     }
 
-    /// Must be called inside a runtime.
+    /// Creates a router and starts its background tasks. It must be called inside a Tokio runtime.
     pub fn new(options: RouterOptions) -> Router {
         let ring_version = Arc::new(AtomicU64::new(0));
         let identity = options.tls.identity();
@@ -233,19 +274,20 @@ impl Router {
         Router { shared, _tasks: Arc::new(Tasks(tasks)) }
     }
 
-    /// Carries out one command on a key.
+    /// Executes one command that has a key.
     pub async fn execute(&self, command: Command) -> Result<Reply, RouteError> {
         only(self.execute_all(vec![command.into()]).await)
     }
 
-    /// Carries out one command on a tablet.
+    /// Executes one command on the given tablet.
     pub async fn execute_on(&self, tablet: TabletId, command: Command) -> Result<Reply, RouteError> {
         only(self.execute_all(vec![Call::on(tablet, command)]).await)
     }
 
-    /// Carries out commands concurrently: all of them are sent when this returns, those to the same server in
-    /// one write, and the future wakes once, when all replies have arrived. The results are in the order of
-    /// the calls.
+    /// Executes commands concurrently, and returns the results in the order of the calls.
+    ///
+    /// The first attempts start before this function returns, so commands for the same server can share one
+    /// socket write. The future wakes once, when all results are available.
     pub fn execute_all(
         &self,
         calls: Vec<Call>,
@@ -253,7 +295,8 @@ impl Router {
         self.execute_admitted(calls, None)
     }
 
-    /// The same; a record is kept only if `admit` admits its value.
+    /// Like [`Router::execute_all`], but replaces a reply with [`RouteError::NoRoom`] if `admit` rejects its
+    /// value. The reply to a write is always kept, unless its call sets [`Call::reply_is_bounded`].
     pub fn execute_admitted(
         &self,
         calls: Vec<Call>,
@@ -271,15 +314,15 @@ impl Router {
         batch::all_done(batch)
     }
 
-    /// Carries out commands on keys in their order, each exactly once. Neighbours in the same tablet share a
-    /// log entry, and reads go through the log too.
+    /// Executes commands with keys in the given order, each at most once. Adjacent commands in the same
+    /// tablet share a log entry. Reads go through the log too.
     ///
-    /// When a command is refused, the later ones are not carried out and get the same error. After a timeout
-    /// the remaining commands fail together, but the first few of them may still take effect.
+    /// If a command is refused, the later ones are not executed and get the same error. After a timeout, the
+    /// remaining commands fail together, but the first few of them may still take effect.
     ///
     /// # Panics
     ///
-    /// If a read is neither `Read::Get` nor `Read::Operations`.
+    /// Panics if a read is neither `Read::Get` nor `Read::Operations`.
     pub fn execute_in_order(
         &self,
         commands: Vec<Command>,
@@ -291,21 +334,21 @@ impl Router {
         batch::all_done(batch)
     }
 
-    /// `None` while there is no ring map.
+    /// Returns the current mapping of keys to tablets, or `None` while there is no ring map.
     pub fn placement(&self) -> Option<Placement> {
         self.shared.view().map(Placement)
     }
 
-    /// Carries out a command on every tablet, in the order of their ids. Waits for a ring map if there is
-    /// none yet.
+    /// Executes a command on every tablet, and returns the results in the order of the tablet ids. Waits for
+    /// a ring map if there is none yet.
     pub async fn execute_everywhere(
         &self,
         command: Command,
     ) -> Result<Vec<Result<Reply, RouteError>>, RouteError> {
         let mut results = Vec::new();
         loop {
-            // A tablet that has been split meanwhile has answered for what it kept: the new one comes behind
-            // all others.
+            // A tablet that was split in the meantime has answered only for the slots that it kept. The new
+            // tablet has the highest id, so the next round covers it.
             let tablets = self.tablets().await?;
             if tablets.len() <= results.len() {
                 return Ok(results);
@@ -315,8 +358,8 @@ impl Router {
         }
     }
 
-    /// All tablets, in the order of their ids, so that those of later splits come last. Waits for a ring map
-    /// if there is none yet.
+    /// Returns all tablet ids in ascending order, so tablets from later splits come last. Waits for a ring
+    /// map if there is none yet.
     pub async fn tablets(&self) -> Result<Vec<TabletId>, RouteError> {
         let mut ring = self.shared.ring.subscribe();
         if ring.borrow().is_none() {
@@ -344,43 +387,46 @@ impl Router {
         }
     }
 
-    /// Applies to later operations.
+    /// Sets the deadline for commands that start after this call.
     pub fn set_deadline(&self, deadline: Duration) {
         self.shared.deadline_ms.store(deadline.as_millis() as u64, Ordering::Relaxed);
     }
 
-    /// Replaces the connections to all servers, so that they know what the certificate of now allows. Fails
-    /// no operation.
+    /// Replaces all connections, so that the servers see the permissions in this node's current certificate.
+    /// Commands in flight are not affected.
     pub async fn reconnect(&self) {
         self.shared.peers.reconnect().await;
     }
 
-    /// Connects at once to those that could not be reached, and waits for it, but not for long.
+    /// Reconnects to unreachable servers without waiting for their backoff. Waits at most one second for the
+    /// result.
     pub async fn try_again(&self) {
         let _ = tokio::time::timeout(TRY_AGAIN_MAX, self.shared.peers.try_again()).await;
     }
 
-    /// Adopts a ring map if it is newer; true if it was.
+    /// Adopts a ring map if it is newer than the current one, and returns true in that case.
     pub fn set_ring(&self, ring: impl Into<Arc<RingMap>>) -> bool {
         self.shared.set_ring(ring)
     }
 
-    /// Returns when a request needs a ring map that it was not given. Not for one that follows the ring.
+    /// Completes when a request needs a first or newer ring map. Use it only if
+    /// [`RouterOptions::is_following`] is false, because otherwise the router consumes this signal itself.
     pub async fn wants_ring(&self) {
         self.shared.ring_wanted.notified().await;
     }
 
-    /// The ring map and its changes.
+    /// Returns a receiver for the current ring map and all later ones.
     pub fn ring(&self) -> tokio::sync::watch::Receiver<Option<Arc<RingMap>>> {
         self.shared.ring.subscribe()
     }
 
-    /// Commands so far.
+    /// Returns the number of commands that have been started.
     pub fn operations(&self) -> u64 {
         self.shared.operations.load(Ordering::Relaxed)
     }
 
-    /// Every known server, and whether it is connected; of a large ring, those that are in use.
+    /// Returns the connection state of every known server. In a large ring, it omits the servers that are not
+    /// in use.
     pub fn links(&self) -> Vec<ServerLink> {
         let link = |number: MemberNo, target: &Target| {
             let state = self.shared.peers.link(target).state();
@@ -414,7 +460,7 @@ impl Shared {
         self.view.read().clone()
     }
 
-    /// The servers of the ring map, or those of the configuration while there is none.
+    /// Returns the servers of the ring map, or the configured servers while there is no map.
     fn targets(&self) -> Vec<(MemberNo, Target)> {
         match self.view() {
             Some(view) => {
@@ -431,15 +477,16 @@ impl Shared {
         }
     }
 
-    /// Why nothing will ever be carried out for this node. One server's word is enough, since an identity is
-    /// never given back, but for one that still serves it and may not know yet.
+    /// Returns the reason if this node's identity was revoked. One server's refusal is enough, because a
+    /// revocation is permanent. While any connection is still open, it returns `None`, because that server
+    /// may not know yet and still serves this node.
     fn revoked(&self) -> Option<String> {
         let links: Vec<_> = self.targets().iter().map(|(_, target)| self.peers.link(target)).collect();
         let is_served = links.iter().any(|link| link.connected_for().is_some());
         if is_served { None } else { links.iter().find_map(|link| link.revoked()) }
     }
 
-    /// Returns the reason once there is one.
+    /// Waits until this node's identity is revoked, and returns the reason.
     async fn is_revoked(&self) -> String {
         loop {
             if let Some(why) = self.revoked() {
@@ -449,7 +496,8 @@ impl Shared {
         }
     }
 
-    /// Sources of the ring map: the servers of the map, then those of the configuration.
+    /// Returns the servers to ask for a ring map: first the members of the current map, then the other
+    /// configured servers.
     fn ring_sources(&self) -> Vec<Target> {
         let mut all: Vec<Target> = self.targets().into_iter().map(|(_, target)| target).collect();
         let of_map: HashSet<Target> = all.iter().cloned().collect();
@@ -470,7 +518,8 @@ impl Shared {
             return false;
         }
         let before = self.view().map(|view| view.ring.clone());
-        // A server has said it already, and a merge makes two maps for each tablet.
+        // Log only on slaves, because a server logs the change itself. Log only changes of members, because a
+        // merge creates two maps for each tablet.
         if self.is_following && before.as_ref().is_none_or(|before| before.nodes != ring.nodes) {
             tracing::info!(version = ring.version.0, servers = ring.nodes.len(), "new ring map");
         }
@@ -491,7 +540,7 @@ impl Shared {
         format!("no ring map yet ({last_error})")
     }
 
-    /// The next attempt on this tablet goes to another replica than `node`.
+    /// Directs the next attempt on this tablet to a replica other than `node`.
     fn suspect_leader(&self, state: &TabletState, node: NodeId) {
         if let Some(view) = self.view()
             && let Some(route) = view.of_tablet(state.tablet)
@@ -500,14 +549,14 @@ impl Shared {
         }
     }
 
-    /// One that follows the ring is asking for it already.
+    /// Signals that a ring map is needed. A router that follows the ring is already asking for one.
     fn ask_for_first_ring(&self) {
         if !self.is_following {
             self.ring_wanted.notify_one();
         }
     }
 
-    /// A server reported this ring version.
+    /// Signals that a new ring map is needed if a server has reported a version newer than ours.
     fn notice_ring(&self, version: RingVersion) {
         if version.0 > self.ring_version.load(Ordering::Relaxed) {
             self.ring_wanted.notify_one();

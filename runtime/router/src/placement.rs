@@ -18,7 +18,7 @@ impl Placement {
         self.0.of_key(key).place.tablet
     }
 
-    /// Whether the presumed leader of the key is connected and accepts runs.
+    /// Returns true if the presumed leader of the key is connected and accepts runs.
     pub fn takes_runs(&self, key: &Key) -> bool {
         let leader = leader_of(&self.0, &self.0.of_key(key));
         leader.is_some_and(|(_, client)| client.wire_version() >= WIRE_VERSION_RUNS)

@@ -1,6 +1,6 @@
-//! Reads of one tablet that were started together go to its leader in one frame and come back in one, so that
-//! a key of a multi-get costs neither side a request of its own. Whatever is not answered by that is sent
-//! alone, with all its retries.
+//! Batches reads that were started together and belong to one tablet. They share one request frame and one
+//! reply frame, which makes a multi-get cheaper for both sides. A read that gets no result this way is sent
+//! again individually, with the normal retries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,14 +19,14 @@ use crate::routes::{Route, View};
 use crate::session::TabletState;
 use crate::{Call, RouteError, Shared, TOO_SLOW, relay};
 
-/// A call and its place among those that were started together.
+/// A call and its index among the calls that were started together.
 pub(super) type Numbered = (usize, Call);
 
 struct ReadsInFlight {
     shared: Arc<Shared>,
     calls: Vec<Numbered>,
     state: Arc<TabletState>,
-    /// Whom they were sent to.
+    /// The server to which the reads were sent.
     node: NodeId,
     began: Instant,
     deadline: Instant,
@@ -35,12 +35,13 @@ struct ReadsInFlight {
     batch: Arc<ReplyBatch>,
 }
 
-/// Whether some of these might share a frame. Most calls come alone, and cost no list.
+/// Returns true if at least two calls can be batched. This check saves the allocations of `send` for the
+/// common single call.
 pub(super) fn may_share(calls: &[Call]) -> bool {
     calls.iter().filter(|call| may_go_together(call)).nth(1).is_some()
 }
 
-/// Sends what can go together; returns the rest.
+/// Sends the calls that can be batched, and returns the others.
 pub(super) fn send(
     shared: &Arc<Shared>,
     calls: Vec<Call>,
@@ -89,13 +90,14 @@ pub(super) fn send(
     rest
 }
 
-/// A large value is worth a frame of its own.
+/// Returns true for a leader read by key with a bounded reply. A read that may return a large value gets its
+/// own frame.
 fn may_go_together(call: &Call) -> bool {
     let is_read = matches!(call.command, Command::Read(_));
     is_read && call.reply_is_bounded && call.tablet.is_none() && call.staleness_max_ms.is_none()
 }
 
-/// The presumed leader, if it is connected and takes such frames.
+/// Returns the presumed leader if it is connected and supports batched reads.
 pub(super) fn leader_of(view: &View, route: &Route<'_>) -> Option<(NodeId, Client)> {
     let leader = route.state.leader();
     let link = view.use_link(leader).filter(|link| !relay::is_wanted(link))?;
@@ -144,7 +146,8 @@ impl Receive for ReadsInFlight {
                 Vec::new()
             }
         };
-        // One answer to all of them, as that another server leads, is told to each that is sent alone.
+        // The server may send one answer for the whole batch, such as a redirect. Each read then gets that
+        // answer again when it is sent individually.
         if answers.len() != calls.len() {
             return calls.into_iter().for_each(|call| self.alone(call));
         }

@@ -1,5 +1,5 @@
-//! The detour of a request whose server does not answer here, while others may reach it: some other server
-//! passes it on. How many requests went so is counted for each server that was not reached.
+//! Chooses a relay for a request whose leader is unreachable from this node. The relay is another server,
+//! which forwards the request. The module also counts the relayed requests for each leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use crate::routes::View;
 
-/// For so long after the last one `status` says that requests are relayed.
+/// How long after the last relayed request `status` still reports the server as relayed.
 const RECENT: Duration = Duration::from_secs(10);
 
-/// Requests that other servers passed on, by the server that answered them.
+/// The number of relayed requests and the time of the last one, for each server that answered them.
 #[derive(Default)]
 pub(super) struct Relayed(Mutex<BTreeMap<MemberNo, (u64, Instant)>>);
 
@@ -36,14 +36,14 @@ impl Relayed {
     }
 }
 
-/// Whether another way to the server is worth a try: it was reached once, or could not be, and does not
-/// answer now.
+/// Returns true if a relay is worth trying. That is the case if the server does not answer now and the link
+/// is past its first connection attempt.
 pub(super) fn is_wanted(link: &Link) -> bool {
     link.answering().is_none() && link.has_failed()
 }
 
-/// A server that answers and can pass requests on to `leader`: a voter of the tablet if possible, which knows
-/// the next leader first.
+/// Returns a responsive server that can forward requests to `leader`. It prefers the tablet's voters, because
+/// they are the first to learn of a new leader.
 pub(super) fn through(view: &View, leader: NodeId, voters: &[NodeId]) -> Option<Client> {
     let others = view.ring.nodes.iter().map(|node| node.node_id);
     voters.iter().copied().chain(others).filter(|node| *node != leader).find_map(|node| {

@@ -1,4 +1,4 @@
-//! Operations that wait for their next attempt, ordered by due time; one task for all of them.
+//! Holds the commands that wait for their next attempt. A single task sends each of them when it is due.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::Shared;
 use crate::in_flight::InFlight;
 
-/// Bounded by the operations in flight, which callers bound.
+/// The retry queue. It needs no limit of its own, because callers limit the commands in flight.
 #[derive(Default)]
 pub(super) struct Retries {
     waiting: Mutex<Waiting>,
@@ -19,7 +19,7 @@ pub(super) struct Retries {
 
 #[derive(Default)]
 struct Waiting {
-    /// The number orders operations that are due at the same time.
+    /// The commands by due time. The second part of the key orders commands that are due at the same time.
     by_due: BTreeMap<(Instant, u64), Box<InFlight>>,
     count: u64,
 }

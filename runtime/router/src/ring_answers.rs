@@ -1,5 +1,5 @@
-//! What a server answers to those who watch the ring: the difference from their map while it remembers that,
-//! else the whole map. Each answer is made once, however many ask for it.
+//! Builds a server's replies to ring watches. A reply is the difference from the watcher's map if the server
+//! still has that map, and otherwise the whole map. Each reply is encoded once and shared by all watchers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,12 +9,15 @@ use dkc_base::ids::RingVersion;
 use dkc_cluster::ring::{RingDifference, RingMap};
 use dkc_cluster::wire::{Kind, WIRE_VERSION_RING_DIFFERS, encode_ring, encode_ring_difference};
 
-/// Watchers ask again at once, so they are behind by what changes within a round trip.
+/// The number of ring maps that are kept. Watchers ask again immediately, so they miss only the changes of
+/// one round trip.
 const MAPS_MAX: usize = 4;
 
+/// The most recent ring maps and the cached replies for them.
 #[derive(Default)]
 pub struct RingAnswers {
-    /// The newest first, each with its difference from there once that was asked for.
+    /// The maps, newest first. Each has its encoded difference to the newest map, once a watcher has needed
+    /// it.
     maps: VecDeque<(Arc<RingMap>, Option<Bytes>)>,
     whole: Option<Bytes>,
 }
@@ -27,7 +30,8 @@ impl RingAnswers {
         self.whole = None;
     }
 
-    /// For a watcher that has this version and speaks this wire version. `None` while there is no map.
+    /// Returns the reply for a watcher that has ring version `known` and uses wire version `wire`. Returns
+    /// `None` while there is no map.
     pub fn answer(&mut self, known: RingVersion, wire: u8) -> Option<(Kind, Bytes)> {
         let newest = self.maps.front()?.0.clone();
         let theirs = self.maps.iter_mut().find(|(map, _)| map.version == known);

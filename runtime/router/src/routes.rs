@@ -1,4 +1,5 @@
-//! One ring map prepared for routing: links and tablet states are looked up once instead of per request.
+//! Prepares a ring map for routing. Links and tablet states are looked up once per map instead of once per
+//! request.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,17 +15,18 @@ use crate::session::TabletState;
 /// The states of all tablets ever seen.
 pub(super) type Tablets = HashMap<TabletId, Arc<TabletState>>;
 
+/// A ring map together with the state of each tablet and the link to each server.
 pub(super) struct View {
     pub ring: Arc<RingMap>,
-    /// In the order of `ring.tablets`.
+    /// The tablet states, in the order of `ring.tablets`.
     states: Vec<Arc<TabletState>>,
-    /// In the order of the ids.
+    /// The links to all servers, sorted by node id.
     links: Vec<(NodeId, Arc<Link>)>,
-    /// In the order of `links`.
+    /// The follower-read latency of each server, in the order of `links`.
     paces: Vec<Pace>,
 }
 
-/// The route of a command.
+/// The tablet that a command goes to, with the ring version that says so.
 pub(super) struct Route<'a> {
     pub place: &'a TabletPlace,
     pub state: &'a Arc<TabletState>,
@@ -36,7 +38,8 @@ pub(super) fn target_of(node: &Node) -> Target {
 }
 
 impl View {
-    /// `before`: the ring map until now.
+    /// Prepares `ring` for routing. `before` is the previous map, which identifies the parents of new
+    /// tablets.
     pub fn new(ring: Arc<RingMap>, before: Option<&RingMap>, peers: &Peers, tablets: &mut Tablets) -> View {
         let states = ring.tablets.iter().map(|place| state_of(place, before, tablets)).collect();
         let mut links: Vec<_> =
@@ -46,14 +49,14 @@ impl View {
         View { ring, states, links, paces }
     }
 
-    /// Starts connecting to every server; in a large ring, to those that are in use.
+    /// Starts connecting to every server. In a large ring, it only reconnects to the servers that are in use.
     pub fn connect(&self) {
         let is_wanted = |link: &&Arc<Link>| !is_large(self.links.len()) || link.has_failed();
         // Errors are noticed when the link is used.
         self.links.iter().map(|(_, link)| link).filter(is_wanted).for_each(|link| drop(link.current()));
     }
 
-    /// In a large ring, gives up the servers that were not used since the last call.
+    /// In a large ring, disconnects from the servers that were not used since the last call.
     pub fn disconnect_unused(&self) {
         if is_large(self.links.len()) {
             self.links.iter().for_each(|(_, link)| link.rest_if_unused());
@@ -64,7 +67,7 @@ impl View {
         self.route(self.place_of_key(key))
     }
 
-    /// In the order of `ring.tablets`.
+    /// Returns the index of the key's tablet in `ring.tablets`.
     pub fn place_of_key(&self, key: &Key) -> usize {
         let slot = slot_of(&key.namespace, &key.bytes);
         self.ring.tablets.partition_point(|place| place.first_slot <= slot).saturating_sub(1)
@@ -87,7 +90,7 @@ impl View {
         Some(&self.links[self.position(node)?].1)
     }
 
-    /// The same for a request, which keeps it connected.
+    /// Returns the link for a request, and marks it as used so that it stays connected.
     pub fn use_link(&self, node: NodeId) -> Option<&Arc<Link>> {
         self.link(node).inspect(|link| link.note_use())
     }
@@ -97,8 +100,11 @@ impl View {
     }
 }
 
-/// Forgets a leader that is no longer a replica. A tablet that was split off another goes on with its
-/// session: what that one has applied is answered again by this one.
+/// Returns the state of a tablet, and creates it if necessary. A presumed leader that is no longer a voter is
+/// replaced by the preferred leader.
+///
+/// A tablet that was split off shares its parent's session, so that it recognises retries of writes that the
+/// parent has applied.
 fn state_of(place: &TabletPlace, before: Option<&RingMap>, tablets: &mut Tablets) -> Arc<TabletState> {
     let before = before.filter(|_| !tablets.contains_key(&place.tablet));
     let parent = before.and_then(|ring| tablets.get(&ring.tablet_of_slot(place.first_slot)).cloned());

@@ -1,8 +1,8 @@
-//! The router's state of one tablet, kept across ring maps: its session, so that retries apply
-//! once, and its leader.
+//! Holds the router's state for each tablet, which is kept across ring maps. It consists of the presumed
+//! leader and of the session that lets the tablet detect retried writes.
 //!
-//! *Invariant (X1):* a write that goes without a session, because the tablet has no room for one, is not sent
-//! again once it may have arrived (`in_flight`).
+//! *Invariant (X1):* if the tablet has no room for a session, a write goes without one. Such a write is not
+//! sent again once it may have arrived (see [`crate::in_flight`]).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use dkc_tablet::{KEEP_MIN_MS, REPLIES_PER_SESSION_MAX};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-/// Half of what a tablet remembers, so that it never forgets a reply that may still be needed.
+/// The maximum span of a session's sequence numbers, counted from its oldest unanswered write. It is half the
+/// number of replies that a tablet remembers, so the tablet never forgets a reply that may still be needed.
 const WINDOW_MAX: usize = REPLIES_PER_SESSION_MAX / 2;
 
 pub(super) struct TabletState {
@@ -27,18 +28,19 @@ pub(super) struct TabletState {
 
 /// One session of this router with one tablet.
 pub(super) struct Session {
-    /// Random, so that no two routers ever share one. Never 0, which means "no session".
+    /// A random id, so that two routers do not share a session. It is never 0, which means "no session".
     pub id: u64,
     sequences: Mutex<Sequences>,
 }
 
-/// Sequences count from 1. `base` is the lowest unanswered one; `is_answered[i]` belongs to `base + i`.
+/// The window of a session's sequence numbers, which start at 1. `base` is the lowest unanswered number, and
+/// `is_answered[i]` belongs to the number `base + i`.
 struct Sequences {
     base: u64,
     is_answered: VecDeque<bool>,
 }
 
-/// A write's session and sequence.
+/// The session and sequence number that were assigned to a write.
 pub(super) struct Ticket {
     pub session: Arc<Session>,
     pub sequence: u64,
@@ -55,7 +57,8 @@ impl Session {
         self.sequences.lock()
     }
 
-    /// The application has its reply (perhaps "unknown"): this sequence is never sent again.
+    /// Marks a write as answered, even if its outcome is unknown. The router never sends this sequence number
+    /// again.
     pub fn finish(&self, sequence: u64) {
         let mut sequences = self.sequences();
         let place = (sequence - sequences.base) as usize;
@@ -77,7 +80,7 @@ impl TabletState {
         TabletState { tablet, session, crowded_at: Mutex::default(), leader: AtomicU64::new(leader.0) }
     }
 
-    /// The state of a tablet that was split off `parent`.
+    /// Creates the state of a tablet that was split off `parent`. Both share the current session.
     pub fn split_off(parent: &TabletState, tablet: TabletId, leader: NodeId) -> TabletState {
         let session = Mutex::new(parent.session.lock().clone());
         TabletState { session, ..TabletState::new(tablet, leader) }
@@ -87,7 +90,8 @@ impl TabletState {
         *self.crowded_at.lock() = Some(Instant::now());
     }
 
-    /// Whether it is too early to ask for a session again: each refusal costs a round of the tablet's log.
+    /// Returns true if the tablet has recently had no room for a session. Writes then do not ask for one,
+    /// because each refusal costs a round of replication.
     pub fn is_crowded(&self, now: Instant) -> bool {
         self.crowded_at.lock().is_some_and(|at| now < at + Duration::from_millis(KEEP_MIN_MS))
     }
@@ -97,9 +101,10 @@ impl TabletState {
         self.begin_many(1)
     }
 
-    /// The first of `count` consecutive sequences for new writes. One slow write keeps its session's window
-    /// open; once the window is as wide as the tablet remembers, a new session begins and the old one ends
-    /// with its last reply.
+    /// Reserves `count` consecutive sequence numbers and returns the ticket of the first.
+    ///
+    /// One slow write keeps the window from advancing. When the window reaches `WINDOW_MAX`, a new session
+    /// starts, and the old one ends with its last reply.
     pub fn begin_many(&self, count: usize) -> Ticket {
         let mut session = self.session.lock();
         if session.sequences().is_answered.len() >= WINDOW_MAX {
@@ -113,7 +118,7 @@ impl TabletState {
         Ticket { session: session.clone(), sequence, answered_below }
     }
 
-    /// The presumed leader.
+    /// Returns the presumed leader.
     pub fn leader(&self) -> NodeId {
         NodeId(self.leader.load(Ordering::Relaxed))
     }
@@ -122,8 +127,8 @@ impl TabletState {
         self.leader.store(leader.0, Ordering::Relaxed);
     }
 
-    /// `failed` did not serve: presumes the next of `voters`, unless another operation has learnt the leader
-    /// since.
+    /// Makes the voter after `failed` the presumed leader, unless another command has already changed the
+    /// presumed leader.
     pub fn leader_failed(&self, failed: NodeId, voters: &[NodeId]) {
         let at = voters.iter().position(|voter| *voter == failed).map_or(0, |at| at + 1);
         if let Some(next) = voters.get(at % voters.len().max(1)) {

@@ -1,4 +1,5 @@
-//! Servers on loopback that answer as a test's script says: real certificates and connections, no Raft.
+//! Provides fake servers on loopback whose answers a test scripts. They use real certificates and
+//! connections, but no Raft.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,12 +42,12 @@ pub struct Cluster {
     pub authority: Authority,
     pub servers: Vec<ServerEntry>,
     pub ring: watch::Sender<RingMap>,
-    /// Who was asked to pass a request on, and to whom.
+    /// The relay and the target of each relayed request.
     pub relayed: Relayed,
     stops: Vec<Arc<Stop>>,
 }
 
-/// A server that is down closes what comes.
+/// The controls of one server. A server that is down closes every incoming connection.
 #[derive(Default)]
 struct Stop {
     is_down: AtomicBool,
@@ -56,11 +57,12 @@ struct Stop {
     progress: Mutex<Option<Progress>>,
 }
 
-/// How watches of the ring were answered.
+/// The frame kinds with which ring watches were answered.
 type Watches = Arc<Mutex<Vec<Kind>>>;
 
 impl Cluster {
-    /// Nodes 1 to `servers`, every tablet on all of them, node 1 preferred. Needs a runtime.
+    /// Starts nodes 1 to `servers`. Each tablet has a replica on every node and prefers node 1 as its leader.
+    /// It must be called inside a Tokio runtime.
     pub async fn start(
         servers: usize,
         tablets: u16,
@@ -118,7 +120,7 @@ impl Cluster {
         }
     }
 
-    /// Connections to the node end, new ones too, until it is up again.
+    /// Takes a node down or brings it up. While it is down, it closes existing and new connections.
     pub fn set_down(&self, node: NodeId, is_down: bool) {
         let stop = &self.stops[node.0 as usize - 1];
         stop.is_down.store(is_down, Ordering::SeqCst);
@@ -127,27 +129,27 @@ impl Cluster {
         }
     }
 
-    /// The node reports this about every tablet when a request is slow.
+    /// Sets the node's answer to progress queries, for all tablets.
     pub fn set_progress(&self, node: NodeId, progress: Progress) {
         *self.stops[node.0 as usize - 1].progress.lock() = Some(progress);
     }
 
-    /// The node says on its connections that these keys have changed.
+    /// Makes the node push an invalidation of these keys on all its connections.
     pub fn invalidate(&self, node: NodeId, fingerprints: &[u64]) {
         for sender in self.stops[node.0 as usize - 1].senders.lock().iter() {
             let body = |out: &mut BytesMut| encode_invalidate(fingerprints, out);
-            // Some may have ended.
+            // Some connections may have ended.
             let _ = sender.send_with(Kind::Invalidate, 0, GroupId::META, body);
         }
     }
 
-    /// Of each node.
+    /// Returns the number of connections of each node.
     pub fn connections(&self) -> Vec<usize> {
         let open = |stop: &Arc<Stop>| stop.senders.lock().iter().filter(|it| it.closed().is_none()).count();
         self.stops.iter().map(open).collect()
     }
 
-    /// How the nodes have answered watches since the last call.
+    /// Returns the frame kinds with which the nodes have answered ring watches since the last call.
     pub fn take_watches(&self) -> Vec<Kind> {
         self.stops.iter().flat_map(|stop| std::mem::take(&mut *stop.watches.lock())).collect()
     }
@@ -156,12 +158,12 @@ impl Cluster {
         self.authority.tls(NodeRole::Slave)
     }
 
-    /// A slave's router that knows no more than the list of servers.
+    /// Creates a slave's router that knows only the list of servers.
     pub fn router(&self, deadline: Duration) -> Router {
         self.router_with(self.tls(), deadline)
     }
 
-    /// The same with a certificate and wire versions of its own.
+    /// Like [`Cluster::router`], but with the given certificate and wire versions.
     pub fn router_with(&self, tls: Arc<Tls>, deadline: Duration) -> Router {
         self.caching_router(tls, deadline, None)
     }
@@ -213,7 +215,7 @@ async fn serve(
                 return;
             }
             match frame.kind {
-                // A long run asks for a renewal of its certificate, which is good for a day.
+                // A long test asks to renew its certificate, which is valid for only a day.
                 Kind::Certify => {
                     let refused = Certified::Refused("a script signs nothing".into()).encode();
                     let _ = connection.sender.send(Kind::CertifyAnswer, frame.id, frame.group, &refused);
@@ -244,7 +246,7 @@ async fn serve(
                     Err(_) => {}
                 },
                 Kind::Request | Kind::Relay => {
-                    // The way from server to server always stands.
+                    // A relay always reaches its target.
                     let (answering, request) = match frame.kind {
                         Kind::Request => {
                             // The test sees the request as it was sent. A later run may need its sources.
@@ -297,7 +299,8 @@ impl Replies {
     }
 }
 
-/// The script's answers to reads of one frame; what is none counts for all of them.
+/// Returns the script's answers to a batch of reads or a run. An action other than an immediate answer
+/// applies to the whole frame.
 fn together(
     frame: &Frame,
     sender: &Sender,

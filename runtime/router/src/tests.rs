@@ -1,4 +1,4 @@
-//! The router against scripted servers: what it does when leaders move, answers are lost or nobody answers.
+//! Tests the router against scripted servers, with leader changes, lost replies and silent servers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::*;
 
 const LONG: Duration = Duration::from_secs(20);
 const SHORT: Duration = Duration::from_millis(700);
-/// Enough for some pauses between attempts, on a busy machine too.
+/// A deadline that allows several backoffs, even on a busy machine.
 const SOME_PAUSES: Duration = Duration::from_secs(3);
 
 fn key(name: &str) -> Key {
@@ -39,8 +39,8 @@ fn not_leader(leader: Option<u64>) -> Act {
 /// Every request in the order in which servers saw them.
 type Seen = Arc<Mutex<Vec<(u64, Request)>>>;
 
-/// One set against three servers; the script gets the node and how many requests came before. The outcome,
-/// and what the servers saw: `node:sequence`, with `!` for a retry.
+/// Sends one `set` to three servers. The script gets the node and the number of earlier requests. Checks the
+/// outcome and the requests that the servers saw, written as `node:sequence` with `!` for a retry.
 async fn check(
     deadline: Duration,
     script: impl Fn(u64, usize) -> Act + Send + Sync + 'static,
@@ -109,7 +109,7 @@ async fn a_lost_answer_makes_the_next_sending_a_retry_elsewhere() {
 #[tokio::test]
 async fn a_leader_that_is_silent_while_its_connection_stands_is_not_waited_for_until_the_deadline() {
     check(LONG, |node, _| if node == 1 { Act::Silence } else { stored() }, "Stored", "1:1 2:1!").await;
-    // The second still takes the first for the leader, for a while.
+    // For a while, node 2 still believes that node 1 leads.
     let script = |node, count| match (node, count) {
         (1, _) => Act::Silence,
         (_, 1) => not_leader(Some(1)),
@@ -285,12 +285,12 @@ async fn links_show_who_is_reached() {
     }
 }
 
-/// Node 1 leads; the others name it.
+/// Node 1 leads, and the other nodes redirect to it.
 fn led_by_the_first(node: NodeId, _: &Request, _: TabletId) -> Act {
     if node == NodeId(1) { stored() } else { not_leader(Some(1)) }
 }
 
-/// Three servers of which the first leads, and the requests that it sees.
+/// Starts three servers with node 1 as the leader. Also returns the requests that the leader sees.
 async fn seen_by_the_leader() -> (Cluster, Seen) {
     let seen = Seen::default();
     let seeing = seen.clone();
@@ -320,7 +320,7 @@ async fn a_leader_that_is_not_reached_is_reached_through_another_server() {
     assert_eq!(sequences, [1, 2, 3, 4], "each request reached the leader once");
     let link = &router.links()[0];
     assert!(link.relayed == 3 && link.is_relayed && !link.is_connected, "{link:?}");
-    // Without the second the third does it.
+    // With node 2 down, node 3 relays.
     cluster.set_down(NodeId(2), true);
     router.execute(set("k")).await.unwrap();
     assert_eq!(cluster.relayed.lock().last(), Some(&(NodeId(3), NodeId(1))));
@@ -340,7 +340,7 @@ async fn servers_of_the_release_before_are_not_asked_to_pass_requests_on() {
 
 #[tokio::test]
 async fn a_relay_that_does_not_reach_the_leader_either_is_not_the_last_try() {
-    // The second says so; it leads itself a little later.
+    // Node 2 reports that it cannot reach the leader, and becomes the leader a little later.
     let asked = Arc::new(Mutex::new(0));
     let cluster = Cluster::start(3, 1, move |node, _, _| match node.0 {
         1 => {
@@ -370,8 +370,7 @@ impl CachedReads for Untracked {
     }
 }
 
-/// Two tracked reads of which the second one goes through another server: whether the leader was asked to
-/// track them.
+/// Sends two tracked reads, the second through a relay. Returns whether the leader was asked to track each.
 async fn tracked_by_the_leader(newest: u8) -> Vec<bool> {
     let (cluster, seen) = seen_by_the_leader().await;
     let tls = cluster.authority.tls_speaking(VersionRange::new(1, newest.into()), NodeRole::Slave);
@@ -394,12 +393,12 @@ async fn only_who_answers_by_itself_and_knows_how_is_asked_to_track_a_read() {
     assert_eq!(tracked_by_the_leader(WIRE_VERSION_TRACKING - 1).await, [false, false]);
 }
 
-/// A get that takes no large value, as a slave sends it.
+/// Builds a `get` with a bounded reply, as a slave sends it.
 fn bounded_get(name: String) -> Call {
     Call { reply_is_bounded: true, ..Call::from(get(&name)) }
 }
 
-/// 100 gets against three servers. What they saw: how many by one frame with others, and how many alone.
+/// Sends 100 `get`s to three servers, and counts how many arrived in batches and how many individually.
 async fn many_gets(
     tls: impl FnOnce(&Cluster) -> Arc<Tls>,
     script: impl Fn(u64, &Request) -> Act + Send + Sync + 'static,
@@ -407,7 +406,7 @@ async fn many_gets(
     let (together, alone) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let counts = (together.clone(), alone.clone());
     let cluster = Cluster::start(3, 4, move |node, request, _| {
-        // Only a request of its own carries the ring version.
+        // Only an individual request carries the ring version.
         let count = if request.ring_version.0 == 0 { &counts.0 } else { &counts.1 };
         count.fetch_add(1, Ordering::SeqCst);
         script(node.0, request)

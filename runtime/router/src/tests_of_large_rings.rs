@@ -1,4 +1,4 @@
-//! What a slave costs the servers of a ring that it hardly uses.
+//! Tests the connections and ring watches that a mostly idle slave costs the servers of a large ring.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -88,7 +88,7 @@ async fn a_slave_gets_differences_and_the_whole_map_if_they_do_not_fit() {
     let is_current = || router.ring().borrow().as_deref() == Some(&*cluster.ring.borrow());
     until("the first map", is_current).await;
     assert_eq!(cluster.take_watches(), [Kind::RingIs]);
-    // Its answer is behind the next watch, which so has arrived.
+    // This request follows the next watch, so its reply shows that the watch has arrived.
     get(&router).await;
     cluster.ring.send_modify(|ring| (ring.version, ring.tablets[1].epoch) = (RingVersion(2), 2));
     until("the second map", is_current).await;

@@ -1,4 +1,4 @@
-//! The router against scripted leaders that are alive but slow.
+//! Tests the router against scripted leaders that are alive but slow.
 
 use std::sync::Arc;
 use std::time::Duration;

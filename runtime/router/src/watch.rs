@@ -1,7 +1,7 @@
-//! Follows the servers: connections to them, and the ring map.
+//! Keeps a slave's ring map up to date and its connections to the servers open.
 //!
-//! The ring map is watched at one server at a time, which replies with the difference once it has a newer map
-//! than ours. Any server will do; if it fails, the next one is used.
+//! The router long-polls one server at a time. The server replies once it has a newer map, usually with the
+//! difference only. Any server can be watched. If it fails, the router moves on to the next one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,25 +14,28 @@ use tokio::time::Instant;
 
 use crate::Shared;
 
-/// Timeout of a ring watch. A dead server is detected much earlier by its silence.
+/// The timeout of a ring watch. The connection detects a dead server much earlier.
 const WATCH_MAX: Duration = Duration::from_secs(60);
-/// Pause after a server that failed, or that replied at once without a newer map.
+/// The pause after a server has failed, or has replied immediately without a newer map.
 const PAUSE: Duration = Duration::from_millis(200);
-/// When another server has mentioned a newer ring, the watched server has this long to deliver it.
+/// How long the watched server has to deliver a newer map after another server has reported one.
 const NEWER_RING_MAX: Duration = Duration::from_millis(300);
-/// A server that is not connected within this time is passed over; its attempt goes on. Hosts that are gone
-/// take seconds to fail, and two of them would leave requests with an old ring map for longer than their
-/// deadline.
+/// How long to wait for a connection before skipping the server. The attempt continues in the background.
+/// Connecting to a dead host takes seconds to fail, so two dead hosts would otherwise leave requests with an
+/// old ring map beyond their deadline.
 const CONNECTED_MAX: Duration = Duration::from_millis(300);
 
-/// As many as are passed over while the first of them may still be connecting.
+/// The number of skipped servers that are remembered. This many can be skipped before the first one's
+/// connection attempt times out.
 const PASSED_OVER_MAX: usize = 10;
-/// Interval of reconnecting lost connections: a server that has returned is connected before it leads again.
+/// The interval at which lost connections are reopened. It is short, so that a restarted server is connected
+/// before it leads again.
 const CONNECT_INTERVAL: Duration = Duration::from_millis(250);
-/// In a large ring a server that was not used for so many of those is given up, at the latest after twice as
-/// many: within a minute.
+/// The number of `CONNECT_INTERVAL`s between two checks for unused connections in a large ring. An unused
+/// connection closes after one or two checks, which is within a minute.
 const UNUSED_INTERVALS: u32 = if cfg!(any(test, feature = "simulation")) { 4 } else { 120 };
 
+/// Reopens lost connections periodically, and closes unused connections in a large ring.
 pub(super) async fn keep_connected(shared: Arc<Shared>) {
     for count in (1..=UNUSED_INTERVALS).cycle() {
         if let Some(view) = shared.view() {
@@ -45,8 +48,9 @@ pub(super) async fn keep_connected(shared: Arc<Shared>) {
     }
 }
 
+/// Watches the servers for newer ring maps, one server at a time.
 pub(super) async fn follow(shared: Arc<Shared>) {
-    // The slaves of a large ring spread over its servers.
+    // In a large ring, start at a random server, so that the slaves spread their watches.
     let is_large = dkc_net::is_large(shared.ring_sources().len());
     let first = if is_large { dkc_platform::random::unique_u64() as u16 } else { 0 };
     let mut passed_over: VecDeque<Target> = VecDeque::new();
@@ -57,7 +61,8 @@ pub(super) async fn follow(shared: Arc<Shared>) {
             tokio::time::sleep(PAUSE).await;
             continue;
         }
-        // Far from the servers every attempt takes too long, and in a large ring its turn comes late again.
+        // Prefer a skipped server that has connected in the meantime. For a distant slave, every attempt
+        // exceeds `CONNECTED_MAX`, and a full round through a large ring takes long.
         let is_connected =
             |target: &Target| targets.contains(target) && shared.peers.link(target).answering().is_some();
         let connected = passed_over.iter().position(is_connected).and_then(|at| passed_over.remove(at));
@@ -82,7 +87,8 @@ fn set_ring_error(shared: &Shared, why: &str) {
     *shared.ring_error.lock() = why.to_owned();
 }
 
-/// Watches one server for as long as it replies. Ends if it lacks a version that is known to exist.
+/// Watches one server for as long as it replies. Returns if the server has left the ring, or if it does not
+/// deliver a version that another server has reported.
 async fn follow_one(shared: &Shared, link: &Link, client: Client) -> Result<(), NetError> {
     let target = link.target();
     let mut wants_whole = false;

@@ -1,5 +1,5 @@
-//! One command in flight. The same box is passed from the first attempt through every retry to its reply,
-//! without a task of its own.
+//! Drives one command from its first attempt to its result. The command has no task of its own. Its box moves
+//! between the connections and the retry queue until it is complete.
 
 mod run;
 
@@ -23,80 +23,91 @@ use crate::routes::View;
 use crate::session::{Session, TabletState};
 use crate::{Call, RouteError, Shared, TOO_SLOW, nearest_replica, relay};
 
-/// Backoff before the second retry; it doubles up to the maximum.
+/// The first backoff. It doubles with each failure, up to `BACKOFF_MAX`.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
-/// The maximum. An election takes some hundred milliseconds; a retry every 20 ms notices its end soon and
-/// costs little.
+/// The longest backoff. An election takes a few hundred milliseconds, and a retry every 20 ms notices its end
+/// quickly at little cost.
 const BACKOFF_MAX: Duration = Duration::from_millis(20);
-/// Redirects followed at once; later ones with backoff, in case two servers name each other.
+/// The number of redirects that are followed immediately. Later ones wait for the backoff, in case two
+/// servers name each other as the leader.
 const REDIRECTIONS_AT_ONCE_MAX: u32 = 2;
 
-/// Retries of "unknown". A leader that is stepping down returns it for a moment, and a retry resolves it; a
-/// tablet that has forgotten the session returns it on every attempt.
+/// The maximum number of retries after [`Answer::Unknown`]. A leader that is stepping down returns it
+/// briefly, and a retry resolves it. A tablet that has forgotten the session returns it on every attempt.
 const UNKNOWN_ANSWERS_MAX: u32 = 16;
-/// Timeout of the first attempt, doubled for every further one: a leader that is partitioned from
-/// the other servers still answers pings but commits nothing, while another replica already leads. Longer
-/// than an election. An attempt does not time out while its leader confirms that it still leads.
+/// The timeout of the first attempt, which is longer than an election. It doubles after each timeout.
+///
+/// Attempts need a timeout because a leader that is partitioned from the other servers still answers Pings,
+/// while another replica already leads. An attempt does not time out while its server confirms that it still
+/// leads.
 pub(super) const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 /// How long after its deadline a write waits for a leader that is still executing commands. Giving up would
 /// leave the outcome unknown. The largest command needs this long only on a host that is badly overloaded.
 const WRITE_OVERTIME_MAX: Duration = Duration::from_secs(120);
-/// Attempts that may find the connection not open yet (30 ms in all) before another replica is tried.
+/// The number of failures (30 ms of backoff in total) for which a command waits for a connection that is
+/// still opening. After that it tries another replica.
 const CONNECTING_FAILURES_MAX: u32 = 4;
 
+/// One command and the state of its attempts.
 pub(super) struct InFlight {
     shared: Arc<Shared>,
     request: Request,
-    /// For commands without a key.
+    /// The target tablet, for a command without a key.
     tablet: Option<TabletId>,
-    /// Set by the first attempt; writes keep it, because their sequence belongs to its session.
+    /// The session and presumed leader of the tablet of the last attempt. It is `None` before the first
+    /// attempt.
     state: Option<Arc<TabletState>>,
-    /// For a write that was sent, unless its tablet has no room for one.
+    /// The session of a write, assigned by its first attempt. It is `None` if the tablet has no room for a
+    /// session.
     session: Option<Arc<Session>>,
-    /// The node of the last attempt.
+    /// The server that the last attempt was meant for.
     node: NodeId,
-    /// Through which server the last attempt went, if not straight to the node.
+    /// The server that relayed the last attempt, if it was not sent directly.
     relay: Option<NodeUuid>,
-    /// The last relay did not reach the node either, so the next attempt goes without.
+    /// The last relay did not reach the leader either, so the next attempt is sent directly.
     is_relay_useless: bool,
-    /// For a read that any replica may answer, until one did not.
+    /// The staleness bound of a follower read. The first attempt takes it, so retries go to the leader.
     staleness_max_ms: Option<u32>,
-    /// The cache keeps the reply. Whether the last attempt could be tracked, the request says.
+    /// The caller wants to cache the reply. `request.is_tracked` says whether the last attempt was really
+    /// tracked.
     is_cached: bool,
-    /// When the last attempt went to any replica.
+    /// When the current attempt was sent, if it is a follower read.
     asked_any: Option<Instant>,
     began: Instant,
     deadline: Instant,
     failures: u32,
     redirections: u32,
     unknown_answers: u32,
-    /// Attempts that timed out.
+    /// The number of attempts that timed out.
     timeouts: u32,
-    /// When the server stops accepting the last attempt.
+    /// The time after which the server no longer starts the last attempt.
     start_by: Instant,
     /// An attempt has expired in the leader's queue, so further attempts may queue until the deadline.
     has_queued_too_long: bool,
     /// The last attempt timed out although its leader had just confirmed that it leads.
     is_leader_slow: bool,
-    /// Set once an attempt has timed out.
+    /// The slot for replies to earlier attempts. It is set once an attempt has timed out.
     late_reply: Option<LateReply>,
     /// An attempt got no definite reply, so the write may have been applied.
     is_ambiguous: bool,
     last_error: LastError,
     batch: Arc<ReplyBatch>,
+    /// The position of this command in `batch`.
     index: usize,
-    /// Empty unless this command is the head of a run.
+    /// The later commands of the run. It is empty unless this command is the head of a run.
     followers: Followers,
+    /// The kind of the original read, if this command is a read that a run sends through the log.
     logged_read: Option<LoggedRead>,
 }
 
-/// The last error. Formatted only when it is reported: most errors disappear with the next attempt.
+/// The error of the last attempt. It is formatted only when it is reported, because the next attempt usually
+/// succeeds.
 enum LastError {
     None,
     NoRing,
     NotAMember(NodeId),
     Net(NodeId, NetError),
-    /// On the way to a server through another one.
+    /// A network error on the connection to a relay. The fields are the intended server and the relay.
     Relay(NodeId, NodeUuid, NetError),
     NoLeader(NodeId),
     NotHere(NodeId),
@@ -106,6 +117,7 @@ enum LastError {
     BadAnswer(NodeId, String),
 }
 
+/// The next step after an attempt: finish, retry immediately, or retry after a backoff.
 enum Next {
     Done(Result<Reply, RouteError>),
     AtOnce,
@@ -169,7 +181,8 @@ impl InFlight {
         })
     }
 
-    /// Sends it to the presumed leader, or schedules a retry.
+    /// Makes one attempt. It chooses the server and sends the command, or else schedules a retry or finishes
+    /// the command.
     pub fn send(mut self: Box<Self>) {
         if let Some(outcome) = self.late_reply.as_ref().and_then(LateReply::take) {
             return self.finish(outcome);
@@ -193,7 +206,8 @@ impl InFlight {
         };
         let until = self.attempt_until();
         self.prepare(route.state, route.place.epoch, route.version);
-        // The server still gives up on it in time if it has not begun, and says so.
+        // A write without a session cannot be retried after a timeout, so wait until the deadline. The server
+        // still rejects the write if it has not started it by `start_by`.
         let until = if self.is_sent_once() { self.deadline } else { until };
         let (leader, voters) = (route.state.leader(), &route.place.voters);
         if let Some(staleness_max_ms) = self.staleness_max_ms.take() {
@@ -243,21 +257,21 @@ impl InFlight {
         }
     }
 
-    /// Only who answers on a connection of its own can tell changes there, and not in an earlier wire
-    /// version.
+    /// Asks the server to track the read if it can push invalidations. That needs a direct connection with a
+    /// recent wire version. `client` is `None` for a relayed attempt.
     fn track_by(&mut self, client: Option<&Client>) {
         let is_able = |client: &Client| client.wire_version() >= WIRE_VERSION_TRACKING;
         self.request.is_tracked = self.is_cached && client.is_some_and(is_able);
     }
 
-    /// Another server to send it through, if this node's is not reached.
+    /// Returns a server that can relay the attempt, if `self.node` is not reachable directly.
     fn detour(&mut self, view: &View, link: &Arc<Link>, voters: &[NodeId]) -> Option<Client> {
         let is_useless = std::mem::take(&mut self.is_relay_useless);
         let is_wanted = !is_useless && relay::is_wanted(link);
         is_wanted.then(|| relay::through(view, self.node, voters)).flatten()
     }
 
-    /// When this attempt times out. Also sets the time after which the server does not start it.
+    /// Returns when this attempt times out. Also sets the time after which the server must not start it.
     fn attempt_until(&mut self) -> Instant {
         let now = if self.state.is_none() { self.began } else { Instant::now() };
         let until = self.deadline.min(now + ATTEMPT_MIN.saturating_mul(1 << self.timeouts.min(10)));
@@ -266,8 +280,9 @@ impl InFlight {
         until
     }
 
-    /// Sets the fields that depend on the route. Where the tablet was split meanwhile, the new one knows the
-    /// session of the old one.
+    /// Sets the request fields that depend on the route. The first attempt also assigns the session and
+    /// sequence numbers. They stay valid after a split, because the new tablet inherits the sessions of the
+    /// old one.
     fn prepare(&mut self, state: &Arc<TabletState>, epoch: u32, version: RingVersion) {
         self.request.epoch = epoch;
         self.request.ring_version = version;
@@ -299,7 +314,7 @@ impl InFlight {
         }
     }
 
-    /// Handles a reply: finishes the command or retries it.
+    /// Decides the next step from the reply to an attempt, or from its network error.
     fn judge(&mut self, answer: Result<Frame, NetError>) -> Next {
         if let Some(outcome) = self.late_reply.as_ref().and_then(LateReply::take) {
             return Next::Done(outcome);
@@ -373,7 +388,8 @@ impl InFlight {
         Next::Later
     }
 
-    /// Goes on without a session, as the next writes to this tablet do.
+    /// Removes the session from this write and its followers, because the tablet has no room for it. Later
+    /// writes to the tablet also go without a session for a while.
     fn leave_session(&mut self) {
         self.followers.all.iter_mut().rev().for_each(|follower| follower.leave_session());
         self.state.iter().for_each(|state| state.note_crowded());
@@ -387,12 +403,13 @@ impl InFlight {
         matches!(self.request.command, Command::Write(_))
     }
 
-    /// A write without a session, which would be applied as often as it arrives.
+    /// Returns true for a write without a session. The tablet would apply every copy that arrives.
     fn is_sent_once(&self) -> bool {
         self.session.is_none() && self.is_write()
     }
 
-    /// What a replica does not answer the leader is asked for.
+    /// Handles the reply to a follower read. If the replica gave no result, the next attempt goes to the
+    /// leader.
     fn judge_any(&mut self, asked: Instant, answer: Result<Frame, NetError>) -> Next {
         if let Some(pace) = self.shared.view().as_ref().and_then(|view| view.pace(self.node)) {
             pace.note(asked.elapsed());
@@ -409,7 +426,7 @@ impl InFlight {
         }
     }
 
-    /// Whether the relay has reached the node.
+    /// Counts a relayed attempt that reached the leader. Otherwise makes the next attempt skip the relay.
     fn judge_relay(&mut self, answer: &Result<Answer, BadBody>) {
         let reached = !matches!(answer, Ok(Answer::NotLeader { .. } | Answer::Busy));
         let number = |view: Arc<View>| view.ring.node(self.node).map(|node| node.number);
@@ -436,14 +453,15 @@ impl InFlight {
         }
     }
 
-    /// The next attempt goes to another replica.
+    /// Directs the next attempt to another replica.
     fn suspect_leader(&self) {
         if let Some(state) = &self.state {
             self.shared.suspect_leader(state, self.node);
         }
     }
 
-    /// Schedules the next attempt, or gives up if the deadline comes first, or none can ever succeed.
+    /// Schedules the next attempt after a backoff. Gives up if the deadline comes first, if this node's
+    /// identity was revoked, or if a retry could apply the write twice.
     fn later(mut self: Box<Self>) {
         let is_cut_off =
             matches!(self.last_error, LastError::NoRing | LastError::Net(..) | LastError::Relay(..));
@@ -520,7 +538,8 @@ impl InFlight {
         {
             self.shared.cache.iter().for_each(|cache| cache.note_untracked());
         }
-        // What a write took away exists nowhere else.
+        // Keep the reply to a write even without room, because a value that the write removed exists nowhere
+        // else.
         let is_kept = self.is_write() && !self.request.reply_is_bounded && self.logged_read.is_none();
         self.batch.complete(self.index, outcome, is_kept);
     }

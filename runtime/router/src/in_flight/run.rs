@@ -1,11 +1,13 @@
-//! Commands that take effect in a given order. The first unanswered command is the head of the run. It makes
-//! the attempts and holds the others as its followers.
+//! Executes a run, which is a sequence of commands that must take effect in order.
 //!
-//! An attempt sends the head together with the followers that belong to the same tablet (`wire::Run`).
-//! Through a relay, or to a server before wire version 11, the head goes alone.
+//! The first unanswered command is the head of the run. It makes the attempts and holds the other commands as
+//! its followers. An attempt sends the head together with the next followers that belong to the same tablet
+//! ([`dkc_cluster::wire::Run`]). The head is sent alone through a relay, or to a server older than wire
+//! version 11.
 //!
 //! *Invariant:* every attempt begins with the head, and a leader applies a prefix of an attempt. So no
 //! command is applied before its predecessor, even if an old attempt arrives late.
+//!
 //! *Invariant:* if the head fails, its followers fail with it and are never sent again.
 
 use std::collections::VecDeque;
@@ -23,18 +25,20 @@ use crate::late_reply::{LateReplies, LateReply};
 use crate::routes::View;
 use crate::{Call, RouteError, Shared};
 
-/// The keys and values in one attempt, unless the head alone is larger. A log entry takes no more.
+/// The maximum size of the keys and values in one attempt, unless the head alone is larger. A log entry holds
+/// no more than this.
 const ATTEMPT_MAX_BYTES: usize = 4 * 1024 * 1024;
 
 /// The commands behind the head of a run.
 #[derive(Default)]
 pub(super) struct Followers {
     pub all: VecDeque<Box<InFlight>>,
-    /// How many of them the current attempt carries.
+    /// The number of followers that the current attempt carries.
     pub sent: usize,
 }
 
-/// The kind of read for which a write of a run stands (`kv::logged_read`).
+/// The kind of read that a run has converted into a write, so that it goes through the log (see
+/// [`dkc_kv::logged_read`]).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LoggedRead {
     Record,
@@ -69,7 +73,7 @@ impl InFlight {
         Some(head)
     }
 
-    /// The number of followers that can go to this server together with the head.
+    /// Returns the number of followers that can go to this server together with the head.
     pub(super) fn followers_for(&self, client: &Client, view: &View, tablet: TabletId) -> usize {
         if self.followers.all.is_empty() || client.wire_version() < WIRE_VERSION_RUNS {
             return 0;
@@ -152,14 +156,14 @@ impl InFlight {
         }
         let next = match answer_of_head {
             None => Next::AtOnce,
-            // The entry was full, and the next one takes the rest.
+            // The log entry was full. The next entry takes the remaining commands.
             Some(Answer::Busy) if last_reply.is_some() => Next::AtOnce,
             Some(answer) => head.judge_answer(Ok(answer)),
         };
         head.proceed(next);
     }
 
-    /// The deadline of a run counts from its last progress.
+    /// Restarts the deadline, because the deadline of a run counts from its last progress.
     fn renew_deadline(&mut self) {
         self.deadline = Instant::now() + self.shared.deadline();
     }
@@ -179,8 +183,8 @@ impl InFlight {
                 return;
             }
         };
-        // The last one ends first. Otherwise `answered_below` could stop inside the run, and a late attempt
-        // would skip the head and apply a follower.
+        // Complete the commands in reverse order. Otherwise `answered_below` could stop inside the run, and a
+        // late attempt would skip the head and apply a follower.
         for follower in followers.into_iter().rev() {
             let error = match &error {
                 _ if follower.may_have_happened() => follower.unknown(error.to_string()),
@@ -194,18 +198,20 @@ impl InFlight {
         self.complete(Err(error));
     }
 
-    /// Whether the reply comes from a leader that does not know how to read a record in the log.
+    /// Returns true if the reply comes from a leader that does not support reading a record through the log.
     fn is_unanswered_get(&self, reply: &Reply) -> bool {
         self.logged_read == Some(LoggedRead::Record) && logged_read::unpack(reply).is_none()
     }
 
-    /// A refusal tells the caller that no later command has started, so it can send an ordinary read.
+    /// Returns the error for such a read. A refusal tells the caller that no later command has started, so it
+    /// can send an ordinary read instead.
     fn unanswered_get(&self) -> RouteError {
         let why = "the leader does not answer reads from its log".to_owned();
         if self.is_ambiguous { self.unknown(why) } else { RouteError::Refused(why) }
     }
 
-    /// Turns the outcome of the write that stands for a read into the outcome of that read.
+    /// Converts the outcome of a logged read, which was sent as a write, into the outcome of the original
+    /// read.
     pub(super) fn outcome_of_read(&self, outcome: Outcome) -> Outcome {
         match outcome {
             Ok(reply) if self.logged_read == Some(LoggedRead::Record) => logged_read::unpack(&reply)
@@ -216,7 +222,7 @@ impl InFlight {
         }
     }
 
-    /// The receiver for the reply to the current attempt, which has timed out.
+    /// Returns the receiver for a late reply to the current attempt, which has timed out.
     pub(super) fn late_replies(&mut self) -> Box<dyn Receive> {
         let head = self.await_late_reply();
         let sent = self.followers.all.iter_mut().take(self.followers.sent);
