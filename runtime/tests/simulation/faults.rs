@@ -1,6 +1,10 @@
-//! What goes wrong during the safety phase, drawn from the seed: processes killed, hosts without power, one
-//! or all at once; processes and hosts that stand still; ways cut, both or one; slow ways, slow disks, clocks
-//! that jump, one of them by years.
+//! Injects the random faults of the safety phase:
+//!
+//! - killed processes, and power cuts of one host or of all hosts
+//! - paused processes and suspended hosts
+//! - network partitions in one or both directions
+//! - slow links and slow disks
+//! - clock jumps, including one clock that is wrong by years
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,9 +19,9 @@ use crate::cluster::{CLOCK_ERROR_MS, Cluster, Fate, Member, pick};
 use crate::operators::{OUTVOTED_MIN, outvotes_each};
 use crate::record::{IsolatedChange, Record};
 
-/// How often it is looked whether a fault begins or ends.
+/// The interval at which the loop checks whether a fault should begin or end.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Pause between two faults.
+/// The upper bound of the random pause between two faults.
 const PAUSE_MAX_MS: u64 = 1_200;
 const DOWN_MAX_MS: u64 = 2_500;
 const PAUSED_MAX_MS: u64 = 2_000;
@@ -25,10 +29,10 @@ const CUT_MAX_MS: u64 = 3_000;
 const WAY_SLOW_MAX_MS: u64 = 150;
 const DISK_SLOW_MAX_MS: u64 = 250;
 const CLOCK_JUMP_MAX_MS: u64 = 5_000;
-/// Time in which an isolated node surely has nobody who hears it.
+/// How long an isolated server gets to attempt a membership change.
 const ISOLATED_FOR: Duration = Duration::from_millis(1_500);
 
-/// How a fault ends.
+/// The action that ends a fault.
 enum Ending {
     Start(Rc<Member>),
     Resume(Rc<Member>),
@@ -36,7 +40,7 @@ enum Ending {
     FastDisk(Rc<Member>),
 }
 
-/// Makes faults until the time is up. What is broken then stays so: healing is another's work.
+/// Injects faults until the given time. Faults that are still active then are left for `healing::repair`.
 pub async fn run(cluster: &Cluster, record: &Record, until: Instant) {
     let mut due: Vec<(Instant, Ending)> = Vec::new();
     let mut next = Instant::now() + pause(PAUSE_MAX_MS);
@@ -178,7 +182,7 @@ fn cut_one_way(cluster: &Cluster, member: &Member) {
     }
 }
 
-/// From one server, which the others reach still.
+/// Partitions some clients from one server. The other servers can still reach it.
 fn cut_off_clients(member: &Member) {
     for client in CLIENTS.map(client_host).filter(|_| world().chance(60)) {
         world().network().cut(&client, member.host());
@@ -186,7 +190,7 @@ fn cut_off_clients(member: &Member) {
     }
 }
 
-/// From all servers; clients reach it still.
+/// Partitions one server from all other servers. Clients can still reach it.
 fn isolate(member: &Member, cluster: &Cluster) {
     for other in hosts_but(cluster, member) {
         world().network().cut(&other, member.host());
@@ -202,11 +206,11 @@ fn slow_ways(cluster: &Cluster, member: &Member) {
     }
 }
 
-/// Cut off from everybody it is told to send the others away (M4).
+/// Isolates a server and asks it to take another member out of service, which must fail (M4).
 async fn change_while_isolated(cluster: &Cluster, record: &Record, member: &Member) {
     let members = cluster.of_fate(Fate::Member);
     let Some(other) = pick(&members).filter(|other| other.id() != member.id()) else { return };
-    // A meta group of one voter may go on alone.
+    // A small meta group may have a quorum on this server alone.
     if member.server().is_none_or(|server| server.meta().group().voters().len() < 3) {
         return;
     }

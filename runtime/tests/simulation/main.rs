@@ -1,5 +1,8 @@
-//! Whole servers in one process, under a simulated network, disk and clock, from seeds. A seed that fails
-//! reproduces with `SEED=n tests/simulate`; `SEEDS=n tests/simulate` runs more than the gate does.
+//! Runs whole clusters in one process, on a simulated network, disk and clock.
+//!
+//! A seed determines everything in a run. `scenario` drives the run and fills a `Record`, and `checkers` then
+//! searches the record for violations. Reproduce a failing seed with `SEED=n tests/simulate`. Use `SEEDS=n
+//! tests/simulate` to change the number of seeds.
 
 mod catching_up;
 mod checkers;
@@ -33,16 +36,17 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use scenario::Run;
 
-/// Seeds of the gate.
+/// The default number of seeds.
 const SEEDS: u64 = 1_000;
-/// A run that found something is named; so many are enough to begin with.
+/// The number of failing seeds after which the test stops.
 const FAILURES_MAX: usize = 10;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|text| text.parse().ok())
 }
 
-/// Runs seeds side by side, each in a thread of its own, and gives each result to `take` until it has enough.
+/// Runs the seeds in parallel, with one thread per core. Passes each result to `take`, and stops when `take`
+/// returns false.
 pub fn run_all(
     seeds: std::ops::Range<u64>,
     mutant: Option<dkc_platform::simulation::Mutant>,
@@ -65,8 +69,8 @@ pub fn run_all(
     });
 }
 
-/// With `LOG=debug` (or any filter) beside `SEED`, what the servers say goes to stderr, with simulated time
-/// and host.
+/// Prints the servers' logs to stderr if `LOG` holds a filter, such as `LOG=debug`. Each line starts with the
+/// simulated time and the host. Use it together with `SEED`.
 fn show_log() {
     let Ok(filter) = std::env::var("LOG") else { return };
     let subscriber = tracing_subscriber::fmt()
@@ -74,7 +78,7 @@ fn show_log() {
         .with_ansi(false)
         .with_timer(SimulatedTime)
         .with_writer(std::io::stderr);
-    // A second test of this process finds it set.
+    // Another test in this process may have installed a subscriber already.
     let _ = subscriber.try_init();
 }
 

@@ -1,26 +1,31 @@
-//! Known bugs, put back one at a time: each must be noticed, or the checkers prove nothing.
+//! Activates known bugs (mutants) one at a time. The checkers must detect each of them, which shows that the
+//! checkers work.
 
 use dkc_platform::simulation::Mutant;
 use parking_lot::Mutex;
 
 use crate::{run_all, scenario};
 
-/// Seeds that a mutant may survive.
+/// The number of seeds within which a mutant must be detected.
 const SEEDS_MAX: u64 = 1_000;
-/// Characters of what was noticed.
+/// The maximum number of characters that are printed of the violations.
 const SHOWN_MAX: usize = 300;
 
-/// Seeds have not noticed these yet. They are looked for only when asked for by name, and are a gap, not a
-/// proof: a replica must leave, come back and vote while what it once acknowledged is still in doubt; and a
-/// leader must take longer to apply a split that it has committed than the others take to apply it and to
-/// elect a leader of the new tablet, while a client with the old ring map asks it. Its store is full now and
-/// then just then, and a thousand seeds were not enough. For the third, a row must be ingested between the
-/// two steps of a move of its value.
+/// The mutants that no seed has detected yet, which is a gap in the coverage. They run only when the `MUTANT`
+/// variable names them. Each needs a rare sequence of events:
+///
+/// - `DropWithoutVoteFloor`: a replica must leave, return and vote while an entry that it acknowledged is
+///   still in doubt.
+/// - `ReadWhileSplitting`: a leader must apply a committed split so slowly that the other replicas apply it
+///   and elect a leader for the new tablet first. A client with the old ring map must read from it in that
+///   window. The simulation sometimes fills the leader's store at that moment, but a thousand seeds were not
+///   enough.
+/// - `ValuesMovedOutOfTurn`: a row must be ingested between the two steps that move its value.
 const NOT_NOTICED_YET: [Mutant; 3] =
     [Mutant::DropWithoutVoteFloor, Mutant::ReadWhileSplitting, Mutant::ValuesMovedOutOfTurn];
 
-/// Each has a test of its own, which plays the one case that it takes: `leases`, `clocks`, `catching_up`,
-/// `stalls`, `put_back`, `crowded`, `pauses`.
+/// The mutants that have a dedicated test for the scenario that exposes them. The tests are in `leases`,
+/// `clocks`, `catching_up`, `stalls`, `put_back`, `crowded` and `pauses`.
 const PLAYED: [Mutant; 16] = [
     Mutant::RemovedLeaderLingers,
     Mutant::RingMapWaitsForDrops,
@@ -43,7 +48,7 @@ const PLAYED: [Mutant; 16] = [
 fn check(mutant: Mutant) {
     let caught = Mutex::new(None);
     run_all(1..SEEDS_MAX + 1, Some(mutant), |run| {
-        // What the seed shows without the mutant too is no merit.
+        // A seed that also fails without the mutant does not count as a detection.
         let is_noticed = !run.violations.is_empty() && scenario::run(run.seed, None).violations.is_empty();
         let mut caught = caught.lock();
         if is_noticed && caught.is_none() {

@@ -1,6 +1,7 @@
-//! What one run leaves behind for the checkers: what clients were told, what operators were told, what was
-//! seen of the servers while they ran, and how they stand at the end. Times are numbers of events, so that no
-//! two are equal.
+//! Defines the record of one run, which is the input of the checkers.
+//!
+//! It holds the replies to clients and operators, the observations of the running servers and the final
+//! state. Timestamps come from an event counter, so no two are equal.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,15 +26,16 @@ pub struct Record {
     pub put_backs: RefCell<Vec<PutBack>>,
     pub applied: RefCell<Vec<Applied>>,
     pub last: RefCell<Option<Last>>,
-    /// Why the servers did not come to rest after all faults had ended.
+    /// The reason why the run did not complete, for example because the cluster did not converge after the
+    /// faults.
     pub unrest: RefCell<Option<String>>,
-    /// A panic, or an end for a broken invariant, inside a server.
+    /// The message of a server that panicked or stopped because of a broken invariant.
     pub failure: RefCell<Option<String>>,
     pub counts: RefCell<BTreeMap<&'static str, u64>>,
 }
 
 impl Record {
-    /// The next moment.
+    /// Returns a new timestamp, greater than all earlier ones.
     pub fn now(&self) -> u64 {
         self.events.set(self.events.get() + 1);
         self.events.get()
@@ -44,7 +46,7 @@ impl Record {
     }
 }
 
-/// A read of a key whose values expire, or the one write of such a value.
+/// A call on a key whose values expire. Each value is written only once.
 #[derive(Debug, Clone)]
 pub struct Expiring {
     pub key: u32,
@@ -60,14 +62,14 @@ pub enum ExpiringCall {
     NotFound,
 }
 
-/// Of the counter that scripts share with plain writes.
+/// The history of the counter that both scripts and plain writes increment.
 #[derive(Debug, Default)]
 pub struct Journal {
-    /// Numbers, each with its call if that was a script.
+    /// The counter values that were returned to clients, each with its call id if a script produced it.
     pub answered: Vec<(u64, Option<u64>)>,
-    /// Messages, from one gap to the next.
+    /// The messages that the subscriber received, split at each reported gap.
     pub heard: Vec<Vec<u64>>,
-    /// Numbers and calls in the stream at the end.
+    /// The counter values and call ids in the stream at the end of the run.
     pub entries: Option<Vec<(u64, u64)>>,
 }
 
@@ -76,7 +78,7 @@ pub struct Journal {
 pub struct Pipelines {
     /// The steps of each pipeline, without the reads that failed.
     pub sent: Vec<Vec<PipelineStep>>,
-    /// The pieces of each key at the end.
+    /// The appended pieces that each key holds at the end of the run.
     pub last: BTreeMap<u32, Vec<u64>>,
 }
 
@@ -101,7 +103,7 @@ impl PipelineStep {
     }
 }
 
-/// A call on the list that is a queue.
+/// A call on the list that serves as a queue.
 #[derive(Debug, Clone)]
 pub struct Queued {
     pub begin: u64,
@@ -143,24 +145,25 @@ pub enum FlushableCall {
     NotFound {
         number: u64,
     },
-    /// Whether every tablet has answered.
+    /// A flush. `is_done` is true if every tablet has acknowledged it.
     Flushed {
         is_done: bool,
     },
     Listed(Vec<u64>),
 }
 
-/// The lock for membership operations, as one operator had it.
+/// One period in which an operator held the lock for membership operations.
 #[derive(Debug, Clone)]
 pub struct Lock {
     pub operator: u64,
-    /// When it was granted for certain, and when giving it back was asked for.
+    /// When the grant was acknowledged, and when the release was requested. The operator certainly held the
+    /// lock in between.
     pub held: (u64, u64),
-    /// When it was asked for; before that it was certainly not held.
+    /// When the lock was requested. The operator certainly did not hold it earlier.
     pub asked: u64,
 }
 
-/// A change of members that was asked of a server which nobody could hear.
+/// A membership change that was requested from an isolated server.
 #[derive(Debug, Clone)]
 pub struct IsolatedChange {
     pub node: NodeId,
@@ -168,36 +171,36 @@ pub struct IsolatedChange {
     pub is_done: bool,
 }
 
-/// What a removed node, or somebody with its name, was told.
+/// The result of an attempt to bring back a removed node or to reuse its identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Comeback {
-    /// Its UUID asked to be registered again.
+    /// The removed node's UUID was submitted for registration again.
     Registered { is_taken: bool },
-    /// Another node asked for its id.
+    /// A new node asked for the removed node's id.
     IdAskedFor { is_taken: bool },
-    /// It was started with its old disk, and servers that know of its removal were connected to it.
+    /// The removed node was started with its old disk, and connected to a server that knows of the removal.
     Connected { to: NodeId },
-    /// It led a tablet in the eyes of a member at the end.
+    /// At the end of the run, a member regarded the removed node as the leader of a tablet.
     Leads { tablet: TabletId, in_the_eyes_of: NodeId },
 }
 
-/// A server started with an older copy of its disk.
+/// The start of a server whose disk was rolled back to an older image.
 #[derive(Debug, Clone)]
 pub struct PutBack {
     pub node: NodeId,
-    /// The copy lacks what another server had time to remember.
+    /// The image lacks synced writes that another server, the witness, has had time to learn about.
     pub has_forgotten: bool,
-    /// The copy has all that was there last.
+    /// The image has all the writes that the disk had synced before the rollback.
     pub has_lost_nothing: bool,
-    /// That server was there all the time.
+    /// The witness kept running the whole time.
     pub is_witnessed: bool,
-    /// It ended by itself.
+    /// The server refused to run and stopped itself.
     pub is_refused: bool,
-    /// Its log has another vote or another last entry.
+    /// The server's vote or last log entry has changed since it started from the image.
     pub has_promised: bool,
 }
 
-/// A replica that was given a vote, and whether it had anything of the tablet then.
+/// A replica that became a voter, and whether it had any data of the tablet at that moment.
 #[derive(Debug, Clone)]
 pub struct Newcomer {
     pub tablet: TabletId,
@@ -205,10 +208,10 @@ pub struct Newcomer {
     pub has_state: bool,
 }
 
-/// How everything stands after healing.
+/// The state of the cluster after all faults were repaired.
 #[derive(Debug, Clone, Default)]
 pub struct Last {
-    /// Of each tablet: its replicas with applied index and state.
+    /// The replicas of each tablet.
     pub tablets: BTreeMap<TabletId, Vec<Replica>>,
     pub replicas_wanted: usize,
     pub meta: Vec<Replica>,
@@ -219,7 +222,7 @@ pub struct Replica {
     pub node: NodeId,
     pub applied: u64,
     pub state_hash: u64,
-    /// Listed in the ring map.
+    /// Whether the ring map lists this replica.
     pub is_listed: bool,
     /// How far the clock of a tablet's log is ahead of the true time.
     pub clock_ahead_ms: i64,

@@ -1,5 +1,8 @@
-//! One run: a cluster is founded, clients work, faults and operators do their worst for a while, then
-//! everything is repaired and must come to rest; at last everything is read again.
+//! Runs the simulation for one seed.
+//!
+//! It bootstraps a cluster and starts clients. During the safety phase, it injects faults and operators
+//! change the cluster. It then repairs all faults, waits for the cluster to converge and reads all data
+//! again.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,33 +21,34 @@ use crate::cluster::Cluster;
 use crate::record::{Newcomer, Record};
 use crate::{faults, healing, operators, put_back};
 
-/// How long the safety phase lasts, in simulated milliseconds.
+/// The minimum length of the safety phase, in simulated milliseconds. The seed adds up to `SAFETY_MORE_MS`.
 const SAFETY_MIN_MS: u64 = 5_000;
 const SAFETY_MORE_MS: u64 = 6_000;
-/// Clients go on for a while after healing, so that what was in doubt is looked at.
+/// How long clients keep working after the repair, so that they observe the writes with unknown outcomes.
 const AFTERWARDS: Duration = Duration::from_millis(1_500);
-/// The servers are looked at so often for what clients cannot see.
+/// The interval at which `observe` inspects the servers.
 const OBSERVE: Duration = Duration::from_millis(10);
-/// Each so many worlds have two regions, up to so far from each other.
+/// One in this many seeds has two regions, with a round-trip time of up to `FARTHEST_MS` between them.
 const REGIONS_EVERY: u64 = 8;
-/// One world of so many has scripts, a stream and messages.
+/// One in this many seeds also uses scripts, a stream and publish/subscribe.
 const SCRIPTS_EVERY: u64 = 3;
-/// One world of so many has pipelines.
+/// One in this many seeds also uses pipelines.
 const PIPELINES_EVERY: u64 = 4;
 const FARTHEST_MS: u64 = 200;
-/// A founding that takes longer has failed.
+/// The timeout for bootstrapping the cluster.
 const FOUND_MAX: Duration = Duration::from_secs(30);
 
-/// What a run came to.
+/// The result of simulating one seed.
 pub struct Run {
     pub seed: u64,
     pub violations: Vec<String>,
     pub counts: BTreeMap<&'static str, u64>,
-    /// Of all that was told to anybody: two runs of a seed agree in it.
+    /// A hash of the clients' history and the final state. Two runs of the same seed must have the same
+    /// digest.
     pub digest: u64,
 }
 
-/// Runs one seed, with a known bug put back or none.
+/// Runs one seed. `mutant` optionally activates a known bug.
 pub fn run(seed: u64, mutant: Option<Mutant>) -> Run {
     set_active(mutant);
     observe::take_applied();
@@ -112,7 +116,7 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
     if has_scripts { work.read_journal(&clients[0]).await } else { Ok(()) }
 }
 
-/// The safety phase, then healing.
+/// Runs the safety phase and then repairs all faults.
 async fn ordeal(cluster: &Cluster, record: &Record) -> Result<(), String> {
     let until = Instant::now() + Duration::from_millis(SAFETY_MIN_MS + world().draw(SAFETY_MORE_MS));
     tokio::join!(
@@ -145,9 +149,10 @@ async fn finish(cluster: &Cluster, record: &Record, work: &Clients, client: &Cli
     Ok(())
 }
 
-/// Looks at what clients cannot see: who gets a vote, and with what in hand.
+/// Records each replica that becomes a voter, and whether it has any data at that moment. Clients cannot
+/// observe this.
 async fn observe(cluster: &Cluster, record: &Record, is_observed: &Cell<bool>) {
-    // The newest term in which anybody led the tablet, and its voters then.
+    // For each tablet, the newest term that had a leader, and the voters in that term.
     let mut known: BTreeMap<TabletId, (u64, BTreeSet<NodeId>)> = BTreeMap::new();
     while is_observed.get() {
         tokio::time::sleep(OBSERVE).await;
@@ -156,7 +161,7 @@ async fn observe(cluster: &Cluster, record: &Record, is_observed: &Cell<bool>) {
                 let Some(tablet) = group.id.tablet().filter(|_| group.is_leader()) else { continue };
                 let (term, voters) = (group.progress().term, group.voters());
                 let (newest, before) = known.entry(tablet).or_insert_with(|| (term, voters.clone()));
-                // One that stood still believes that it leads, with voters of long ago.
+                // A server that was paused may still believe that it leads, with an outdated set of voters.
                 if term < *newest {
                     continue;
                 }
@@ -172,7 +177,7 @@ async fn observe(cluster: &Cluster, record: &Record, is_observed: &Cell<bool>) {
 
 fn look_at_newcomer(cluster: &Cluster, record: &Record, tablet: TabletId, node: NodeId) {
     let member = cluster.running().into_iter().find(|member| member.id() == node);
-    // One that does not run cannot be asked; that case has a rule of its own in the driver.
+    // A server that is down cannot be inspected. The merge driver has a separate rule for that case.
     let Some(member) = member else { return };
     let disk = world().disk(member.host());
     let has_state = {

@@ -1,5 +1,5 @@
-//! What scripts decode with `cjson`, `cmsgpack` and `struct`: any bytes are refused by an error of the
-//! script, or give a value that is written and read the same again.
+//! Fuzzes the Lua libraries `cjson`, `cmsgpack` and `struct`. Any input must either decode or raise a Lua
+//! error. A decoded JSON string must survive a round trip through both encoders.
 
 #![no_main]
 

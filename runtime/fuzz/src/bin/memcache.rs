@@ -1,12 +1,12 @@
-//! What a client of memcached sends: the same answers in whatever pieces it comes, from two replicas that
-//! stay the same.
+//! Fuzzes the memcached protocols. The replies must not depend on how the input is split into chunks, and two
+//! replicas must stay identical.
 
 #![no_main]
 
 use dkc_memcache::testing::Server;
 use libfuzzer_sys::fuzz_target;
 
-/// So that some records expire.
+/// The step of the simulated clock. It is large enough for some records to expire.
 const STEP_MS: u64 = 10;
 
 fuzz_target!(|data: &[u8]| {

@@ -1,5 +1,5 @@
-//! What a client of Redis sends: the same commands in whatever pieces it comes, carried out by a tablet and
-//! answered.
+//! Fuzzes the Redis protocol. The parsed commands must not depend on how the input is split into chunks. A
+//! tablet then executes the commands, and the replies are encoded.
 
 #![no_main]
 
@@ -14,7 +14,7 @@ use dkc_tablet::testing::Replicas;
 use libfuzzer_sys::fuzz_target;
 
 const VALUE_MAX_BYTES: usize = 4096;
-/// So that some records expire.
+/// The step of the simulated clock. It is large enough for some records to expire.
 const STEP_MS: u64 = 10;
 
 fuzz_target!(|data: &[u8]| {
@@ -24,7 +24,8 @@ fuzz_target!(|data: &[u8]| {
     let (mut replicas, mut out) = (Replicas::new(STEP_MS), BytesMut::new());
     for (seed, found) in (1..).zip(whole) {
         let Parsed::Command(words) = found else { continue };
-        // As rules, the words give a user that is stored and read back the same.
+        // If the words are valid ACL rules, the resulting user must survive a round trip through its text
+        // form.
         if let Ok(user) = User::of_text("").with(words.iter().filter_map(|word| str::from_utf8(word).ok())) {
             assert_eq!(User::of_text(&user.to_string()).to_string(), user.to_string());
         }
@@ -42,7 +43,7 @@ fuzz_target!(|data: &[u8]| {
     replicas.end();
 });
 
-/// `None` where a slave answers `CROSSSLOT`.
+/// Converts an operation into a command. Returns `None` if a slave would answer `CROSSSLOT`.
 fn command(operation: Operation) -> Option<Command> {
     let namespace = Namespace::default();
     let slot = |key: &Bytes| slot_of(&namespace, key);

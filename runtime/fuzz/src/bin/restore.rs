@@ -1,5 +1,5 @@
-//! The payload of `RESTORE`, which a client chooses freely, and the file of a `SAVE`.
-//! What is made of it is written again as `DUMP` would, and read the same.
+//! Fuzzes the decoders for RDB files and for the payload of `RESTORE`, which a client controls. A decoded
+//! payload must survive a round trip through the `DUMP` encoding.
 
 #![no_main]
 
@@ -8,7 +8,7 @@ use dkc_kv::rdb::file::SaveFile;
 use dkc_kv::rdb::{decode, decode_any, decode_libraries, encode};
 use libfuzzer_sys::fuzz_target;
 
-/// Version 10, and no checksum, which Redis allows.
+/// A payload footer with RDB version 10 and no checksum, which Redis allows.
 const FOOTER: [u8; 10] = [10, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
 fuzz_target!(|data: &[u8]| {
@@ -20,7 +20,7 @@ fuzz_target!(|data: &[u8]| {
     let payload = Bytes::from([data, &FOOTER].concat());
     drop((decode_any(&payload), decode_libraries(&payload)));
     if let Ok(content) = decode(&payload) {
-        // Compared as text: a score may be no number.
+        // Compare as text, because a score may be NaN.
         let again = decode(&encode(&content)).expect("what was written here");
         assert_eq!(format!("{again:?}"), format!("{content:?}"));
     }

@@ -1,4 +1,5 @@
-//! What comes in at a node's port after the handshake: frames in any pieces, and bodies of every kind.
+//! Fuzzes the input of the node port after the handshake. The frames must not depend on how the input is
+//! split into chunks, and no body decoder may panic.
 
 #![no_main]
 
@@ -36,7 +37,7 @@ fn frames<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> Vec<Frame> {
     all
 }
 
-/// As each kind of body; what is understood is written and read again.
+/// Decodes the bytes as every kind of body. Valid requests and answers must survive a round trip.
 fn read(body: Bytes) {
     if let Ok(request) = Request::decode(body.clone()) {
         let mut out = BytesMut::new();

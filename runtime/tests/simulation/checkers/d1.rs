@@ -1,4 +1,4 @@
-//! D1: an acknowledged write survives whatever happens to processes and hosts.
+//! Checks D1: an acknowledged write survives crashes and power cuts.
 
 use dkc_history::{Kind, Report};
 

@@ -1,5 +1,5 @@
-//! D4: a server whose disk was put back from an older copy neither votes nor acknowledges while somebody who
-//! remembers more is there; and one that lacks nothing is not refused.
+//! Checks D4: a server whose disk was rolled back neither votes nor acknowledges while another server
+//! remembers its newer state. A server whose disk lacks nothing must not be refused.
 
 use dkc_history::Report;
 

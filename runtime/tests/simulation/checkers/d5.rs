@@ -1,5 +1,5 @@
-//! D5: rows, applied index, sessions and clock advance together. Replicas that applied the same are the same,
-//! bit by bit, whatever power cuts each of them saw.
+//! Checks D5: rows, applied index, sessions and clock advance together. Replicas with the same applied index
+//! must have identical state, regardless of power cuts.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! F1: a flush that was answered has removed what was stored before it, and nothing else has; a listing names
-//! every key that was there all the time.
+//! Checks F1: an acknowledged flush removes all keys that were stored before it, and keys disappear only
+//! through a flush. A listing must contain every key that existed throughout the call.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ fn check_call(call: &Flushable, calls: &[Flushable]) -> Vec<String> {
     }
 }
 
-/// What was certainly stored: number, value, call.
+/// Returns the key number, value and call of each acknowledged write.
 fn stored(calls: &[Flushable]) -> impl Iterator<Item = (u64, u64, &Flushable)> {
     calls.iter().filter_map(|call| match call.what {
         FlushableCall::Stored { number, value } => Some((number, value, call)),
@@ -41,8 +41,8 @@ fn stored(calls: &[Flushable]) -> impl Iterator<Item = (u64, u64, &Flushable)> {
     })
 }
 
-/// A value of the key that was stored before the call began, and that no flush can have removed before the
-/// call ended.
+/// Returns a value of the key that was stored before the call `at` began, if no flush can have removed it
+/// before that call ended.
 fn surely_there(number: u64, at: &Flushable, calls: &[Flushable]) -> Option<u64> {
     let may_remove = |store: &Flushable| {
         calls.iter().any(|flush| match flush.what {
@@ -65,7 +65,7 @@ fn found(number: u64, value: u64, at: &Flushable, calls: &[Flushable]) -> Vec<St
     if !is_tried {
         return vec![format!("key {number} has {value} at {}, which nobody stored", at.end)];
     }
-    // A store of unknown outcome may be carried out at any time.
+    // A write with an unknown outcome may take effect at any time.
     let Some((_, _, store)) = stored(calls).find(|(_, stored, _)| *stored == value) else {
         return Vec::new();
     };

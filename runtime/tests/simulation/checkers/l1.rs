@@ -1,4 +1,4 @@
-//! L1: every operation on a key takes effect at one moment between its call and its answer.
+//! Checks L1: every operation on a key takes effect at one moment between its call and its reply.
 
 use dkc_history::{Kind, Report};
 
@@ -11,7 +11,7 @@ pub fn check(_: &Record, report: &Report) -> Vec<String> {
         &[Kind::NoOrder, Kind::FromNowhere, Kind::Resurrected, Kind::RefusedHappened],
         |_| true,
     );
-    // What cannot be decided proves nothing, so that a run may not hide behind it.
+    // An undecided history counts as a violation, because it could hide a real one.
     found.extend(report.undecided.iter().map(|(key, why)| format!("key {key} is undecided: {why}")));
     found
 }

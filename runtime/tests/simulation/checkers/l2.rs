@@ -1,4 +1,4 @@
-//! L2: reads never go back in time, for one client and across clients.
+//! Checks L2: reads never go back in time, neither for one client nor across clients.
 
 use dkc_history::{Kind, Report};
 

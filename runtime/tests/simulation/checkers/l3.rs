@@ -1,4 +1,4 @@
-//! L3: one version accepts one cas.
+//! Checks L3: at most one `cas` succeeds for each version of a key.
 
 use dkc_history::{Kind, Report};
 

@@ -1,4 +1,5 @@
-//! L4: a counter ends as the sum of the acknowledged increments and some of the unknown ones.
+//! Checks L4: a counter's final value is the sum of all acknowledged increments and some of the increments
+//! with unknown outcomes.
 
 use dkc_history::{Call, Outcome, Report};
 
@@ -6,7 +7,7 @@ use crate::clients::COUNTERS;
 use crate::record::Record;
 
 pub fn check(record: &Record, _: &Report) -> Vec<String> {
-    // Without a quiet end there is no last word.
+    // If the cluster did not converge, there is no final value to check.
     if record.last.borrow().is_none() {
         return Vec::new();
     }
@@ -26,7 +27,7 @@ fn check_counter(record: &Record, key: u32) -> Option<String> {
     };
     let known = sum(|outcome| matches!(outcome, Outcome::Done(dkc_history::Reply::Number(_))));
     let unknown = sum(|outcome| *outcome == Outcome::Unknown);
-    // The last word is the read after healing, when everything had ended.
+    // The final value comes from the last read, after all faults and writes had ended.
     let last =
         of_key().filter(|operation| operation.call == Call::Get).max_by_key(|operation| operation.begin)?;
     let value = number(&last.outcome)?;

@@ -1,5 +1,5 @@
-//! M1: whatever membership operations and faults there were, once they end every tablet has its full replica
-//! count, all replicas are alike, and nobody else holds one.
+//! Checks M1: once all faults and membership operations have ended, the cluster converges. Every tablet has
+//! its full number of replicas, and no other server holds a copy.
 
 use dkc_history::Report;
 

@@ -1,4 +1,5 @@
-//! M2: one membership operation at a time. While one operator certainly has the lock, no other gets it.
+//! Checks M2: only one membership operation runs at a time. While one operator certainly holds the lock, no
+//! other operator gets it.
 
 use dkc_history::Report;
 

@@ -1,5 +1,4 @@
-//! M3: no zombies. A removed node is refused for ever, by whichever name it comes, and its id is never given
-//! away.
+//! Checks M3: a removed node is refused permanently, and neither its UUID nor its node id is reused.
 
 use dkc_history::Report;
 

@@ -1,4 +1,4 @@
-//! M4: a server that nobody hears changes no members; it does not become a cluster of one.
+//! Checks M4: an isolated server cannot change the membership, so it cannot become a cluster of its own.
 
 use dkc_history::Report;
 

@@ -1,5 +1,5 @@
-//! M5: the ring version is checked where a write is applied. After a batch of one epoch has been carried out,
-//! none of an older epoch is.
+//! Checks M5: a tablet checks the epoch of a write when it applies the write. After a batch of one epoch, it
+//! executes no batch of an older epoch.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! M6: a replacement has caught up before anything is removed. No replica gets a vote while it has nothing.
+//! Checks M6: a replacement catches up before a replica is removed. The check is that no empty replica
+//! becomes a voter.
 
 use dkc_history::Report;
 

@@ -1,4 +1,5 @@
-//! One file for each property. Each is a pure function of the record of a run: what was violated, in words.
+//! Checks the record of a run against the guarantees, with one module for each label. Each checker is a pure
+//! function that returns descriptions of the violations.
 
 mod d1;
 mod d4;
@@ -52,7 +53,7 @@ const CHECKS: [(&str, Check); 21] = [
     ("X1", x1::check),
 ];
 
-/// Everything that a run violates, with the property's name before it.
+/// Returns all violations of a run, each prefixed with the label of its guarantee.
 pub fn violations(record: &Record) -> Vec<String> {
     let report = dkc_history::check(&record.history.borrow());
     let mut found: Vec<String> =
@@ -63,7 +64,7 @@ pub fn violations(record: &Record) -> Vec<String> {
     found
 }
 
-/// The contradictions of these kinds in the keys that `is_meant`.
+/// Returns the history checker's violations of the given kinds, for the keys that `is_meant` selects.
 fn of_kinds(report: &Report, kinds: &[Kind], is_meant: impl Fn(u32) -> bool) -> Vec<String> {
     let meant = report.violations.iter().filter(|one| kinds.contains(&one.kind) && is_meant(one.key));
     meant.map(ToString::to_string).collect()

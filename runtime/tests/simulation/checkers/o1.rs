@@ -1,5 +1,5 @@
-//! O1: the writes of a run take effect in their order, each at most once, and none without its predecessors.
-//! A read of a run sees all earlier writes of that run and no later one.
+//! Checks O1: the writes of a run take effect in order, each at most once, and none without its predecessors.
+//! A read in a run sees all earlier writes of that run and no later one.
 
 use std::collections::BTreeMap;
 

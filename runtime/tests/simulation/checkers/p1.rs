@@ -1,5 +1,5 @@
-//! P1: between two gaps that it is told, a listener hears every message that was committed, once and in
-//! order, and no other.
+//! Checks P1: between two reported gaps, a subscriber receives exactly the committed messages, once each and
+//! in order.
 
 use dkc_history::Report;
 

@@ -1,5 +1,5 @@
-//! Q1: of a list that grows at its right and shrinks at its left, every value is popped once at most, none is
-//! lost, and they come in the order in which they were pushed.
+//! Checks Q1: in a list that is used as a queue, every value is popped at most once, no value is lost, and
+//! values are popped in the order of their pushes.
 
 use std::collections::BTreeSet;
 
@@ -56,7 +56,8 @@ fn unknown_values(calls: &[Queued]) -> Vec<String> {
         .collect()
 }
 
-/// `first` was pushed before `second`, so it is popped first, and stands before it.
+/// Finds values that overtook each other. If `first` was pushed before `second`, it must be popped first and
+/// must precede `second` in the list.
 fn out_of_order(calls: &[Queued]) -> Vec<String> {
     let mut found = Vec::new();
     for (first, push) in pushed(calls) {
@@ -81,8 +82,8 @@ fn out_of_order(calls: &[Queued]) -> Vec<String> {
     found
 }
 
-/// What was pushed and is not there must have been popped; each pop of unknown outcome has popped one at
-/// most.
+/// Finds lost values. A pushed value that is missing must have been popped. Each pop with an unknown outcome
+/// explains at most one missing value.
 fn lost(calls: &[Queued]) -> Vec<String> {
     let check = |values: &Vec<u64>, at: &Queued| {
         let begun: Vec<&Queued> = calls.iter().filter(|call| call.begin < at.end).collect();

@@ -1,5 +1,5 @@
-//! S1: a script is atomic and runs once. No number is counted twice, and the stream has each call that was
-//! answered, once and in order.
+//! Checks S1: a script is atomic and runs once. No counter value is returned twice, and the stream contains
+//! each answered script call once and in order.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! T1: a value that was reported expired never comes back.
+//! Checks T1: a value that a read has reported as expired never comes back.
 
 use dkc_history::Report;
 

@@ -1,10 +1,10 @@
-//! T2: the clock of one server moves no tablet's for good.
+//! Checks T2: one server's wrong clock does not permanently advance the clock of a tablet.
 
 use dkc_history::Report;
 
 use crate::record::Record;
 
-/// More than all clocks that are merely inexact can do together.
+/// The allowed lead of a tablet's clock. It exceeds the combined effect of all small clock jumps.
 const AHEAD_MAX_MS: i64 = 60_000;
 
 pub fn check(record: &Record, _: &Report) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! X1: a write that is sent again takes effect once.
+//! Checks X1: a retried write takes effect only once.
 
 use dkc_history::{Kind, Report};
 
