@@ -4,7 +4,7 @@
 mod metrics;
 mod status;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -130,26 +130,7 @@ impl Server {
         let clock = Arc::new(AgreedClock::default());
         let clocks = Arc::new(Clocks::new(clock.clone(), transport.clone()));
         let measuring = Measuring::new(local.clone(), disk.clone(), transport.clone(), clock.clone());
-        #[cfg(debug_assertions)]
-        dkc_raft::injected::look_in(&directory);
-        let skipped = SkippedEntries::open(&directory).map_err(|source| StorageError::Io {
-            step: "list the skipped entries in",
-            path: directory.clone(),
-            source,
-        })?;
-        let context = GroupContext {
-            node: local.id(),
-            transport: transport.clone(),
-            parameters: local.parameters(),
-            tuning: local.tuning().clone(),
-            write_latency: local.write_latency().clone(),
-            ring_version: ring.version_source(),
-            takes_part: takes_part.subscribe(),
-            began,
-            clock,
-            standstill: Arc::new(Standstill::default()),
-            skipped: Arc::new(skipped),
-        };
+        let context = group_context(&directory, &local, &ring, &transport, &takes_part, began, clock)?;
         let standing = Standing::new(
             local.clone(),
             disk.clone(),
@@ -158,9 +139,7 @@ impl Server {
             clocks.clone(),
             takes_part,
         );
-        let (store, log) = (disk.store().clone(), disk.log().clone());
-        let meta = Arc::new(MetaGroup::open(&context, &store, &log).await?);
-        let replicas = Arc::new(Replicas::new(context, log, store, meta.group().clone()));
+        let (meta, replicas) = open_meta_group(context, &disk).await?;
         let liveness = Arc::new(Liveness::new(local.id(), transport.clone()));
         let leadership =
             Leadership::new(ring.clone(), liveness.clone(), replicas.clone(), disk.clone(), stopped);
@@ -414,4 +393,48 @@ fn open_transport(local: &Arc<LocalNode>, ring: &Arc<KnownRing>, tls: Arc<Tls>) 
     transport.set_moved(&local.config().moved);
     transport.set_targets(targets(local.config(), None, local.id()));
     Arc::new(transport)
+}
+
+/// Builds the context that all Raft groups of this server share. Reads the list of skipped entries from
+/// `directory`.
+fn group_context(
+    directory: &Path,
+    local: &LocalNode,
+    ring: &KnownRing,
+    transport: &Arc<Transport>,
+    takes_part: &watch::Sender<bool>,
+    began: Instant,
+    clock: Arc<AgreedClock>,
+) -> Result<GroupContext, StorageError> {
+    #[cfg(debug_assertions)]
+    dkc_raft::injected::look_in(directory);
+    let skipped = SkippedEntries::open(directory).map_err(|source| StorageError::Io {
+        step: "list the skipped entries in",
+        path: directory.to_owned(),
+        source,
+    })?;
+    Ok(GroupContext {
+        node: local.id(),
+        transport: transport.clone(),
+        parameters: local.parameters(),
+        tuning: local.tuning().clone(),
+        write_latency: local.write_latency().clone(),
+        ring_version: ring.version_source(),
+        takes_part: takes_part.subscribe(),
+        began,
+        clock,
+        standstill: Arc::new(Standstill::default()),
+        skipped: Arc::new(skipped),
+    })
+}
+
+/// Opens the meta group, and creates the set of replicas with it. The tablets are opened later.
+async fn open_meta_group(
+    context: GroupContext,
+    disk: &Disk,
+) -> Result<(Arc<MetaGroup>, Arc<Replicas>), ReplicaError> {
+    let (store, log) = (disk.store().clone(), disk.log().clone());
+    let meta = Arc::new(MetaGroup::open(&context, &store, &log).await?);
+    let replicas = Arc::new(Replicas::new(context, log, store, meta.group().clone()));
+    Ok((meta, replicas))
 }
