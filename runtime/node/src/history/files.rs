@@ -12,8 +12,7 @@ use dkc_cluster::control::Sample;
 /// The current file. The number in its name is the format version.
 const NEWER: &str = "history-1.jsonl";
 const OLDER: &str = "history-1.old.jsonl";
-/// The size at which the current file is rotated. It holds one day of 2 kB samples, and a busy server's
-/// samples are smaller than that.
+/// The size at which the current file is rotated. It holds one day of samples of up to 2 kB each.
 const FILE_MAX_BYTES: u64 = 3 << 20;
 
 pub fn append(directory: &Path, sample: &Sample) -> io::Result<()> {
