@@ -1,7 +1,7 @@
 //! Reads the head of an HTTP/1.1 request.
 //!
-//! The metrics port, the download of the program and `dkc web` share this reader. Each of them answers only a few
-//! fixed paths, so a full HTTP server would be the largest dependency of the daemon for little gain.
+//! The metrics port, the download of the program and `dkc web` share this reader. Each of them answers only a
+//! few fixed paths, so a full HTTP server would be the largest dependency of the daemon for little gain.
 
 use std::collections::BTreeMap;
 
