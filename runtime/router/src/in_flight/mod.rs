@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::batch::ReplyBatch;
 use crate::late_reply::LateReply;
-use crate::routes::View;
+use crate::routes::{Route, View};
 use crate::session::{Session, TabletState};
 use crate::{Call, RouteError, Shared, TOO_SLOW, nearest_replica, relay};
 
@@ -187,41 +187,60 @@ impl InFlight {
         if let Some(outcome) = self.late_reply.as_ref().and_then(LateReply::take) {
             return self.finish(outcome);
         }
-        let shared = self.shared.clone();
-        let Some(view) = shared.view() else {
-            shared.ask_for_first_ring();
+        let Some(view) = self.shared.view() else {
+            self.shared.ask_for_first_ring();
             self.last_error = LastError::NoRing;
             return self.later();
         };
-        let route = match (self.request.command.key(), self.tablet) {
-            (Some(key), _) => view.of_key(key),
-            (None, Some(tablet)) => match view.of_tablet(tablet) {
-                Some(route) => route,
-                None => return self.finish(Err(RouteError::Refused(format!("there is no tablet {tablet}")))),
-            },
-            (None, None) => {
-                return self
-                    .finish(Err(RouteError::Refused("the command names neither key nor tablet".into())));
-            }
+        let route = match self.find_route(&view) {
+            Ok(route) => route,
+            Err(error) => return self.finish(Err(error)),
         };
         let until = self.attempt_until();
         self.prepare(route.state, route.place.epoch, route.version);
         // A write without a session cannot be retried after a timeout, so wait until the deadline. The server
         // still rejects the write if it has not started it by `start_by`.
         let until = if self.is_sent_once() { self.deadline } else { until };
-        let (leader, voters) = (route.state.leader(), &route.place.voters);
         if let Some(staleness_max_ms) = self.staleness_max_ms.take() {
-            let reads = shared.reads_any.fetch_add(1, Ordering::Relaxed);
-            if let Some((node, client)) = nearest_replica::choose(&view, voters, reads) {
+            let reads = self.shared.reads_any.fetch_add(1, Ordering::Relaxed);
+            if let Some((node, client)) = nearest_replica::choose(&view, &route.place.voters, reads) {
                 self.node = node;
-                self.asked_any = Some(Instant::now());
-                self.track_by(Some(&client));
-                let group = route.place.tablet.group();
-                return client.submit_held(Kind::ReadAny, group, until, self, |held, out| {
-                    ReadAny::encode(staleness_max_ms, &held.request, out);
-                });
+                return self.send_follower_read(&client, route.place.tablet, until, staleness_max_ms);
             }
         }
+        self.send_to_leader(&view, &route, until);
+    }
+
+    /// Returns the route to the tablet of the command's key, or to the tablet that the call names.
+    fn find_route<'v>(&self, view: &'v View) -> Result<Route<'v>, RouteError> {
+        match (self.request.command.key(), self.tablet) {
+            (Some(key), _) => Ok(view.of_key(key)),
+            (None, Some(tablet)) => view
+                .of_tablet(tablet)
+                .ok_or_else(|| RouteError::Refused(format!("there is no tablet {tablet}"))),
+            (None, None) => Err(RouteError::Refused("the command names neither key nor tablet".into())),
+        }
+    }
+
+    /// Sends a read that the replica behind `client` may answer even if it does not lead.
+    fn send_follower_read(
+        mut self: Box<Self>,
+        client: &Client,
+        tablet: TabletId,
+        until: Instant,
+        staleness_max_ms: u32,
+    ) {
+        self.asked_any = Some(Instant::now());
+        self.track_by(Some(client));
+        client.submit_held(Kind::ReadAny, tablet.group(), until, self, |held, out| {
+            ReadAny::encode(staleness_max_ms, &held.request, out);
+        });
+    }
+
+    /// Sends the command to the presumed leader, directly or through a relay. Schedules a retry if neither
+    /// is possible now.
+    fn send_to_leader(mut self: Box<Self>, view: &View, route: &Route<'_>, until: Instant) {
+        let (leader, voters) = (route.state.leader(), &route.place.voters);
         self.node = leader;
         let Some(link) = view.use_link(leader) else {
             self.last_error = LastError::NotAMember(leader);
@@ -229,7 +248,7 @@ impl InFlight {
             return self.later();
         };
         let group = route.place.tablet.group();
-        if let Some(client) = self.detour(&view, link, voters) {
+        if let Some(client) = self.detour(view, link, voters) {
             self.relay = Some(client.peer().node);
             self.track_by(None);
             return client.submit_held(Kind::Relay, group, until, self, |held, out| {
@@ -240,7 +259,7 @@ impl InFlight {
         match link.current() {
             Ok(client) => {
                 self.track_by(Some(&client));
-                if let count @ 1.. = self.followers_for(&client, &view, route.place.tablet) {
+                if let count @ 1.. = self.followers_for(&client, view, route.place.tablet) {
                     return self.submit_run(&client, group, until, count);
                 }
                 client.submit_held(Kind::Request, group, until, self, |held, out| {
