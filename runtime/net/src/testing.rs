@@ -4,7 +4,7 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, NodeId, NodeUuid, RingVersion};
@@ -19,12 +19,23 @@ use uuid::Uuid;
 use crate::tls::{Alpn, Tls};
 use crate::{Admit, Identity, NodeRole, Peer, Target};
 
-/// An address of the loopback network that no other test gets: a port alone may be another's as soon as it is
-/// free.
+/// The first IP address for `free_address`. Other tests use only addresses below it.
+const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 128, 0, 0);
+/// The number of addresses up to, but not including, the broadcast address 127.255.255.255.
+const ADDRESSES: u32 = (1 << 23) - 1;
+/// The size of each process's block of addresses. A process that needs more continues into the next block.
+const ADDRESSES_PER_PROCESS: u32 = 256;
+
+/// Returns a free port on a loopback IP address that is reserved for the caller.
+///
+/// A free port alone is not enough, because another test could take it before the caller binds it. So each
+/// call uses a new IP address, from a block that the process id selects.
 pub fn free_address() -> SocketAddr {
-    static LAST: AtomicU16 = AtomicU16::new(0);
-    let [high, low] = LAST.fetch_add(1, Ordering::Relaxed).to_be_bytes();
-    TcpListener::bind((Ipv4Addr::new(127, 1, high, low), 0)).unwrap().local_addr().unwrap()
+    static CALLS: AtomicU32 = AtomicU32::new(0);
+    let block = std::process::id().wrapping_mul(ADDRESSES_PER_PROCESS);
+    let offset = block.wrapping_add(CALLS.fetch_add(1, Ordering::Relaxed)) % ADDRESSES;
+    let ip = Ipv4Addr::from(u32::from(FIRST_ADDRESS) + offset);
+    TcpListener::bind((ip, 0)).unwrap().local_addr().unwrap()
 }
 
 pub struct Authority {
