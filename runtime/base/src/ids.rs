@@ -1,5 +1,5 @@
-//! Names and numbers that everything else is built from. Each type can only be made through a check, so
-//! that holding one is the proof that it is well formed.
+//! Defines the names, addresses and ids of a cluster. Names and hosts can only be created by parsing, so
+//! every value of these types is well formed.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -9,24 +9,25 @@ use std::sync::{Arc, LazyLock};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Longest cluster or namespace name, so that a name fits into a file name, a unit name and a certificate.
+/// The maximum length of a cluster or namespace name. A name must fit into a file name, a systemd unit name
+/// and a certificate.
 pub const NAME_MAX_BYTES: usize = 48;
-/// The namespace of clients that name none.
+/// The namespace of clients that do not specify one.
 pub const DEFAULT_NAMESPACE: &str = "default";
-/// Longest host name (RFC 1123).
+/// The maximum length of a host name (RFC 1123).
 pub const HOST_MAX_BYTES: usize = 253;
-/// The node port when an address names none.
+/// The node port of an address that does not specify a port.
 pub const DEFAULT_NODE_PORT: u16 = 8020;
 
-/// Why a word is not the name, address or id it should be. The message names the rule that was broken.
+/// The error for an invalid name, address or id. The message states the violated rule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("'{word}' is not {what}: {rule}")]
 pub struct BadWord {
-    /// The refused text, its first 80 characters.
+    /// The first 80 characters of the rejected text.
     pub word: String,
-    /// What it should have been, with its article.
+    /// The expected kind of value with its article, such as "a cluster name".
     pub what: &'static str,
-    /// What a correct one is made of.
+    /// A description of the valid syntax.
     pub rule: String,
 }
 
@@ -34,8 +35,8 @@ fn bad(word: &str, what: &'static str, rule: impl Into<String>) -> BadWord {
     BadWord { word: word.chars().take(80).collect(), what, rule: rule.into() }
 }
 
-/// A type that is a checked string: parsed by `FromStr` only, and the same text in YAML and JSON. Copies
-/// share the text, because a namespace goes with every key.
+/// Defines a validated string type. Values are created only by `FromStr` and are serialised as plain strings.
+/// Clones share the text, because every key carries its namespace.
 macro_rules! checked_string {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -44,7 +45,7 @@ macro_rules! checked_string {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// The checked text.
+            /// Returns the validated text.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -85,7 +86,8 @@ fn check_name(word: &str, what: &'static str) -> Result<Arc<str>, BadWord> {
 }
 
 checked_string!(
-    /// The name of a cluster: it becomes part of file, unit and certificate names, so its letters are few.
+    /// The name of a cluster. Few characters are allowed, because it becomes part of file, unit and
+    /// certificate names.
     ClusterName
 );
 impl FromStr for ClusterName {
@@ -96,7 +98,7 @@ impl FromStr for ClusterName {
 }
 
 checked_string!(
-    /// The name of a configuration group: parameters that several clusters share.
+    /// The name of a configuration group, which is a set of parameters that several clusters share.
     ConfigName
 );
 impl FromStr for ConfigName {
@@ -107,8 +109,8 @@ impl FromStr for ConfigName {
 }
 
 checked_string!(
-    /// The name of a key space inside a cluster. `default` is used if none is named. One that begins with a
-    /// `{tag}` has all its keys in one slot, so that any of them can change together.
+    /// The name of a key space inside a cluster. It is `default` unless specified. A namespace that begins
+    /// with a `{tag}` has all its keys in one slot, so any of them can be changed atomically.
     Namespace
 );
 impl FromStr for Namespace {
@@ -132,25 +134,26 @@ impl FromStr for Namespace {
         }
     }
 }
-/// Behind the name of a namespace, for the one that has its settings.
+/// The suffix that turns the name of a namespace into the name of its settings namespace.
 const SETTINGS: &str = ".settings";
 impl Namespace {
-    /// Where its users and functions are kept: no flush reaches them there, and backups have them.
+    /// Returns the settings namespace, which stores this namespace's users and functions. A flush does not
+    /// remove them there, and backups include them.
     pub fn settings(&self) -> Namespace {
         Namespace(format!("{}{SETTINGS}", self.owner()).into())
     }
 
-    /// Whether it has the settings of another one.
+    /// Returns whether this is the settings namespace of another namespace.
     pub fn is_settings(&self) -> bool {
         self.0.ends_with(SETTINGS)
     }
 
-    /// The name of that one, or its own.
+    /// Returns the name without the `.settings` suffix.
     pub fn owner(&self) -> &str {
         self.0.strip_suffix(SETTINGS).unwrap_or(&self.0)
     }
 
-    /// What decides the slot of all its keys, if they lie in one.
+    /// Returns the tag of a one-slot namespace. The tag determines the slot of all its keys.
     pub fn tag(&self) -> Option<&str> {
         self.0.strip_prefix('{')?.split_once('}').map(|(tag, _)| tag)
     }
@@ -163,7 +166,7 @@ impl Default for Namespace {
 }
 
 checked_string!(
-    /// A host: a name or an IP address (IPv6 without brackets), in lower case.
+    /// A host name or an IP address (IPv6 without brackets), in lower case.
     HostAddress
 );
 impl FromStr for HostAddress {
@@ -174,7 +177,7 @@ impl FromStr for HostAddress {
             return Ok(HostAddress(ip.to_string().into()));
         }
         let rule = "an IP address or a host name (letters, digits, '-', '_', '.')";
-        // As zone files and `dig` write names.
+        // Accept a trailing dot, as written by zone files and `dig`.
         let bare = bare.strip_suffix('.').unwrap_or(bare);
         let is_label = |l: &str| {
             !l.is_empty()
@@ -191,19 +194,19 @@ impl FromStr for HostAddress {
     }
 }
 impl HostAddress {
-    /// `None` for a host name, which is resolved when something connects to it.
+    /// Returns the IP address, or `None` for a host name. Names are resolved only when connecting.
     pub fn ip(&self) -> Option<IpAddr> {
         self.0.parse().ok()
     }
 }
 
-/// `HOST:PORT`, `[IPV6]:PORT`, or `HOST` alone for the default node port.
+/// The address of a node: `HOST:PORT`, `[IPV6]:PORT`, or `HOST` alone for the default node port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeAddress {
-    /// A name or an IP address.
+    /// The node's host name or IP address.
     pub host: HostAddress,
-    /// 1 to 65535.
+    /// The TCP port, from 1 to 65535.
     pub port: u16,
 }
 impl fmt::Display for NodeAddress {
@@ -248,7 +251,7 @@ impl From<NodeAddress> for String {
     }
 }
 
-/// A type that is a number with a meaning.
+/// Defines a newtype around an integer.
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident($inner:ty)) => {
         $(#[$doc])*
@@ -270,46 +273,47 @@ macro_rules! number {
 }
 
 number!(
-    /// The member number (`No.`) that people use. Unique in its cluster while the member lives.
+    /// The member number (`No.`) by which operators refer to a server. It is unique in the cluster as long as
+    /// the member exists.
     MemberNo(u32)
 );
 number!(
-    /// The id of a slave in the inventory: the smallest free one.
+    /// The id of a slave in the inventory. A new slave gets the smallest unused id.
     SlaveId(u32)
 );
 number!(
-    /// The Raft id of a server node: one for each data directory that ever was, never given out again.
+    /// The Raft id of a server. Each data directory gets its own id, which is never reused.
     NodeId(u64)
 );
 number!(
-    /// A Raft group. Group 0 is the meta group; tablet `t` is group `t + 1`.
+    /// The id of a Raft group. Group 0 is the meta group, and tablet `t` is group `t + 1`.
     GroupId(u16)
 );
 number!(
-    /// A tablet: a contiguous range of slots with one Raft group and one keyspace.
+    /// The id of a tablet, which is a contiguous range of slots that one Raft group replicates.
     TabletId(u16)
 );
 number!(
-    /// The version of the ring map. It only ever grows.
+    /// The version of the ring map. It never decreases.
     RingVersion(u64)
 );
 
 impl GroupId {
-    /// The group that holds the node registry, the ring map and operations.
+    /// The meta group, which stores the node registry, the ring map and the membership operations.
     pub const META: GroupId = GroupId(0);
-    /// `None` for the meta group.
+    /// Returns the tablet that this group replicates, or `None` for the meta group.
     pub fn tablet(self) -> Option<TabletId> {
         self.0.checked_sub(1).map(TabletId)
     }
 }
 impl TabletId {
-    /// The Raft group that replicates the tablet: its number plus one.
+    /// Returns the Raft group that replicates this tablet. Its id is the tablet's id plus one.
     pub fn group(self) -> GroupId {
         GroupId(self.0 + 1)
     }
 }
 
-/// A type that is a UUID with a meaning.
+/// Defines a newtype around a UUID.
 macro_rules! uuid_type {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -331,11 +335,11 @@ macro_rules! uuid_type {
 }
 
 uuid_type!(
-    /// The identity of a cluster, made at `register cluster`; a restored cluster gets a new one.
+    /// The identity of a cluster, generated by `register cluster`. A restored cluster gets a new one.
     ClusterId
 );
 uuid_type!(
-    /// The identity of one data directory, minted once and never used again; a wiped host gets a new one.
+    /// The identity of one data directory. It is never reused, so a wiped host gets a new one.
     NodeUuid
 );
 

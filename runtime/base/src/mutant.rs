@@ -1,114 +1,114 @@
-//! Known bugs that a simulation can put back, one at a time, to show that its checkers notice. In every other
-//! build `is_active` is constantly false and nothing of this is left.
+//! Lists known bugs that a simulation can switch on, one at a time, to show that its checkers detect them.
+//! Without the `mutants` feature, [`is_active`] is a constant `false` and the compiler removes the bugs.
 
-/// A bug that other systems had, or that this one had.
+/// A bug that dkc or another system once had. Each variant describes the faulty behaviour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutant {
     /// An append is acknowledged before it is on disk.
     AckBeforeFsync,
-    /// A vote is given and never reaches the disk.
+    /// A vote is granted but never written to disk.
     VoteNotPersisted,
-    /// The applied position reaches the disk apart from the rows.
+    /// The applied position is written to disk separately from the rows.
     AppliedOutsideBatch,
-    /// The log is released although the state is not on disk.
+    /// The log is purged before the state is on disk.
     PurgeBeyondPersisted,
-    /// Applying takes this node's clock instead of the one in the log.
+    /// Entries are applied with the local clock instead of the log's clock.
     ExpiryByLocalClock,
-    /// A retried write gets a new sequence.
+    /// A retried write gets a new sequence number.
     RetryWithNewSequence,
-    /// An unknown outcome is reported as "did not happen".
+    /// An unknown outcome is reported as a definite failure.
     UnknownReportedAsFailed,
-    /// A read is answered without a look at the lease after it.
+    /// The leader answers a read without checking its lease afterwards.
     ReadWithoutLease,
-    /// A restarted leader goes on leading without an election.
+    /// A restarted leader resumes leading without an election.
     LeaderRestore,
-    /// Replicas are taken away before those that replace them have caught up.
+    /// Replicas are removed before their replacements have caught up.
     RemoveBeforeCatchUp,
     /// A snapshot carries the records but not the sessions.
     SnapshotWithoutSessions,
-    /// A cas succeeds whatever the version.
+    /// A `cas` succeeds regardless of the version.
     CasVersionIgnored,
     /// A removed node is admitted again.
     RemovedNodeAdmitted,
-    /// The id of a node that left is given to another.
+    /// The id of a removed node is given to another node.
     NodeIdReused,
     /// A write's epoch is checked neither on arrival nor when it is applied.
     EpochUnchecked,
-    /// A dropped replica forgets its vote and its log end.
+    /// A server that drops a replica forgets the replica's vote and log end.
     DropWithoutVoteFloor,
-    /// A frozen generation is not read from memory while the engine does not have it.
+    /// Reads skip a frozen generation of rows that the storage engine has not ingested yet.
     FrozenNotRead,
-    /// What was removed is not among the rows of a frozen generation.
+    /// Freezing a generation of rows loses its tombstones.
     TombstoneLostAtFreezing,
-    /// A snapshot is installed over the rows of the state before.
+    /// A snapshot is installed on top of the rows of the previous state.
     InstallUnderOldIncarnation,
-    /// An ingestion brings the position of the moment when it is written, not of the one when its rows were
-    /// frozen.
+    /// An ingestion records the applied position at the time of writing, instead of the position at which its
+    /// rows were frozen.
     PositionNewerThanRows,
-    /// Incarnations that are in use count as ended.
+    /// Incarnations that are still in use are treated as ended.
     LiveIncarnationsEnded,
-    /// A commit leaves a row that was looked up as it was.
+    /// A commit does not update the cached copy of a row.
     CachedRowOutlivesCommit,
-    /// The tablet that comes of a split has no copy of the sessions.
+    /// The child tablet of a split gets no copy of the sessions.
     ChildWithoutSessions,
-    /// A tablet that was split goes on answering for the slots that it gave away.
+    /// The parent tablet of a split keeps serving the slots that it gave away.
     ParentStillAnswers,
-    /// The version counter of the tablet that comes of a split starts over.
+    /// The version counter of the child tablet of a split starts over.
     ChildVersionRestarts,
-    /// Each replica of a tablet that comes of a split believes that it is the only one.
+    /// Each replica of a child tablet considers itself the only voter.
     ChildAlone,
-    /// The catalog does not name a tablet that a split begins.
+    /// The catalog does not record the child tablet of a split.
     BirthNotNamed,
-    /// A leader reads slots that it is about to give away without a look at whether it has.
+    /// A leader reads slots that are being split off without checking whether the split has happened.
     ReadWhileSplitting,
-    /// A replica that has not applied the split yet begins the new tablet empty, and goes on with what it
-    /// has.
+    /// A server that has not applied a split yet creates the child tablet empty, and continues with that
+    /// state.
     ChildBornTwice,
     /// A tablet is split while it moves.
     SplitDuringMove,
-    /// No replica keeps the rows of a tablet that comes of a split.
+    /// No replica keeps the rows of the child tablet of a split.
     ChildRowsNotKept,
-    /// A server whose log is shorter than others remember is admitted if they know the run.
+    /// A server whose log is shorter than its peers remember is admitted, provided that they know its run.
     ShorterLogAdmitted,
-    /// A server takes part before others have told what they remember of it.
+    /// A server participates in Raft before its peers have reported the state that they remember of it.
     TakesPartUntold,
-    /// What a server remembers of the others ends with its process.
+    /// A server forgets the recorded state of its peers when it restarts.
     OthersForgotten,
-    /// A server tells the end of its log before that is synced.
+    /// A server reports its log end before the log is synced.
     LogEndToldUnsynced,
-    /// The clock of the leader alone moves that of the log.
+    /// The leader's clock alone advances the log's clock.
     OneClockDecides,
-    /// A candidate puts its own time into entries before it has heard another one.
+    /// A candidate writes its own time into entries before it has compared clocks with another server.
     TimeOfCandidate,
-    /// The meta group's leader expires tokens before it has heard another clock.
+    /// The meta group's leader expires tokens before it has compared clocks with another server.
     TokensByOneClock,
-    /// A leader trusts its lease after its host stood still.
+    /// A leader trusts its lease after its host was paused.
     LeaseThroughStandstill,
-    /// A restarted follower forgets what it promised to its leader's lease.
+    /// A restarted follower forgets its promise not to vote during its leader's lease.
     PromiseForgotten,
-    /// A leader that is losing its vote reads by lease.
+    /// A leader that is being removed from the voters keeps serving reads under its lease.
     LeaseWithoutVote,
-    /// A leader that hands over goes on reading by the lease that it remembers.
+    /// A leader that transfers its leadership keeps serving reads under its cached lease.
     LeaseHeldThroughTransfer,
-    /// The log is purged behind a snapshot that is on its way.
+    /// The log is purged beyond a snapshot that is still being sent.
     PurgeBehindSnapshot,
-    /// Values move into new files while new rows are ingested.
+    /// Values are moved into new files while new rows are being ingested.
     ValuesMovedOutOfTurn,
-    /// The effects of a script are applied to another state than the one that it ran on.
+    /// The effects of a script are applied to a state other than the state that the script ran on.
     EffectsAtAnyIndex,
-    /// A replica that got past a split by a snapshot does not open the new tablet.
+    /// A replica that skipped a split by installing a snapshot does not open the child tablet.
     SkippedSplitIgnored,
     /// A leader that has begun to transfer its leadership hibernates its group.
     HibernatesInTransfer,
     /// A server adopts no ring map while it drops replicas.
     RingMapWaitsForDrops,
-    /// A move is reported as done before a leader that has lost its vote by it hands over.
+    /// A move is reported as done before a leader that the move removed has transferred its leadership.
     RemovedLeaderLingers,
-    /// A leader that never hears of its successor keeps a replica that has moved away.
+    /// A leader that never learns of its successor keeps a replica that has moved away.
     DesertedLeaderStays,
-    /// A leader lets its group hibernate on when a member reconnects.
+    /// A leader keeps its group in hibernation when a member reconnects.
     RestartWakesNoGroup,
-    /// A script does not see the writes before it in its entry.
+    /// A script does not see the earlier writes of its log entry.
     RehearsalSkipsWrites,
     /// A write without a session is sent again after it may have arrived.
     RetryWithoutSession,
@@ -119,7 +119,7 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// For simulations that put back each of them.
+    /// All mutants, for simulations that activate each of them in turn.
     pub const ALL: [Mutant; 55] = [
         Mutant::AckBeforeFsync,
         Mutant::VoteNotPersisted,
@@ -189,12 +189,12 @@ mod active {
         static ACTIVE: Cell<Option<Mutant>> = const { Cell::new(None) };
     }
 
-    /// Puts a bug back in everything that this thread runs from now on.
+    /// Activates a mutant for all code that this thread runs from now on. `None` deactivates it.
     pub fn set_active(mutant: Option<Mutant>) {
         ACTIVE.set(mutant);
     }
 
-    /// Whether the bug is put back in this thread.
+    /// Returns whether the mutant is active in this thread.
     pub fn is_active(mutant: Mutant) -> bool {
         ACTIVE.get() == Some(mutant)
     }
@@ -203,7 +203,7 @@ mod active {
 #[cfg(feature = "mutants")]
 pub use active::{is_active, set_active};
 
-/// The bug is put back; constantly false in deployed builds.
+/// Returns whether the mutant is active, which is never the case in this build.
 #[cfg(not(feature = "mutants"))]
 pub const fn is_active(_: Mutant) -> bool {
     false

@@ -1,11 +1,13 @@
-//! Publish and subscribe between slaves and servers. All channels of a namespace lie in the slot of its empty
-//! key, so that its messages have one order and a slave listens at one server.
+//! Defines the queries that slaves send to a tablet's leader for publish/subscribe and for blocked clients.
 //!
-//! A message is a write and takes the tablet's next version as its position. Every replica keeps the recent
-//! ones in memory; a slave asks the leader for those behind the position that it has reached, so that a
-//! change of leaders loses none and repeats none.
+//! All channels of a namespace belong to the slot of its empty key. Its messages therefore have a single
+//! order, and a slave has to poll only one server.
 //!
-//! Written with postcard: variants and fields are only ever added at the end of their lists.
+//! A message is a write, and takes the tablet's next version as its position. Every replica keeps the recent
+//! messages in memory. A slave asks the leader for the messages after the last position that it has seen, so
+//! a change of leader neither loses nor repeats a message.
+//!
+//! *Invariant:* these types are serialised with postcard, so variants and fields are only added at the end.
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
@@ -13,22 +15,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Key, Operation, Value};
 
-/// The key whose slot the channels have.
+/// The key that determines the slot of a namespace's channels.
 pub const KEY: Bytes = Bytes::new();
 
-/// One `PUBLISH`.
+/// The message of one `PUBLISH` or `SPUBLISH`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
-    /// Any bytes.
+    /// The name of the channel, which may contain any bytes.
     pub channel: Bytes,
-    /// Any bytes.
+    /// The content of the message.
     pub payload: Bytes,
-    /// `SPUBLISH`: for `TopicKind::Shard` alone.
+    /// Whether `SPUBLISH` sent the message. Only [`TopicKind::Shard`] subscribers receive such a message.
     pub is_sharded: bool,
 }
 
 impl Message {
-    /// What it takes in memory, about.
+    /// Returns the approximate size of the message in memory.
     pub fn size_bytes(&self) -> usize {
         2 * size_of::<Message>() + self.channel.len() + self.payload.len()
     }
@@ -55,11 +57,11 @@ impl Message {
 /// A message that a tablet has applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Published {
-    /// Greater than that of every message before it.
+    /// The position of the message, which is greater than all earlier positions in the tablet.
     pub position: u64,
-    /// Whose subscribers get it.
+    /// The namespace whose subscribers receive the message.
     pub namespace: Namespace,
-    /// As it was published.
+    /// The channel and the payload.
     pub message: Message,
 }
 
@@ -74,97 +76,98 @@ pub enum TopicKind {
     Pattern,
 }
 
-/// What a client subscribes to.
+/// A channel or pattern to which a client subscribes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Topic {
-    /// How `name` is meant.
+    /// The kind of subscription, which determines how `name` is matched.
     pub kind: TopicKind,
-    /// A channel or a pattern.
+    /// The channel name or the glob pattern.
     pub name: Bytes,
 }
 
-/// A question to the leader of the channels' slot.
+/// A leader query. The leader of the key's slot answers it, mostly from state that it keeps in memory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inquiry {
-    /// `KEY` in the namespace, or the first key of a `Wait`.
+    /// The routing key. It is [`KEY`] in the namespace, or the first key of a [`Wait`].
     pub key: Key,
-    /// What is asked.
+    /// The content of the query.
     pub question: Question,
 }
 
-/// See `Inquiry`.
+/// The kinds of leader queries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {
-    /// Answered with a `Delivery`.
+    /// Polls for messages. The reply is a [`Delivery`].
     Listen(Listen),
-    /// `PUBSUB CHANNELS` and `SHARDCHANNELS`, with a pattern.
+    /// `PUBSUB CHANNELS` and `SHARDCHANNELS`, with an optional pattern.
     Names(TopicKind, Option<Bytes>),
     /// `PUBSUB NUMSUB` and `SHARDNUMSUB`
     Subscribers(TopicKind, Vec<Bytes>),
     /// `PUBSUB NUMPAT`
     Patterns,
-    /// A blocked client waits for its turn. Answered with a packed `Turn`.
+    /// Waits in the wait queues of a blocked client's keys. The reply is a packed [`Turn`].
     Wait(Wait),
-    /// Answered with the namespace's packed `Option<Quota>`.
+    /// Asks for the namespace's quota. The reply is a packed `Option<Quota>`.
     Quota,
 }
 
-/// A slave says what has changed about its subscribers, and asks for their messages. Without changes the
-/// answer waits a moment for some.
+/// A slave's poll for messages, which also reports changes of its subscriptions. If there are no changes, the
+/// leader waits briefly for messages before it replies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listen {
-    /// Drawn by the slave.
+    /// A random id that the slave chose for itself.
     pub listener: u64,
-    /// The generation that `changes` build on; 0: they are all that there is.
+    /// The generation to which `changes` are relative. 0 means that `changes` lists all topics.
     pub base: u64,
-    /// Grows with every change.
+    /// The version of the slave's subscriptions. It increases with every change.
     pub generation: u64,
-    /// Topics, and how many subscribers they have now.
+    /// The changed topics, each with its current number of subscribers.
     pub changes: Vec<(Topic, u32)>,
-    /// `Delivery::reached` of the answer before; `None` at the beginning.
+    /// The `reached` position of the previous [`Delivery`], or `None` in the first poll.
     pub after: Option<u64>,
 }
 
-/// The answer to `Listen`.
+/// The reply to [`Listen`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Delivery {
-    /// The next messages, perhaps none.
+    /// The next messages. The list may be empty.
     Messages {
-        /// The tablet's position when the changes were taken: new subscribers get what lies behind it.
+        /// The tablet's position when the leader registered the changes. New subscribers receive only later
+        /// messages.
         now: u64,
-        /// Where the next question goes on.
+        /// The position after which the next poll continues.
         reached: u64,
-        /// With their positions.
+        /// The messages, each with its position.
         messages: Vec<(u64, Message)>,
     },
-    /// This server does not know the base: all topics have to be named.
+    /// The server does not know the generation `base`. The slave must send all its topics.
     UnknownBase,
-    /// Messages behind that position are no longer kept.
+    /// Some messages after the requested position have already been discarded.
     Gap,
 }
 
-/// A client that waits for any of some keys.
+/// The request of a blocked client that waits for data at any of several keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wait {
-    /// Its place in line, from the answer before.
+    /// The client's position in the wait queues, from the previous reply.
     pub ticket: Option<u64>,
-    /// A read for each key, which answers 0 or nil while there is nothing for the client.
+    /// One read for each key. It returns 0 or nil while the key has no data for the client.
     pub looks: Vec<Operation>,
-    /// When it gives up.
+    /// The time until the client's timeout, or `None` if it has no timeout.
     pub left_ms: Option<u64>,
 }
 
-/// The answer to `Wait`.
+/// The reply to [`Wait`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Turn {
-    /// Smaller for those who came earlier.
+    /// The client's position in the wait queues. Earlier clients have smaller tickets.
     pub ticket: u64,
-    /// There is something, and no earlier client waits for it.
+    /// Whether data is available and no earlier client is waiting for it.
     pub has_come: bool,
 }
 
 impl Inquiry {
-    /// About the channels of a namespace.
+    /// Creates a query that is routed to the slot of the namespace's channels.
     pub fn new(namespace: Namespace, question: Question) -> Inquiry {
         Inquiry { key: Key { namespace, bytes: KEY }, question }
     }

@@ -1,5 +1,6 @@
-//! Commands and replies as bytes: the raw layout of client requests and replies (`wire`), of log
-//! entries (`tablet::batch`) and in session rows (`tablet::session`).
+//! Encodes and decodes commands and replies. The same layout is used in requests and replies between nodes
+//! (`dkc_cluster::wire`), and in the log entries and session rows of `dkc-tablet` (`batch.rs`,
+//! `sessions.rs`).
 //!
 //! ```text
 //! number   big endian              bytes    u32 length | bytes
@@ -8,9 +9,11 @@
 //! command  u8 tag | fields in the order in which `encode_command` writes them; replies likewise
 //! ```
 //!
-//! *Invariant:* decoding is bounds-checked, takes every byte or fails, copies no key and no value (they are
-//! slices of what came in; those of operations are copied), and never allocates more than a small multiple of
-//! what came in. Tags are never reused.
+//! *Invariant:* decoding is bounds-checked, and either consumes every byte or fails. It allocates at most a
+//! small multiple of the input size. Keys and values are slices of the input, except in operations, where
+//! they are copied.
+//!
+//! *Invariant:* tags are never reused.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dkc_base::ids::{DEFAULT_NAMESPACE, Namespace};
@@ -80,7 +83,7 @@ pub fn encode_command(command: &Command, out: &mut BytesMut) {
     }
 }
 
-/// Takes exactly one command out of `bytes`.
+/// Decodes exactly one command. Trailing bytes are an error.
 pub fn decode_command(bytes: &Bytes) -> Result<Command, BadBytes> {
     let mut reader = Reader::new(bytes, "command");
     let command = reader.command()?;
@@ -127,7 +130,7 @@ pub fn encode_reply(reply: &Reply, out: &mut BytesMut) {
     }
 }
 
-/// Takes exactly one reply out of `bytes`.
+/// Decodes exactly one reply. Trailing bytes are an error.
 pub fn decode_reply(bytes: &Bytes) -> Result<Reply, BadBytes> {
     let mut reader = Reader::new(bytes, "reply");
     let reply = reader.reply()?;
@@ -166,7 +169,7 @@ fn encode_read(read: &Read, out: &mut BytesMut) {
     }
 }
 
-/// Appends a write to `out`; the same bytes as `encode_command` gives for it.
+/// Appends a write to `out`, with the same bytes as [`encode_command`].
 pub fn encode_write(write: &Write, out: &mut BytesMut) {
     match write {
         Write::Store { key, mode, flags, expiry, value } => {
@@ -374,18 +377,18 @@ fn put_keys(keys: &[Bytes], next: Option<&Bytes>, out: &mut BytesMut) {
 }
 
 impl Reader<'_> {
-    /// u8 length, then the name. Most keys have the default namespace, which costs no allocation.
+    /// Reads a namespace, which is a u8 length followed by the name.
     pub fn namespace(&mut self) -> Result<Namespace, BadBytes> {
         let length = usize::from(self.u8()?);
         let raw = self.raw(length)?;
-        // The name that nearly every key has needs neither a check nor memory of its own.
+        // Most keys are in the default namespace, which needs neither validation nor an allocation.
         if raw == DEFAULT_NAMESPACE.as_bytes() {
             return Ok(Namespace::default());
         }
         std::str::from_utf8(raw).ok().and_then(|name| name.parse().ok()).ok_or(self.bad("not a namespace"))
     }
 
-    /// A namespace, then u32 length and the bytes.
+    /// Reads a key, which is a namespace, a u32 length and the key's bytes.
     pub fn key(&mut self) -> Result<Key, BadBytes> {
         Ok(Key { namespace: self.namespace()?, bytes: self.bytes()? })
     }
@@ -424,7 +427,7 @@ impl Reader<'_> {
         })
     }
 
-    /// A read or a write, distinguished by its tag.
+    /// Reads a command from a client. It refuses [`Write::Effects`], which only leaders may create.
     pub fn command(&mut self) -> Result<Command, BadBytes> {
         Ok(match self.u8()? {
             tag::GET => Command::Read(Read::Get { key: self.key()? }),
@@ -448,7 +451,7 @@ impl Reader<'_> {
         })
     }
 
-    /// A write with its tag; also what a log entry holds for each item.
+    /// Reads a write with its tag. Each item of a log entry contains a write in this form.
     pub fn write(&mut self) -> Result<Write, BadBytes> {
         let tag = self.u8()?;
         self.write_of(tag)
@@ -515,7 +518,7 @@ impl Reader<'_> {
         Ok(Reply::Keys { keys, next })
     }
 
-    /// A reply with its tag. Keys and values stay slices of the buffer.
+    /// Reads a reply with its tag. Keys and values are slices of the buffer.
     pub fn reply(&mut self) -> Result<Reply, BadBytes> {
         Ok(match self.u8()? {
             tag::RECORD => Reply::Record(self.record()?),
@@ -551,8 +554,8 @@ mod tests {
         bytes.iter().map(|b| format!("{b:02x}")).collect()
     }
 
-    /// The command has exactly these bytes, comes back from them, and from no shorter or longer piece of
-    /// them.
+    /// Checks that the command encodes to exactly these bytes and decodes from them, and that truncated or
+    /// extended bytes are refused.
     fn check_command(command: Command, want: &str) {
         let mut out = BytesMut::new();
         encode_command(&command, &mut out);

@@ -1,16 +1,16 @@
-//! Numbers with a point, as Redis counts in strings and hashes and prints scores.
+//! Parses, adds and prints floating-point numbers as Redis does for `INCRBYFLOAT`, `HINCRBYFLOAT` and scores.
 //!
-//! Redis counts with 80-bit numbers and prints 17 digits behind the point; 0.1 and 0.2 make 0.3. Here the
-//! numbers are decimal with 17 digits behind the point, which gives the same text; what does not fit is
-//! counted as `f64`.
+//! Redis adds 80-bit floats and prints 17 decimal places, so 0.1 plus 0.2 gives 0.3. This module gets the
+//! same text from fixed-point numbers with 17 decimal places. It falls back to `f64` for operands that do not
+//! fit.
 
-/// Digits behind the point.
+/// The number of decimal places.
 const DIGITS: u32 = 17;
 const ONE: i128 = 10_i128.pow(DIGITS);
-/// Longer texts are no number.
+/// The maximum length of a text that is accepted as a number.
 const TEXT_MAX_BYTES: usize = 256;
 
-/// A floating point number as Redis reads one: nothing before it, nothing behind it.
+/// Parses a floating-point number as Redis does. Leading or trailing characters and NaN are refused.
 pub fn parse_float(text: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(text).ok().filter(|text| text.len() <= TEXT_MAX_BYTES)?;
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
@@ -19,20 +19,20 @@ pub fn parse_float(text: &[u8]) -> Option<f64> {
         return None;
     }
     let number = text.parse::<f64>().ok()?;
-    // What is written with digits and does not fit is no number.
+    // Digits that overflow to infinity are not a valid number.
     (is_word || number.is_finite()).then_some(number)
 }
 
-/// Why two numbers have no sum.
+/// The reason why two numbers cannot be added.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoSum {
-    /// One of them is no finite decimal number.
+    /// One of the operands is not a valid number.
     NotANumber,
     /// The sum is infinite or NaN.
     Infinite,
 }
 
-/// The sum of two numbers, as text.
+/// Adds two numbers that are given as text, and returns the sum as text.
 pub fn sum(one: &[u8], other: &[u8]) -> Result<String, NoSum> {
     let (a, b) = (parse_float(one).ok_or(NoSum::NotANumber)?, parse_float(other).ok_or(NoSum::NotANumber)?);
     let float_sum = a + b;
@@ -45,7 +45,7 @@ pub fn sum(one: &[u8], other: &[u8]) -> Result<String, NoSum> {
     }
 }
 
-/// Exactly, or not at all.
+/// Converts a number to fixed point, or returns `None` if that cannot be done exactly.
 fn parse(text: &[u8]) -> Option<i128> {
     let text = std::str::from_utf8(text).ok()?.to_ascii_lowercase();
     let (mantissa, exponent) = match text.split_once('e') {
@@ -71,18 +71,18 @@ fn print(number: i128) -> String {
     trimmed(format!("{sign}{whole}.{fraction:017}"))
 }
 
-/// Without zeros at the end, and without a point that nothing follows.
+/// Removes trailing zeros and a trailing decimal point.
 fn trimmed(text: String) -> String {
     let text = text.trim_end_matches('0').trim_end_matches('.');
     if text == "-0" { "0".to_owned() } else { text.to_owned() }
 }
 
-/// A score as Redis 7.0 prints it: C's `%.17g`.
+/// Formats a score as Redis 7.0 does, with C's `%.17g`.
 pub fn score_text(score: f64) -> String {
     float_text(score, 17)
 }
 
-/// As C's `%.*g` writes it, with so many digits, one at least.
+/// Formats a number like C's `%.*g`. `precision` is the number of significant digits and must be at least 1.
 pub fn float_text(score: f64, precision: i32) -> String {
     if score.is_infinite() {
         return if score > 0.0 { "inf" } else { "-inf" }.to_owned();

@@ -1,4 +1,5 @@
-//! `notify-keyspace-events`: which changes of keys are published, and on which channels.
+//! Implements Redis's setting `notify-keyspace-events`, which selects the key changes that are published and
+//! their channels.
 
 use std::fmt;
 
@@ -7,16 +8,16 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::channels::Message;
 use crate::reader::{BadBytes, Reader};
 
-/// One for each bit, in the order in which Redis writes them.
+/// The letter of each bit, in the order in which Redis prints them.
 const LETTERS: &str = "g$lshzxetdnKEm";
-/// The first ten, for which `A` stands.
+/// The bits of the first ten letters, which `A` abbreviates.
 const ALL: u16 = (1 << 10) - 1;
 
-/// Of one namespace.
+/// The keyspace notification setting of one namespace.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct KeyEvents {
     bits: u16,
-    /// The number in the names of the channels.
+    /// The database number that appears in the channel names.
     database: u8,
 }
 
@@ -25,13 +26,13 @@ fn bit_of(letter: char) -> Option<u16> {
 }
 
 impl KeyEvents {
-    /// `None` if a letter means nothing.
+    /// Parses the letters of the setting. Returns `None` if a letter is unknown.
     pub fn parse(letters: &[u8], database: u8) -> Option<KeyEvents> {
         let bits = letters.iter().try_fold(0, |bits, letter| Some(bits | bit_of(char::from(*letter))?))?;
         Some(KeyEvents { bits, database })
     }
 
-    /// Whether anything is asked for.
+    /// Returns whether any letter is set.
     pub fn is_on(self) -> bool {
         self.bits != 0
     }
@@ -40,7 +41,7 @@ impl KeyEvents {
         bit_of(letter).is_some_and(|bit| self.bits & bit == bit)
     }
 
-    /// What is published of an event, whose class is a letter.
+    /// Returns the keyspace and keyevent messages to publish for an event. `class` is the event's letter.
     pub fn messages(self, class: char, event: &'static str, key: &[u8]) -> impl Iterator<Item = Message> {
         let both = [('K', "space", key, event.as_bytes()), ('E', "event", event.as_bytes(), key)];
         both.into_iter().filter(move |(letter, ..)| self.has(class) && self.has(*letter)).map(
@@ -52,13 +53,13 @@ impl KeyEvents {
         )
     }
 
-    /// u16 letters, u8 database.
+    /// Appends the setting as a u16 with the letter bits, followed by the u8 database number.
     pub fn encode(self, out: &mut BytesMut) {
         out.put_u16(self.bits);
         out.put_u8(self.database);
     }
 
-    /// The reverse.
+    /// Reads a setting that [`KeyEvents::encode`] wrote.
     pub fn decode(reader: &mut Reader<'_>) -> Result<KeyEvents, BadBytes> {
         Ok(KeyEvents { bits: reader.u16()?, database: reader.u8()? })
     }

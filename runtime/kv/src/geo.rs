@@ -1,28 +1,29 @@
-//! Places as scores, as Redis keeps them: 26 bits each of longitude and latitude, in turn. So a cell of any
-//! size is one range of scores.
+//! Encodes geographic positions as sorted-set scores, as Redis does. A score interleaves 26 bits of longitude
+//! with 26 bits of latitude, so a grid cell of any size is one contiguous range of scores.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use libm::{asin, cos, sin};
 
-/// Redis's.
+/// The radius that Redis uses.
 const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
-/// Where the Mercator projection ends.
+/// The latitude at which the Mercator projection ends.
 const LATITUDE_MAX: f64 = 85.051_128_78;
 const BITS: u32 = 26;
 const CELLS: f64 = (1 << BITS) as f64;
 
-/// In degrees.
+/// A position on the earth, in degrees.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Point {
-    /// East is positive.
+    /// The longitude. East is positive.
     pub longitude: f64,
-    /// North is positive.
+    /// The latitude. North is positive.
     pub latitude: f64,
 }
 
-/// The upper end has a number of its own, behind the last cell.
+/// Returns the index of the cell that contains a coordinate from `-end` to `end`. The coordinate `end` itself
+/// gets the index after the last cell.
 fn cell(degrees: f64, end: f64) -> u64 {
     ((degrees + end) / (2.0 * end) * CELLS) as u64
 }
@@ -32,17 +33,17 @@ fn interleaved(column: u64, row: u64) -> u64 {
 }
 
 impl Point {
-    /// Whether it has a score.
+    /// Returns whether the position is within the area that scores can represent.
     pub fn is_on_map(self) -> bool {
         self.longitude.abs() <= 180.0 && self.latitude.abs() <= LATITUDE_MAX
     }
 
-    /// Of its cell, which is 60 cm wide at most.
+    /// Returns the score of the position's cell, which is at most 60 cm wide.
     pub fn score(self) -> f64 {
         interleaved(cell(self.longitude, 180.0), cell(self.latitude, LATITUDE_MAX)) as f64
     }
 
-    /// The middle of a cell.
+    /// Returns the centre of the cell with this score.
     pub fn of_score(score: f64) -> Point {
         let middle = |bits: u64, end: f64| {
             let cell: u64 = (0..32).map(|bit| (bits >> (2 * bit) & 1) << bit).sum();
@@ -52,14 +53,14 @@ impl Point {
         Point { longitude: middle(score as u64 >> 1, 180.0), latitude: middle(score as u64, LATITUDE_MAX) }
     }
 
-    /// The usual geohash, whose latitudes go to the poles.
+    /// Returns the standard geohash. Unlike scores, it covers latitudes up to the poles.
     pub fn hash(self) -> Vec<u8> {
         let bits = interleaved(cell(self.longitude, 180.0), cell(self.latitude, 90.0));
         let digits = (1..=10).map(|place| bits >> (2 * BITS - 5 * place) & 31).chain([0]);
         digits.map(|digit| b"0123456789bcdefghjkmnpqrstuvwxyz"[digit as usize]).collect()
     }
 
-    /// By the haversine formula.
+    /// Returns the distance in metres, by the haversine formula.
     pub fn distance_m(self, other: Point) -> f64 {
         let (from, to) = (self.latitude.to_radians(), other.latitude.to_radians());
         let north = sin((to - from) / 2.0);
@@ -68,8 +69,8 @@ impl Point {
             * asin((north * north + cos(from) * cos(to) * east * east).sqrt().clamp(0.0, 1.0))
     }
 
-    /// A few ranges of scores, in their order, that hold all places up to so far east or west, and north or
-    /// south.
+    /// Returns a few sorted score ranges that cover all positions within `east_m` metres to the east or west
+    /// and `north_m` metres to the north or south.
     pub fn surroundings(self, east_m: f64, north_m: f64) -> Vec<Range<u64>> {
         let north = (north_m / EARTH_RADIUS_M).to_degrees();
         let (low, high) =
@@ -79,7 +80,7 @@ impl Point {
         let east =
             2.0 * asin((sin(half_angle) / cos(low.abs().max(high.abs()).to_radians())).min(1.0)).to_degrees();
         let rows = (cell(low, LATITUDE_MAX).saturating_sub(1), cell(high, LATITUDE_MAX) + 1);
-        // A whole turn further, so that none is negative.
+        // Add 360 degrees, so that no column is negative.
         let columns =
             (cell(self.longitude - east + 360.0, 180.0) - 1, cell(self.longitude + east + 360.0, 180.0) + 1);
         let shift = (rows.1 - rows.0).max(columns.1 - columns.0).ilog2().saturating_sub(1);

@@ -1,4 +1,4 @@
-//! Patterns of `KEYS` and `SCAN`: `*`, `?`, `[abc]`, `[^a-c]` and `\` (Redis's `stringmatchlen`).
+//! Matches glob patterns like Redis's `stringmatchlen`, for example for `KEYS`, `SCAN` and `PSUBSCRIBE`.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,14 @@ use bytes::Bytes;
 
 use crate::channels::{Message, Topic, TopicKind};
 
-/// Most combinations of positions that are tried: bounds the time of any pattern.
+/// The maximum number of matching steps, which bounds the time for any pattern. A match that needs more steps
+/// fails.
 const STEPS_MAX: usize = 1_000_000;
 
-/// Redis's glob: `*`, `?`, `[a-c]`, `[^a]` and `\`. Bytes, not characters.
+/// Returns whether `text` matches a pattern with `*`, `?`, `[a-c]`, `[^a]` and `\`. It compares bytes, not
+/// characters.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
-    // On a mismatch the last star takes one byte more; stars before it need not.
+    // On a mismatch, the last star consumes one more byte. Earlier stars never need to backtrack.
     let (mut p, mut t, mut star) = (0, 0, None);
     for _ in 0..STEPS_MAX {
         if p == pattern.len() && t == text.len() {
@@ -38,7 +40,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     false
 }
 
-/// Those of the topics that get a message: its channel, then the patterns.
+/// Returns the topics that receive a message: first its channel, then the matching patterns.
 pub fn topics_of<'t, T>(
     topics: &'t BTreeMap<Topic, T>,
     message: &Message,
@@ -51,7 +53,7 @@ pub fn topics_of<'t, T>(
     )
 }
 
-/// How long the part of the pattern is that matches one byte; none if it does not.
+/// Matches the first element of the pattern against one byte. Returns the element's length if it matches.
 fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,
@@ -62,7 +64,8 @@ fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     }
 }
 
-/// Behind the opening bracket; a class that is not closed ends with the pattern.
+/// Matches a byte against a character class, and returns the length of the class if it matches. `pattern`
+/// starts after the opening bracket. An unclosed class extends to the end of the pattern.
 fn class(pattern: &[u8], byte: u8) -> Option<usize> {
     let is_not = pattern.first() == Some(&b'^');
     let (mut at, mut is_in) = (usize::from(is_not), false);

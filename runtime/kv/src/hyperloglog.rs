@@ -1,4 +1,5 @@
-//! HyperLogLogs in Redis's bytes and with its hash, so that they move between the two as strings.
+//! Implements HyperLogLogs with Redis's byte layout and hash function, so that they can be copied between
+//! Redis and dkc as strings.
 //!
 //! ```text
 //! "HYLL" | u8 0 dense, 1 sparse | 3 zeros | u64 a count, void if its highest bit is set | registers
@@ -15,7 +16,8 @@ const SPARSE_MAX_BYTES: usize = 3000;
 const NOT_ONE: &str = "WRONGTYPE Key is not a valid HyperLogLog string value.";
 const DAMAGED: &str = "INVALIDOBJ Corrupted HLL object detected";
 
-/// For each register, the longest run of zeros that a hash has shown, and 1.
+/// A HyperLogLog with one byte for each register. A register holds the longest run of zero bits seen in a
+/// hash, plus 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HyperLogLog(Vec<u8>);
 
@@ -26,7 +28,7 @@ impl Default for HyperLogLog {
 }
 
 impl HyperLogLog {
-    /// The error is Redis's.
+    /// Decodes the dense or the sparse form. The error is Redis's error message.
     pub fn decode(bytes: &[u8]) -> Result<HyperLogLog, &'static str> {
         let (header, body) =
             bytes.split_at_checked(HEADER.len()).filter(|_| bytes.starts_with(b"HYLL")).ok_or(NOT_ONE)?;
@@ -54,7 +56,7 @@ impl HyperLogLog {
         if registers.len() == REGISTERS { Ok(HyperLogLog(registers)) } else { Err(DAMAGED) }
     }
 
-    /// Sparse while that is short.
+    /// Returns the sparse form if it is short enough, and otherwise the dense form.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = HEADER.to_vec();
         for run in self.0.chunk_by(u8::eq) {
@@ -80,7 +82,7 @@ impl HyperLogLog {
         out
     }
 
-    /// True if a register has changed.
+    /// Adds an element, and returns whether a register changed.
     pub fn add(&mut self, element: &[u8]) -> bool {
         let hash = murmur_64a(element);
         let rank = (hash >> INDEX_BITS | 1 << RANK_BITS).trailing_zeros() as u8 + 1;
@@ -88,12 +90,13 @@ impl HyperLogLog {
         std::mem::replace(register, rank.max(*register)) < rank
     }
 
-    /// Adds what the other has seen.
+    /// Adds all elements that `other` has counted.
     pub fn merge(&mut self, other: &HyperLogLog) {
         self.0.iter_mut().zip(&other.0).for_each(|(own, other)| *own = *other.max(own));
     }
 
-    /// By algorithm 6 of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017).
+    /// Estimates the number of distinct elements by algorithm 6 of Otmar Ertl, "New cardinality estimation
+    /// algorithms for HyperLogLog sketches" (2017).
     pub fn count(&self) -> i64 {
         let (all, mut of_rank) = (REGISTERS as f64, [0.0; 64]);
         self.0.iter().for_each(|rank| of_rank[usize::from(*rank)] += 1.0);
@@ -103,7 +106,8 @@ impl HyperLogLog {
     }
 }
 
-/// Both series have converged by then, or are as good as infinite.
+/// The number of terms summed in `sigma` and `tau`. By then each series has converged or is effectively
+/// infinite.
 const TERMS: u32 = 64;
 
 fn sigma(x: f64) -> f64 {

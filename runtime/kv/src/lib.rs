@@ -1,7 +1,45 @@
-//! What a key-value command is and what it answers. The words are those of the memcached protocol document
-//! (memcached 1.6, `protocol.txt`), because that is what applications speak first.
+//! Defines the key-value commands and replies of dkc, and their binary encodings.
 //!
-//! `tablet` executes these; `wire` carries them; `memcache` and `resp` translate to and from them.
+//! Every client protocol is translated into this one vocabulary. `dkc-memcache` and `dkc-resp` create
+//! commands, `dkc-router` sends them to a server, the Raft log stores the writes, and `dkc-tablet` executes
+//! them. This crate executes nothing itself and knows nothing about slots, tablets or sockets. [`Read`] and
+//! [`Write`] use the terms of memcached 1.6 (`protocol.txt`). Redis commands are nested in them as
+//! [`Operations`]. The crate also has the algorithms and formats that must match Redis exactly: [`decimal`],
+//! [`geo`], [`glob`], [`hyperloglog`] and [`rdb`].
+//!
+//! ```text
+//! dkc-memcache                   dkc-resp
+//!      │ Get, Store, Touch, …       │ Operation = key + Act
+//!      ▼                            ▼
+//! Command::Read, Command::Write ◀── Operations (one command or one transaction)
+//!      │
+//!      │ codec: the same bytes in a request and in a log entry
+//!      ▼
+//! dkc-tablet executes the command
+//!      │
+//!      ▼
+//! Reply: Record, Stored, … for memcached, or Reply::Value(Value) for Redis
+//! ```
+//!
+//! # Invariants
+//!
+//! - The crate performs no I/O, reads no clock and generates no random numbers. A command that chooses random
+//!   elements carries its seed, so that every replica computes the same result (R1).
+//! - An [`Expiry`] is evaluated against the replicated clock of the tablet only (T1).
+//! - The encodings are stored in logs and exchanged between releases. Tags are never reused, and types that
+//!   postcard serialises only gain variants and fields at the end.
+//! - Every write reports the [`Feature`] that it needs, and is refused until all servers support that
+//!   feature.
+//! - Decoding checks all bounds. Invalid bytes cause an error and never a panic.
+//! - The [`Effects`] of a script are valid only at the log index for which the leader evaluated it (S1).
+//!
+//! # Where to start reading
+//!
+//! 1. [`Command`], [`Write`] and [`Reply`] in this file are the types that travel through the whole system.
+//! 2. [`operation`] defines the Redis commands, with one file for each data type.
+//! 3. [`value`] defines their replies and errors.
+//! 4. [`codec`] has the byte layout, and tests with the exact bytes that must stay readable.
+//! 5. [`channels`] describes the long-polling protocol for publish/subscribe and blocked clients.
 
 #![warn(missing_docs)]
 
@@ -31,72 +69,74 @@ use serde::{Deserialize, Serialize};
 pub use value::{Fault, SCRIPT_DEPTH_MAX, Score, Value};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// Largest key anywhere: 64 KiB, which is also the storage library's limit of a row's key, less the
-/// prefix of a row (kind, expiry, slot, namespace). memcached's own limit of 250 bytes is enforced
-/// by its protocol listener.
+/// The maximum length of a key. The storage engine limits the key of a row to 64 KiB, of which 512 bytes are
+/// reserved for the row's prefix (kind, expiry, slot, namespace). The memcached parser enforces its own limit
+/// of 250 bytes.
 pub const KEY_MAX_BYTES: usize = 64 * 1024 - 512;
-/// Largest value unless the cluster's configuration says otherwise.
+/// The default of the parameter `value_max_bytes`.
 pub const VALUE_MAX_BYTES_DEFAULT: usize = 1024 * 1024;
-/// No configuration can allow a larger value than this.
+/// The upper bound of the parameter `value_max_bytes`.
 pub const VALUE_MAX_BYTES_LIMIT: usize = 64 * 1024 * 1024;
 /// The largest payload of `RESTORE`, both as it is sent and without compression. `value_max_bytes` applies to
 /// each element of the restored value.
 pub const RESTORE_MAX_BYTES: usize = VALUE_MAX_BYTES_LIMIT;
 
-/// What operations may carry beyond one value of the largest size: keys, fields and arguments.
+/// The number of bytes by which [`Operations`] may exceed `value_max_bytes`, to leave room for keys, fields
+/// and arguments.
 pub const OPERATIONS_ROOM_BYTES: usize = 256 * 1024;
 
 /// A key inside a namespace.
 #[derive(Serialize, Deserialize, Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
-    /// Part of the key: the same bytes in two namespaces are two keys, in different slots.
+    /// The namespace. The same bytes in two namespaces are two different keys.
     pub namespace: Namespace,
-    /// 1 to `KEY_MAX_BYTES` bytes; memcached's listener allows 250.
+    /// The name of the key, at most [`KEY_MAX_BYTES`] long. The memcached parser allows 250 bytes.
     pub bytes: Bytes,
 }
 
-/// The number by which servers tell slaves that a key has changed. Two keys may share one, which costs a
-/// read. It is a part of the wire and never changes.
+/// Returns the hash by which servers notify slaves that a key has changed. A collision only costs an extra
+/// read. The function is part of the wire protocol and must never change.
 pub fn fingerprint(namespace: &str, key: &[u8]) -> u64 {
     xxh3_64_with_seed(key, xxh3_64(namespace.as_bytes()))
 }
 
-/// When a record ceases to exist. Decided by the replicated clock of its tablet only.
+/// The time at which a record expires. It is compared only with the replicated clock of the record's tablet.
 #[derive(Serialize, Deserialize, Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expiry {
-    /// It stays until it is deleted.
+    /// The record stays until it is deleted.
     Never,
-    /// Milliseconds since the Unix epoch.
+    /// An absolute time, in milliseconds since the Unix epoch.
     At(u64),
-    /// Milliseconds after the replicated time at which the command is applied. `After(0)` is at once.
+    /// A delay in milliseconds from the replicated time at which the command is applied. `After(0)` expires
+    /// immediately.
     After(u64),
 }
 
-/// The condition and manner of a store.
+/// The condition of a [`Write::Store`], and how it treats the existing value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreMode {
-    /// Whether or not the key exists.
+    /// Stores unconditionally.
     Set,
-    /// Only if the key is absent.
+    /// Stores only if the key is absent.
     Add,
-    /// Only if the key is present.
+    /// Stores only if the key is present.
     Replace,
-    /// After the present value; flags and expiry of the record stay.
+    /// Appends to the existing value. The record keeps its flags and expiry.
     Append,
-    /// Before the present value; flags and expiry of the record stay.
+    /// Prepends to the existing value. The record keeps its flags and expiry.
     Prepend,
-    /// Only if the record's version is this one.
+    /// Stores only if the record has this version.
     Cas(u64),
-    /// `Append`, only if the record's version is this one.
+    /// Like `Append`, but only if the record has this version.
     AppendIf(u64),
-    /// `Prepend`, only if the record's version is this one.
+    /// Like `Prepend`, but only if the record has this version.
     PrependIf(u64),
-    /// `Set`; the record is like this.
+    /// Like `Set`, and gives the record this recache state.
     SetAs(Recache),
-    /// `Add`; the record is like this.
+    /// Like `Add`, and gives the record this recache state.
     AddAs(Recache),
-    /// `Cas`, but in the place of a later version, too: then the record is stale and keeps its expiry and its
-    /// winner.
+    /// Like `Cas`, but also overwrites a newer version. In that case the record is marked as stale and keeps
+    /// its expiry and its recache winner.
     CasOrStale(u64),
 }
 
@@ -109,32 +149,33 @@ impl StoreMode {
 /// A command that changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Read {
-    /// The record of one key, whatever wrote it.
+    /// Reads the record of one key, whichever protocol wrote it.
     Get {
-        /// Which record.
+        /// The key to read.
         key: Key,
     },
-    /// Keys of one tablet in storage order, after a cursor (empty = from the start).
+    /// Lists one page of a tablet's keys, in storage order.
     Scan {
-        /// Keys of other namespaces are skipped.
+        /// The namespace to list.
         namespace: Namespace,
-        /// `Reply::Keys::next` of the page before.
+        /// The `next` cursor of the previous [`Reply::Keys`], or empty for the first page.
         after: Bytes,
-        /// Keys in one page, at most.
+        /// The maximum number of keys in the page.
         limit: u32,
     },
-    /// How many live records and bytes the tablet holds.
+    /// Counts the records and bytes that the tablet holds.
     Count {
-        /// Only its records are counted.
+        /// The namespace to count.
         namespace: Namespace,
     },
-    /// Operations none of which changes anything.
+    /// Runs Redis commands that only read.
     Operations(Box<Operations>),
-    /// About publish and subscribe. The tablet answers with its position, and its server with the rest.
+    /// Asks the leader about publish/subscribe, wait queues or quotas. The tablet supplies only its position,
+    /// and the server answers the query.
     Channels(Box<channels::Inquiry>),
-    /// How many keys the tablet has evicted, as the records of `Reply::Count`.
+    /// Counts the keys that the tablet has evicted. The number is returned as `records` in [`Reply::Count`].
     Evicted {
-        /// Only its keys are counted.
+        /// The namespace whose evictions are counted.
         namespace: Namespace,
     },
 }
@@ -144,125 +185,128 @@ pub enum Read {
 pub enum Write {
     /// Writes a record under a condition.
     Store {
-        /// Which record.
+        /// The key to write.
         key: Key,
-        /// The condition, and where the value goes.
+        /// The condition, and whether the value replaces or extends the existing one.
         mode: StoreMode,
-        /// Opaque to the server: memcached clients keep a value's type here.
+        /// Flags that are opaque to the server. memcached clients store the type of the value here.
         flags: u32,
-        /// When the record ceases to exist; append and prepend keep the old one.
+        /// The expiry of the record. Append and prepend keep the old expiry.
         expiry: Expiry,
-        /// At most `value_max_bytes`, also with what it is appended to.
+        /// The value. The limit `value_max_bytes` also applies to the result of an append or prepend.
         value: Bytes,
     },
-    /// With a version, only if the record has it.
+    /// Deletes a record, optionally only at a given version.
     Delete {
-        /// Which record.
+        /// The key to delete.
         key: Key,
-        /// Otherwise `Reply::Exists`.
+        /// The required version. A mismatch is answered with [`Reply::Exists`].
         version: Option<u64>,
     },
-    /// memcached's incr/decr: the value is a decimal u64; incr wraps, decr stops at 0.
+    /// memcached's `incr` and `decr` on a decimal u64. An increment wraps around, and a decrement stops at 0.
     Increment {
-        /// Which record.
+        /// The key of the counter.
         key: Key,
-        /// The amount, also to subtract.
+        /// The amount to add or subtract.
         by: u64,
-        /// Subtracts, and stops at 0.
+        /// Whether to subtract instead of add.
         is_decrement: bool,
     },
-    /// Sets the expiry and leaves the value.
+    /// Changes the expiry of a record, but not its value.
     Touch {
-        /// Which record.
+        /// The key to touch.
         key: Key,
-        /// From now on.
+        /// The new expiry.
         expiry: Expiry,
     },
-    /// Counts under conditions and by the rules of either protocol. Answered with the record that results;
-    /// its value there is the number alone, without what fills it up.
+    /// Changes a counter conditionally, by the rules of either protocol. The reply is the resulting record,
+    /// whose value is the number without memcached's padding.
     Adjust {
-        /// Which record.
+        /// The key of the counter.
         key: Key,
-        /// Boxed, because most writes are smaller.
+        /// The change and its conditions. Boxed, because most writes are smaller.
         adjustment: Box<Adjustment>,
     },
-    /// Touch, answering the record (memcached `gat`).
+    /// Like `Touch`, but returns the record (memcached's `gat`).
     GetAndTouch {
-        /// Which record.
+        /// The key to read and touch.
         key: Key,
-        /// From now on.
+        /// The new expiry.
         expiry: Expiry,
     },
-    /// Removes every record of the namespace in this tablet whose modification is older than now + delay.
+    /// Removes all of a namespace's records in one tablet that were written before the flush takes effect.
     Flush {
-        /// No other is touched.
+        /// The namespace to empty.
         namespace: Namespace,
-        /// Milliseconds after the replicated time at which the command is applied; 0 is at once.
+        /// The delay in milliseconds from the replicated time at which the command is applied. 0 flushes
+        /// immediately.
         after_ms: u64,
     },
-    /// Commands of RESP, at least one of which writes.
+    /// Runs Redis commands in the log. At least one of them writes, unless this is a [`crate::logged_read`].
     Operations(Box<Operations>),
-    /// Makes a record stale and gives it a new version; its next reader wins. Answered with `Stored`.
+    /// Marks a record as stale and gives it a new version. Its next reader wins the right to recache it. The
+    /// reply is [`Reply::Stored`].
     Invalidate {
-        /// Which record.
+        /// The key to invalidate.
         key: Key,
-        /// Only if the record has this version; otherwise `Reply::Exists`.
+        /// The required version. A mismatch is answered with [`Reply::Exists`].
         version: Option<u64>,
-        /// From now on; without it the record keeps its own.
+        /// The new expiry. `None` keeps the current one.
         expiry: Option<Expiry>,
     },
-    /// A reader wins the right to make a record anew. Answered with `Stored` and the version that the record
-    /// has and keeps, or `Exists` if it has another one or somebody has won before.
+    /// Claims the right to recache a record for one reader. The reply is [`Reply::Stored`] with the unchanged
+    /// version, or [`Reply::Exists`] if the version differs or another reader has already won.
     Win {
-        /// Which record.
+        /// The key to recache.
         key: Key,
-        /// As it was read.
+        /// The version that the reader saw.
         version: u64,
     },
-    /// Made by a leader, in the place of operations with a script or a message.
+    /// The result of operations that the leader evaluated, such as a script or a `PUBLISH`. It replaces them
+    /// in the log. Only leaders create this variant.
     Effects(Box<Effects>),
-    /// Says to one tablet which changes it publishes from now on.
+    /// Configures the keyspace notifications that one tablet publishes.
     Notify {
-        /// Whose keys.
+        /// The namespace to configure.
         namespace: Namespace,
-        /// Which changes.
+        /// The events to publish from now on.
         events: events::KeyEvents,
     },
 }
 
-/// How a number is counted.
+/// The arguments of [`Write::Adjust`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Adjustment {
-    /// By how much, and by which protocol's rules.
+    /// The amount, and the protocol whose arithmetic applies.
     pub delta: Delta,
-    /// What is stored where there is no record; without it, that is `NotFound`.
+    /// The record to create if the key is absent. Without it, the reply is [`Reply::NotFound`].
     pub initial: Option<Initial>,
-    /// Only if the record has this version.
+    /// The version that the record must have, if any.
     pub version: Option<u64>,
-    /// The record's expiry from now on; without it the record keeps its own.
+    /// The new expiry. `None` keeps the current one.
     pub expiry: Option<Expiry>,
 }
 
-/// A record that counting creates.
+/// The record that [`Write::Adjust`] creates for an absent key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Initial {
-    /// Written as it is; it must be a number for the next count.
+    /// The value, which is stored unchanged. The next adjustment fails unless it is a number.
     pub value: Bytes,
-    /// Of the new record.
+    /// The expiry of the new record.
     pub expiry: Expiry,
 }
 
-/// What a slave sends to the leader of one tablet.
+/// A request that a slave sends to the leader of one tablet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// Answered from the leader's rows, without a log entry.
+    /// A command that is answered from the stored rows, without a log entry.
     Read(Read),
-    /// Becomes part of a log entry.
+    /// A command that becomes part of a log entry.
     Write(Write),
 }
 
 impl Read {
-    /// The key that it is routed by, if it names one.
+    /// Returns the key by which the read is routed, if it has one.
     pub fn key(&self) -> Option<&Key> {
         match self {
             Read::Get { key } => Some(key),
@@ -274,7 +318,7 @@ impl Read {
 }
 
 impl Command {
-    /// The one namespace that it reads or writes in.
+    /// Returns the namespace that the command reads or writes.
     pub fn namespace(&self) -> &Namespace {
         match self {
             Command::Read(Read::Get { key }) => &key.namespace,
@@ -287,7 +331,7 @@ impl Command {
         }
     }
 
-    /// The key that decides the slot; `None` for commands that name a tablet instead.
+    /// Returns the key that determines the slot, or `None` if the command addresses a whole tablet.
     pub fn key(&self) -> Option<&Key> {
         match self {
             Command::Read(read) => read.key(),
@@ -296,27 +340,27 @@ impl Command {
     }
 }
 
-/// Why a command is refused before it goes anywhere.
+/// The error for a command that exceeds a size limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OverLimit {
-    /// The key exceeds `KEY_MAX_BYTES`.
+    /// The key exceeds [`KEY_MAX_BYTES`].
     #[error("the key has {bytes} bytes; the limit is {KEY_MAX_BYTES}")]
     Key {
-        /// Its length.
+        /// The length of the key.
         bytes: usize,
     },
-    /// The value exceeds what the cluster allows.
+    /// The value exceeds the cluster's limit.
     #[error("the value has {bytes} bytes; the limit is {limit_bytes} (parameter value_max_bytes)")]
     Value {
-        /// Its length.
+        /// The length of the value.
         bytes: usize,
-        /// `value_max_bytes` of the node that refused it.
+        /// The `value_max_bytes` of the node that refused the command.
         limit_bytes: usize,
     },
 }
 
 impl Command {
-    /// The sizes are within the limits. What an append makes of a value is known to the tablet only.
+    /// Checks the sizes of the keys and the value. Only the tablet can check the result of an append.
     pub fn check_limits(&self, value_max_bytes: usize) -> Result<(), OverLimit> {
         match self {
             Command::Read(Read::Get { key }) => key.check_limit(),
@@ -328,12 +372,12 @@ impl Command {
 }
 
 impl Key {
-    /// See `fingerprint`.
+    /// Returns the [`fingerprint`] of this key.
     pub fn fingerprint(&self) -> u64 {
         fingerprint(self.namespace.as_str(), &self.bytes)
     }
 
-    /// At most `KEY_MAX_BYTES`.
+    /// Checks that the key is no longer than [`KEY_MAX_BYTES`].
     pub fn check_limit(&self) -> Result<(), OverLimit> {
         let bytes = self.bytes.len();
         if bytes > KEY_MAX_BYTES { Err(OverLimit::Key { bytes }) } else { Ok(()) }
@@ -341,7 +385,7 @@ impl Key {
 }
 
 impl Write {
-    /// The key and the value that is carried. What an append makes of a value is known to the tablet only.
+    /// Checks the sizes of the keys and the value. Only the tablet can check the result of an append.
     pub fn check_limits(&self, value_max_bytes: usize) -> Result<(), OverLimit> {
         self.key().map_or(Ok(()), Key::check_limit)?;
         let room = match self {
@@ -358,22 +402,22 @@ impl Write {
         Ok(())
     }
 
-    /// Whether the write exceeds `value_max_bytes` only because of restored values, and still fits into an
-    /// entry. The tablet checks their elements.
+    /// Returns whether the write exceeds `value_max_bytes` only because of restored values, and still fits
+    /// into an entry. The tablet checks their elements.
     fn is_large_restore(&self, bytes: usize, value_max_bytes: usize) -> bool {
         let Write::Operations(operations) = self else { return false };
         let restored_bytes: usize = operations.all.iter().map(Operation::restored_bytes).sum();
         bytes <= OPERATIONS_ROOM_BYTES + RESTORE_MAX_BYTES.min(value_max_bytes + restored_bytes)
     }
 
-    /// Bytes of the value that it carries.
+    /// Returns the size of the value that the write carries.
     pub fn value_bytes(&self) -> usize {
         match self {
             Write::Store { value, .. } => value.len(),
             Write::Adjust { adjustment, .. } => {
                 adjustment.initial.as_ref().map_or(0, |initial| initial.value.len())
             }
-            // Their own keys are among it.
+            // This size includes the keys of the operations.
             Write::Operations(operations) => operations.payload_bytes(),
             Write::Effects(effects) => {
                 effects.operations.payload_bytes() + effects.answer.as_ref().map_or(0, Value::size_bytes)
@@ -382,12 +426,13 @@ impl Write {
         }
     }
 
-    /// Bytes of the key and the value that it carries: all of it that has no fixed size.
+    /// Returns the size of the write's variable-length parts, which are its key and its value.
     pub fn payload_bytes(&self) -> usize {
         self.key().map_or(0, |key| key.bytes.len()) + self.value_bytes()
     }
 
-    /// The key that decides the slot; `None` for a flush, which goes to every tablet.
+    /// Returns the key that determines the slot. `Flush` and `Notify` have none, because they go to every
+    /// tablet.
     pub fn key(&self) -> Option<&Key> {
         match self {
             Write::Store { key, .. }
@@ -404,7 +449,7 @@ impl Write {
         }
     }
 
-    /// The one namespace that it writes in.
+    /// Returns the namespace that the write changes.
     pub fn namespace(&self) -> &Namespace {
         match self {
             Write::Store { key, .. }
@@ -421,7 +466,7 @@ impl Write {
         }
     }
 
-    /// What a program must know to read it.
+    /// Returns the feature that a server must support to decode and apply this write.
     pub fn feature(&self) -> Feature {
         match self {
             Write::Notify { .. } => Feature::Settings,
@@ -435,13 +480,14 @@ impl Write {
         }
     }
 
-    /// Only the leader can answer it, and proposes its `Effects`.
+    /// Returns whether the leader must evaluate this write and propose its [`Effects`] instead. The code
+    /// calls this evaluation a rehearsal.
     pub fn needs_rehearsal(&self) -> bool {
         let Write::Operations(all) = self else { return false };
         all.record_to_read().is_some() || all.has(|act| matches!(act, Act::Script(_) | Act::Publish(_)))
     }
 
-    /// It adds no data, and so is taken where space has run out.
+    /// Returns whether the write adds no data. Such writes are accepted even when a disk or a quota is full.
     pub fn only_frees(&self) -> bool {
         match self {
             Write::Delete { .. } | Write::Flush { .. } | Write::Touch { .. } | Write::GetAndTouch { .. } => {
@@ -455,115 +501,119 @@ impl Write {
         }
     }
 
-    /// It may change keys that it does not name.
+    /// Returns whether the write may change keys that it does not name.
     pub fn has_unnamed_keys(&self) -> bool {
         self.key().is_none()
             || matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_) | Act::Namespace(_))))
     }
 
-    /// It needs an interpreter.
+    /// Returns whether the write needs the Lua interpreter.
     pub fn has_script(&self) -> bool {
         matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_))))
     }
 }
 
-/// The kinds of writes, in the order in which programs learnt them. One is refused while a server does not
-/// know it, and its first use raises the format of the state.
+/// A group of write types, in the order in which releases added them. A write is refused until every server
+/// supports its feature. The first use of a feature raises the format version of the stored state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Feature {
-    /// Known to all.
+    /// The writes that every release supports.
     #[default]
     Basic,
-    /// What is about `Recache`, and namespaces with a tag.
+    /// Writes that involve [`Recache`], and one-slot namespaces.
     Recache,
-    /// Scripts, messages and streams.
+    /// Scripts, publish/subscribe and streams.
     Scripts,
-    /// A namespace's settings, key events and eviction; fields that expire, places, HyperLogLogs, `SORT`.
+    /// Settings namespaces, keyspace notifications, eviction, expiring hash fields, geospatial commands,
+    /// HyperLogLogs and `SORT`.
     Settings,
-    /// Collections that are stored as trees. No command needs it; the leader starts it by itself.
+    /// Collections that are stored as trees. No command needs this feature. The leader enables it
+    /// automatically.
     Trees,
-    /// Large strings that are stored in pages. The leader starts it by itself, too.
+    /// Large strings that are stored in pages. The leader enables this feature automatically, too.
     PagedStrings,
 }
 
-/// To a command whose `Feature` not every server knows.
+/// The error for a command whose [`Feature`] some server does not support.
 pub const NOT_EVERYWHERE: &str =
     "a server of the cluster runs a release that does not know this command; upgrade it";
 
 /// A record as a reader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// Without the bytes that the row holds before it.
+    /// The value, without the header of the stored row.
     pub value: Bytes,
-    /// As the last store left them; 0 in a record that RESP created.
+    /// The memcached flags of the last store. They are 0 in a record that a Redis command created.
     pub flags: u32,
-    /// memcached's cas unique: grows with every change of any record of the tablet, never 0.
+    /// memcached's cas unique. It comes from a counter that increases with every change in the tablet, and is
+    /// never 0.
     pub version: u64,
-    /// Milliseconds since the Unix epoch; `None` = never.
+    /// The expiry in milliseconds since the Unix epoch, or `None` if the record never expires.
     pub expires_at_ms: Option<u64>,
-    /// Milliseconds since the Unix epoch, by the replicated clock; a flush goes by the version instead.
+    /// The time of the last change by the replicated clock, in milliseconds since the Unix epoch. A flush
+    /// compares versions, not this time.
     pub modified_at_ms: u64,
-    /// Of memcached's meta commands.
+    /// The recache state, which only memcached's meta commands use.
     pub recache: Recache,
 }
 
-/// The answer to a command that was carried out (or definitely refused) by the tablet.
+/// The reply to a command that the tablet executed or definitely refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// The record of a get, of `gat` or of a count.
+    /// The result of `Get`, `GetAndTouch` or `Adjust`.
     Record(Record),
     /// There is no such record, or it has expired or been flushed.
     NotFound,
     /// The store's condition was met.
     Stored {
-        /// Of the new record, for a later cas.
+        /// The version of the new record, for a later `cas`.
         version: u64,
     },
     /// The condition of add, replace, append or prepend was not met.
     NotStored,
-    /// cas: the record has another version.
+    /// The record does not have the required version.
     Exists,
-    /// There was a record, and it is gone.
+    /// The record existed and was deleted.
     Deleted,
     /// The expiry was set.
     Touched,
     /// The result of `Increment`.
     Number {
-        /// After counting.
+        /// The new value of the counter.
         value: u64,
-        /// Of the new record.
+        /// The version of the new record.
         version: u64,
     },
-    /// incr/decr of a value that is not a decimal number.
+    /// The value to increment or decrement is not a decimal number.
     NotANumber,
-    /// The number that would result does not fit.
+    /// The result would overflow.
     OutOfRange,
     /// The value would be larger than the cluster allows.
     TooLarge,
-    /// A flush was carried out.
+    /// A command without a result, such as a flush, was executed.
     Done,
-    /// `next` is the cursor to go on from; `None` = the end of the tablet.
+    /// One page of a [`Read::Scan`].
     Keys {
-        /// At most `limit`, in storage order: by slot, then by bytes.
+        /// At most `limit` keys, ordered by slot and then by their bytes.
         keys: Vec<Bytes>,
-        /// Opaque to the caller.
+        /// The opaque cursor for the next page, or `None` at the end of the tablet.
         next: Option<Bytes>,
     },
-    /// What one tablet holds of the namespace.
+    /// The size of a namespace in one tablet.
     Count {
-        /// Live ones, and expired ones that are not removed yet.
+        /// The number of records, including expired ones that have not been removed yet.
         records: u64,
-        /// Their keys and values.
+        /// The total size of their keys and values.
         bytes: u64,
     },
-    /// The key holds a list, a hash, a set or a sorted set, where a string is wanted.
+    /// The command needs a string, but the key holds a collection.
     WrongType,
-    /// What operations answer.
+    /// The result of [`Operations`].
     Value(Value),
 }
 
 impl Reply {
-    /// What of it may be large: 0 for a reply that is always small.
+    /// Returns the size of the value in the reply, or 0 for a reply that carries no value.
     pub fn value_bytes(&self) -> usize {
         match self {
             Reply::Record(record) => record.value.len(),

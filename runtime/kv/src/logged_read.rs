@@ -1,13 +1,14 @@
-//! Reads that take place at a position in the log, between two writes of a pipeline.
+//! Turns reads into writes, so that they run at a position in the log between two writes of a pipeline.
 //!
-//! They travel as writes that every release can apply. `Operations` that only read are such a write already.
-//! No write returns a whole record without changing it, so `Read::Get` travels as an empty list of
-//! operations. The leader answers that list in a rehearsal, and logs only the answer.
+//! The resulting writes can be applied by every release. [`Operations`] that only read are already such a
+//! write. No write returns a whole record without changing it, so [`Read::Get`] is sent as an empty list of
+//! operations. The leader evaluates that list and logs only the reply.
 
 use crate::{Key, Operations, Read, Recache, Record, Reply, Value, Write};
 
 impl Read {
-    /// The write that answers this read from the log. `None` if the read is not about keys.
+    /// Returns the write that performs this read in the log, or `None` if the read does not concern specific
+    /// keys.
     pub fn logged(&self) -> Option<Write> {
         let operations = match self {
             Read::Get { key } => Box::new(Operations { key: key.clone(), watched: None, all: Vec::new() }),
@@ -19,7 +20,7 @@ impl Read {
 }
 
 impl Operations {
-    /// The key, if these operations stand for a `Read::Get`.
+    /// Returns the key if these operations represent a [`Read::Get`].
     pub fn record_to_read(&self) -> Option<&Key> {
         (self.all.is_empty() && self.watched.is_none()).then_some(&self.key)
     }
@@ -41,7 +42,7 @@ pub fn pack(reply: Reply) -> Value {
     })
 }
 
-/// The reverse of `pack`. `None` for any other reply, for example from a leader before wire version 11.
+/// Reverses [`pack`]. Returns `None` for any other reply, for example from a leader before wire version 11.
 pub fn unpack(reply: &Reply) -> Option<Reply> {
     let Reply::Value(Value::Array(parts)) = reply else { return None };
     let number = |part: &Value| if let Value::Integer(it) = part { Some(it.cast_unsigned()) } else { None };

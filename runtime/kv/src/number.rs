@@ -1,55 +1,56 @@
-//! Counting in the bytes of a value, by the rules of the protocol that asks for it.
+//! Increments and decrements numbers that are stored as text, by the rules of memcached or Redis.
 //!
-//! memcached's numbers (`do_add_delta`) are u64. A value is a number when it begins with one (see `parse`).
-//! The result keeps the value's length where it fits, filled up with spaces, because memcached writes it in
-//! place: `10` decremented is `9 `, and a client that reads it back sees that space.
+//! memcached's numbers (`do_add_delta`) are u64, and a value only has to begin with a number (see [`parse`]).
+//! memcached writes the result in place, so a shorter result is padded with spaces. For example, decrementing
+//! `10` gives `9` and a space, which a client sees when it reads the value.
 //!
-//! Redis's numbers are i64 (`string2ll`). The whole value is the number, written in the one way in which it
-//! would be printed, and what does not fit is refused.
+//! Redis's numbers (`string2ll`) are i64. The whole value must be a number in canonical form, and an overflow
+//! is an error.
 
 use serde::{Deserialize, Serialize};
 
-/// memcached keeps larger values in chunks and refuses to count in them.
+/// The maximum size of a value that can be used as a counter. memcached stores larger values in chunks and
+/// refuses to increment them.
 pub const NUMBER_MAX_BYTES: usize = 512 * 1024;
-/// Digits of the largest u64.
+/// The number of digits of the largest u64.
 const DIGITS_MAX: usize = 20;
 
-/// What is added to a number, and by whose rules.
+/// The change of a counter, and the protocol whose arithmetic applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Delta {
-    /// memcached's: wraps upwards, stops at 0 downwards.
+    /// memcached's arithmetic. An increment wraps around, and a decrement stops at 0.
     Unsigned {
-        /// The amount; also what is subtracted if `is_decrement`.
+        /// The amount to add or subtract.
         by: u64,
-        /// Stops at 0 instead of wrapping.
+        /// Whether to subtract instead of add.
         is_decrement: bool,
     },
-    /// Redis's: refused where the result would not fit.
+    /// Redis's arithmetic, in which an overflow is an error.
     Signed {
-        /// Negative to count down.
+        /// The amount to add, which may be negative.
         by: i64,
     },
 }
 
-/// Why a value cannot be counted in.
+/// The reason why a counter cannot be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NotCounted {
-    /// The value does not begin with a number, or is not wholly one, as the protocol demands.
+    /// The value is not a number by the rules of the protocol.
     NotANumber,
-    /// The value or the result does not fit the protocol's type.
+    /// The result does not fit into an i64.
     OutOfRange,
 }
 
-/// A value that was counted in.
+/// The result of changing a counter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counted {
     /// The new number as text.
     pub number: Vec<u8>,
-    /// The new bytes of the value, which begin with the number.
+    /// The value to store, which is the number followed by any padding.
     pub value: Vec<u8>,
 }
 
-/// Counts in a value.
+/// Applies `delta` to the number in `value`.
 pub fn count(value: &[u8], delta: Delta) -> Result<Counted, NotCounted> {
     match delta {
         Delta::Unsigned { by, is_decrement } => {
@@ -65,7 +66,7 @@ pub fn count(value: &[u8], delta: Delta) -> Result<Counted, NotCounted> {
     }
 }
 
-/// An i64 as Redis reads one: no space, no plus, no zero before it, nothing behind it.
+/// Parses an i64 as Redis does. Spaces, a plus sign, leading zeros and trailing characters are refused.
 pub fn parse_exact(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     let is_canonical = match digits {
@@ -76,7 +77,8 @@ pub fn parse_exact(text: &[u8]) -> Option<i64> {
     is_canonical.then_some(text).and_then(|text| std::str::from_utf8(text).ok()?.parse().ok())
 }
 
-/// The new number and the new bytes of the value; `None` when the value is not a number.
+/// Applies memcached's `incr` or `decr`. Returns the new number and the padded value, or `None` if the value
+/// is not a number.
 pub fn increment(value: &[u8], by: u64, is_decrement: bool) -> Option<(u64, Vec<u8>)> {
     let old = parse(value)?;
     let new = if is_decrement { old.saturating_sub(by) } else { old.wrapping_add(by) };
@@ -89,9 +91,9 @@ pub fn increment(value: &[u8], by: u64, is_decrement: bool) -> Option<(u64, Vec<
     Some((new, bytes))
 }
 
-/// A u64 as memcached reads one (`safe_strtoull`): white space and a sign may precede the digits, white space
-/// or a NUL must follow if anything does. A negative number counts as what it wraps to, and is refused if
-/// that is large.
+/// Parses a u64 like memcached's `safe_strtoull`. White space and a sign may precede the digits. The digits
+/// must be followed by white space, a NUL or the end. A negative number wraps around, and is refused if the
+/// result exceeds `i64::MAX`.
 pub fn parse(text: &[u8]) -> Option<u64> {
     if text.len() > NUMBER_MAX_BYTES {
         return None;
@@ -103,7 +105,7 @@ pub fn parse(text: &[u8]) -> Option<u64> {
     Some(number.wrapping_neg()).filter(|wrapped| *wrapped <= i64::MAX as u64)
 }
 
-/// An i64, likewise.
+/// Parses an i64 with the same syntax as [`parse`].
 pub fn parse_signed(text: &[u8]) -> Option<i64> {
     let (is_negative, number) = parse_digits(text)?;
     if is_negative { 0i64.checked_sub_unsigned(number) } else { i64::try_from(number).ok() }
@@ -123,7 +125,7 @@ fn parse_digits(text: &[u8]) -> Option<(bool, u64)> {
     Some((is_negative, unsigned[..digits].iter().try_fold(0, add)?))
 }
 
-/// The decimal digits of a number are those from the second value on.
+/// Formats a number without allocating. Returns a buffer and the index at which the digits start.
 pub fn decimal(mut number: u64) -> ([u8; DIGITS_MAX], usize) {
     let mut digits = [0; DIGITS_MAX];
     let mut start = DIGITS_MAX;

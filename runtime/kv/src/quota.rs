@@ -1,4 +1,5 @@
-//! How much a namespace may hold, and what happens then: the parameter `quotas`.
+//! Parses the parameter `quotas`, which limits the size of namespaces, and classifies actions for enforcing
+//! it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,36 +13,37 @@ use crate::operation::{
     Act, HashAct, KeyAct, ListAct, Operation, Operations, SetAct, SortedSetAct, StreamAct, StringAct,
 };
 
-/// What a refusal for want of space begins with; it is Redis's word.
+/// The prefix of the error for a write that is refused for lack of space. Redis uses the same code.
 pub const NO_SPACE: &str = "OOM ";
-/// What the refusal begins with if the cause is a full disk and not a quota.
+/// The prefix of that error if the cause is a full disk rather than a quota.
 pub const DISKS_FULL: &str = "OOM the servers' disks are full";
-/// A smaller quota is a forgotten unit, and would empty the namespace.
+/// The smallest allowed quota. A smaller one probably lacks its unit, and would empty the namespace.
 const BYTES_MIN: u64 = 1_000_000;
 
-/// What is done at the bound.
+/// The behaviour of a namespace that has reached its quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Policy {
-    /// Keys go that were not used for long.
+    /// Evicts keys that have not been used recently.
     Lru,
-    /// Keys go that expire soon; those without a time to live stay.
+    /// Evicts keys that expire soon. Keys without a time to live are kept.
     Ttl,
-    /// Writes that add something are refused.
+    /// Refuses writes that add data.
     Refuse,
 }
 
-/// Of one namespace.
+/// The size limit of one namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quota {
-    /// Of one replica of everything: keys, values and `ROW_OVERHEAD_BYTES` for each key.
+    /// The limit for one copy of the data. It counts keys, values and a fixed overhead for each key
+    /// (`ROW_OVERHEAD_BYTES` in `rows.rs` of `dkc-tablet`).
     pub bytes_max: u64,
-    /// What is done then.
+    /// The behaviour at the limit.
     pub policy: Policy,
 }
 
 impl Policy {
-    /// Its `maxmemory-policy`.
+    /// Returns the name of the equivalent `maxmemory-policy` in Redis.
     pub fn in_redis(self) -> &'static str {
         match self {
             Policy::Lru => "allkeys-lru",
@@ -61,7 +63,8 @@ impl fmt::Display for Policy {
     }
 }
 
-/// `cache:2GiB:lru,{jobs}:500MB:refuse`. No policy is taken for granted: one of them deletes.
+/// Parses a list such as `cache:2GiB:lru,{jobs}:500MB:refuse`. The policy has no default, because eviction
+/// deletes data.
 pub fn parse(text: &str) -> Result<BTreeMap<Namespace, Quota>, String> {
     let mut all = BTreeMap::new();
     for one in text.split([',', ';']).map(str::trim).filter(|one| !one.is_empty()) {
@@ -93,9 +96,9 @@ fn bytes_of(size: &str) -> Option<u64> {
     dkc_base::units::parse_size_rounding_down(size).ok().filter(|bytes| *bytes < 1 << 60)
 }
 
-/// Whether an act may add data, so that it is refused when space has run out. False for reads, and for the
-/// writes with which a cache is emptied or a queue is drained. The matches name every act, so that a new one
-/// does not compile without a decision.
+/// Returns whether an action may add data, and must therefore be refused when space has run out. It is false
+/// for reads, and for the writes that empty a cache or drain a queue. The matches name every action, so that
+/// a new one does not compile until it is classified.
 pub fn may_grow(act: &Act) -> bool {
     let grows = match act {
         Act::Key(act) => {
@@ -177,8 +180,8 @@ fn group_may_grow(act: &GroupAct) -> bool {
     }
 }
 
-/// Whether an act counts as a use of its keys under the policy `lru`. As in Redis, asking for a key's type,
-/// size or expiry does not. `EXISTS` does count, because `TOUCH` is the same act.
+/// Returns whether an action counts as a use of its keys under the policy `lru`. As in Redis, asking for a
+/// key's type, size or expiry does not. `EXISTS` does count, because `TOUCH` is the same action.
 pub fn is_use(act: &Act) -> bool {
     use KeyAct::*;
     !matches!(
@@ -200,8 +203,8 @@ pub fn is_use(act: &Act) -> bool {
     )
 }
 
-/// The keys that a command or transaction uses. A transaction that asks for a version comes from a listing,
-/// an export or another tool, because clients have no such command. It uses no key.
+/// Returns the keys that a command or transaction uses, for the policy `lru`. A transaction that asks for a
+/// version uses none. Clients have no such command, so it comes from a listing, an export or another tool.
 pub fn used_keys(operations: &Operations) -> impl Iterator<Item = &Bytes> {
     let is_inspection = operations.has(|act| matches!(act, Act::Key(KeyAct::Version)));
     let uses = operations.all.iter().filter(move |operation| !is_inspection && is_use(&operation.act));

@@ -1,21 +1,22 @@
-//! Reading fields of a raw layout, one after the other. Every step is checked against what is left, so that
-//! no bytes can make it panic; the meaning of the fields is in `codec`.
+//! Reads the fields of a binary layout in sequence. Every read is bounds-checked, so no input can cause a
+//! panic. [`crate::codec`] defines the meaning of the fields.
 
 use bytes::Bytes;
 
-/// Bytes that are not what they should be: torn, foreign, or made by a newer release.
+/// The error for bytes that cannot be decoded, because they are truncated, in another format or from a newer
+/// release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("bad bytes in {what} at byte {at}: {rule}")]
 pub struct BadBytes {
-    /// What was being decoded, in the words of an error message.
+    /// The name of the structure that was being decoded, such as `command`.
     pub what: &'static str,
-    /// Where reading stopped, counted from the beginning of what was to be decoded.
+    /// The offset at which decoding stopped.
     pub at: usize,
-    /// The rule that the bytes break.
+    /// A description of the problem.
     pub rule: &'static str,
 }
 
-/// Reads fields one after the other from a buffer that keys and values are then slices of.
+/// A cursor that reads fields from a buffer. Keys and values are returned as slices of that buffer.
 #[derive(Debug)]
 pub struct Reader<'a> {
     bytes: &'a Bytes,
@@ -24,27 +25,27 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// `what` is being read, in the words of an error message.
+    /// Creates a reader. `what` names the structure in error messages.
     pub fn new(bytes: &'a Bytes, what: &'static str) -> Reader<'a> {
         Reader { bytes, at: 0, what }
     }
 
-    /// The error for a rule that is broken at the current position.
+    /// Returns an error at the current position.
     pub fn bad(&self, rule: &'static str) -> BadBytes {
         BadBytes { what: self.what, at: self.at, rule }
     }
 
-    /// Bytes not read yet.
+    /// Returns the number of unread bytes.
     pub fn remaining(&self) -> usize {
         self.bytes.len() - self.at
     }
 
-    /// Everything has been read; what is left over is an error.
+    /// Checks that all bytes have been read.
     pub fn end(&self) -> Result<(), BadBytes> {
         if self.remaining() == 0 { Ok(()) } else { Err(self.bad("nothing may follow")) }
     }
 
-    /// The next `length` bytes, borrowed.
+    /// Reads the next `length` bytes as a borrowed slice.
     pub(super) fn raw(&mut self, length: usize) -> Result<&'a [u8], BadBytes> {
         if length > self.remaining() {
             return Err(self.bad("ends too early"));
@@ -60,27 +61,27 @@ impl<'a> Reader<'a> {
         Ok(array)
     }
 
-    /// One byte.
+    /// Reads one byte.
     pub fn u8(&mut self) -> Result<u8, BadBytes> {
         Ok(self.array::<1>()?[0])
     }
 
-    /// Big endian.
+    /// Reads a big-endian u16.
     pub fn u16(&mut self) -> Result<u16, BadBytes> {
         self.array().map(u16::from_be_bytes)
     }
 
-    /// Big endian.
+    /// Reads a big-endian u32.
     pub fn u32(&mut self) -> Result<u32, BadBytes> {
         self.array().map(u32::from_be_bytes)
     }
 
-    /// Big endian.
+    /// Reads a big-endian u64.
     pub fn u64(&mut self) -> Result<u64, BadBytes> {
         self.array().map(u64::from_be_bytes)
     }
 
-    /// One byte, 0 or 1; anything else is an error.
+    /// Reads one byte, which must be 0 or 1.
     pub fn bool(&mut self) -> Result<bool, BadBytes> {
         match self.u8()? {
             0 => Ok(false),
@@ -89,7 +90,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The next `length` bytes, as a slice that shares the buffer.
+    /// Reads the next `length` bytes without copying them.
     pub fn slice(&mut self, length: usize) -> Result<Bytes, BadBytes> {
         if length > self.remaining() {
             return Err(self.bad("ends too early"));
@@ -99,21 +100,21 @@ impl<'a> Reader<'a> {
         Ok(slice)
     }
 
-    /// u32 length, then as many bytes.
+    /// Reads a u32 length and that many bytes.
     pub fn bytes(&mut self) -> Result<Bytes, BadBytes> {
         let length = self.u32()? as usize;
         self.slice(length)
     }
 
-    /// Everything that is left.
+    /// Reads all remaining bytes.
     pub fn rest(&mut self) -> Bytes {
         let rest = self.bytes.slice(self.at..);
         self.at = self.bytes.len();
         rest
     }
 
-    /// How many things follow, when each takes at least `each_min_bytes`: so that a wrong number is refused
-    /// before anything is allocated for it.
+    /// Reads the u32 count of a list whose items take at least `each_min_bytes` each. A count that cannot fit
+    /// into the remaining bytes is refused, before the caller allocates memory for it.
     pub fn count(&mut self, each_min_bytes: usize) -> Result<usize, BadBytes> {
         let count = self.u32()? as usize;
         if count > self.remaining() / each_min_bytes {
@@ -122,19 +123,19 @@ impl<'a> Reader<'a> {
         Ok(count)
     }
 
-    /// A `bool` that says whether a u64 follows.
+    /// Reads a `bool`, followed by a u64 if it is true.
     pub fn option_u64(&mut self) -> Result<Option<u64>, BadBytes> {
         Ok(if self.bool()? { Some(self.u64()?) } else { None })
     }
 }
 
-/// A value in postcard.
+/// Serialises a value with postcard.
 pub fn pack(value: &impl serde::Serialize) -> Bytes {
-    // Cannot fail: it is written to memory and has no type that postcard lacks.
+    // This cannot fail, because it writes to memory and postcard supports all types that callers use.
     postcard::to_stdvec(value).unwrap_or_default().into()
 }
 
-/// The reverse of `pack`; `what` names it in the error.
+/// Reverses [`pack`]. `what` names the structure in the error.
 pub fn unpack<T: serde::de::DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, BadBytes> {
     postcard::from_bytes(bytes).map_err(|_| BadBytes { what, at: 0, rule: "not of this release" })
 }

@@ -1,62 +1,64 @@
-//! What memcached's meta commands know of a record beside its value: whether it is stale, and whether a
-//! reader has won the right to make it anew.
+//! Defines the recache state of memcached's meta commands. It records whether a record is stale, and whether
+//! a reader has won the right to recompute it.
 //!
-//! *Invariant:* both lie in the two highest bits of the time at which a record was modified, in rows and in
-//! replies: a record of which there is nothing to say has the bytes that it always had, and a release that
-//! does not know the bits reads a time far ahead.
+//! *Invariant:* in rows and replies, the state is stored in the two highest bits of the modification time. A
+//! record with the default state therefore has the same bytes as in earlier releases. A release that does not
+//! know the bits reads a time in the far future.
 
 use serde::{Deserialize, Serialize};
 
-/// No time has these bits: milliseconds since the Unix epoch reach them in 146 million years.
+/// The position of the two state bits. Milliseconds since the Unix epoch reach them only in 146 million
+/// years.
 const SHIFT: u32 = 62;
 const TIME: u64 = (1 << SHIFT) - 1;
 const WON: u8 = 1;
 const STALE: u8 = 2;
 
-/// A record may have to be made anew by one of its readers.
+/// The state that lets exactly one reader recompute a record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recache {
-    /// It was invalidated, and may be used until it is made anew.
+    /// Whether the record was invalidated. It may still be served until it is recomputed.
     pub is_stale: bool,
-    /// Who makes it anew.
+    /// The reader that recomputes the record.
     pub winner: Winner,
 }
 
-/// Which reader makes a record anew.
+/// The reader that has won the right to recompute a record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Winner {
-    /// The next one that finds it due.
+    /// No reader has won yet. The next reader that finds the record stale or about to expire wins.
     #[default]
     Nobody,
-    /// One that was told so.
+    /// Another reader has won.
     Other,
-    /// The one that is being answered. Only its slave says this; for everybody else it is `Other`.
+    /// The reader that receives this reply has won. Only its slave uses this variant, and it is stored as
+    /// `Other`.
     Reader,
 }
 
 impl Recache {
-    /// Fresh as far as anybody has said, but to be made by who made it so.
+    /// The state of a record that is not stale, and that its creator has won the right to fill.
     pub const WON: Recache = Recache { is_stale: false, winner: Winner::Other };
 
-    /// The lowest two bits.
+    /// Encodes the state in the two lowest bits.
     pub fn bits(self) -> u8 {
         let won = if self.winner == Winner::Nobody { 0 } else { WON };
         won | if self.is_stale { STALE } else { 0 }
     }
 
-    /// `None` if there are other bits.
+    /// Reverses [`Recache::bits`]. Returns `None` if any other bit is set.
     pub fn of_bits(bits: u8) -> Option<Recache> {
         let winner = if bits & WON == 0 { Winner::Nobody } else { Winner::Other };
         (bits <= WON | STALE).then_some(Recache { is_stale: bits & STALE != 0, winner })
     }
 
-    /// Both in one number.
+    /// Combines the state and a modification time into one number.
     pub fn with_time(self, modified_at_ms: u64) -> u64 {
         u64::from(self.bits()) << SHIFT | modified_at_ms & TIME
     }
 
-    /// The time, and what stands above it.
+    /// Reverses [`Recache::with_time`], and returns the time and the state.
     pub fn split(number: u64) -> (u64, Recache) {
         (number & TIME, Recache::of_bits((number >> SHIFT) as u8).unwrap_or_default())
     }

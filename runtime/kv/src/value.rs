@@ -1,11 +1,11 @@
-//! What an operation answers: a value as RESP3 has them, and the reasons why an operation cannot be carried
-//! out.
+//! Defines the replies of operations, which follow the types of RESP3, and the errors with which an operation
+//! can fail.
 //!
 //! ```text
 //! value  u8 tag | u64, f64 bits, bytes, or u32 count and as many values
 //! ```
 //!
-//! *Invariant:* decoding goes `DEPTH_MAX` deep at most and copies no bytes.
+//! *Invariant:* decoding nests at most `DEPTH_MAX` levels deep and copies no bytes.
 
 use std::cmp::Ordering;
 
@@ -14,12 +14,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::reader::{BadBytes, Reader};
 
-/// Arrays inside of arrays in the answer of a script.
+/// The maximum nesting depth of a script's reply.
 pub const SCRIPT_DEPTH_MAX: u8 = 32;
-/// The same in a transaction, beside the script's messages.
+/// The maximum nesting depth of any value. A transaction and [`crate::operation::Script::answer`] each add
+/// one level to a script's reply.
 const DEPTH_MAX: u8 = SCRIPT_DEPTH_MAX + 2;
 
-/// A floating point number that has an order. Two are equal when their bits are.
+/// A floating-point number with a total order. Two scores are equal if their bits are equal.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Score(pub f64);
 
@@ -40,60 +41,60 @@ impl Ord for Score {
     }
 }
 
-/// The answer of an operation. Its variants are those of RESP3; RESP2 gets the nearest that it has.
+/// The reply of an operation. The variants follow RESP3, and RESP2 clients get the closest RESP2 type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// Something that does not exist.
+    /// An absent value.
     Nil,
-    /// RESP2 distinguishes an absent array from an absent string.
+    /// An absent array, which RESP2 distinguishes from an absent string.
     NilArray,
-    /// A word such as `OK`.
+    /// A simple string such as `OK`.
     Word(Bytes),
     /// A count, a flag (0 or 1) or a number.
     Integer(i64),
-    /// A score.
+    /// A floating-point number, such as a score.
     Double(Score),
-    /// A value, field, element or member: any bytes.
+    /// A bulk string, which may contain any bytes.
     Text(Bytes),
-    /// In the order of the command's arguments, or of the collection.
+    /// An ordered list of values.
     Array(Vec<Value>),
-    /// Without an order; RESP2 gets an array.
+    /// An unordered set. RESP2 clients get an array.
     Set(Vec<Value>),
-    /// Names and values in turn.
+    /// Alternating names and values. RESP3 clients get a map, and RESP2 clients get a flat array.
     Map(Vec<Value>),
-    /// Likewise; RESP3 has an array for each pair.
+    /// Alternating names and values. RESP3 clients get an array of pairs, and RESP2 clients get a flat array.
     Pairs(Vec<Value>),
-    /// The remaining time to live, computed by the clock of the slave that answers the application.
+    /// A remaining time to live. The slave computes it from its own clock when it writes the reply.
     Remaining {
-        /// When it expires, in milliseconds since the Unix epoch, by the tablet's clock.
+        /// The expiry by the tablet's clock, in milliseconds since the Unix epoch.
         until_ms: u64,
-        /// `TTL` instead of `PTTL`: rounded to seconds.
+        /// Whether to round to seconds (`TTL`) instead of returning milliseconds (`PTTL`).
         in_seconds: bool,
     },
     /// The operation failed and changed nothing.
     Fault(Fault),
-    /// A failure in words of its own, which begin with a code such as `ERR`.
+    /// An error with a free-form message, which begins with a code such as `ERR`.
     Error(Bytes),
-    /// Names and values in turn: a map in RESP3, an array for each pair in RESP2.
+    /// Alternating names and values. RESP3 clients get a map, and RESP2 clients get an array of pairs.
     Keyed(Vec<Value>),
-    /// RESP2 gets 1 or 0.
+    /// A boolean. RESP2 clients get 1 or 0.
     Boolean(bool),
 }
 
-/// Why an operation was not carried out, in Redis's words.
+/// The reason why an operation failed. The messages are those that Redis uses, where it has the same error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[repr(u8)]
 pub enum Fault {
-    /// The key holds another type than the command works on.
+    /// The key holds a type that the command does not work on.
     #[error("WRONGTYPE Operation against a key holding the wrong kind of value")]
     WrongType = 1,
-    /// For commands that take or count an integer of 64 bits.
+    /// An argument or a stored value is not a 64-bit integer.
     #[error("ERR value is not an integer or out of range")]
     NotAnInteger = 2,
     /// The sum would not fit into 64 bits.
     #[error("ERR increment or decrement would overflow")]
     Overflow = 3,
-    /// For commands that take or count a decimal number.
+    /// An argument or a stored value is not a floating-point number.
     #[error("ERR value is not a valid float")]
     NotAFloat = 4,
     /// The sum would be infinite or NaN.
@@ -102,40 +103,40 @@ pub enum Fault {
     /// The string would exceed the parameter `value_max_bytes`.
     #[error("ERR string exceeds maximum allowed size (value_max_bytes)")]
     TooLarge = 6,
-    /// For commands that need an existing key.
+    /// The command needs an existing key.
     #[error("ERR no such key")]
     NoSuchKey = 7,
-    /// For `LSET`.
+    /// The index of `LSET` is outside the list.
     #[error("ERR index out of range")]
     IndexOutOfRange = 8,
-    /// A field holds something that cannot be counted.
+    /// The field of `HINCRBY` does not hold an integer.
     #[error("ERR hash value is not an integer")]
     HashNotAnInteger = 9,
-    /// A field holds something that cannot be counted.
+    /// The field of `HINCRBYFLOAT` does not hold a number.
     #[error("ERR hash value is not a float")]
     HashNotAFloat = 10,
     /// Infinities of both signs were added.
     #[error("ERR resulting score is not a number (NaN)")]
     ScoreNotANumber = 11,
-    /// A field or member must fit into the key of a row.
+    /// A field, member or name does not fit into the key of a row.
     #[error("ERR element is too long: a field or member may have 65024 bytes, a group or consumer 16384")]
     ElementTooLong = 12,
-    /// Bounds the work of one entry, so that heartbeats are not held up.
+    /// The operation would change too many elements. The limit keeps one log entry from delaying heartbeats.
     #[error("ERR the operation concerns more elements than one log entry may change")]
     TooManyElements = 13,
-    /// Bounds the memory of one answer.
+    /// The reply would exceed the memory limit for one reply.
     #[error("ERR the answer is too large; ask for a part of it")]
     AnswerTooLarge = 14,
-    /// All keys of an operation must lie in one slot, as in Redis Cluster.
+    /// The keys are in different slots. As in Redis Cluster, an operation is limited to one slot.
     #[error("CROSSSLOT Keys in request don't hash to the same slot")]
     CrossSlot = 15,
-    /// `COPY` without `REPLACE` found the target.
+    /// The destination key exists, and `REPLACE` was not given.
     #[error("BUSYKEY Target key name already exists.")]
     BusyKey = 16,
-    /// `LCS` works on two strings.
+    /// A key of `LCS` does not hold a string.
     #[error("ERR The specified keys must contain string values")]
     NotStrings = 17,
-    /// `OBJECT FREQ`: no access is counted.
+    /// `OBJECT FREQ` is not supported, because accesses are not counted.
     #[error(
         "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between \
          policies at runtime LRU and LFU data will take some time to adjust."
@@ -143,7 +144,7 @@ pub enum Fault {
     NoFrequency = 18,
 }
 
-/// All of them.
+/// All variants of [`Fault`], for decoding.
 pub const FAULTS: [Fault; 18] = [
     Fault::WrongType,
     Fault::NotAnInteger,
@@ -185,40 +186,40 @@ mod tag {
 }
 
 impl Value {
-    /// The word `OK`.
+    /// The reply `OK`.
     pub const OKAY: Value = Value::Word(Bytes::from_static(b"OK"));
 
-    /// 1 or 0, as RESP2 writes truth.
+    /// Returns the integer 1 or 0.
     pub fn flag(is: bool) -> Value {
         Value::Integer(i64::from(is))
     }
 
-    /// A failure in these words.
+    /// Returns an error with this message.
     pub fn error(words: impl Into<String>) -> Value {
         Value::Error(words.into().into())
     }
 
-    /// A map with fixed names.
+    /// Returns a map with fixed field names.
     pub fn fields(all: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
         Value::Map(all.into_iter().flat_map(|(name, value)| [Value::Text(name.into()), value]).collect())
     }
 
-    /// A number of elements or bytes.
+    /// Returns a number of elements or bytes as an integer.
     pub fn count(count: usize) -> Value {
         Value::Integer(count as i64)
     }
 
-    /// The text, or nil.
+    /// Returns the text as a bulk string, or nil for `None`.
     pub fn of(text: Option<Bytes>) -> Value {
         text.map_or(Value::Nil, Value::Text)
     }
 
-    /// An array of texts.
+    /// Returns an array of bulk strings.
     pub fn texts(texts: impl IntoIterator<Item = Bytes>) -> Value {
         Value::Array(texts.into_iter().map(Value::Text).collect())
     }
 
-    /// About what it takes in memory.
+    /// Returns the approximate size of the value in memory.
     pub fn size_bytes(&self) -> usize {
         let inside = match self {
             Value::Word(text) | Value::Text(text) | Value::Error(text) => text.len(),
@@ -230,7 +231,7 @@ impl Value {
         size_of::<Value>() + inside
     }
 
-    /// A copy that shares no buffer.
+    /// Returns a deep copy, which does not keep the original's buffers alive.
     pub fn detached(&self) -> Value {
         let each = |all: &[Value]| all.iter().map(Value::detached).collect();
         match self {
@@ -246,7 +247,7 @@ impl Value {
         }
     }
 
-    /// u8 tag, then the content; see the module.
+    /// Appends a u8 tag and the content, in the layout that the module describes.
     pub fn encode(&self, out: &mut BytesMut) {
         match self {
             Value::Nil => out.put_u8(tag::NIL),
@@ -271,7 +272,7 @@ impl Value {
         }
     }
 
-    /// Refuses unknown tags, nesting deeper than `DEPTH_MAX` and counts that cannot follow.
+    /// Reads a value. It refuses unknown tags, excessive nesting and counts that exceed the remaining bytes.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Value, BadBytes> {
         decode(reader, DEPTH_MAX)
     }
@@ -326,7 +327,7 @@ fn decode_all(reader: &mut Reader<'_>, depth: u8) -> Result<Vec<Value>, BadBytes
         return Err(reader.bad("arrays are too deep"));
     }
     let count = reader.count(1)?;
-    // A value in memory is larger than the byte that says so: room is made as they come.
+    // A `Value` is much larger than its smallest encoding, so the vector grows only as values are decoded.
     let mut all = Vec::new();
     for _ in 0..count {
         all.push(decode(reader, depth - 1)?);

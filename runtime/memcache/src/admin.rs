@@ -1,5 +1,6 @@
-//! Words by which operators watch and tune a memcached. What tunes the memory of a cache has nothing to tune
-//! here, and is answered as memcached 1.6.18 answers where that is switched off (`-o no_modern -L -W`).
+//! Parses the commands with which operators inspect and tune memcached. The commands that tune its memory do
+//! not apply to dkc. They get the replies of a memcached 1.6.18 in which these features are disabled (`-o
+//! no_modern -L -W`).
 
 use std::ops::RangeInclusive;
 
@@ -9,8 +10,7 @@ use dkc_kv::number;
 use crate::line::Line;
 use crate::{BAD_FORMAT, Detail, ERROR, Listing, Parsed, RequestKind, request};
 
-/// Classes of sizes in memcached. All keys are in the first one here, because clients ask for keys class by
-/// class.
+/// memcached's slab classes. Clients list keys class by class, so dkc reports all keys in the first class.
 const CLASSES: RangeInclusive<u64> = 1..=63;
 /// memcached's bounds of `cache_memlimit`.
 const MEMLIMIT_MIB: RangeInclusive<u64> = 8..=1_000_000_000;
@@ -31,10 +31,10 @@ const DETAIL_USAGE: &[u8] = b"CLIENT_ERROR usage: stats detail on|off|dump\r\n";
 const BAD_CACHEDUMP: &[u8] = b"CLIENT_ERROR bad command line\r\n";
 const BAD_SLAB: &[u8] = b"CLIENT_ERROR Illegal slab id\r\n";
 
-/// `None` if the line is about something else.
+/// Parses an administrative command. Returns `None` if the line holds another command.
 pub(super) fn command(taken: &Bytes, line: &Line) -> Option<Parsed> {
     let word = |n: usize| &taken[line.words[n].clone()];
-    // After these noreply also silences `ERROR`.
+    // For these commands, `noreply` also suppresses `ERROR`.
     let unless_quiet = |answer| if line.noreply { SILENCE } else { answer };
     Some(Parsed::Answer(match word(0) {
         b"cache_memlimit" if line.count <= 3 => unless_quiet(cache_memlimit(word(1))),
@@ -75,7 +75,8 @@ fn lru_crawler(count: usize, verb: &[u8], argument: &[u8]) -> Parsed {
     })
 }
 
-/// `None` if they are no classes: `all`, `hash`, or numbers with commas between them.
+/// Returns whether a list of slab classes includes the first class. The list is `all`, `hash` or
+/// comma-separated numbers. Returns `None` if it is invalid.
 fn has_first_class(classes: &[u8]) -> Option<bool> {
     if matches!(classes, b"all" | b"hash") {
         return Some(true);
@@ -87,7 +88,7 @@ fn has_first_class(classes: &[u8]) -> Option<bool> {
     })
 }
 
-/// There is nothing to move, whatever is set.
+/// Validates `slabs automove`. The setting has no effect, because dkc has no slabs.
 fn automove(mode: &[u8], ratio: &[u8]) -> &'static [u8] {
     if mode == b"ratio" {
         let ratio = std::str::from_utf8(ratio).ok().and_then(|ratio| ratio.parse::<f64>().ok());
@@ -100,7 +101,7 @@ fn automove(mode: &[u8], ratio: &[u8]) -> &'static [u8] {
     }
 }
 
-/// `stats` and what it is asked for.
+/// Parses `stats` and its arguments.
 pub(super) fn stats(taken: &Bytes, line: &Line) -> Parsed {
     let word = |n: usize| taken.slice(line.words[n].clone());
     let kind = match &word(1)[..] {

@@ -1,17 +1,18 @@
-//! Answers of the memcached text protocol, appended to the output of a connection.
+//! Encodes the replies of the text protocol. Each function appends to a connection's output buffer.
 
 use bytes::{BufMut, BytesMut};
 use dkc_kv::{Record, Reply, number};
 
-/// Longest text of an error that goes to an application.
+/// The maximum length of an error message. Longer messages are truncated.
 pub(super) const ERROR_TEXT_MAX_BYTES: usize = 400;
-/// It can no longer be decided.
+/// The error message for a write whose outcome can no longer be determined.
 pub(super) const OUTCOME_UNKNOWN: &str = "outcome unknown: the write may or may not have been carried out";
 
-/// memcached has strings only; another protocol has put something else there.
+/// The error for a key that holds a Redis collection. memcached has only strings.
 pub const WRONG_TYPE: &[u8] = b"SERVER_ERROR the key holds a list, hash, set or sorted set\r\n";
 
-/// The line before a value; with the cas unique for gets and gats. The value and a line's end follow.
+/// Appends the `VALUE` line, with the cas unique if `with_version` is set. The caller must append the value
+/// and CRLF.
 pub fn write_value_head(out: &mut BytesMut, key: &[u8], record: &Record, with_version: bool) {
     out.reserve(key.len() + 64);
     out.put_slice(b"VALUE ");
@@ -27,12 +28,12 @@ pub fn write_value_head(out: &mut BytesMut, key: &[u8], record: &Record, with_ve
     out.put_slice(b"\r\n");
 }
 
-/// The end of a get or of statistics.
+/// Appends the `END` line that finishes a `get` or a list of statistics.
 pub fn write_end(out: &mut BytesMut) {
     out.put_slice(b"END\r\n");
 }
 
-/// The answer to a write.
+/// Appends the reply to a write.
 pub fn write_reply(out: &mut BytesMut, reply: &Reply) {
     let word: &[u8] = match reply {
         Reply::Stored { .. } => b"STORED\r\n",
@@ -56,31 +57,33 @@ pub fn write_reply(out: &mut BytesMut, reply: &Reply) {
     out.put_slice(word);
 }
 
-/// It may or may not have been carried out; that can no longer be decided.
+/// Appends the error for a write that may or may not have been executed.
 pub fn write_unknown(out: &mut BytesMut) {
     write_server_error(out, OUTCOME_UNKNOWN);
 }
 
-/// A definite error: it did not happen and never will. What would end the line is left out of the text.
+/// Appends a `SERVER_ERROR`. Except in [`write_unknown`], it means that the command was not executed and
+/// never will be. Control characters are removed from the text.
 pub fn write_server_error(out: &mut BytesMut, text: &str) {
     out.put_slice(b"SERVER_ERROR ");
     out.extend(text.bytes().filter(|byte| !byte.is_ascii_control()).take(ERROR_TEXT_MAX_BYTES));
     out.put_slice(b"\r\n");
 }
 
-/// The answer to `version`.
+/// Appends the reply to `version`.
 pub fn write_version(out: &mut BytesMut, version: &str) {
     out.put_slice(b"VERSION ");
     out.put_slice(version.as_bytes());
     out.put_slice(b"\r\n");
 }
 
-/// One line of statistics.
+/// Appends one line of statistics.
 pub fn write_stat(out: &mut BytesMut, name: &str, value: &dyn std::fmt::Display) {
     out.put_slice(format!("STAT {name} {value}\r\n").as_bytes());
 }
 
-/// One line of `stats detail dump`: how often keys with this prefix were read, found, stored and deleted.
+/// Appends one line of `stats detail dump`, with the numbers of gets, hits, sets and deletes for a key
+/// prefix.
 pub fn write_prefix(out: &mut BytesMut, prefix: &[u8], [gets, hits, sets, deletes]: [u64; 4]) {
     out.put_slice(b"PREFIX ");
     out.put_slice(prefix);

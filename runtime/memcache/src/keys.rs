@@ -1,5 +1,5 @@
-//! The keys of one get, made one at a time, so that a line of a hundred thousand keys costs the memory of the
-//! line.
+//! Produces the keys of a multi-key `get` lazily, so that a line with a hundred thousand keys needs no memory
+//! beyond the line itself.
 
 use bytes::{Buf, Bytes};
 use dkc_base::ids::Namespace;
@@ -12,12 +12,12 @@ use crate::line::next_word;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Keys {
     namespace: Namespace,
-    /// The words that are not taken yet.
+    /// The part of the line that has not been consumed yet.
     words: Bytes,
 }
 
 impl Keys {
-    /// `None` when a key is too long.
+    /// Validates the keys. Returns `None` if one is too long.
     pub(super) fn new(namespace: &Namespace, words: Bytes) -> Option<Keys> {
         let mut at = 0;
         while let Some(word) = next_word(&words, at) {
@@ -29,7 +29,7 @@ impl Keys {
         Some(Keys { namespace: namespace.clone(), words })
     }
 
-    /// The key, when there is exactly one.
+    /// Returns the key if there is exactly one, and otherwise the unchanged iterator.
     pub fn single(mut self) -> Result<Key, Keys> {
         let is_single = next_word(&self.words, 0)
             .is_some_and(|word| self.words[word.end..].iter().all(|byte| *byte == b' '));

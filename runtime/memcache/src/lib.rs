@@ -1,26 +1,53 @@
-//! The text protocol of memcached 1.6, the server's side: bytes of an application become requests (`Parser`),
-//! and replies become bytes (`answer`). Words, limits and odd cases are memcached's own, taken from a running
-//! 1.6.18 by comparing answers byte for byte (the tables in the tests).
+//! Implements the server side of memcached 1.6's text, meta and binary protocols without any I/O.
 //!
-//! Where we differ on purpose:
-//! - Numbers that do not fit their type (flags above 32 bits, lengths and times above the ranges) are refused
-//!   or taken as they are; memcached cuts off their upper bits.
-//! - A multi-get line is bounded by `MULTIGET_LINE_MAX_BYTES`, for `gat` and `gats` too; memcached has no
-//!   bound for `get` and closes on a long `gat`.
-//! - A connection that begins with TLS, and a request line of HTTP, end the connection (`Foreign`). memcached
-//!   answers an HTTP request line without `HTTP/` with `ERROR`.
-//! - `h` and `l` of `mg`, and `me`, go by the uses that one pair of a slave has seen (`uses`).
-//! - `T` and `N` of `mg` take effect before `t` and `R`, wherever they stand, and `T` of `ma` also where the
-//!   number gets longer.
-//! - Whether a key was sent as base64 is not stored with it: it comes back as it was sent this time.
-//! - A `ms` whose length cannot be read ends the connection, and one that is refused swallows its data block
-//!   always.
-//! - An unknown command that looks as if a data block followed ends the connection, because the block would
-//!   be read as commands.
-//! - What tunes a cache is answered as by a memcached where it is switched off (`admin`), and a list of keys
-//!   leaves out when they were used (`listing`).
-//! - A refused get answers its error only; memcached also drops the answer before it when both came in one
-//!   piece.
+//! The parsers turn a client's bytes into the commands of `dkc-kv`, and the `write_*` functions encode the
+//! replies. `dkc-slave` uses the crate for its memcached connections, and is responsible for sockets,
+//! routing, statistics and checking passwords. Messages, limits and edge cases follow memcached 1.6.18. The
+//! tests compare the replies byte for byte with tables recorded from that release.
+//!
+//! ```text
+//!           ┌─ LoginParser ───▶ Login (text protocol, until the client has logged in)
+//! bytes ────┼─ Parser ────────▶ Request ────────┬──▶ dkc_kv::Command ──▶ slave ──▶ tablet
+//!           └─ BinaryParser ──▶ BinaryRequest ──┘                                    │
+//!                                                                                    ▼
+//! bytes ◀── write_reply, write_value_head, write_meta, write_packet ◀──────── dkc_kv::Reply
+//! ```
+//!
+//! # Differences from memcached
+//!
+//! - Numbers that exceed memcached's types, such as flags above 32 bits, lengths and times, are either
+//!   refused or used in full. memcached drops their upper bits.
+//! - The line of a `get`, `gets`, `gat` or `gats` is limited to [`MULTIGET_LINE_MAX_BYTES`]. memcached has no
+//!   limit for `get`, and closes the connection on a long `gat`.
+//! - A TLS handshake or an HTTP request line closes the connection ([`Foreign`]). memcached answers `ERROR`
+//!   to a request line without `HTTP/`.
+//! - `me` and the flags `h` and `l` of `mg` report only the accesses that one pair of one slave has seen
+//!   ([`Uses`]).
+//! - The flags `T` and `N` of `mg` take effect before `t` and `R`, in whatever order they are sent. The flag
+//!   `T` of `ma` takes effect even if the number gets longer.
+//! - dkc does not store whether a key was sent as base64. A reply uses the encoding of its request.
+//! - An `ms` with an invalid length closes the connection. Any other refused `ms` discards its data block.
+//! - An unknown command that seems to announce a data block closes the connection, because the block would be
+//!   parsed as commands.
+//! - Commands that tune the cache get the replies of a memcached in which the feature is disabled
+//!   (`admin.rs`). Key listings omit access times (`listing.rs`).
+//! - A refused `get` only produces its own error. memcached also drops the previous reply if both commands
+//!   arrived together.
+//!
+//! # Invariants
+//!
+//! - The crate performs no I/O and reads no clock. The time is an argument.
+//! - Each call of a parser consumes input or asks for more. No input causes a panic.
+//! - The results do not depend on how the input is split into packets.
+//! - The length of an unfinished line is limited, and a value that is too large is discarded as it arrives.
+//!
+//! # Where to start reading
+//!
+//! 1. [`RequestKind`] in this file lists the requests, and how the caller must answer each.
+//! 2. [`Parser`] in `parse.rs` parses the text protocol, including its error cases.
+//! 3. `testing.rs` is a small but complete server loop that shows how the parts fit together.
+//! 4. `meta/recache.rs` explains why one `mg` can need several commands.
+//! 5. [`binary`] maps the binary protocol to the same commands.
 
 #![warn(missing_docs)]
 
@@ -53,30 +80,31 @@ pub use meta::{Meta, Verb, write_meta};
 pub use parse::{LINE_MAX_BYTES, MULTIGET_LINE_MAX_BYTES, Parser};
 pub use uses::{Usage, Uses};
 
-/// What the parser found at the beginning of the buffer. Everything but `NeedMore` has been taken out of it.
+/// The result of [`Parser::next`]. For every variant except `NeedMore`, the parser has consumed the
+/// corresponding input.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Parsed {
-    /// Nothing whole yet; at least so many bytes are missing (a hint for reserving room).
+    /// The buffer does not contain a complete request yet.
     NeedMore {
-        /// At least 1.
+        /// The minimum number of missing bytes, as a hint for reserving memory. It is at least 1.
         bytes_min: usize,
     },
-    /// To be carried out; its answer keeps its place among the others.
+    /// A request to execute. Replies must be sent in the order of the requests.
     Request(Request),
-    /// To be sent in its place among the answers; nothing else is to be done.
+    /// A fixed reply, to be sent in order with the other replies. There is nothing to execute.
     Answer(&'static [u8]),
-    /// Close the connection once the answers before are sent. Returned again by every later call.
+    /// The caller must close the connection after sending the earlier replies, and must not parse further.
     Close,
-    /// Likewise, because the client sent another protocol.
+    /// Like `Close`, because the client speaks another protocol.
     Foreign(Foreign),
 }
 
-/// A request of an application, in the words of the key-value commands.
+/// A client's request, translated into the commands of `dkc-kv`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// What it asks for.
+    /// The command and its arguments.
     pub kind: RequestKind,
-    /// Carry it out and answer nothing, not even an error.
+    /// Whether to send no reply, not even an error.
     pub noreply: bool,
 }
 
@@ -84,74 +112,75 @@ fn request(kind: RequestKind, noreply: bool) -> Parsed {
     Parsed::Request(Request { kind, noreply })
 }
 
-/// What a request asks for, and how it is answered.
+/// The kinds of requests. Each variant says how the caller must reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestKind {
-    /// Answered with `write_value_head`, the value and a line's end for each record found, in the order of
-    /// the keys, then `write_end`.
+    /// `get` and `gets`. For each record found, reply with [`write_value_head`], the value and CRLF. Finish
+    /// with [`write_end`].
     Get {
-        /// At least one, in the order of the answers.
+        /// The keys to read, in the order of the replies.
         keys: Keys,
-        /// `gets`: the version goes into each answer.
+        /// Whether each reply includes the version (`gets`).
         with_version: bool,
     },
-    /// Likewise; every key is a `Write::GetAndTouch` with this expiry.
+    /// `gat` and `gats`. Each key becomes a [`Write::GetAndTouch`], and the reply is the same as for `Get`.
     GetAndTouch {
-        /// At least one, in the order of the answers.
+        /// The keys to read and touch, in the order of the replies.
         keys: Keys,
-        /// From now on, for every key that is found.
+        /// The new expiry of every key that is found.
         expiry: Expiry,
-        /// `gats`: the version goes into each answer.
+        /// Whether each reply includes the version (`gats`).
         with_version: bool,
     },
-    /// Answered with `write_reply`.
+    /// A write to one key. Reply with [`write_reply`].
     Write(Write),
-    /// A value that there is no room for. As in memcached, what the key held is removed, so that nobody reads
-    /// what is out of date.
+    /// A store that was refused, because the value is too large or memory is short. As in memcached, the
+    /// caller deletes the old value, so that clients do not read outdated data.
     Unstored {
-        /// To be deleted, whether or not it exists.
+        /// The key to delete. It need not exist.
         key: Key,
-        /// The answer once that is done.
+        /// The error to send after the deletion.
         why: &'static [u8],
     },
-    /// Answered with `write_meta`.
+    /// A meta command. Reply with [`write_meta`].
     Meta {
-        /// What the tablet carries out.
+        /// The command for the tablet.
         command: Command,
-        /// How the reply becomes an answer.
+        /// The flags that determine the reply.
         meta: Meta,
     },
-    /// A `Write::Flush` for every tablet, then `write_reply` of `Reply::Done`. `when` is never `Never`.
+    /// `flush_all`. Send a [`Write::Flush`] to every tablet, then reply with [`write_reply`] for
+    /// `Reply::Done`.
     FlushAll {
-        /// `After(0)` without a delay.
+        /// The time of the flush. It is `After(0)` if there is no delay, and never [`Expiry::Never`].
         when: Expiry,
     },
-    /// Answered with `write_version`.
+    /// `version`. Reply with [`write_version`].
     Version,
-    /// Empty for the general statistics: `write_stat` for each, then `write_end`. The listener knows what it
-    /// has and answers `ERROR` for words that it does not.
+    /// `stats`. Reply with [`write_stat`] for each value and then [`write_end`], or with [`ERROR`] if the
+    /// group is unknown.
     Stats {
-        /// The word behind `stats`.
+        /// The group of statistics, which is the word after `stats`. It is empty for the general statistics.
         word: Bytes,
     },
     /// `stats detail`
     Detail(Detail),
-    /// `write_listed` for each key, then `write_end`.
+    /// A key listing. Reply with [`write_listed`] for each key and then [`write_end`].
     List(Listing),
 }
 
-/// What `stats detail` does with the statistics of prefixes of keys.
+/// The subcommand of `stats detail`, which controls the statistics for each key prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    /// Begins to count; answered with `write_reply` of `Reply::Done`.
+    /// Starts counting. Reply with [`write_reply`] for `Reply::Done`.
     On,
-    /// Stops counting; answered likewise.
+    /// Stops counting. The reply is the same as for `On`.
     Off,
-    /// `write_prefix` for each, then `write_end`.
+    /// Lists the counts. Reply with [`write_prefix`] for each prefix and then [`write_end`].
     Dump,
 }
 
-/// memcached's limit for a key.
+/// memcached's maximum key length.
 pub const KEY_MAX_BYTES: usize = 250;
 
 /// The answer to unknown commands.

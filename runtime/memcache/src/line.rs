@@ -1,28 +1,29 @@
-//! One line of the text protocol, cut into words. memcached separates words by spaces only, and they end at a
-//! NUL.
+//! Splits a line of the text protocol into words. As in memcached, only spaces separate words, and a NUL ends
+//! the line's text.
 
 use std::ops::Range;
 
 use memchr::memchr;
 
-/// Words of the longest command that is not a get: `cas key flags exptime bytes version noreply`.
+/// The number of words of the longest classic command other than a get: `cas key flags exptime bytes version
+/// noreply`.
 pub(super) const WORDS_MAX: usize = 7;
 
-/// A whole line: its words, and where it ends in the buffer.
+/// A complete line, as ranges and offsets in the buffer.
 pub(super) struct Line {
     pub words: [Range<usize>; WORDS_MAX],
-    /// Also counts words beyond `WORDS_MAX`.
+    /// The number of words, including any beyond `WORDS_MAX`.
     pub count: usize,
     pub last: Range<usize>,
     pub noreply: bool,
-    /// Where the words end: at the line's end or at its first NUL.
+    /// The end of the words, which is the line ending or the first NUL.
     pub text_end: usize,
-    /// Behind the newline.
+    /// The offset after the newline.
     pub end: usize,
 }
 
 impl Line {
-    /// The line that ends, with its newline, before `end`.
+    /// Splits the line in `buffer[..end]`, whose last byte is the newline.
     pub fn split(buffer: &[u8], end: usize) -> Line {
         let mut text = &buffer[..end - 1];
         text = text.strip_suffix(b"\r").unwrap_or(text);
@@ -49,7 +50,7 @@ impl Line {
     }
 }
 
-/// The first word at or after `from`.
+/// Returns the first word at or after `from`.
 pub(super) fn next_word(text: &[u8], from: usize) -> Option<Range<usize>> {
     let start = from + text[from..].iter().position(|byte| *byte != b' ')?;
     let end = memchr(b' ', &text[start..]).map_or(text.len(), |length| start + length);

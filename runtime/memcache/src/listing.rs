@@ -1,38 +1,38 @@
-//! Lists of keys, as `lru_crawler metadump` and `stats cachedump` write them.
+//! Formats the key listings of `lru_crawler metadump` and `stats cachedump`.
 
 use bytes::{BufMut, BytesMut};
 
-/// Which of the two.
+/// The format of a key listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Listing {
-    /// `lru_crawler metadump`: any key, in the spelling of URLs.
+    /// `lru_crawler metadump`, which URL-encodes the keys and can therefore list any key.
     Metadump,
-    /// `stats cachedump`: keys as they are.
+    /// `stats cachedump`, which prints the keys unescaped.
     Cachedump {
-        /// 0 for all of them.
+        /// The maximum number of keys, or 0 for all.
         keys_max: u64,
     },
 }
 
-/// One key of a list.
+/// One key of a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Listed<'a> {
-    /// Its bytes.
+    /// The name of the key.
     pub key: &'a [u8],
-    /// Seconds since the Unix epoch; `None` = never.
+    /// The expiry in seconds since the Unix epoch, or `None` if the key never expires.
     pub expires_at_s: Option<u64>,
-    /// Its cas unique.
+    /// The cas unique of the record.
     pub version: u64,
-    /// Length of the value.
+    /// The length of the value.
     pub value_bytes: u64,
 }
 
-/// The line of a key. False, and nothing is written, if this list cannot spell it.
+/// Appends the line for one key. Returns false and writes nothing if the format cannot represent the key.
 pub fn write_listed(out: &mut BytesMut, listing: Listing, listed: &Listed<'_>) -> bool {
     let Listed { key, expires_at_s, version, value_bytes } = *listed;
     match listing {
-        // memcached also says when it was used (`la`), whether ever (`fetch`), and in which class of sizes it
-        // is (`cls`).
+        // memcached also reports the last access (`la`), whether the key was ever read (`fetch`) and its slab
+        // class (`cls`).
         Listing::Metadump => {
             out.put_slice(b"key=");
             key.iter().for_each(|byte| put_in_url(out, *byte));
@@ -65,7 +65,7 @@ fn put_in_url(out: &mut BytesMut, byte: u8) {
 mod tests {
     use super::*;
 
-    /// The keys as memcached 1.6.18 spelled them.
+    /// The expected spellings were recorded from memcached 1.6.18.
     #[test]
     fn keys_are_spelled_as_memcached_spells_them() {
         let listed = |listing, key: &str, expires_at_s| {

@@ -1,7 +1,8 @@
-//! How an application logs in over memcached's text protocol (`memcached -Y`): a `set` of any key has
-//! `USER PASSWORD` for its value. Until one is right, every other line is refused.
+//! Parses logins over the text protocol, as in `memcached -Y`. A login is a `set` of any key with the value
+//! `USER PASSWORD`. All other commands are refused until a login succeeds.
 //!
-//! *Invariant:* a line and a value are waited for up to `LOGIN_MAX_BYTES` each, whatever length is announced.
+//! *Invariant:* the parser waits for at most [`LOGIN_MAX_BYTES`] of a line and of a value, whatever length
+//! the client declares.
 
 use bytes::{Buf, Bytes, BytesMut};
 use dkc_kv::number;
@@ -9,47 +10,48 @@ use memchr::memchr;
 
 use crate::line::{Line, next_word};
 
-/// A line that is longer and not ended closes the connection, as in memcached. A longer value does so, too.
+/// The size limit before a login. As in memcached, a longer unfinished line closes the connection. So does a
+/// longer value.
 pub const LOGIN_MAX_BYTES: usize = 2048;
-/// The answer to a right password.
+/// The reply to a correct password.
 pub const LOGGED_IN: &[u8] = b"STORED\r\n";
-/// The answer to a wrong one.
+/// The reply to a wrong password.
 pub const WRONG_LOGIN: &[u8] = b"CLIENT_ERROR authentication failure\r\n";
 const NO_LOGIN: &[u8] = b"CLIENT_ERROR unauthenticated\r\n";
 const BAD_END: &[u8] = b"CLIENT_ERROR bad command line termination\r\n";
 const BAD_LOGIN: &[u8] = b"CLIENT_ERROR bad authentication token format\r\n";
 
-/// What `LoginParser::next` found at the beginning of the buffer. Everything but `NeedMore` has been taken
-/// out of it. Without `Debug`: nothing logs a password.
+/// The result of [`LoginParser::next`]. For every variant except `NeedMore`, the parser has consumed the
+/// corresponding input. The type does not implement `Debug`, so that passwords cannot be logged.
 pub enum Login {
-    /// At least so many bytes are missing.
+    /// The buffer does not contain a complete login yet.
     NeedMore {
-        /// At least 1.
+        /// The minimum number of missing bytes, at least 1.
         bytes_min: usize,
     },
-    /// To be compared; answered with `LOGGED_IN` or `WRONG_LOGIN`.
+    /// The client sent credentials. Check them, then reply with [`LOGGED_IN`] or [`WRONG_LOGIN`].
     Shown {
-        /// Without spaces.
+        /// The user name, which contains no spaces.
         user: Bytes,
-        /// Without spaces.
+        /// The password, which contains no spaces.
         password: Bytes,
     },
-    /// No login: this is the answer.
+    /// The input is not a valid login. Reply with this error.
     Refused(&'static [u8]),
-    /// Close the connection once the answers before are sent.
+    /// The caller must close the connection after sending the earlier replies.
     Close,
 }
 
-/// The state of one connection before it has logged in.
+/// An incremental parser for a connection that has not logged in yet.
 #[derive(Debug, Default)]
 pub struct LoginParser {
-    /// Of the value that is on its way, with its line's end.
+    /// The length of the value that is still arriving, including its CRLF.
     value_bytes: Option<usize>,
     is_over: bool,
 }
 
 impl LoginParser {
-    /// Takes the next login, or what is none, out of the buffer.
+    /// Removes the next login attempt or other command from the buffer, and returns the result.
     pub fn next(&mut self, buffer: &mut BytesMut) -> Login {
         if self.is_over {
             return Login::Close;
@@ -68,7 +70,7 @@ impl LoginParser {
         login(&buffer.split_to(bytes).freeze())
     }
 
-    /// Takes a line, and returns the length of the value behind it with its line's end.
+    /// Consumes a line, and returns the length of the value that follows it, including its CRLF.
     fn line(&mut self, buffer: &mut BytesMut) -> Result<usize, Login> {
         let Some(end) = memchr(b'\n', buffer) else {
             self.is_over = buffer.len() > LOGIN_MAX_BYTES;
@@ -79,7 +81,7 @@ impl LoginParser {
         let announced = if is_set { number::parse(&buffer[line.words[4].clone()]) } else { None };
         buffer.advance(line.end);
         let Some(bytes) = announced else { return Err(Login::Refused(NO_LOGIN)) };
-        // Nothing behind it is read: it would be taken for lines.
+        // Stop parsing after an oversized value, because its bytes would be mistaken for commands.
         self.is_over = bytes > LOGIN_MAX_BYTES as u64;
         if self.is_over { Err(Login::Refused(NO_LOGIN)) } else { Ok(bytes as usize + 2) }
     }
@@ -99,7 +101,7 @@ fn login(value: &Bytes) -> Login {
 mod tests {
     use super::*;
 
-    /// What is answered to these bytes, however they are cut; a login as `USER/PASSWORD`.
+    /// Checks the results for these bytes in pieces of several sizes. A login is shown as `USER/PASSWORD`.
     fn check(sent: &str, want: &[&str]) {
         for piece_bytes in [1, 7, sent.len().max(1)] {
             let (mut parser, mut buffer, mut got) = (LoginParser::default(), BytesMut::new(), Vec::new());

@@ -1,9 +1,8 @@
-//! Bytes of an application to requests, one at a time and as they come: a request is taken out of the buffer
-//! when it is whole, and its keys and value are slices of what was read.
+//! Parses the requests of the text protocol incrementally. A request is removed from the buffer once it is
+//! complete. Its keys and value are slices of the input.
 //!
-//! *Invariant:* each call takes bytes out of the buffer or says that it needs more; no byte sequence makes it
-//! fail, and an unfinished line cannot grow without bound. Where the bytes are cut in arriving makes no
-//! difference.
+//! *Invariant:* each call consumes input or asks for more. No input causes a panic, and an unfinished line
+//! cannot grow without bound. The results do not depend on how the input is split into packets.
 
 use std::ops::RangeInclusive;
 
@@ -17,11 +16,13 @@ use crate::line::{Line, WORDS_MAX};
 use crate::meta::{MetaLine, SetHead, Verb};
 use crate::{BAD_FORMAT, ERROR, Foreign, KEY_MAX_BYTES, Keys, Parsed, RequestKind, admin, request};
 
-/// A line that is longer and not ended closes the connection, as in memcached, except for gets of many keys.
+/// The maximum length of an unfinished line, except for gets. As in memcached, a longer line closes the
+/// connection.
 pub const LINE_MAX_BYTES: usize = 2048;
-/// Longest line of get, gets, gat and gats: more than a hundred thousand of the longest keys.
+/// The maximum length of a `get`, `gets`, `gat` or `gats` line. It allows more than a hundred thousand keys
+/// of the maximum length.
 pub const MULTIGET_LINE_MAX_BYTES: usize = 32 * 1024 * 1024;
-/// Spaces before the first word of an unfinished line, above which it is no request.
+/// The maximum number of leading spaces with which a long unfinished line still counts as a get.
 const LEADING_SPACES_MAX: usize = 100;
 const BAD_DELETE: &[u8] = b"CLIENT_ERROR bad command line format.  Usage: delete <key> [noreply]\r\n";
 const BAD_CHUNK: &[u8] = b"CLIENT_ERROR bad data chunk\r\n";
@@ -31,30 +32,30 @@ const TOO_LARGE: &[u8] = b"SERVER_ERROR object too large for cache\r\n";
 const OUT_OF_MEMORY: &[u8] = b"SERVER_ERROR out of memory storing object\r\n";
 const OK: &[u8] = b"OK\r\n";
 
-/// The state of one connection between two requests.
+/// An incremental parser for one connection that uses the text protocol.
 #[derive(Debug)]
 pub struct Parser {
     namespace: Namespace,
     value_max_bytes: usize,
-    /// Bytes of a refused value that are still to come.
+    /// The number of bytes of a refused value that must still be discarded.
     swallow_bytes: usize,
-    /// The line in the buffer is known not to end before this.
+    /// The number of bytes at the start of the buffer that are known to contain no newline.
     searched_bytes: usize,
-    /// Nothing has come yet.
+    /// Whether no byte has arrived yet.
     is_new: bool,
-    /// Nothing more is parsed: what follows cannot be distinguished from commands.
+    /// Whether parsing has ended, because further data could be mistaken for commands.
     is_over: bool,
 }
 
-/// Why a line is no request.
+/// The reason why a line is not a valid request.
 enum Refused {
-    /// The answer is left out when the line says noreply.
+    /// The error to send. `noreply` suppresses it, unless it is the plain `ERROR`.
     With(&'static [u8]),
     /// The first word is unknown.
     Unknown,
 }
 
-/// What is known of a store before its value has come.
+/// The parsed line of a storage command, without its key and value.
 struct StoreHead {
     mode: StoreMode,
     flags: u32,
@@ -63,7 +64,8 @@ struct StoreHead {
 }
 
 impl Parser {
-    /// Keys go into `namespace`; larger values than `value_max_bytes` are refused without being kept.
+    /// Creates a parser whose keys belong to `namespace`. Values larger than `value_max_bytes` are refused
+    /// without being buffered.
     pub fn new(namespace: Namespace, value_max_bytes: usize) -> Parser {
         Parser {
             namespace,
@@ -75,7 +77,7 @@ impl Parser {
         }
     }
 
-    /// Takes the next request out of the buffer.
+    /// Removes the next request from the buffer and returns it.
     pub fn next(&mut self, buffer: &mut BytesMut) -> Parsed {
         if self.is_over {
             return Parsed::Close;
@@ -101,8 +103,8 @@ impl Parser {
         }
     }
 
-    /// Refuses a value that has been announced and is still on its way, for want of memory. `None` when what
-    /// is unfinished is no value.
+    /// Refuses a partly received value, because the caller has no memory for it. Returns `None` if the
+    /// unfinished request has no value.
     pub fn refuse_value(&mut self, buffer: &mut BytesMut) -> Option<Parsed> {
         let end = memchr(b'\n', buffer)? + 1;
         let line = Line::split(buffer, end);
@@ -119,8 +121,8 @@ impl Parser {
         })
     }
 
-    /// Takes the line of a value that will not be stored; the value is swallowed as it comes. `mode`: none
-    /// for `ms`. Of the text commands only `set` removes what the key held, of `ms` every mode.
+    /// Consumes the line of a refused store, and discards its value as it arrives. `mode` is `None` for `ms`.
+    /// `set` and every mode of `ms` delete the old value, but the other storage commands do not.
     fn unstored(
         &mut self,
         buffer: &mut BytesMut,
@@ -139,14 +141,14 @@ impl Parser {
         Ok(request(RequestKind::Unstored { key, why }, line.noreply))
     }
 
-    /// Takes everything out of the buffer, now and from now on.
+    /// Clears the buffer and ends parsing. Later calls of `next` return `Close`.
     fn close(&mut self, buffer: &mut BytesMut, last: Parsed) -> Parsed {
         buffer.clear();
         self.is_over = true;
         last
     }
 
-    /// False when more of a refused value has to come first.
+    /// Discards the buffered part of a refused value. Returns false if more of it is still to come.
     fn swallow(&mut self, buffer: &mut BytesMut) -> bool {
         let bytes = self.swallow_bytes.min(buffer.len());
         buffer.advance(bytes);
@@ -154,7 +156,8 @@ impl Parser {
         self.swallow_bytes == 0
     }
 
-    /// `None` when the line was taken and says nothing: an error with noreply.
+    /// Parses the line that ends at `end`. Returns `None` if the line was consumed and `noreply` suppresses
+    /// its fixed reply.
     fn line(&mut self, buffer: &mut BytesMut, end: usize) -> Option<Parsed> {
         let line = Line::split(buffer, end);
         let noreply = line.noreply;
@@ -164,7 +167,7 @@ impl Parser {
         }
         match parsed {
             Ok(Parsed::Answer(OK)) if noreply => None,
-            // A line with the wrong number of words is an error before anybody looks for noreply in it.
+            // memcached checks the number of words before `noreply`, so a plain `ERROR` is always sent.
             Err(Refused::With(answer)) if noreply && answer != ERROR => None,
             Ok(parsed) => Some(parsed),
             Err(Refused::With(answer)) => Some(Parsed::Answer(answer)),
@@ -172,7 +175,7 @@ impl Parser {
         }
     }
 
-    /// Every way out but `NeedMore` has taken at least the line.
+    /// Parses the command on a complete line. Every result except `NeedMore` consumes at least that line.
     fn command(&mut self, buffer: &mut BytesMut, line: &Line) -> Result<Parsed, Refused> {
         let mode = match &buffer[line.words[0].clone()] {
             b"get" | b"bget" => return self.get(buffer, line, false),
@@ -211,7 +214,7 @@ impl Parser {
         }
         let total = line.end + whole;
         if buffer.len() < total {
-            // The line is found again at once when the value has come.
+            // The next call then finds the newline without searching the line again.
             self.searched_bytes = line.end - 1;
             return Ok(Parsed::NeedMore { bytes_min: total - buffer.len() });
         }
@@ -233,7 +236,7 @@ impl Parser {
             return if line.count < 3 {
                 Err(Refused::With(answer))
             } else {
-                // Where the data block ends is unknown.
+                // The end of the data block is unknown, so the connection cannot continue.
                 Ok(self.close(buffer, Parsed::Answer(answer)))
             };
         };
@@ -285,7 +288,7 @@ impl Parser {
         Ok(Key { namespace: self.namespace.clone(), bytes })
     }
 
-    /// Commands that are one line, which has been taken.
+    /// Parses a command without a data block. Its line has already been removed from the buffer.
     fn one_line(&self, taken: &Bytes, line: &Line) -> Result<Parsed, Refused> {
         let word = |n: usize| &taken[line.words[n].clone()];
         let key = || self.key(taken.slice(line.words[1].clone()));
@@ -349,7 +352,8 @@ impl Parser {
         }
     }
 
-    /// What an unknown line says about those who sent it.
+    /// Handles an unknown command. It closes the connection if the line is HTTP or seems to announce a data
+    /// block.
     fn unknown(&mut self, buffer: &mut BytesMut, taken: &[u8], line: &Line) -> Parsed {
         match Foreign::of_line(taken, line) {
             Some(foreign) => self.close(buffer, Parsed::Foreign(foreign)),
@@ -369,7 +373,8 @@ impl Line {
     }
 }
 
-/// How a storage command stores; the version of a cas is in its line.
+/// Returns the mode of a storage command. For `cas` the version is a placeholder, which [`store_head`] fills
+/// in.
 fn store_mode(command: &[u8]) -> Option<StoreMode> {
     Some(match command {
         b"set" => StoreMode::Set,
@@ -382,27 +387,27 @@ fn store_mode(command: &[u8]) -> Option<StoreMode> {
     })
 }
 
-/// The length of the value of a `ms`.
+/// Returns the declared length of the value, if the line is an `ms` with a valid length.
 fn meta_value_bytes(buffer: &[u8], line: &Line) -> Option<usize> {
     let is_set = line.count > 2 && &buffer[line.words[0].clone()] == b"ms";
     is_set.then(|| value_bytes(&buffer[line.words[2].clone()]))?
 }
 
-/// Key and flags of a meta command; those of `ms` follow the length.
+/// Splits a meta command into its key and its flags. In `ms`, the flags follow the length.
 fn meta_line(taken: &Bytes, line: &Line, verb: Verb) -> MetaLine {
     let first_flag = if verb == Verb::Set { 3 } else { 2 };
     let flags_start = if line.count > first_flag { line.words[first_flag].start } else { line.text_end };
     MetaLine { verb, key: taken.slice(line.words[1].clone()), flags: taken.slice(flags_start..line.text_end) }
 }
 
-/// Takes the line of a get, which has at least one word after the command.
+/// Consumes the line of a get, which must have at least one word after the command.
 fn get_line(buffer: &mut BytesMut, line: &Line) -> Result<Bytes, Refused> {
     let taken = buffer.split_to(line.end).freeze();
     if line.count < 2 { Err(Refused::With(ERROR)) } else { Ok(taken) }
 }
 
-/// Whether an unknown line has the shape of one that a data block follows, as `set` and `ms` have it: what
-/// follows would be taken for commands.
+/// Returns whether an unknown line looks like `set` or `ms`. The data block that follows such a line would be
+/// mistaken for commands.
 fn announces_data(taken: &[u8], line: &Line) -> bool {
     let is_number = |n: &usize| number::parse_signed(&taken[line.words[*n].clone()]).is_some();
     let is_store = (5..=WORDS_MAX).contains(&line.count) && [2, 3, 4].iter().all(is_number);
@@ -410,7 +415,7 @@ fn announces_data(taken: &[u8], line: &Line) -> bool {
     is_store || (is_meta && is_number(&2))
 }
 
-/// What to do with a line whose end has not come.
+/// Handles an unfinished line. It asks for more input, or closes the connection if the line is too long.
 fn unfinished(buffer: &BytesMut) -> Parsed {
     if buffer.len() > LINE_MAX_BYTES {
         let spaces = buffer.iter().take_while(|byte| **byte == b' ').count();
@@ -442,7 +447,7 @@ fn store_head(buffer: &[u8], line: &Line, mode: StoreMode) -> Result<StoreHead, 
     head().ok_or(Refused::With(BAD_FORMAT))
 }
 
-/// As in memcached a length is an int with room for the line's end.
+/// Parses the length of a value. As in memcached, the length plus CRLF must fit into an i32.
 fn value_bytes(word: &[u8]) -> Option<usize> {
     let bytes = usize::try_from(number::parse_signed(word)?).ok()?;
     (bytes <= i32::MAX as usize - 2).then_some(bytes)

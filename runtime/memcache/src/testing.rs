@@ -1,4 +1,4 @@
-//! For tests and fuzz targets: a listener without a network in front of a real tablet.
+//! Provides an in-memory memcached server on top of a real tablet, for tests and fuzz targets.
 
 use bytes::BytesMut;
 use dkc_base::ids::Namespace;
@@ -11,10 +11,10 @@ use crate::binary::{
 };
 use crate::*;
 
-/// A listener without a network: one connection to one tablet.
+/// A server without a network, which connects one client to one tablet.
 pub struct Server {
     parser: Parser,
-    /// From the first byte on, where that is the binary protocol's.
+    /// The binary parser, if the first byte selected the binary protocol.
     binary: Option<BinaryParser>,
     has_begun: bool,
     input: BytesMut,
@@ -25,7 +25,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Each write moves the clock so far.
+    /// Creates a server whose clock advances by `step_ms` with each write.
     pub fn new(step_ms: u64) -> Server {
         Server {
             parser: Parser::new(Namespace::default(), VALUE_MAX_BYTES_DEFAULT),
@@ -39,7 +39,7 @@ impl Server {
         }
     }
 
-    /// Carries out and answers what is whole.
+    /// Adds bytes to the input, and executes and answers all complete requests.
     pub fn receive(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
         if let (false, Some(first)) = (self.has_begun, self.input.first()) {
@@ -167,7 +167,7 @@ impl Server {
         }
     }
 
-    /// All that was answered, and whether the connection was closed.
+    /// Returns all output in escaped form, followed by `<closed>` if the connection was closed.
     pub fn said(mut self) -> String {
         if self.is_closed {
             self.output.extend_from_slice(b"<closed>");

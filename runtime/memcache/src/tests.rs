@@ -1,4 +1,4 @@
-//! The parser and the answers in front of a real tablet, against what memcached 1.6.18 was seen to answer.
+//! Tests the text protocol on a real tablet against replies recorded from memcached 1.6.18.
 
 use bytes::BytesMut;
 use dkc_base::ids::Namespace;
@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use crate::testing::Server;
 use crate::*;
 
-/// These bytes get that answer, however they are cut in two, and when they come byte by byte.
+/// Checks the reply to `sent` for every split into two pieces, and for input that arrives byte by byte.
 pub fn check(sent: &[u8], want: &[u8]) {
     let want = want.escape_ascii().to_string();
     let shown = sent[..sent.len().min(80)].escape_ascii();
@@ -26,7 +26,7 @@ pub fn check(sent: &[u8], want: &[u8]) {
     assert_eq!(server.said(), want, "{shown} byte by byte");
 }
 
-/// For what is too long to be cut everywhere.
+/// Checks the reply to input that is too long to try every split.
 fn check_whole(sent: &[&[u8]], want: &[u8]) {
     let mut server = Server::new(0);
     for piece in sent {
@@ -100,7 +100,7 @@ fn a_hundred_thousand_keys_fit_in_one_get() {
     }
 }
 
-/// A body that is not memcached's would otherwise be carried out.
+/// Otherwise the body of an HTTP request would be executed as commands.
 #[test]
 fn who_speaks_another_protocol_is_left_at_once() {
     let body = "\r\nHost: localhost\r\n\r\nflush_all\r\n";
@@ -110,7 +110,7 @@ fn who_speaks_another_protocol_is_left_at_once() {
     check(format!("CONNECT localhost:80 HTTP/1.1{body}").as_bytes(), b"<closed>");
     check(format!("mn\r\nGET /{body}").as_bytes(), b"MN\r\n<closed>");
     check(b"\x16\x03\x01\0\x01\n", b"<closed>");
-    // Only the first byte of a connection tells.
+    // Only the first byte of a connection selects the protocol.
     check(b"mn\r\n\x80\r\nmn\r\n", b"MN\r\nERROR\r\nMN\r\n");
     check(b"get HTTP/1.1\r\nset POST 0 0 1\r\n1\r\n", b"END\r\nSTORED\r\n");
 }
@@ -137,7 +137,7 @@ fn where_we_differ_from_memcached_it_is_on_purpose() {
     let bad = b"CLIENT_ERROR bad command line format\r\n";
     check(b"set a 4294967296 0 1\r\n", bad);
     check(b"set a 0 0 9999999999\r\n", bad);
-    // Where a get is refused, memcached also loses the answer before it when both came in one piece.
+    // If a get is refused, memcached also drops the previous reply when both commands arrived together.
     let long = ["set a 0 0 1\r\n1\r\nget a ", &"k".repeat(251), "\r\n"].concat();
     check(long.as_bytes(), &[b"STORED\r\n", &bad[..]].concat());
     check(b"set a 0 4102444800 1\r\n1\r\nget a\r\n", b"STORED\r\nVALUE a 0 1\r\n1\r\nEND\r\n");
@@ -153,7 +153,7 @@ fn what_cannot_be_said_in_one_line_is_cut_out_of_an_error() {
     assert!(out.starts_with(b"SERVER_ERROR outcome unknown"));
 }
 
-/// Words of the protocol and other bytes, put together at random.
+/// Generates random sequences of protocol words and other bytes.
 fn any_bytes() -> impl Strategy<Value = Vec<u8>> {
     let word = prop::sample::select(vec![
         &b"get "[..],
@@ -256,7 +256,7 @@ proptest! {
     }
 }
 
-/// Sent to memcached 1.6.18, each on a new server, and what came back.
+/// Requests and their replies, each recorded from a fresh memcached 1.6.18.
 const SEEN: &[(&[u8], &[u8])] = &[
     (b"set a 0 0 1\r\n1\r\nget a\r\n", b"STORED\r\nVALUE a 0 1\r\n1\r\nEND\r\n"),
     (b"set a 5 0 1\r\n1\r\ngets a b a\r\n", b"STORED\r\nVALUE a 5 1 1\r\n1\r\nVALUE a 5 1 1\r\n1\r\nEND\r\n"),
@@ -490,7 +490,7 @@ const SEEN: &[(&[u8], &[u8])] = &[
     (b"get\x09a\r\n", b"ERROR\r\n"),
 ];
 
-/// Sent to memcached 1.6.18 with `-o no_modern -L -W`, and what came back.
+/// Requests and their replies, recorded from memcached 1.6.18 with `-o no_modern -L -W`.
 const SWITCHED_OFF: &[(&str, &str)] = &[
     ("stats detail", "CLIENT_ERROR usage: stats detail on|off|dump\r\n"),
     ("stats detail on", "OK\r\n"),

@@ -1,6 +1,8 @@
-//! When records were last used, as far as one pair of a slave knows: what `h` and `l` of `mg` ask for, and
-//! what `me` tells. No use is written to the servers. It is a table in memory in which a key may take the
-//! place of another one, which then counts as unused.
+//! Tracks when records were last accessed through one pair of a slave, for `me` and the flags `h` and `l` of
+//! `mg`.
+//!
+//! Accesses are not written to the servers. They are kept in a hash table of fixed size, in which a key
+//! replaces any other key in its bucket. The replaced key then counts as never accessed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,26 +10,26 @@ use dkc_kv::{Record, Reply, fingerprint};
 
 use crate::{Meta, Verb};
 
-/// Keys that share a place displace each other; 128 KiB.
+/// The number of buckets, which take 128 KiB in total.
 const PLACES: usize = 16 * 1024;
-/// The low bits of a place are the time in milliseconds since the Unix epoch; the high ones tell its keys
-/// apart.
+/// The number of low bits of a bucket that hold the access time, in milliseconds since the Unix epoch. The
+/// high bits identify the key.
 const TIME_BITS: u32 = 44;
 const TIME: u64 = (1 << TIME_BITS) - 1;
-/// A record that was modified later than this after its last use was replaced by another slave. The clocks of
-/// slave and servers differ.
+/// The tolerated difference between the clocks of the slave and the servers. If a record was modified more
+/// than this after its last access, it is assumed to have been replaced through another slave.
 const CLOCKS_DIFFER_MAX_MS: u64 = 1_000;
 
-/// How a record was used before a command.
+/// The access state of a record before a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
-    /// Since it was stored.
+    /// Whether the record was accessed since it was stored.
     pub is_fetched: bool,
-    /// Since it was last used or stored.
+    /// The seconds since the record was last accessed or stored.
     pub idle_s: u64,
 }
 
-/// Of one pair.
+/// The table of recent accesses through one pair.
 pub struct Uses(Box<[AtomicU64]>);
 
 impl Default for Uses {
@@ -37,7 +39,7 @@ impl Default for Uses {
 }
 
 impl Uses {
-    /// What a command did with a key, by its reply.
+    /// Updates the access state of a key from the reply to a command.
     pub fn note(&self, key: &[u8], reply: &Reply, now_ms: u64) {
         let place = self.place(key);
         match reply {
@@ -48,8 +50,8 @@ impl Uses {
         }
     }
 
-    /// The same of a meta command. Returns how the record was used before, which `write_meta` may have to
-    /// tell.
+    /// Like [`Uses::note`], but for a meta command. Returns the previous access state, which
+    /// [`crate::write_meta`] needs.
     pub fn note_meta(&self, meta: &Meta, key: &[u8], reply: &Reply, now_ms: u64) -> Usage {
         let usage = match reply {
             Reply::Record(record) => self.of(key, record, now_ms),
@@ -58,7 +60,7 @@ impl Uses {
         match (meta.verb, reply) {
             (Verb::Debug, _) => {}
             (Verb::Get, _) if meta.is_unnoted => {}
-            // Counted, or marked as stale.
+            // An increment or an invalidation changes the record, but does not count as an access.
             (Verb::Arithmetic, Reply::Record(_)) | (Verb::Delete, Reply::Stored { .. }) => {
                 self.place(key).keep(now_ms);
             }
@@ -80,15 +82,15 @@ impl Uses {
     }
 }
 
-/// Of a key, and perhaps of others.
+/// The bucket of a key, which other keys may share.
 struct Place<'u> {
     value: &'u AtomicU64,
-    /// The high bits.
+    /// The high bits of the key's fingerprint.
     key: u64,
 }
 
 impl Place<'_> {
-    /// When the key was used, if it is the one that is here.
+    /// Returns the time of the last access, if the bucket currently holds this key.
     fn last(&self) -> Option<u64> {
         let found = self.value.load(Ordering::Relaxed);
         (found != 0 && found & !TIME == self.key).then_some(found & TIME)
@@ -98,14 +100,14 @@ impl Place<'_> {
         self.value.store(self.key | now_ms & TIME, Ordering::Relaxed);
     }
 
-    /// The record has changed, and counts as used if it did before.
+    /// Refreshes the time after a change of the record, so that an accessed record still counts as accessed.
     fn keep(&self, now_ms: u64) {
         if self.last().is_some() {
             self.set(now_ms);
         }
     }
 
-    /// Another record has taken its place.
+    /// Forgets the access, because the record was replaced or deleted.
     fn clear(&self) {
         if self.last().is_some() {
             self.value.store(0, Ordering::Relaxed);

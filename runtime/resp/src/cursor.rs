@@ -1,24 +1,24 @@
-//! Cursors of `SCAN`: a number, as clients want it, from the slot where the scan continues and the hash of
-//! the last key returned.
+//! Encodes the position of a `SCAN` as the single number that clients expect. The number consists of the slot
+//! in which the scan continues and the hash of the last key returned.
 
 use bytes::Bytes;
 use dkc_cluster::ring::{SLOTS, SlotId};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Bits of a cursor below the slot.
+/// The number of low bits of a cursor that hold the hash.
 const HASH_BITS: u32 = 48;
 
-/// Where a scan goes on.
+/// The position at which a `SCAN` continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cursor {
-    /// 0 to `SLOTS`, which is the end.
+    /// The slot, from 0 to `SLOTS`. `SLOTS` marks the end of the scan.
     pub slot: u32,
-    /// Of the last key returned; 0 = from the beginning of the slot.
+    /// The hash of the last key returned, or 0 to start at the beginning of the slot.
     pub hash: u64,
 }
 
 impl Cursor {
-    /// From the number that a client sent; any number is a place.
+    /// Decodes the number that a client sent. Every number is a valid position.
     pub fn of(number: u64) -> Cursor {
         match number {
             0 => Cursor { slot: 0, hash: 0 },
@@ -29,29 +29,29 @@ impl Cursor {
         }
     }
 
-    /// The scan continues after this key.
+    /// Returns the cursor that continues after this key.
     pub fn behind(slot: SlotId, key: &[u8]) -> Cursor {
         Cursor { slot: u32::from(slot.0), hash: hash(key) }
     }
 
-    /// This is the last key returned.
+    /// Returns whether this key is the last key returned, judging by its slot and hash.
     pub fn is_of(self, slot: SlotId, key: &[u8]) -> bool {
         u32::from(slot.0) == self.slot && hash(key) == self.hash
     }
 
-    /// Never 0 for a place behind the beginning, because 0 tells a client that the scan is over.
+    /// Encodes the cursor for the client. The result is never 0, because 0 means that the scan is complete.
     pub fn number(self) -> u64 {
         (u64::from(self.slot) + 1) << HASH_BITS | self.hash
     }
 }
 
-/// Never 0.
+/// Returns the hash of a key, which is never 0.
 fn hash(key: &[u8]) -> u64 {
     (xxh3_64(key) >> (u64::BITS - HASH_BITS)) | 1
 }
 
 impl Cursor {
-    /// The position before this slot for a tablet's scan.
+    /// Returns the cursor for a tablet's scan that starts at the beginning of this slot.
     pub fn row(self) -> Bytes {
         match self.slot {
             0 => Bytes::new(),

@@ -1,10 +1,10 @@
-//! Values as bytes. RESP2 has no doubles, sets and maps: they are strings and arrays there.
+//! Encodes replies in RESP2 or RESP3. RESP2 has no doubles, sets or maps, so they become strings and arrays.
 
 use bytes::{BufMut, BytesMut};
 use dkc_kv::decimal::score_text;
 use dkc_kv::{Fault, Value};
 
-/// The protocol version of a connection; it begins with the older one.
+/// The protocol version of a connection. A new connection uses RESP2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Version {
     /// RESP2
@@ -19,10 +19,11 @@ pub enum Version {
 pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot. \
     Use a one-slot pair (dkc register pair --protocol redis --one-slot), or give the keys the same {tag}.";
 
-/// Longest text of an error that goes to an application.
+/// The maximum length of an error message. Longer messages are truncated.
 const ERROR_MAX_BYTES: usize = 4096;
 
-/// `now_ms` is the time of day, for the remaining time to live.
+/// Appends a reply to `out`. `now_ms` is the current Unix time, from which a remaining time to live is
+/// computed.
 pub fn write_value(out: &mut BytesMut, value: &Value, version: Version, now_ms: u64) {
     match value {
         Value::Nil if version == Version::Three => out.put_slice(b"_\r\n"),
@@ -70,18 +71,18 @@ pub fn write_value(out: &mut BytesMut, value: &Value, version: Version, now_ms: 
     }
 }
 
-/// The number for `Value::Remaining` at this time.
+/// Returns the integer for a [`Value::Remaining`] at the time `now_ms`.
 pub fn remaining(until_ms: u64, in_seconds: bool, now_ms: u64) -> i64 {
     let left_ms = until_ms.saturating_sub(now_ms);
     (if in_seconds { left_ms.saturating_add(500) / 1000 } else { left_ms }) as i64
 }
 
-/// What a subscriber gets beside the answers to its commands.
+/// Appends a push message, such as a message for a subscriber. RESP2 clients get an array.
 pub fn write_push(out: &mut BytesMut, all: &[Value], version: Version) {
     write_all(out, if version == Version::Three { b'>' } else { b'*' }, all.len(), all, version, 0);
 }
 
-/// What would end the line is left out of the text.
+/// Appends an error reply. Line breaks in the text are replaced by spaces.
 pub fn write_error(out: &mut BytesMut, text: &str) {
     out.put_u8(b'-');
     let mut end = text.len().min(ERROR_MAX_BYTES);
@@ -92,12 +93,12 @@ pub fn write_error(out: &mut BytesMut, text: &str) {
     out.put_slice(b"\r\n");
 }
 
-/// The header of a string of so many bytes; the string and a line's end follow.
+/// Appends the header of a bulk string. The caller must append `length` bytes and CRLF.
 pub fn write_bulk_head(out: &mut BytesMut, length: usize) {
     write_number(out, b'$', length as i64);
 }
 
-/// A command as clients send it: an array of its words.
+/// Encodes a command as a client sends it, which is an array of bulk strings.
 pub fn command(words: &[&[u8]]) -> BytesMut {
     let mut out = BytesMut::new();
     write_array_head(&mut out, words.len());
@@ -105,7 +106,7 @@ pub fn command(words: &[&[u8]]) -> BytesMut {
     out
 }
 
-/// The head of an array; so many values have to follow.
+/// Appends the header of an array. The caller must append `count` values.
 pub fn write_array_head(out: &mut BytesMut, count: usize) {
     write_number(out, b'*', count as i64);
 }

@@ -1,4 +1,4 @@
-//! Valid calls of every command, for tests that walk the command table.
+//! Lists valid calls of every command, for tests that walk the command table.
 
 use bytes::Bytes;
 use dkc_kv::operation::Content;
@@ -104,7 +104,7 @@ pub const EXAMPLES: &[&str] = &[
     "xinfo consumers key1 g", "xinfo groups key1", "xinfo stream key1 full count 2", "xinfo help",
 ];
 
-/// The words of an example. The word `DUMP` becomes a valid payload for `RESTORE`.
+/// Splits an example into words. The word `DUMP` becomes a valid payload for `RESTORE`.
 pub fn words_of(example: &'static str) -> Vec<Bytes> {
     let word = |word: &'static str| match word {
         "DUMP" => rdb::encode(&Content::String("value".into())),

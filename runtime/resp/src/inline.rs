@@ -1,9 +1,9 @@
-//! A command as a person types it: words with blanks between, in quotes where needed (Redis's
-//! `sdssplitargs`).
+//! Splits an inline command into words like Redis's `sdssplitargs`. Words are separated by white space and
+//! may be quoted.
 
 use bytes::Bytes;
 
-/// None if the quotes do not fit.
+/// Returns the words of a line, or `None` if its quotes are unbalanced.
 pub fn words(line: &[u8]) -> Option<Vec<Bytes>> {
     let (mut words, mut at) = (Vec::new(), 0);
     loop {
@@ -28,7 +28,7 @@ fn take_word(line: &[u8], mut at: usize, word: &mut Vec<u8>) -> Option<usize> {
         match byte {
             b'"' | b'\'' => {
                 at = take_quoted(line, at + 1, byte, word)?;
-                // Behind a closing quote there is a blank or nothing.
+                // A closing quote must be followed by white space or the end of the line.
                 return line.get(at).is_none_or(|byte| is_blank(*byte)).then_some(at);
             }
             byte if is_blank(byte) => break,
@@ -39,7 +39,7 @@ fn take_word(line: &[u8], mut at: usize, word: &mut Vec<u8>) -> Option<usize> {
     Some(at)
 }
 
-/// Up to behind the closing quote.
+/// Appends the unescaped quoted text to `word`, and returns the position after the closing quote.
 fn take_quoted(line: &[u8], mut at: usize, quote: u8, word: &mut Vec<u8>) -> Option<usize> {
     loop {
         match (*line.get(at)?, line.get(at + 1)) {

@@ -1,26 +1,85 @@
-//! RESP2 and RESP3, the protocol of Redis: bytes to commands (`parse`), commands to operations (`command`),
-//! and values to bytes (`encode`). The texts of errors are those of Redis 7.0.
+//! Implements the server side of the Redis protocol (RESP2 and RESP3) without any I/O.
 //!
-//! What differs from Redis on purpose:
-//! - `SELECT n` chooses the namespace `NAME-n` beside the pair's own, which is number 0, if the slave's
-//!   certificate is for it. A pair of that namespace with a password of its own opens it by `AUTH` with that
-//!   password only.
-//! - Keys of one command that lie in different slots: `MGET`, `MSET`, `DEL`, `UNLINK`, `EXISTS` and `TOUCH`
-//!   are carried out key by key and side by side, as a proxy does, and are not atomic then; every other
-//!   command is refused with `CROSSSLOT`, and so is a transaction. With a `{tag}` all of them are atomic.
-//! - Sets and large hashes are returned in byte order. A scan's `COUNT` is a lower bound.
-//! - Modules are unknown. The book says what differs about scripts, channels, streams, users and clients.
-//! - `OBJECT ENCODING` answers what Redis would of a value that was written at once, `REFCOUNT` always 1,
-//!   `IDLETIME` the time since the key was written: reads leave no trace.
-//! - `HELP` of a command lists the subcommands that are known here. `COMMAND GETKEYS` wants a command without
-//!   mistakes.
-//! - `INFO` counts keys of the selected database alone, and not which of them expire.
-//! - A connection that begins with a request line of HTTP, of any method and version, is closed.
-//! - `CONFIG SET` accepts the values that are in use; others are parameters of the cluster.
-//! - `DUMP` writes the plainest form, which is larger than Redis's.
+//! The crate splits a client's bytes into commands, translates each command into a [`Request`], checks it
+//! against ACL rules and encodes the reply. Error messages follow Redis 7.0. `dkc-slave` uses the crate for
+//! its Redis connections, and `dkc-tablet` uses it for the commands that scripts call. The crate executes
+//! nothing. Sockets and connection state belong to `dkc-slave`, and the data types to `dkc-tablet`.
 //!
-//! Transactions over several slots are not offered: they need locks that outlive leaders. A namespace that
-//! begins with a `{tag}` has all its keys in one slot instead.
+//! ```text
+//! bytes ──▶ Parser::next ──▶ words ──▶ request ──▶ Request ──▶ acl::User::check
+//!                                         ▲                           │
+//!                             COMMANDS: one row for each              ▼
+//!                             command, with its parser     the slave or a tablet executes it
+//!                                                                     │
+//! bytes ◀──────────────── write_value ◀──────────────── Value ◀───────┘
+//! ```
+//!
+//! # Example
+//!
+//! Parse `ECHO hello` and encode its reply. Most commands yield a [`Request::Operation`] for a tablet instead
+//! of a reply that is already known.
+//!
+//! ```
+//! use bytes::BytesMut;
+//! use dkc_resp::{Parsed, Parser, Request, Version, request, write_value};
+//!
+//! let mut input = BytesMut::from("*2\r\n$4\r\nECHO\r\n$5\r\nhello\r\n");
+//! let mut parser = Parser::new(1024);
+//! let Parsed::Command(words) = parser.next(&mut input) else { panic!("incomplete command") };
+//!
+//! let (seed, now_ms) = (0, 0);
+//! let Ok(Request::Known(reply)) = request(&words, seed) else { panic!("ECHO needs no tablet") };
+//!
+//! let mut output = BytesMut::new();
+//! write_value(&mut output, &reply, Version::Two, now_ms);
+//! assert_eq!(&output[..], b"$5\r\nhello\r\n");
+//! ```
+//!
+//! # Differences from Redis
+//!
+//! These differences are deliberate.
+//!
+//! - `SELECT n` switches to the namespace `NAME-n`, where `NAME` is the pair's own namespace (database 0).
+//!   The slave's certificate must allow that namespace. If another pair serves it with its own password, the
+//!   client must first send that password with `AUTH`.
+//! - If the keys of `MGET`, `MSET`, `DEL`, `UNLINK`, `EXISTS` or `TOUCH` are in different slots, the slave
+//!   runs the command for each key in parallel, as a proxy does. The command is then not atomic. Any other
+//!   command or transaction that spans slots is refused with `CROSSSLOT`. If the keys share a `{tag}`, all
+//!   commands are atomic.
+//! - Transactions across slots are not offered, because they would need locks that survive a change of
+//!   leader. Use a namespace that begins with a `{tag}` instead, which has all its keys in one slot.
+//! - Sets and large hashes are returned in byte order. The `COUNT` of a scan is a lower bound.
+//! - Modules are not supported. The manual (`docs/src/applications/`) lists the differences for scripts,
+//!   channels, streams, users and clients.
+//! - `OBJECT ENCODING` returns the encoding that Redis would choose if the value were written in one step.
+//!   `OBJECT REFCOUNT` always returns 1. `OBJECT IDLETIME` returns the time since the last write, because
+//!   reads are not recorded.
+//! - A command's `HELP` lists only the subcommands that dkc supports.
+//! - `COMMAND GETKEYS` accepts only commands whose arguments are all valid.
+//! - `INFO` counts only the keys of the selected database, and does not count the keys that have an expiry.
+//! - A connection that begins with an HTTP request line, of any method and version, is closed.
+//! - `CONFIG SET` accepts only the values that are already in effect. To use other values, change the
+//!   cluster's parameters.
+//! - `DUMP` writes the simplest encoding of a value, which is larger than Redis's payload.
+//!
+//! # Invariants
+//!
+//! - The crate performs no I/O, reads no clock and generates no random numbers. The time and the seed are
+//!   arguments.
+//! - A declared length allocates no memory. An argument that exceeds a limit is discarded as it arrives, and
+//!   its command is refused.
+//! - No part of an HTTP request is executed as a command.
+//! - Each command is defined by one row of [`COMMANDS`]. A row with a missing column or a duplicate name does
+//!   not compile.
+//! - Parsing the text form of an [`acl::User`] gives the same user.
+//!
+//! # Where to start reading
+//!
+//! 1. [`Request`] in `command/mod.rs` lists everything that a command can ask the slave to do.
+//! 2. `command/row.rs` explains the columns of the command table.
+//! 3. `command/strings.rs` is a typical group of rows with their parsers, and the model for a new command.
+//! 4. [`Parser`] in `parse.rs` handles framing, size limits and partial input.
+//! 5. [`write_value`] in `encode.rs` shows how replies differ between RESP2 and RESP3.
 
 #![warn(missing_docs)]
 

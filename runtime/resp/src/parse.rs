@@ -1,10 +1,11 @@
-//! Commands out of what has been read: arrays of strings, and lines that people type. What has been found of
-//! a command is remembered, so that one that comes in many pieces is looked at once.
+//! Splits a connection's input into commands, which are arrays of bulk strings or inline commands. The parser
+//! remembers its progress, so it does not rescan the earlier arguments of a command that arrives in pieces.
 //!
-//! *Invariant:* a length alone costs no memory, and no more than the limits is ever kept. A string that is
-//! too long is swallowed as it comes, and its command is refused.
-//! *Invariant:* nothing of an HTTP request is a command: a browser can be made to send one whose body is
-//! commands.
+//! *Invariant:* a declared length allocates no memory, and the buffered input never exceeds the limits. An
+//! argument that is too long is discarded as it arrives, and its command is refused.
+//!
+//! *Invariant:* no part of an HTTP request is executed. A web page can make a browser send a request whose
+//! body contains commands.
 
 use std::ops::Range;
 
@@ -13,40 +14,41 @@ use dkc_kv::{OPERATIONS_ROOM_BYTES, RESTORE_MAX_BYTES};
 
 use crate::inline;
 
-/// Strings of one command.
+/// The maximum number of words in one command.
 pub const ARGUMENTS_MAX: usize = 1024 * 1024;
-/// A line of a person, and the line before a string.
+/// The maximum length of an inline command, and of the header line of an array or bulk string.
 const LINE_MAX_BYTES: usize = 64 * 1024;
-/// A command in all: less than what fits into a frame to a server.
+/// The maximum size of a whole command. It is small enough to fit into one frame to a server.
 pub const COMMAND_MAX_BYTES: usize = 64 * 1024 * 1024;
 
-/// What `Parser::next` found at the beginning of the input. Everything but `NeedMore` has been taken out of
-/// it.
+/// The result of [`Parser::next`]. For every variant except `NeedMore`, the parser has consumed the
+/// corresponding input.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Parsed {
-    /// At least so many bytes are missing.
+    /// The input does not contain a complete command yet.
     NeedMore {
-        /// At least 1; a hint for reserving room.
+        /// The minimum number of missing bytes, as a hint for reserving memory. It is at least 1.
         bytes_min: usize,
     },
-    /// Never empty.
+    /// The words of a complete command. There is at least one.
     Command(Vec<Bytes>),
-    /// The command was swallowed: a string of it is too long.
+    /// A command was discarded because it exceeds a size limit. [`Parser::too_large_error`] has the message.
     TooLarge,
-    /// It was swallowed, because there was no room for the rest of it.
+    /// A command was discarded after [`Parser::refuse`], for lack of memory.
     NoRoom,
-    /// The error to send before the connection is closed.
+    /// A protocol error. The caller sends this message and closes the connection.
     Broken(String),
-    /// The client sent HTTP: closed without an answer.
+    /// The client sent HTTP, or the parser has failed before. The caller closes the connection without a
+    /// reply.
     Foreign,
 }
 
-/// Takes commands out of one connection's input.
+/// An incremental parser for the input of one connection.
 #[derive(Debug)]
 pub struct Parser {
     value_max_bytes: usize,
     state: State,
-    /// Something that is not an empty line has come.
+    /// Whether anything other than empty lines has arrived.
     has_begun: bool,
     /// The limit that caused the latest `Parsed::TooLarge`.
     exceeded: Limit,
@@ -62,13 +64,14 @@ enum Limit {
 #[derive(Debug)]
 enum State {
     Start,
-    /// In the middle of a command; what has been found of it lies at the beginning of the input.
+    /// A command is partly parsed. `found` has the ranges of its complete arguments, which are still at the
+    /// start of the input.
     Strings {
         found: Vec<Range<usize>>,
         missing: usize,
         at: usize,
     },
-    /// What is left of a command that is refused.
+    /// The rest of a refused command is being discarded.
     Swallowing {
         missing: usize,
         bytes: usize,
@@ -77,19 +80,20 @@ enum State {
     Broken,
 }
 
-/// A line's end was not found.
+/// The reason why the end of a line was not found.
 enum Line {
     Missing,
     TooLong,
 }
 
 impl Parser {
-    /// Longer strings are refused; `value_max_bytes` is the cluster's parameter.
+    /// Creates a parser that refuses arguments longer than `value_max_bytes`, the cluster's parameter.
     pub fn new(value_max_bytes: usize) -> Parser {
         Parser { value_max_bytes, state: State::Start, has_begun: false, exceeded: Limit::Value }
     }
 
-    /// The error to send for the latest `Parsed::TooLarge`. It names the limit that the command exceeded.
+    /// Returns the error message for the latest [`Parsed::TooLarge`]. It names the limit that the command
+    /// exceeded.
     pub fn too_large_error(&self) -> String {
         let (subject, limit, parameter) = match self.exceeded {
             Limit::Value => ("value", self.value_max_bytes, " (value_max_bytes)"),
@@ -99,7 +103,7 @@ impl Parser {
         format!("ERR the {subject} is too large; the limit is {limit} bytes{parameter}")
     }
 
-    /// Takes the next command out of the input.
+    /// Removes the next command from the input and returns it.
     pub fn next(&mut self, input: &mut BytesMut) -> Parsed {
         loop {
             let step = match &mut self.state {
@@ -117,8 +121,8 @@ impl Parser {
         }
     }
 
-    /// There is no room for the rest of the command that has begun: it is swallowed. False if there is no
-    /// telling where it ends.
+    /// Discards the partly received command, because the caller has no memory for the rest of it. Returns
+    /// false if the parser is not inside an array, and so cannot find the end of the command.
     pub fn refuse(&mut self, input: &mut BytesMut) -> bool {
         let State::Strings { missing, at, .. } = &self.state else { return false };
         let (missing, at) = (*missing, *at);
@@ -147,7 +151,8 @@ impl Parser {
         let line = line[..end].strip_suffix(b"\r").unwrap_or(&line[..end]);
         let Some(words) = inline::words(line) else { return Some(broken("unbalanced quotes in request")) };
         let first = words.first()?;
-        // The second test is Redis's own. HTTP/1.0 needs no Host, and there are more methods than POST.
+        // Redis only checks for `POST` and `Host:`. That misses other methods in HTTP/1.0, which needs no
+        // `Host` header, so the first line is also checked for a request line.
         let is_http = !std::mem::replace(&mut self.has_begun, true) && is_request_line(&words)
             || first.eq_ignore_ascii_case(b"post")
             || first.eq_ignore_ascii_case(b"host:");
@@ -248,7 +253,7 @@ fn exceeded_limit(
     }
 }
 
-/// `PUT /path HTTP/1.0`
+/// Returns whether the words form an HTTP request line, such as `PUT /path HTTP/1.0`.
 fn is_request_line(words: &[Bytes]) -> bool {
     let version = words.get(2..).and_then(<[Bytes]>::last).and_then(|last| last.strip_prefix(b"HTTP/1."));
     version.is_some_and(|minor| minor.len() == 1 && minor[0].is_ascii_digit())
@@ -258,7 +263,8 @@ fn broken(why: &str) -> Parsed {
     Parsed::Broken(format!("ERR Protocol error: {why}"))
 }
 
-/// Length of a string and where it begins.
+/// Parses the header of the bulk string at `at`. Returns the string's length and the offset of its first
+/// byte.
 fn string_head(input: &BytesMut, at: usize) -> Result<(usize, usize), Parsed> {
     match input.get(at) {
         None => return Err(Parsed::NeedMore { bytes_min: 1 }),
@@ -273,10 +279,10 @@ fn string_head(input: &BytesMut, at: usize) -> Result<(usize, usize), Parsed> {
     }
 }
 
-/// Redis's own limit of a string.
+/// Redis's limit for a bulk string. A greater length is a protocol error.
 const BULK_MAX_BYTES: i64 = 512 * 1024 * 1024;
 
-/// The number from `at` to the end of its line, if it is one, and where the next line begins.
+/// Parses the line that starts at `at`. Returns its number, if it is valid, and the offset of the next line.
 fn number(input: &BytesMut, at: usize) -> Result<(Option<i64>, usize), Line> {
     let rest = &input[at..];
     let Some(end) = memchr::memchr(b'\r', &rest[..rest.len().min(LINE_MAX_BYTES)]) else {

@@ -1,32 +1,33 @@
-//! Where users and functions are kept: a hash for each in `Namespace::settings`, with a field for each name.
+//! Defines how ACL users and function libraries are stored. Each of the two is a hash in the settings
+//! namespace (`Namespace::settings`), with one field for each user or library.
 
 use serde::{Deserialize, Serialize};
 
-/// The key whose values are texts of `acl::User`.
+/// The key of the hash whose values are the text forms of [`crate::acl::User`].
 pub const USERS: &str = "users";
-/// The key whose values are the JSON of `Library`.
+/// The key of the hash whose values are [`Library`] in JSON.
 pub const LIBRARIES: &str = "libraries";
-/// Of each of the two, which a pair keeps in its memory.
+/// The maximum total size of the values in each of the two hashes. Every pair keeps them in memory.
 pub const MAX_BYTES: usize = 8 * 1024 * 1024;
 
-/// What `FUNCTION LOAD` has made of some code.
+/// A function library that `FUNCTION LOAD` has stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Library {
-    /// With its first line.
+    /// The Lua source, including its `#!lua` line.
     pub source: String,
-    /// Its SHA-1.
+    /// The SHA-1 of the source.
     pub digest: String,
-    /// What it registers.
+    /// The functions that the library registers.
     pub functions: Vec<Function>,
 }
 
-/// One `redis.register_function`.
+/// A function that a library registered with `redis.register_function`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Function {
-    /// Called in any case.
+    /// The name, which `FCALL` matches ignoring case.
     pub name: String,
-    /// For people.
+    /// An optional description for `FUNCTION LIST`.
     pub description: Option<String>,
-    /// As those of a script's first line.
+    /// The flags, such as `no-writes`. They are the same as in the first line of a script.
     pub flags: Vec<String>,
 }

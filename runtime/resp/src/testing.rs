@@ -1,11 +1,11 @@
-//! For tests and fuzz targets.
+//! Provides helpers for tests and fuzz targets.
 
 use bytes::BytesMut;
 
 pub use crate::examples::{EXAMPLES, words_of};
 use crate::{Parsed, Parser};
 
-/// Everything that comes of these bytes when they arrive in pieces of this size.
+/// Feeds the bytes to a parser in pieces of `piece` bytes, and returns all results except `NeedMore`.
 pub fn parsed(bytes: &[u8], piece: usize, value_max_bytes: usize) -> Vec<Parsed> {
     let (mut parser, mut input, mut all) = (Parser::new(value_max_bytes), BytesMut::new(), Vec::new());
     for piece in bytes.chunks(piece.max(1)) {

@@ -1,4 +1,4 @@
-//! Bytes in pieces of any size, mistakes, and random bytes.
+//! Tests parsing and encoding with fragmented, invalid and random input.
 
 use bytes::{Bytes, BytesMut};
 use dkc_kv::glob::matches;
@@ -51,7 +51,7 @@ fn an_http_request_of_any_method_ends_the_connection_at_its_first_line() {
         check(&format!("{line}\r\n\r\nSET k v\r\n"), &[Parsed::Foreign]);
         check(&format!("\r\n{line}\r\nSET k v\r\n"), &[Parsed::Foreign]);
     }
-    // Later lines are a person's.
+    // Only the first line of a connection is checked for a request line.
     check("PING\r\nSET k HTTP/1.1\r\n", &[command(&["PING"]), command(&["SET", "k", "HTTP/1.1"])]);
     check("GET HTTP/1.1\r\n", &[command(&["GET", "HTTP/1.1"])]);
     let set = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$8\r\nHTTP/1.1\r\n";
@@ -134,7 +134,7 @@ fn patterns_match_as_those_of_redis() {
     }
 }
 
-/// Pieces from which something like a command is made.
+/// Generates fragments that combine into input that resembles commands.
 fn any_piece() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         3 => prop::sample::select(vec!["*1\r\n", "*3\r\n", "$3\r\n", "$0\r\n", "\r\n", "GET", "abc\r\n", "$70\r\n", "\"", "*-1\r\n"])

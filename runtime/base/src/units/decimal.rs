@@ -1,6 +1,8 @@
-//! Decimal numbers such as `1.5`, multiplied in integers so that no digit is lost to floating point.
+//! Parses decimal numbers such as `1.5` and multiplies them in integer arithmetic, which avoids
+//! floating-point rounding.
 
-/// Later digits are worth less than a nanosecond or a byte in every unit.
+/// The number of fraction digits that are used. Later digits are worth less than a nanosecond or a byte in
+/// every unit.
 const FRACTION_DIGITS_MAX: usize = 20;
 
 /// A non-negative number with an optional decimal point.
@@ -19,7 +21,7 @@ impl<'a> Decimal<'a> {
             .then(|| Decimal { whole, fraction: fraction.trim_end_matches('0') })
     }
 
-    /// The product rounded down, and whether it is exact. `None` on overflow.
+    /// Returns the product rounded down and whether it is exact, or `None` on overflow.
     pub fn times(&self, factor: u128) -> Option<(u128, bool)> {
         let kept = &self.fraction[..self.fraction.len().min(FRACTION_DIGITS_MAX)];
         let scale = 10_u128.pow(kept.len() as u32);

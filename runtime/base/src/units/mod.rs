@@ -1,4 +1,4 @@
-//! Sizes and times as people write them, such as `2GiB` and `1m30s`.
+//! Parses and prints human-readable sizes and times, such as `2GiB` and `1m30s`.
 //!
 //! *Invariant:* these spellings are input and display only. Files that dkc writes, messages between nodes and
 //! JSON hold plain numbers, which earlier releases can read.
@@ -43,7 +43,7 @@ pub fn parse_time(text: &str, plain_unit: Duration) -> Result<Duration, UnitErro
 /// The unit in which a size or time is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
-    /// A size.
+    /// A size in bytes.
     Bytes,
     /// A bandwidth, written as a size with an optional `/s`.
     BytesPerSecond,
@@ -54,7 +54,7 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// The unit with this name in the table of parameters. `None` for counts and for texts.
+    /// Returns the unit with this name in the table of parameters, or `None` for counts and texts.
     pub fn named(name: &str) -> Option<Unit> {
         match name {
             "bytes" => Some(Unit::Bytes),
@@ -85,7 +85,7 @@ impl Unit {
         }
     }
 
-    /// Spells a value as one word that `parse` reads back exactly, such as `256MiB` or `90s`.
+    /// Formats a value as one word that [`Unit::parse`] reads back exactly, such as `256MiB` or `90s`.
     pub fn spell(self, value: u64) -> String {
         match self {
             _ if value == 0 => "0".into(),
@@ -96,7 +96,7 @@ impl Unit {
         }
     }
 
-    /// `a size`, `a rate` or `a time`, for messages.
+    /// Returns `a size`, `a rate` or `a time`, for use in messages.
     pub fn noun(self) -> &'static str {
         match self {
             Unit::Bytes => "a size",

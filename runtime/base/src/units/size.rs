@@ -18,12 +18,13 @@ pub fn parse(text: &str) -> Result<u64, UnitError> {
     }
 }
 
-/// Like `parse_size`, but also rounds down a plain number with a fraction, as quotas always have.
+/// Parses a size like [`parse_size`](super::parse_size), but rounds down a fractional number of bytes instead
+/// of refusing it. Quotas accept such numbers for compatibility.
 pub fn parse_size_rounding_down(text: &str) -> Result<u64, UnitError> {
     parse_with_remark(text).map(|(bytes, _)| bytes)
 }
 
-/// The size rounded down, and whether it was written as a fractional number of bytes.
+/// Returns the size rounded down, and whether it was written as a fractional number of bytes.
 fn parse_with_remark(text: &str) -> Result<(u64, bool), UnitError> {
     let text = text.trim().to_ascii_lowercase();
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
@@ -35,8 +36,8 @@ fn parse_with_remark(text: &str) -> Result<(u64, bool), UnitError> {
     Ok((bytes.try_into().map_err(|_| UnitError::TooLarge)?, power == 0 && !is_exact))
 }
 
-/// A size for people, in binary units: `512 B`, `1.5 KiB`, `57 MiB`, `2 GiB`. It is rounded to one decimal
-/// below 10, and to a whole number from there on.
+/// Formats a size for display, in binary units: `512 B`, `1.5 KiB`, `57 MiB`, `2 GiB`. Numbers below 10 are
+/// rounded to one decimal, and larger ones to a whole number.
 pub fn format_size(bytes: u64) -> String {
     let rounded = |power: usize, scale: u128| {
         let unit = 1_u128 << (10 * power);
@@ -52,7 +53,7 @@ pub fn format_size(bytes: u64) -> String {
     }
 }
 
-/// The exact size as one word, in the largest binary unit that divides it.
+/// Formats the exact size as one word, in the largest binary unit that divides it.
 pub fn spell(bytes: u64) -> String {
     let power = (bytes.trailing_zeros() as usize / 10).min(PRINTED_UNITS.len() - 1);
     format!("{}{}", bytes >> (10 * power), PRINTED_UNITS[power])

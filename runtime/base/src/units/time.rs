@@ -1,4 +1,4 @@
-//! Parses and spells times.
+//! Parses and formats durations.
 //!
 //! *Invariant:* every spelling of the `humantime` crate, which earlier releases used for flags, keeps its
 //! meaning. A test in the shell's `arguments.rs` compares the two.
@@ -10,7 +10,7 @@ use super::error::UnitError;
 
 const SECOND_NS: u128 = 1_000_000_000;
 const DAY_NS: u128 = 86_400 * SECOND_NS;
-/// 30.44 days.
+/// The average month of 30.44 days.
 const MONTH_NS: u128 = 2_630_016 * SECOND_NS;
 
 /// The names of each unit, and its length in nanoseconds.
@@ -70,7 +70,7 @@ fn nanoseconds(number: &Decimal, unit_ns: u128) -> Result<u128, UnitError> {
     }
 }
 
-/// The exact time as one word, in the largest unit up to days that divides it.
+/// Formats the exact time as one word, in the largest unit up to days that divides it.
 pub fn spell(ms: u128) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
     let (unit_ms, name) =

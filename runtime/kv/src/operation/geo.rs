@@ -1,4 +1,4 @@
-//! Operations on places. `GEOADD` is a `ZADD` of `kv::geo::Point::score`.
+//! Defines the geospatial actions. `GEOADD` has none, because it is a `ZADD` of [`crate::geo::Point::score`].
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -6,16 +6,16 @@ use serde::{Deserialize, Serialize};
 use super::usage::{OtherKeys, Usage};
 use crate::{Feature, Score};
 
-/// On a sorted set of places.
+/// An action on a sorted set whose scores are geographic positions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GeoAct {
     /// `GEOPOS`
     Positions(Vec<Bytes>),
     /// `GEOHASH`
     Hashes(Vec<Bytes>),
-    /// `GEODIST`, with the metres of its unit.
+    /// `GEODIST`, with the two members and the length of the unit in metres.
     Distance(Bytes, Bytes, Score),
-    /// `GEOSEARCH`, `GEORADIUS` and their like.
+    /// `GEOSEARCH`, `GEORADIUS` and their variants.
     Search(Box<Search>),
 }
 
@@ -37,7 +37,7 @@ impl GeoAct {
     }
 }
 
-/// Where a search begins.
+/// The centre of a search area.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Centre {
     /// `FROMMEMBER`
@@ -46,40 +46,40 @@ pub enum Centre {
     Point(Score, Score),
 }
 
-/// How far it goes, in metres.
+/// The shape and size of a search area, in metres.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Shape {
     /// `BYRADIUS`
     Circle(Score),
-    /// `BYBOX`: width and height.
+    /// `BYBOX`, with width and height.
     Box(Score, Score),
 }
 
-/// Which places, and what becomes of them.
+/// The arguments of a geospatial search.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Search {
-    /// Of the shape.
+    /// The centre of the search area.
     pub centre: Centre,
-    /// What is inside is found.
+    /// The shape of the search area.
     pub shape: Shape,
-    /// Of distances that are answered or stored.
+    /// The unit of returned or stored distances, in metres.
     pub unit_m: Score,
-    /// How they are told.
+    /// The order, number and format of the results.
     pub options: SearchOptions,
-    /// `STORE`
+    /// The key that stores the results (`STORE`).
     pub into: Option<Bytes>,
-    /// Asked for by `GEORADIUS`, whose key event has another name.
+    /// Whether the command is a variant of `GEORADIUS`, whose keyspace event has a different name.
     pub is_old_form: bool,
 }
 
-/// The optional words of a search.
+/// The optional arguments of a search.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SearchOptions {
     /// `DESC` or `ASC`.
     pub is_descending: Option<bool>,
     /// `COUNT`
     pub count: Option<u64>,
-    /// `ANY`: the search ends when it has that many.
+    /// `ANY`, which stops the search after `count` matches.
     pub takes_any: bool,
     /// `WITHDIST`
     pub with_distance: bool,

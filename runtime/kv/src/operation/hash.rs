@@ -1,5 +1,6 @@
-//! Operations on hashes, and which of them write. *Invariant:* variants and fields are only ever added at the
-//! end of their lists.
+//! Defines the actions on hashes, and which of them write.
+//!
+//! *Invariant:* variants and fields are only added at the end, because postcard encodes them by position.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -8,31 +9,31 @@ use super::key::ExpireCondition;
 use super::usage::{OtherKeys, Usage};
 use crate::{Expiry, Feature};
 
-/// On hashes. A hash that becomes empty ceases to exist.
+/// An action on a hash. A hash that becomes empty is deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HashAct {
     /// `HSET` and `HMSET`
     Set {
-        /// Fields and values; a field that comes twice gets the later value.
+        /// The fields and their values. A repeated field gets its last value.
         pairs: Vec<(Bytes, Bytes)>,
-        /// `HMSET` answers `OK`, `HSET` the number of new fields.
+        /// Whether to reply `OK` (`HMSET`) instead of the number of new fields (`HSET`).
         says_okay: bool,
     },
     /// `HSETNX`
     SetIfAbsent {
-        /// Does nothing if it exists.
+        /// The field, which is left unchanged if it exists.
         field: Bytes,
-        /// Its value.
+        /// The value of the new field.
         value: Bytes,
     },
     /// `HGET`
     Get {
-        /// Nil if absent.
+        /// The field to read. The reply is nil if it is absent.
         field: Bytes,
     },
     /// `HMGET`
     GetMany {
-        /// Answered in this order.
+        /// The fields to read, in the order of the reply.
         fields: Vec<Bytes>,
     },
     /// `HGETALL`
@@ -43,49 +44,51 @@ pub enum HashAct {
     Values,
     /// `HLEN`
     Length,
-    /// `HDEL`; answers how many existed.
+    /// `HDEL`. Returns the number of fields that existed.
     Delete {
-        /// At least one.
+        /// The fields to delete, at least one.
         fields: Vec<Bytes>,
     },
     /// `HEXISTS`
     Exists {
-        /// Answers 1 or 0.
+        /// The field to check. The reply is 1 or 0.
         field: Bytes,
     },
     /// `HSTRLEN`
     ValueLength {
-        /// 0 if absent.
+        /// The field to measure. The reply is 0 if it is absent.
         field: Bytes,
     },
     /// `HINCRBY`
     Increment {
-        /// Counts from 0 if absent.
+        /// The field of the counter. An absent field counts as 0.
         field: Bytes,
-        /// Negative to count down; an overflow is a fault.
+        /// The amount to add, which may be negative. An overflow is an error.
         by: i64,
     },
     /// `HINCRBYFLOAT`
     IncrementFloat {
-        /// Counts from 0 if absent.
+        /// The field of the counter. An absent field counts as 0.
         field: Bytes,
-        /// A decimal number as text, so that the sum keeps its digits.
+        /// The amount to add. It is kept as decimal text to avoid rounding.
         by: Bytes,
     },
     /// `HSCAN`
     Scan {
-        /// The cursor of the element before; 0 = from the beginning.
+        /// The cursor from the previous reply, or 0 to start.
         after: u64,
-        /// Elements at most in one answer.
+        /// The `COUNT` hint for the number of elements in the reply.
         count: u32,
     },
     /// `HRANDFIELD`
     Random {
-        /// Negative: with repetitions; `None`: one, as text.
+        /// The number of fields. A negative count allows repetitions. `None` returns one field instead of an
+        /// array.
         count: Option<i64>,
         /// `WITHVALUES`
         with_values: bool,
-        /// Decides the choice. Drawn by the slave, so that all replicas choose the same.
+        /// The seed for the random choice. The slave generates it, so that all replicas choose the same
+        /// fields.
         seed: u64,
     },
 }
@@ -132,18 +135,18 @@ impl HashAct {
     }
 }
 
-/// On the times to live of fields; each field gets an answer.
+/// An action on the expiry of hash fields. The reply has one element for each field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FieldAct {
-    /// `HEXPIRE` and its like.
+    /// `HEXPIRE` and its variants.
     Expire(Expiry, Option<ExpireCondition>),
     /// `HPERSIST`
     Persist,
-    /// `HTTL`, `HEXPIRETIME` and their like.
+    /// `HTTL`, `HEXPIRETIME` and their variants.
     Time {
-        /// Otherwise what is left.
+        /// Whether to return a Unix time instead of the remaining time.
         is_absolute: bool,
-        /// Otherwise milliseconds.
+        /// Whether to return seconds instead of milliseconds.
         in_seconds: bool,
     },
 }

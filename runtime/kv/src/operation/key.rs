@@ -1,5 +1,6 @@
-//! Operations on keys of any type, and which of them write. *Invariant:* variants and fields are only ever
-//! added at the end of their lists.
+//! Defines the actions on keys of any type, and which of them write.
+//!
+//! *Invariant:* variants and fields are only added at the end, because postcard encodes them by position.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -8,23 +9,23 @@ use super::stream::StreamPart;
 use super::usage::{OtherKeys, Usage};
 use crate::{Expiry, Feature, Score};
 
-/// When `EXPIRE` takes effect.
+/// The condition under which `EXPIRE` takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExpireCondition {
-    /// `NX`: only a key without an expiry.
+    /// `NX`: the key has no expiry.
     Never,
-    /// `XX`: only a key with one.
+    /// `XX`: the key has an expiry.
     Expires,
-    /// `GT`: only if the new expiry is later; no expiry counts as the latest.
+    /// `GT`: the new expiry is later. A key without an expiry counts as expiring last.
     Later,
-    /// `LT`: only if the new expiry is sooner; no expiry counts as the latest.
+    /// `LT`: the new expiry is sooner. A key without an expiry counts as expiring last.
     Sooner,
-    /// `XX LT`: sooner than an expiry that exists.
+    /// `XX LT`: the key has an expiry, and the new expiry is sooner.
     SoonerIfExpires,
 }
 
 impl ExpireCondition {
-    /// Whether one expiry may follow the other. `None` is later than any time.
+    /// Returns whether the expiry may change from `old_ms` to `new_ms`. `None` is later than any time.
     pub fn allows(self, old_ms: Option<u64>, new_ms: Option<u64>) -> bool {
         let is_sooner = new_ms.is_some_and(|new| old_ms.is_none_or(|old| new < old));
         match self {
@@ -37,107 +38,109 @@ impl ExpireCondition {
     }
 }
 
-/// On a key of any type.
+/// An action on a key of any type.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyAct {
-    /// How many of this key and others there are.
+    /// `EXISTS` and `TOUCH`. Returns how many of the keys exist.
     Exists {
-        /// Counted once for each time they are named.
+        /// The keys after the first. A repeated key is counted each time.
         others: Vec<Bytes>,
     },
-    /// `DEL` and `UNLINK`; answers how many existed.
+    /// `DEL` and `UNLINK`. Returns the number of keys that existed.
     Delete {
-        /// Further keys.
+        /// The keys after the first.
         others: Vec<Bytes>,
     },
     /// `EXPIRE`, `PEXPIRE`, `EXPIREAT`, `PEXPIREAT`
     Expire {
-        /// A time in the past deletes the key.
+        /// The new expiry. A time in the past deletes the key.
         expiry: Expiry,
-        /// Otherwise the expiry stays as it is and 0 is answered.
+        /// An optional condition. If it is not met, the expiry is unchanged and the reply is 0.
         condition: Option<ExpireCondition>,
     },
     /// `PERSIST`
     Persist,
     /// `TTL` and `PTTL`
     Remaining {
-        /// `TTL`: seconds instead of milliseconds.
+        /// Whether to return seconds (`TTL`) instead of milliseconds.
         in_seconds: bool,
     },
     /// `EXPIRETIME` and `PEXPIRETIME`
     ExpiresAt {
-        /// `EXPIRETIME`: seconds instead of milliseconds.
+        /// Whether to return seconds (`EXPIRETIME`) instead of milliseconds.
         in_seconds: bool,
     },
     /// `TYPE`
     Type,
     /// `OBJECT ENCODING`
     Encoding,
-    /// For a transaction that watches it; 0 if there is none.
+    /// Returns the version of the key, or 0 if it is absent. `WATCH` uses this (see
+    /// [`crate::Operations::watch`]).
     Version,
     /// `RENAME` and `RENAMENX`
     Rename {
-        /// The new name, in the same slot; what it held is overwritten.
+        /// The new name, in the same slot. Its previous value is overwritten.
         to: Bytes,
-        /// `RENAMENX`: does nothing if `to` exists.
+        /// Whether to do nothing if `to` exists (`RENAMENX`).
         only_if_absent: bool,
     },
     /// `COPY`
     Copy {
-        /// The copy's key, in the same slot.
+        /// The destination key, in the same slot.
         to: Bytes,
-        /// `REPLACE`: overwrites `to`.
+        /// Whether to overwrite an existing destination (`REPLACE`).
         replaces: bool,
     },
-    /// `OBJECT IDLETIME`: seconds since it was written; reads leave no trace.
+    /// `OBJECT IDLETIME`. Returns the seconds since the last write, because reads are not recorded.
     IdleTime,
-    /// `OBJECT REFCOUNT`: 1.
+    /// `OBJECT REFCOUNT`, which always returns 1.
     References,
-    /// `OBJECT FREQ`: a fault, since nothing counts accesses.
+    /// `OBJECT FREQ`, which returns an error because accesses are not counted.
     Frequency,
     /// `DUMP`
     Dump,
     /// `RESTORE`
     Restore {
-        /// What the payload holds.
+        /// The decoded payload.
         content: Content,
-        /// From now on.
+        /// The expiry of the restored key.
         expiry: Expiry,
-        /// `REPLACE`: overwrites the key.
+        /// Whether to overwrite an existing key (`REPLACE`).
         replaces: bool,
     },
     /// `MEMORY USAGE`
     Size,
-    /// `RESTORE` of what is no payload: `BUSYKEY` if the key exists, else these words.
+    /// `RESTORE` with an invalid payload. As in Redis, the reply is `BUSYKEY` if the key exists, and
+    /// otherwise this error.
     BadRestore(String),
-    /// Removes a key that is still as its leader saw it, for the sake of a quota.
+    /// Evicts a key to enforce a quota, provided that the key has not changed since the leader chose it.
     Evict {
-        /// Of the record.
+        /// The version that the leader saw.
         version: u64,
-        /// A touch changes only this.
+        /// The expiry that the leader saw. It is compared too, because a touch does not change the version.
         expires_at_ms: Option<u64>,
     },
 }
 
-/// All that a key holds.
+/// The complete value of a key, of any type.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {
-    /// Any bytes.
+    /// The bytes of a string.
     String(Bytes),
-    /// From the first to the last.
+    /// The elements of a list, from left to right.
     List(Vec<Bytes>),
-    /// Fields and values.
+    /// The fields of a hash with their values.
     Hash(Vec<(Bytes, Bytes)>),
-    /// Members.
+    /// The members of a set.
     Set(Vec<Bytes>),
-    /// Members with their scores.
+    /// The members of a sorted set with their scores.
     SortedSet(Vec<(Score, Bytes)>),
-    /// In the order of an export.
+    /// The parts of a stream, in export order.
     Stream(Vec<StreamPart<Bytes>>),
 }
 
 impl Content {
-    /// The number of bytes that the value takes in a log entry.
+    /// Returns the number of bytes that the value takes in a log entry.
     pub fn size_bytes(&self) -> usize {
         postcard::experimental::serialized_size(self).unwrap_or(0)
     }

@@ -1,5 +1,6 @@
-//! Operations on lists, and which of them write. *Invariant:* variants and fields are only ever added at the
-//! end of their lists.
+//! Defines the actions on lists, and which of them write.
+//!
+//! *Invariant:* variants and fields are only added at the end, because postcard encodes them by position.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -11,46 +12,46 @@ use crate::Feature;
 /// An end of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum End {
-    /// Index 0.
+    /// The head, at index 0.
     Left,
-    /// Index -1.
+    /// The tail, at index -1.
     Right,
 }
 
-/// On lists. A list that becomes empty ceases to exist.
+/// An action on a list. A list that becomes empty is deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListAct {
     /// `LPUSH`, `RPUSH`, `LPUSHX`, `RPUSHX`
     Push {
-        /// Where the elements go, one after the other.
+        /// The end at which the elements are added, one after the other.
         end: End,
-        /// At least one.
+        /// The elements to add, at least one.
         elements: Vec<Bytes>,
-        /// The `X` commands: does nothing without a list.
+        /// Whether to do nothing if the list does not exist (`LPUSHX`, `RPUSHX`).
         only_if_present: bool,
     },
-    /// Without a count: one element, as text.
+    /// `LPOP` and `RPOP`
     Pop {
-        /// From which end.
+        /// The end to pop from.
         end: End,
-        /// `COUNT`; answered with an array.
+        /// The number of elements to return in an array. `None` returns one element as a string.
         count: Option<u64>,
     },
     /// `LLEN`
     Length,
     /// `LRANGE`
     Range {
-        /// Indexes of elements.
+        /// The indexes of the elements to return.
         span: Span,
     },
     /// `LINDEX`
     Index {
-        /// -1 is the last element.
+        /// The index to read. -1 is the last element.
         index: i64,
     },
-    /// `LSET`; outside of the list a fault.
+    /// `LSET`. An index outside the list is an error.
     Set {
-        /// -1 is the last element.
+        /// The index to write. -1 is the last element.
         index: i64,
         /// The new element.
         element: Bytes,
@@ -62,54 +63,57 @@ pub enum ListAct {
     },
     /// `LREM`
     Remove {
-        /// Positive: from the left, negative: from the right, 0: all of them.
+        /// The number of matches to remove. A positive count starts at the left, a negative count starts at
+        /// the right, and 0 removes all.
         count: i64,
-        /// Equal elements are removed.
+        /// The element to remove.
         element: Bytes,
     },
-    /// `LINSERT`; -1 is answered where there is no pivot.
+    /// `LINSERT`. Returns -1 if the pivot is not found.
     Insert {
-        /// `BEFORE`, otherwise `AFTER`.
+        /// Whether to insert `BEFORE` the pivot instead of `AFTER` it.
         is_before: bool,
-        /// The first element equal to this.
+        /// The element next to whose first occurrence the new element is inserted.
         pivot: Bytes,
         /// The new element.
         element: Bytes,
     },
     /// `LPOS`
     Position {
-        /// Equal elements are found.
+        /// The element to search for.
         element: Bytes,
-        /// 1 is the first match from the left, -1 the first from the right; never 0.
+        /// The match to start with. 1 is the first from the left, and -1 is the first from the right. It is
+        /// never 0.
         rank: i64,
-        /// `None`: one index or nil; 0: all matches.
+        /// The number of matches to return, or 0 for all. `None` returns one index or nil.
         count: Option<u64>,
-        /// `MAXLEN`: comparisons at most; 0: no limit.
+        /// The maximum number of comparisons (`MAXLEN`), or 0 for no limit.
         look_at_max: u64,
     },
     /// `LMOVE` and `RPOPLPUSH`
     Move {
-        /// The key of the other list; may be the same one.
+        /// The key of the destination list, which may be the source list.
         to: Bytes,
-        /// Where the element is taken.
+        /// The end of the source list to pop from.
         from_end: End,
-        /// Where it is put.
+        /// The end of the destination list to push to.
         to_end: End,
     },
-    /// From the first of this key and others that has one: key and elements.
+    /// `LMPOP` and `BLMPOP`. Pops from the first non-empty list, and returns its key and the elements.
     PopFirst {
-        /// Looked at in this order, after the first key.
+        /// The keys to try after the first, in order.
         others: Vec<Bytes>,
-        /// From which end.
+        /// The end to pop from.
         end: End,
-        /// Elements at most.
+        /// The maximum number of elements.
         count: u64,
     },
-    /// Likewise one element, as key and element: what a blocking pop does.
+    /// One attempt of `BLPOP` or `BRPOP`. Pops from the first non-empty list, and returns its key and the
+    /// element.
     PopOne {
-        /// Looked at in this order, after the first key.
+        /// The keys to try after the first, in order.
         others: Vec<Bytes>,
-        /// From which end.
+        /// The end to pop from.
         end: End,
     },
 }

@@ -1,11 +1,12 @@
-//! What an operation on a string, a key, a list, a hash, a set, a sorted set or a stream is. The words are
-//! those of Redis's command reference; one command of an application is one operation, and one log entry
-//! carries it out.
+//! Defines the operations that represent Redis commands, in the terms of Redis's command reference.
 //!
-//! Written with postcard: variants and fields are only ever added at the end of their lists.
+//! One command becomes one [`Operation`], which is a key and an action ([`Act`]). An operation that writes is
+//! executed within a single log entry.
 //!
-//! *Invariant:* the matches that classify acts name every variant, so a new variant does not compile until it
-//! says whether it writes, which feature it needs and which keys it uses.
+//! *Invariant:* these types are serialised with postcard, so variants and fields are only added at the end.
+//!
+//! *Invariant:* the matches that classify actions name every variant. A new variant therefore does not
+//! compile until it declares whether it writes, which feature it needs and which keys it uses.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -44,64 +45,66 @@ use crate::channels::Message;
 use crate::reader::{BadBytes, Reader, pack};
 use crate::{Feature, KEY_MAX_BYTES, Key, OverLimit};
 
-/// Operations of one command or of one transaction.
+/// The maximum number of operations in one command or transaction.
 pub const OPERATIONS_MAX: usize = 65_536;
 
-/// What one log entry carries out, or one read answers: all of it or nothing, and nothing comes between.
+/// The operations of one command or transaction. They run atomically and in isolation, in one log entry or
+/// one read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operations {
-    /// Decides the slot. All other keys are of the same slot.
+    /// The key that determines the slot. All other keys must be in the same slot.
     pub key: Key,
-    /// A transaction is carried out only if these keys have these versions (0: there is none), and answers
-    /// with an array.
+    /// The watched keys with their expected versions (0 for an absent key). `Some` marks a transaction, which
+    /// runs only if all versions match and replies with an array.
     pub watched: Option<Vec<(Bytes, u64)>>,
-    /// In the order of the command or transaction, at most `OPERATIONS_MAX`.
+    /// The operations in execution order, at most [`OPERATIONS_MAX`].
     pub all: Vec<Operation>,
 }
 
 /// One command on one key, or on several keys of the same slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// The first key of the command, in the namespace of `Operations::key`.
+    /// The first key of the command, in the namespace of [`Operations::key`].
     pub key: Bytes,
-    /// What is done to it.
+    /// The action to perform.
     pub act: Act,
 }
 
-/// The type that the operation works on. A key that holds another type answers `Fault::WrongType`.
+/// An action, grouped by the data type that it works on. If the key holds another type, the reply is
+/// [`crate::Fault::WrongType`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Act {
-    /// Strings, which are memcached's records too.
+    /// An action on a string. memcached's records are strings too.
     String(StringAct),
-    /// Any type.
+    /// An action on a key of any type.
     Key(KeyAct),
-    /// Lists.
+    /// An action on a list.
     List(ListAct),
-    /// Hashes.
+    /// An action on a hash.
     Hash(HashAct),
-    /// Sets.
+    /// An action on a set.
     Set(SetAct),
-    /// Sorted sets.
+    /// An action on a sorted set.
     SortedSet(SortedSetAct),
-    /// Streams.
+    /// An action on a stream.
     Stream(StreamAct),
-    /// `PUBLISH` and `SPUBLISH`, on the key `channels::KEY`.
+    /// `PUBLISH` and `SPUBLISH`. The operation's key is [`crate::channels::KEY`].
     Publish(Message),
-    /// Run by the leader and never in a log, which has its `Effects`.
+    /// A script. The leader evaluates it, and the log contains only its [`Effects`].
     Script(Box<Script>),
-    /// Sorted sets whose scores are places.
+    /// An action on a sorted set whose scores are geographic positions.
     Geo(GeoAct),
-    /// Strings that count distinct elements.
+    /// An action on a string that holds a HyperLogLog.
     HyperLogLog(HyperLogLogAct),
-    /// Lists, sets and sorted sets.
+    /// `SORT` of a list, set or sorted set.
     Sort(Box<Sort>),
-    /// The times to live of these fields of a hash.
+    /// An action on the expiry of these fields of a hash.
     Fields(Vec<Bytes>, FieldAct),
-    /// What the tablet has of the namespace; the key only says which tablet.
+    /// An action on all of the namespace's keys in one tablet. The operation's key only selects the tablet.
     Namespace(NamespaceAct),
 }
 
-/// Where a key must be or must not be for a write to happen.
+/// The requirement that a key or member is absent, or present, for a write to happen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
     /// `NX`
@@ -110,21 +113,22 @@ pub enum Condition {
     Present,
 }
 
-/// From and to, counted from the end if negative, both included.
+/// An inclusive range of indexes. Negative indexes count from the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
-    /// First index; 0 is the beginning, -1 the last element.
+    /// The first index. 0 is the first element, and -1 is the last.
     pub start: i64,
-    /// Last index, included.
+    /// The last index, inclusive.
     pub end: i64,
 }
 
 impl Span {
-    /// The part of so many, if there is one.
+    /// Resolves the span for a string of `length` bytes or bits, and returns `None` if it is empty. As in
+    /// Redis, an end before the start of the string is clamped to index 0.
     pub fn of(&self, length: usize) -> Option<std::ops::Range<usize>> {
         let length = i64::try_from(length).ok()?;
         let from_end = |at: i64| if at < 0 { at.saturating_add(length) } else { at };
-        // Redis: both are before the beginning and in the wrong order.
+        // Redis returns nothing if both indexes are negative and in the wrong order.
         if self.start < 0 && self.end < 0 && self.start > self.end {
             return None;
         }
@@ -132,7 +136,8 @@ impl Span {
         (start <= end && length > 0).then(|| start as usize..end as usize + 1)
     }
 
-    /// Likewise, where an end before the beginning is none: of lists and sorted sets.
+    /// Resolves the span for a list or sorted set. Unlike in [`Span::of`], an end before the first element
+    /// gives `None`.
     pub fn of_elements(&self, length: u64) -> Option<std::ops::Range<u64>> {
         let length = i64::try_from(length).ok()?;
         let from_end = |at: i64| if at < 0 { at.saturating_add(length) } else { at };
@@ -141,29 +146,29 @@ impl Span {
     }
 }
 
-/// How several sets become one.
+/// The set operation that combines several sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Combination {
-    /// Elements of any.
+    /// The elements that are in any set.
     Union,
-    /// Elements of all.
+    /// The elements that are in every set.
     Intersection,
-    /// Elements of the first that are in no other.
+    /// The elements of the first set that are in no other set.
     Difference,
 }
 
 impl Act {
-    /// Goes through the log; the others are answered by a read.
+    /// Returns whether the action goes through the log.
     pub fn is_write(&self) -> bool {
         self.usage().is_write
     }
 
-    /// What a program must know to read it.
+    /// Returns the feature that a server must support to execute this action.
     pub fn feature(&self) -> Feature {
         self.usage().feature
     }
 
-    /// Whether it works on a list, hash, set, sorted set or stream.
+    /// Returns whether this is a list, hash, set, sorted set or stream action.
     pub fn is_for_collection(&self) -> bool {
         matches!(self, Act::List(_) | Act::Hash(_) | Act::Set(_) | Act::SortedSet(_) | Act::Stream(_))
     }
@@ -203,7 +208,7 @@ impl Act {
         }
     }
 
-    /// Whether it reads keys that it does not name.
+    /// Returns whether the action reads keys that it does not name, through the patterns of `SORT`.
     pub fn has_patterns(&self) -> bool {
         matches!(self, Act::Sort(sort) if sort.by.iter().chain(&sort.gets).any(|pattern| pattern.contains(&b'*')))
     }
@@ -232,20 +237,21 @@ into_act!(
 );
 
 impl Operation {
-    /// Every key that it reads or writes.
+    /// Returns every key that the operation names.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         std::iter::once(&self.key).chain(self.act.other_keys().all())
     }
 
-    /// The size of the value that a `RESTORE` carries. It is 0 for every other operation.
+    /// Returns the size of the value that a `RESTORE` carries, or 0 for any other operation.
     pub fn restored_bytes(&self) -> usize {
         if let Act::Key(KeyAct::Restore { content, .. }) = &self.act { content.size_bytes() } else { 0 }
     }
 }
 
 impl Operations {
-    /// The read with which `WATCH` asks for the version of a key. It lists the key as watched, so that an
-    /// absent key gets a token (see `dkc-tablet`). Servers of earlier releases ignore the list and answer 0.
+    /// Creates the read with which `WATCH` asks for the version of a key. It lists the key as watched, so
+    /// that an absent key gets a token (see `watches.rs` in `dkc-tablet`). Servers of earlier releases ignore
+    /// the list and answer 0.
     pub fn watch(namespace: Namespace, key: Bytes) -> Operations {
         let watched = Some(vec![(key.clone(), 0)]);
         Operations {
@@ -254,7 +260,7 @@ impl Operations {
         }
     }
 
-    /// The key, if this read was made by `watch`.
+    /// Returns the key if this read was created by [`Operations::watch`].
     pub fn key_to_watch(&self) -> Option<&Bytes> {
         match (self.watched.as_deref(), &self.all[..]) {
             (Some([(key, _)]), [Operation { act: Act::Key(KeyAct::Version), .. }]) => Some(key),
@@ -262,34 +268,35 @@ impl Operations {
         }
     }
 
-    /// One operation of one command.
+    /// Wraps a single operation that is not part of a transaction.
     pub fn one(namespace: dkc_base::ids::Namespace, operation: Operation) -> Operations {
         let key = Key { namespace, bytes: operation.key.clone() };
         Operations { key, watched: None, all: vec![operation] }
     }
 
-    /// One write makes all of it a log entry.
+    /// Returns whether any operation writes. In that case all of them go through the log.
     pub fn is_write(&self) -> bool {
         self.all.iter().any(|operation| operation.act.is_write())
     }
 
-    /// The newest that one of them needs.
+    /// Returns the newest feature that any of the operations needs.
     pub fn feature(&self) -> Feature {
         self.all.iter().map(|operation| operation.act.feature()).max().unwrap_or_default()
     }
 
-    /// Whether one of them is such an act.
+    /// Returns whether any operation's action satisfies the predicate.
     pub fn has(&self, is_such: impl Fn(&Act) -> bool) -> bool {
         self.all.iter().any(|operation| is_such(&operation.act))
     }
 
-    /// About as many bytes as it takes in a log entry.
+    /// Returns the approximate size of the operations in a log entry.
     pub fn payload_bytes(&self) -> usize {
-        // What is counted here is what would be written.
+        // This measures the same serialisation that `encode` writes.
         postcard::experimental::serialized_size(self).unwrap_or(0)
     }
 
-    /// Every key within `KEY_MAX_BYTES`. What the values become is known to the tablet only.
+    /// Checks that no key exceeds [`KEY_MAX_BYTES`]. Only the tablet can check the sizes of the resulting
+    /// values.
     pub fn check_limits(&self) -> Result<(), OverLimit> {
         self.key.check_limit()?;
         let lengths = self.all.iter().flat_map(Operation::keys).map(Bytes::len);
@@ -297,14 +304,15 @@ impl Operations {
         too_long.map_or(Ok(()), |bytes| Err(OverLimit::Key { bytes }))
     }
 
-    /// u32 length, then postcard.
+    /// Appends a u32 length, followed by the operations in postcard format.
     pub fn encode(&self, out: &mut BytesMut) {
         let bytes = pack(self);
         out.put_u32(bytes.len() as u32);
         out.put_slice(&bytes);
     }
 
-    /// Refuses more than `OPERATIONS_MAX`, and variants of a later release.
+    /// Reads encoded operations. It refuses more than [`OPERATIONS_MAX`] of them, and variants from a later
+    /// release.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Operations, BadBytes> {
         let bytes = reader.bytes()?;
         let operations: Operations =

@@ -1,4 +1,4 @@
-//! Operations on all keys of a namespace with a tag, which lie in one slot.
+//! Defines the actions on all keys of a one-slot namespace.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::usage::Usage;
 use crate::Feature;
 
-/// What a transaction or a script does with all keys.
+/// An action with which a transaction or a script works on a whole namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NamespaceAct {
     /// `FLUSHDB`
@@ -15,14 +15,15 @@ pub enum NamespaceAct {
     Count,
     /// `KEYS`, or a whole `SCAN` in one step.
     Keys {
-        /// A glob.
+        /// The glob pattern that keys must match.
         pattern: Bytes,
-        /// `TYPE`
+        /// The data type that keys must have (`TYPE`).
         kind: Option<Bytes>,
-        /// The answer begins with a cursor.
+        /// Whether the reply begins with a cursor, as for `SCAN`.
         is_scan: bool,
     },
-    /// The letters of `notify-keyspace-events`, which every tablet knows of any namespace.
+    /// Returns the letters of `notify-keyspace-events`. Every tablet stores them, so this works in any
+    /// namespace.
     Events,
 }
 

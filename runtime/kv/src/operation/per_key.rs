@@ -1,24 +1,24 @@
-//! Commands on several keys that need not lie in one slot: carried out key by key, and what comes of each is
-//! put together.
+//! Splits multi-key commands whose keys may be in different slots into one operation for each key, and
+//! combines the replies.
 
 use bytes::Bytes;
 
 use crate::operation::{Act, KeyAct, Operation, SetAnswer, StringAct};
 use crate::{Expiry, Value};
 
-/// How the answers of the keys become one.
+/// The way in which the replies for the individual keys are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Gather {
-    /// One element for each key, as `MGET` answers.
+    /// An array with one element for each key, for `MGET`.
     Array,
-    /// The sum of numbers, as `DEL` and `EXISTS` answer.
+    /// The sum of the integer replies, for `DEL` and `EXISTS`.
     Sum,
-    /// `OK`, as `MSET` answers.
+    /// `OK`, for `MSET`.
     Okay,
 }
 
 impl Operation {
-    /// One operation for each key, where that is allowed.
+    /// Splits the operation into one operation for each key. Returns `None` if the command must not be split.
     pub fn split(&self) -> Option<(Vec<Operation>, Gather)> {
         let each = |others: &[Bytes], act: &dyn Fn() -> Act| {
             let keys = std::iter::once(&self.key).chain(others);
@@ -54,8 +54,8 @@ fn set(value: &Bytes) -> Act {
     })
 }
 
-/// The answers of all keys as one. A fault of one is that of all, but for `MGET`, where it is an absent
-/// value.
+/// Combines the replies for the individual keys. An error for one key becomes the whole reply, except in
+/// `MGET`, where it becomes nil.
 pub fn gathered(gather: Gather, answers: Vec<Value>) -> Value {
     let fault = answers.iter().find(|answer| matches!(answer, Value::Fault(_)));
     match (gather, fault) {

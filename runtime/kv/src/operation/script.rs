@@ -1,4 +1,4 @@
-//! A script on its way to the leader, and what the log has in its place.
+//! Defines a script call as it is sent to the leader, and the effects that replace it in the log.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -7,40 +7,40 @@ use super::Operations;
 use crate::Value;
 use crate::channels::Message;
 
-/// One call of `EVAL`. Its answer is packed with `Script::answer`.
+/// One call of `EVAL` or a related command. Its reply is packed with [`Script::answer`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Script {
-    /// The SHA-1 of the source, in small hex digits.
+    /// The SHA-1 of the source, in lower-case hex digits.
     pub digest: Bytes,
-    /// Lua. Empty where an earlier call of the same transaction has it, and on the wire where the connection
-    /// has carried it before (`wire::sources`).
+    /// The Lua source. It is empty if an earlier call in the same transaction carries it. On the wire it is
+    /// also empty if it was sent on the connection before (`wire/sources.rs` in `dkc-cluster`).
     pub source: Bytes,
-    /// `KEYS`. The first one decides the slot, in which the script may use any key.
+    /// `KEYS`. The first key determines the slot, and the script may use any key of that slot.
     pub keys: Vec<Bytes>,
     /// `ARGV`
     pub arguments: Vec<Bytes>,
-    /// `EVAL_RO`
+    /// Whether the script may only read (`EVAL_RO`).
     pub is_read_only: bool,
-    /// What it may use.
+    /// The context of the call, which limits the keys and commands that the script may use.
     pub caller: Caller,
-    /// Decides what commands draw by chance.
+    /// The seed for commands that choose random elements.
     pub seed: u64,
 }
 
-/// The circumstances of a call.
+/// The context in which a script is called.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "CallerOnWire", into = "CallerOnWire")]
 pub struct Caller {
-    /// Only `keys` were fetched from the pair's upstream: any other key would seem to be missing, and is
-    /// refused.
+    /// Whether the pair has an upstream. Only the declared keys were fetched from it, so other keys would
+    /// wrongly appear absent and are refused.
     pub has_upstream: bool,
-    /// The rules of its user (`acl::User`), unless that is `default`.
+    /// The ACL rules of the calling user (`dkc_resp::acl::User`), or `None` for the user `default`.
     pub rights: Option<String>,
-    /// `FCALL`: the source is a library, and this function of it runs.
+    /// For `FCALL`, the function to run. The source is then the library that defines it.
     pub function: Option<String>,
 }
 
-/// Wire 5 has the first two.
+/// The wire format of [`Caller`]. Wire version 5 has only the first two variants.
 #[derive(Serialize, Deserialize)]
 enum CallerOnWire {
     Plain,
@@ -69,15 +69,16 @@ impl From<CallerOnWire> for Caller {
 }
 
 impl Script {
-    /// What the script returned, with the messages that the slave has to publish because the channels lie in
-    /// another slot.
+    /// Packs the script's return value together with the messages that the slave must publish, because the
+    /// channels are in another slot.
     pub fn answer(returned: Value, unpublished: Vec<Message>) -> Value {
         Value::Array(
             std::iter::once(returned).chain(unpublished.into_iter().map(Message::into_value)).collect(),
         )
     }
 
-    /// The reverse. A script that was not run has a bare error as its answer.
+    /// Reverses [`Script::answer`]. The reply for a script that did not run is a plain error, which is
+    /// returned unchanged.
     pub fn unpack(answer: Value) -> (Value, Vec<Message>) {
         let Value::Array(all) = answer else { return (answer, Vec::new()) };
         let mut all = all.into_iter();
@@ -85,13 +86,14 @@ impl Script {
     }
 }
 
-/// What a write came to when the leader rehearsed it (`tablet::rehearsal`).
+/// The result of evaluating a write on the leader (`evaluation/` in `dkc-tablet`). Replicas apply it instead
+/// of the original write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Effects {
-    /// The index in the log for which it was rehearsed; at any other the whole entry is void.
+    /// The log index for which the write was evaluated. At any other index, the whole entry has no effect.
     pub index: u64,
-    /// Those that wrote, in their order.
+    /// The operations that wrote, in execution order.
     pub operations: Operations,
-    /// For retries. `None`: too large for a session to keep.
+    /// The reply, which the session keeps for retries. It is `None` if it is too large to keep.
     pub answer: Option<Value>,
 }

@@ -1,5 +1,6 @@
-//! Operations on sets, and which of them write. *Invariant:* variants and fields are only ever added at the
-//! end of their lists.
+//! Defines the actions on sets, and which of them write.
+//!
+//! *Invariant:* variants and fields are only added at the end, because postcard encodes them by position.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -8,27 +9,27 @@ use super::Combination;
 use super::usage::{OtherKeys, Usage};
 use crate::Feature;
 
-/// On sets. A set that becomes empty ceases to exist.
+/// An action on a set. A set that becomes empty is deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SetAct {
-    /// `SADD`; answers how many are new.
+    /// `SADD`. Returns the number of new members.
     Add {
-        /// At least one.
+        /// The members to add, at least one.
         members: Vec<Bytes>,
     },
-    /// `SREM`; answers how many existed.
+    /// `SREM`. Returns the number of members that existed.
     Remove {
-        /// At least one.
+        /// The members to remove, at least one.
         members: Vec<Bytes>,
     },
     /// `SISMEMBER`
     Contains {
-        /// Answers 1 or 0.
+        /// The member to check. The reply is 1 or 0.
         member: Bytes,
     },
     /// `SMISMEMBER`
     ContainsMany {
-        /// Answered in this order.
+        /// The members to check, in the order of the reply.
         members: Vec<Bytes>,
     },
     /// `SMEMBERS`
@@ -37,51 +38,53 @@ pub enum SetAct {
     Length,
     /// `SPOP`
     Pop {
-        /// `None`: one, as text.
+        /// The number of members. `None` returns one member as a string.
         count: Option<u64>,
-        /// Decides the choice. Drawn by the slave, so that all replicas choose the same.
+        /// The seed for the random choice. The slave generates it, so that all replicas choose the same
+        /// members.
         seed: u64,
     },
     /// `SRANDMEMBER`
     Random {
-        /// Negative: with repetitions; `None`: one, as text.
+        /// The number of members. A negative count allows repetitions. `None` returns one member as a string.
         count: Option<i64>,
-        /// Decides the choice. Drawn by the slave, so that all replicas choose the same.
+        /// The seed for the random choice. The slave generates it, so that all replicas choose the same
+        /// members.
         seed: u64,
     },
     /// `SMOVE`
     Move {
-        /// The set that gets the member, in the same slot.
+        /// The key of the destination set, in the same slot.
         to: Bytes,
-        /// Answers 0 if the first set lacks it.
+        /// The member to move. The reply is 0 if the source set lacks it.
         member: Bytes,
     },
     /// `SUNION`, `SINTER`, `SDIFF`
     Combine {
-        /// What is computed.
+        /// The set operation.
         combination: Combination,
-        /// The sets after the first.
+        /// The keys of the sets after the first.
         others: Vec<Bytes>,
     },
-    /// Into this key.
+    /// `SUNIONSTORE`, `SINTERSTORE`, `SDIFFSTORE`. The operation's key is the destination.
     CombineInto {
-        /// What is computed.
+        /// The set operation.
         combination: Combination,
-        /// All the sets; the key itself is read only if it is among them.
+        /// The keys of all input sets. The destination is read only if it is among them.
         sources: Vec<Bytes>,
     },
     /// `SINTERCARD`
     IntersectionLength {
-        /// The sets after the first.
+        /// The keys of the sets after the first.
         others: Vec<Bytes>,
-        /// Counting ends here; 0: no limit.
+        /// The count at which to stop, or 0 for no limit.
         limit: u64,
     },
     /// `SSCAN`
     Scan {
-        /// The cursor of the element before; 0 = from the beginning.
+        /// The cursor from the previous reply, or 0 to start.
         after: u64,
-        /// Elements at most in one answer.
+        /// The `COUNT` hint for the number of elements in the reply.
         count: u32,
     },
 }

@@ -1,18 +1,19 @@
-//! The arguments of `SORT`.
+//! Defines the arguments of `SORT`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A pattern names a key by `*` for the element, and a field of it behind `->`.
+/// The arguments of `SORT` and `SORT_RO`. A pattern names another key, with `*` as a placeholder for the
+/// element. The suffix `->field` selects a hash field of that key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sort {
-    /// `BY`. One without `*` leaves the order as it is.
+    /// The `BY` pattern. A pattern without `*` disables sorting.
     pub by: Option<Bytes>,
-    /// `GET`; `#` is the element.
+    /// The `GET` patterns. `#` means the element itself.
     pub gets: Vec<Bytes>,
-    /// Of `LIMIT`.
+    /// The number of elements to skip (`LIMIT`).
     pub offset: u64,
-    /// Of `LIMIT`.
+    /// The maximum number of elements to return (`LIMIT`).
     pub count: Option<u64>,
     /// `DESC`
     pub is_descending: bool,

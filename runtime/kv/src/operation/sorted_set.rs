@@ -1,5 +1,6 @@
-//! Operations on sorted sets, and which of them write. *Invariant:* variants and fields are only ever added
-//! at the end of their lists.
+//! Defines the actions on sorted sets, and which of them write.
+//!
+//! *Invariant:* variants and fields are only added at the end, because postcard encodes them by position.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -9,16 +10,16 @@ use super::{Combination, Condition, Span};
 use crate::Feature;
 use crate::value::Score;
 
-/// An end of a range of scores.
+/// A bound of a range of scores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScoreBound {
-    /// May be infinite; never NaN.
+    /// The score, which may be infinite but is never NaN.
     pub score: Score,
-    /// The score itself is outside (`(1.5`).
+    /// Whether the range excludes the score itself, as in `(1.5`.
     pub is_exclusive: bool,
 }
 
-/// An end of a range of members, which compare by their bytes.
+/// A bound of a range of members, which are compared bytewise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LexBound {
     /// `-`
@@ -53,33 +54,33 @@ impl LexBound {
     }
 }
 
-/// Which elements of a sorted set.
+/// A range of elements of a sorted set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Which {
-    /// By position, from the lowest score; negative from the end.
+    /// A range of ranks, counted from the lowest score. Negative ranks count from the end.
     Ranks(Span),
-    /// By score.
+    /// A range of scores.
     Scores {
-        /// The lower end.
+        /// The lower bound.
         min: ScoreBound,
-        /// The upper end.
+        /// The upper bound.
         max: ScoreBound,
     },
-    /// By member, where all scores are equal.
+    /// A range of members, for sets in which all scores are equal.
     Lex {
-        /// The lower end.
+        /// The lower bound.
         min: LexBound,
-        /// The upper end.
+        /// The upper bound.
         max: LexBound,
     },
 }
 
-/// `LIMIT`: a part of the range that was selected.
+/// The `LIMIT` option, which selects a part of a range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// Elements skipped.
+    /// The number of elements to skip.
     pub offset: u64,
-    /// None: all of them.
+    /// The maximum number of elements, or `None` for all.
     pub count: Option<u64>,
 }
 
@@ -88,13 +89,13 @@ pub struct Part {
 pub struct AddHow {
     /// `NX` or `XX`, for each element.
     pub condition: Option<Condition>,
-    /// `GT`: an existing score only rises.
+    /// `GT`: an existing score may only increase.
     pub only_greater: bool,
-    /// `LT`: an existing score only falls.
+    /// `LT`: an existing score may only decrease.
     pub only_less: bool,
-    /// `CH`: answers how many were added or changed, not only how many are new.
+    /// `CH`: the reply counts changed elements as well as new ones.
     pub counts_changed: bool,
-    /// `INCR`: adds to the score of the one element and answers it, or nil.
+    /// `INCR`: adds to the score of a single element, and returns the new score or nil.
     pub increments: bool,
 }
 
@@ -109,159 +110,162 @@ impl AddHow {
     }
 }
 
-/// How the scores of an element that several sets have become one.
+/// The function that combines the scores of a member that is in several sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Aggregate {
-    /// Their sum.
+    /// The sum of the scores.
     Sum,
-    /// The smallest.
+    /// The smallest score.
     Min,
-    /// The largest.
+    /// The largest score.
     Max,
 }
 
-/// How sorted sets become one.
+/// The arguments of a union, intersection or difference of sorted sets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Merge {
-    /// What is computed.
+    /// The set operation.
     pub combination: Combination,
-    /// Keys of sorted sets and sets; a set's members have score 1.
+    /// The keys of the inputs. They may be plain sets, whose members have the score 1.
     pub sources: Vec<Bytes>,
-    /// One for each source, or none.
+    /// One weight for each source. It is empty if `WEIGHTS` was not given.
     pub weights: Vec<Score>,
-    /// Applied after the weights.
+    /// The function that combines the weighted scores.
     pub aggregate: Aggregate,
 }
 
-/// On sorted sets, ordered by score, then by the member's bytes. One that becomes empty ceases to exist.
+/// An action on a sorted set, which is ordered by score and then bytewise by member. A sorted set that
+/// becomes empty is deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SortedSetAct {
     /// `ZADD`
     Add {
-        /// Its options.
+        /// The options of the command.
         how: AddHow,
-        /// At least one.
+        /// The scores and members to add, at least one.
         elements: Vec<(Score, Bytes)>,
     },
     /// `ZINCRBY`
     IncrementBy {
-        /// A result that is NaN is a fault.
+        /// The amount to add. A result of NaN is an error.
         by: Score,
-        /// Counts from 0 if absent.
+        /// The member. An absent member starts with the score 0.
         member: Bytes,
     },
-    /// `ZREM`; answers how many existed.
+    /// `ZREM`. Returns the number of members that existed.
     Remove {
-        /// At least one.
+        /// The members to remove, at least one.
         members: Vec<Bytes>,
     },
     /// `ZSCORE`
     Score {
-        /// Nil if absent.
+        /// The member to look up. The reply is nil if it is absent.
         member: Bytes,
     },
     /// `ZMSCORE`
     Scores {
-        /// Answered in this order.
+        /// The members to look up, in the order of the reply.
         members: Vec<Bytes>,
     },
     /// `ZCARD`
     Length,
     /// `ZCOUNT` and `ZLEXCOUNT`
     Count {
-        /// What is counted.
+        /// The range to count.
         which: Which,
     },
     /// `ZRANK` and `ZREVRANK`
     Rank {
-        /// Nil if absent.
+        /// The member to look up. The reply is nil if it is absent.
         member: Bytes,
-        /// `ZREVRANK`: from the highest.
+        /// Whether to count from the highest score (`ZREVRANK`).
         is_reverse: bool,
     },
-    /// `ZRANGE` and its relatives
+    /// `ZRANGE` and its variants.
     Range {
-        /// What is selected.
+        /// The range to return.
         which: Which,
-        /// `REV`: from the highest; ranks count from there.
+        /// Whether to start at the highest score (`REV`). Ranks then count from there.
         is_reverse: bool,
-        /// Applied to the selection, in its direction.
+        /// The `LIMIT`, which is applied in the direction of the reply.
         part: Part,
         /// `WITHSCORES`
         with_scores: bool,
     },
-    /// What `Range` would give of another key, into this one.
+    /// `ZRANGESTORE`. The operation's key is the destination.
     RangeInto {
-        /// The sorted set that is read, in the same slot.
+        /// The key of the sorted set to read, in the same slot.
         source: Bytes,
-        /// What is selected.
+        /// The range to copy.
         which: Which,
-        /// `REV`: from the highest; ranks count from there.
+        /// Whether to start at the highest score (`REV`). Ranks then count from there.
         is_reverse: bool,
-        /// Applied to the selection, in its direction.
+        /// The `LIMIT`, which is applied in the direction of the range.
         part: Part,
     },
     /// `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE`, `ZREMRANGEBYLEX`
     RemoveRange {
-        /// What is removed.
+        /// The range to remove.
         which: Which,
     },
     /// `ZPOPMIN` and `ZPOPMAX`
     Pop {
-        /// `ZPOPMAX`
+        /// Whether to pop the highest scores (`ZPOPMAX`).
         is_highest: bool,
-        /// `None`: one.
+        /// The number of elements. `None` pops one.
         count: Option<u64>,
     },
-    /// From the first of this key and others that has one: key, member and score.
+    /// One attempt of `BZPOPMIN` or `BZPOPMAX`. Pops from the first non-empty set, and returns its key, the
+    /// member and the score.
     PopOne {
-        /// Looked at in this order, after the first key.
+        /// The keys to try after the first, in order.
         others: Vec<Bytes>,
-        /// From the highest instead of the lowest.
+        /// Whether to pop the highest score instead of the lowest.
         is_highest: bool,
     },
-    /// `ZMPOP`: from the first of this key and others that has one.
+    /// `ZMPOP` and `BZMPOP`. Pops from the first non-empty set.
     PopFirst {
-        /// Looked at in this order, after the first key.
+        /// The keys to try after the first, in order.
         others: Vec<Bytes>,
-        /// `MAX`, otherwise `MIN`.
+        /// Whether to pop the highest scores (`MAX`) instead of the lowest (`MIN`).
         is_highest: bool,
-        /// Elements at most.
+        /// The maximum number of elements.
         count: u64,
     },
     /// `ZUNION`, `ZINTER`, `ZDIFF`
     Merged {
-        /// What is computed.
+        /// The set operation and its inputs.
         merge: Merge,
         /// `WITHSCORES`
         with_scores: bool,
     },
-    /// `ZUNIONSTORE`, `ZINTERSTORE`, `ZDIFFSTORE`: into this key.
+    /// `ZUNIONSTORE`, `ZINTERSTORE`, `ZDIFFSTORE`. The operation's key is the destination.
     MergeInto {
-        /// What is computed.
+        /// The set operation and its inputs.
         merge: Merge,
     },
     /// `ZINTERCARD`
     IntersectionLength {
-        /// The sets after the first.
+        /// The keys of the sets after the first.
         others: Vec<Bytes>,
-        /// Counting ends here; 0: no limit.
+        /// The count at which to stop, or 0 for no limit.
         limit: u64,
     },
     /// `ZRANDMEMBER`
     Random {
-        /// Negative: with repetitions; `None`: one, as text.
+        /// The number of members. A negative count allows repetitions. `None` returns one member as a string.
         count: Option<i64>,
         /// `WITHSCORES`
         with_scores: bool,
-        /// Decides the choice. Drawn by the slave, so that all replicas choose the same.
+        /// The seed for the random choice. The slave generates it, so that all replicas choose the same
+        /// members.
         seed: u64,
     },
     /// `ZSCAN`
     Scan {
-        /// The cursor of the element before; 0 = from the beginning.
+        /// The cursor from the previous reply, or 0 to start.
         after: u64,
-        /// Elements at most in one answer.
+        /// The `COUNT` hint for the number of elements in the reply.
         count: u32,
     },
 }

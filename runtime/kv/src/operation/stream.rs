@@ -1,7 +1,8 @@
-//! Operations on streams, and which of them write. *Invariant:* variants and fields are only ever added at
-//! the end of their lists.
+//! Defines the actions on streams, and which of them write.
+//!
+//! *Invariant:* variants and fields are only added at the end, because postcard encodes them by position.
 
-// Fields are the arguments of the command that their variant names.
+// The fields are the arguments of the Redis command that their variant names.
 #![allow(missing_docs)]
 
 use std::fmt;
@@ -12,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use super::usage::{OtherKeys, Usage};
 use crate::{Feature, OPERATIONS_ROOM_BYTES};
 
-/// Longest name of a group or a consumer: both stand in the key of one row.
+/// The maximum length of a group or consumer name. Both names must fit into the key of one row.
 pub const NAME_MAX_BYTES: usize = 16 * 1024;
 
-/// The id of an entry: milliseconds, and a number among the entries of one.
+/// The id of a stream entry, which consists of a time in milliseconds and a sequence number.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StreamId(pub u64, pub u64);
 
@@ -23,7 +24,7 @@ impl StreamId {
     pub const MIN: StreamId = StreamId(0, 0);
     pub const MAX: StreamId = StreamId(u64::MAX, u64::MAX);
 
-    /// Both parts as one number, in the same order.
+    /// Returns both parts as one number, which sorts like the id.
     pub fn number(self) -> u128 {
         u128::from(self.0) << 64 | u128::from(self.1)
     }
@@ -47,7 +48,7 @@ impl fmt::Display for StreamId {
     }
 }
 
-/// At most `count` ids from `start` to `end`, both included.
+/// An inclusive range of ids, limited to `count` entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdRange {
     pub start: StreamId,
@@ -62,6 +63,7 @@ impl IdRange {
         IdRange { start: StreamId::MIN, end: StreamId::MAX, count }
     }
 
+    /// Returns the range of the first `count` entries after `id`.
     pub fn behind(id: StreamId, count: u64) -> IdRange {
         id.next().map_or(IdRange::first(0), |start| IdRange { start, ..IdRange::first(count) })
     }
@@ -77,7 +79,7 @@ pub enum NewId {
     Exact(StreamId),
 }
 
-/// Which entries stay.
+/// The trimming strategy, which selects the entries to keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Keep {
     /// `MAXLEN`
@@ -86,21 +88,23 @@ pub enum Keep {
     From(StreamId),
 }
 
+/// The trimming options of `XADD` and `XTRIM`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trim {
     pub keep: Keep,
-    /// With `~`: entries go by the hundred, and at most so many.
+    /// The maximum number of entries to remove, if trimming is approximate (`~`). Entries are then removed in
+    /// multiples of 100.
     pub limit: Option<u64>,
 }
 
-/// How far a group has read; without an id, to the stream's end.
+/// The read position of a consumer group. An `id` of `None` means the end of the stream (`$`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     pub id: Option<StreamId>,
     pub entries_read: Option<u64>,
 }
 
-/// What `XCLAIM` and `XAUTOCLAIM` do with an entry.
+/// The options of `XCLAIM` and `XAUTOCLAIM`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub consumer: Bytes,
@@ -116,7 +120,7 @@ pub struct Claim {
     pub last_id: StreamId,
 }
 
-/// On a consumer group.
+/// An action on a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupAct {
     /// `XGROUP CREATE`
@@ -135,9 +139,10 @@ pub enum GroupAct {
     Claim { claim: Box<Claim>, ids: Vec<StreamId> },
     /// `XAUTOCLAIM`
     AutoClaim { claim: Box<Claim>, start: StreamId, count: u64 },
-    /// `XPENDING` with a range. It tells idle times, so it needs the clock of an entry.
+    /// `XPENDING` with a range. It reports idle times, so it goes through the log to get the replicated
+    /// clock.
     Pending { range: Box<IdRange>, idle_min_ms: u64, consumer: Option<Bytes> },
-    /// `XINFO CONSUMERS`; likewise.
+    /// `XINFO CONSUMERS`. Like `Pending`, it goes through the log.
     Consumers,
 }
 
@@ -159,10 +164,10 @@ impl GroupAct {
     }
 }
 
-/// On streams. Unlike other collections, one without entries goes on existing.
+/// An action on a stream. Unlike other collections, a stream continues to exist when it is empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamAct {
-    /// `XADD`, with names and values in turn.
+    /// `XADD`. In `fields`, names and values alternate.
     Add {
         id: NewId,
         fields: Vec<Bytes>,
@@ -186,13 +191,13 @@ pub enum StreamAct {
         range: IdRange,
         is_reversed: bool,
     },
-    /// `XREAD`, with an id for each key; `None` is `$`.
+    /// `XREAD`, with an id for each key. `None` means `$`.
     Read {
         others: Vec<Bytes>,
         after: Vec<Option<StreamId>>,
         count: u64,
     },
-    /// `XREADGROUP`, with the names of group and consumer; `None` is `>`.
+    /// `XREADGROUP`. `reader` holds the names of the group and the consumer. An id of `None` means `>`.
     ReadGroup {
         others: Vec<Bytes>,
         after: Vec<Option<StreamId>>,
@@ -204,7 +209,7 @@ pub enum StreamAct {
     PendingSummary {
         group: Bytes,
     },
-    /// `XINFO STREAM`; with a count, `FULL`.
+    /// `XINFO STREAM`. `full` is the count of the `FULL` form.
     Info {
         full: Option<u64>,
     },
@@ -214,20 +219,20 @@ pub enum StreamAct {
         group: Bytes,
         act: GroupAct,
     },
-    /// What `$` means now for each key: a packed `Vec<StreamId>`.
+    /// Resolves `$` for each key. The reply is a packed `Vec<StreamId>`.
     LastIds {
         others: Vec<Bytes>,
     },
-    /// 0 if `XREADGROUP` would have nothing to say.
+    /// Returns 0 if `XREADGROUP` would have nothing to return.
     HasUndelivered {
         others: Vec<Bytes>,
         group: Bytes,
     },
-    /// A packed `StreamPage` of an export.
+    /// Exports one page of the stream. The reply is a packed [`StreamPage`].
     Export {
         from: Bytes,
     },
-    /// Adds what was exported.
+    /// Adds exported parts to the stream.
     Import(Vec<StreamPart<Bytes>>),
 }
 
@@ -274,10 +279,11 @@ impl StreamAct {
     }
 }
 
-/// Parts of a stream, and where the next ones begin.
+/// One page of an exported stream, and the cursor for the next page.
 pub type StreamPage = (Vec<StreamPart<Bytes>>, Option<Bytes>);
 
-/// A piece of a stream in an export, which has them in this order. `B` is how bytes are spelled.
+/// A part of an exported stream. An export lists the parts in the order of these variants. `B` is the
+/// representation of byte strings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StreamPart<B> {
@@ -289,7 +295,7 @@ pub enum StreamPart<B> {
 }
 
 impl<B> StreamPart<B> {
-    /// The same in another spelling.
+    /// Converts every byte string of the part to another representation.
     pub fn spelled<T, E>(&self, mut spell: impl FnMut(&B) -> Result<T, E>) -> Result<StreamPart<T>, E> {
         use StreamPart::*;
         Ok(match *self {
@@ -307,7 +313,7 @@ impl<B> StreamPart<B> {
         })
     }
 
-    /// All its bytes.
+    /// Returns all byte strings of the part.
     pub fn texts(&self) -> Vec<&B> {
         match self {
             StreamPart::Entry { fields, .. } => fields.iter().collect(),
@@ -320,7 +326,8 @@ impl<B> StreamPart<B> {
     }
 }
 
-/// What counts of an entry whose fields and values are so long: it is one value, with some room for names.
+/// Returns the size that counts towards `value_max_bytes` for an entry with these field and value lengths.
+/// The entry counts as one value, with an allowance for the field names.
 pub fn entry_value_bytes(lengths: impl Iterator<Item = usize>) -> usize {
     lengths.map(|length| length + 1).sum::<usize>().saturating_sub(OPERATIONS_ROOM_BYTES / 4)
 }

@@ -1,5 +1,6 @@
-//! Operations on strings, and which of them write. *Invariant:* variants and fields are only ever added at
-//! the end of their lists.
+//! Defines the actions on strings, and which of them write.
+//!
+//! *Invariant:* variants and fields are only added at the end, because postcard encodes them by position.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -8,38 +9,38 @@ use super::usage::{OtherKeys, Usage};
 use super::{Condition, Span};
 use crate::{Expiry, Feature};
 
-/// What `SET` and its relatives answer.
+/// The form of the reply to `SET` and its variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SetAnswer {
     /// `OK`, or nil when the condition was not met.
     Okay,
-    /// 1 or 0.
+    /// 1 if the value was set, and otherwise 0.
     Flag,
-    /// The value before.
+    /// The previous value.
     Old,
 }
 
 /// The operator of `BITOP`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BitOperator {
-    /// Bit by bit; a shorter source is padded with zeros.
+    /// Bitwise AND. Shorter sources are padded with zeros.
     And,
-    /// Bit by bit; a shorter source is padded with zeros.
+    /// Bitwise OR. Shorter sources are padded with zeros.
     Or,
-    /// Bit by bit; a shorter source is padded with zeros.
+    /// Bitwise XOR. Shorter sources are padded with zeros.
     Xor,
-    /// Exactly one source.
+    /// Bitwise NOT of exactly one source.
     Not,
 }
 
-/// On strings: values of at most `value_max_bytes`.
+/// An action on a string, which is a value of at most `value_max_bytes`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StringAct {
     /// `GET`
     Get,
-    /// The values of this key and others.
+    /// `MGET`
     GetMany {
-        /// `MGET`, in this order, after the first key.
+        /// The keys after the first, in the order of the reply.
         others: Vec<Bytes>,
     },
     /// `SET`, `SETNX`, `SETEX`, `PSETEX` and `GETSET`
@@ -48,14 +49,14 @@ pub enum StringAct {
         value: Bytes,
         /// `NX` or `XX`.
         condition: Option<Condition>,
-        /// None keeps the one there is.
+        /// The new expiry. `None` keeps the current one (`KEEPTTL`).
         expiry: Option<Expiry>,
-        /// What the command answers.
+        /// The form of the reply.
         answer: SetAnswer,
     },
     /// `MSET` and `MSETNX`
     SetMany {
-        /// Of the first key.
+        /// The value of the first key.
         value: Bytes,
         /// Further keys and their values.
         others: Vec<(Bytes, Bytes)>,
@@ -64,7 +65,7 @@ pub enum StringAct {
     },
     /// `GETEX`
     GetAndExpire {
-        /// `None` leaves the expiry; `PERSIST` is `Expiry::Never`.
+        /// The new expiry. `None` keeps the current one, and `PERSIST` is [`Expiry::Never`].
         expiry: Option<Expiry>,
     },
     /// `GETDEL`
@@ -73,46 +74,46 @@ pub enum StringAct {
     Length,
     /// `APPEND`
     Append {
-        /// What is added at the end.
+        /// The bytes to append.
         value: Bytes,
     },
     /// `GETRANGE`
     GetRange {
-        /// In bytes.
+        /// The byte range to return.
         span: Span,
     },
-    /// `SETRANGE`; a gap is filled with zeros.
+    /// `SETRANGE`. A gap is filled with zeros.
     SetRange {
-        /// In bytes.
+        /// The offset in bytes.
         offset: u64,
-        /// Overwrites from `offset` on.
+        /// The bytes to write at `offset`.
         value: Bytes,
     },
     /// `INCR`, `DECR`, `INCRBY`, `DECRBY`
     Increment {
-        /// Negative to count down; an overflow is a fault.
+        /// The amount to add, which may be negative. An overflow is an error.
         by: i64,
     },
     /// `INCRBYFLOAT`
     IncrementFloat {
-        /// A decimal number as text, so that the sum keeps its digits.
+        /// The amount to add. It is kept as decimal text to avoid rounding.
         by: Bytes,
     },
     /// `SETBIT`
     SetBit {
-        /// In bits, from the most significant bit of the first byte.
+        /// The offset in bits, from the most significant bit of the first byte.
         offset: u64,
-        /// The new bit; the old one is answered.
+        /// The new bit. The reply is the old bit.
         bit: bool,
     },
     /// `GETBIT`
     GetBit {
-        /// In bits, from the most significant bit of the first byte.
+        /// The offset in bits, from the most significant bit of the first byte.
         offset: u64,
     },
     /// `BITCOUNT`
     BitCount {
-        /// `None`: the whole value.
+        /// The range to count, or `None` for the whole value.
         span: Option<Span>,
         /// `BIT`: the span counts bits instead of bytes.
         in_bits: bool,
@@ -121,25 +122,25 @@ pub enum StringAct {
     BitPosition {
         /// The bit that is searched for.
         bit: bool,
-        /// `None`: from the beginning.
+        /// The start of the range, or `None` for the beginning of the value.
         start: Option<i64>,
-        /// `None`: to the end, behind which zeros are thought.
+        /// The end of the range. `None` searches to the end, and treats the value as if zeros followed it.
         end: Option<i64>,
         /// `BIT`: start and end count bits instead of bytes.
         in_bits: bool,
     },
-    /// Into this key.
+    /// `BITOP`. The operation's key is the destination.
     BitOperation {
         /// `AND`, `OR`, `XOR` or `NOT`.
         operator: BitOperator,
-        /// Keys that are read; absent ones count as empty.
+        /// The keys to read. An absent key counts as an empty string.
         sources: Vec<Bytes>,
     },
     /// `LCS`
     LongestCommon {
         /// The key of the second string.
         other: Bytes,
-        /// `LEN`: the length alone.
+        /// Whether to return only the length (`LEN`).
         length_only: bool,
     },
     /// `LCS` with `IDX`
@@ -148,24 +149,24 @@ pub enum StringAct {
         other: Bytes,
         /// `MINMATCHLEN`: shorter matches are left out.
         length_min: u64,
-        /// `WITHMATCHLEN`: the length of each match is told.
+        /// Whether to return the length of each match (`WITHMATCHLEN`).
         with_length: bool,
     },
     /// `BITFIELD` and `BITFIELD_RO`
     BitFields {
-        /// In the order of the command; each is answered.
+        /// The steps in the order of the command. The reply has one element for each.
         acts: Vec<BitFieldAct>,
     },
 }
 
-/// Bits of a string as a number.
+/// An integer field within the bits of a string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BitField {
-    /// `i` instead of `u`.
+    /// Whether the type is signed (`i`) instead of unsigned (`u`).
     pub is_signed: bool,
-    /// 1 to 64; 63 at most for unsigned ones.
+    /// The width, from 1 to 64 bits. Unsigned fields have at most 63.
     pub bits: u8,
-    /// In bits, from the most significant bit of the first byte.
+    /// The offset in bits, from the most significant bit of the first byte.
     pub offset: u64,
 }
 
@@ -174,25 +175,25 @@ pub struct BitField {
 pub enum BitFieldAct {
     /// `GET`
     Get(BitField),
-    /// `SET`; answers the old number.
+    /// `SET`. Returns the old number.
     Set(BitField, i64, Overflow),
-    /// `INCRBY`; answers the new number.
+    /// `INCRBY`. Returns the new number.
     Increment(BitField, i64, Overflow),
 }
 
-/// What becomes of a number that does not fit.
+/// The handling of a number that does not fit into its field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Overflow {
-    /// `WRAP`: the bits that fit.
+    /// `WRAP` keeps the low bits.
     Wrap,
-    /// `SAT`: the nearest that fits.
+    /// `SAT` stores the nearest number that fits.
     Saturate,
-    /// `FAIL`: nothing is written, nil is answered.
+    /// `FAIL` writes nothing and returns nil.
     Fail,
 }
 
 impl BitFieldAct {
-    /// Whether it writes, and the bits it is about.
+    /// Returns whether the step writes, and its field.
     pub fn field(&self) -> (bool, BitField) {
         match self {
             BitFieldAct::Get(field) => (false, *field),
@@ -255,7 +256,7 @@ impl StringAct {
     }
 }
 
-/// On a string that holds a HyperLogLog.
+/// An action on a string that holds a HyperLogLog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HyperLogLogAct {
     /// `PFADD`, with its elements.

@@ -1,14 +1,14 @@
-//! The facts that routing and replication need about every act.
+//! Defines the properties of an action that routing and replication need.
 
 use bytes::Bytes;
 
 use crate::Feature;
 
-/// How an act reaches its tablet.
+/// The requirements for sending an action to its tablet.
 pub(super) struct Usage {
-    /// The act goes through the log.
+    /// Whether the action goes through the log.
     pub is_write: bool,
-    /// Every server must know this feature before the act is sent.
+    /// The feature that every server must support before the action is sent.
     pub feature: Feature,
 }
 
@@ -22,7 +22,7 @@ impl Usage {
     }
 }
 
-/// The keys that an act names in addition to the key of its operation.
+/// The keys that an action names in addition to the key of its operation.
 pub(super) struct OtherKeys<'a> {
     plain: &'a [Bytes],
     with_values: &'a [(Bytes, Bytes)],

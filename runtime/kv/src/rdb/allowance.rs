@@ -1,5 +1,5 @@
-//! The memory that decoding one payload may use. A small payload can describe a very large value: compressed
-//! text expands, and an element of one byte needs dozens of bytes in memory.
+//! Limits the memory for decoding one payload. A small payload can describe a very large value, because
+//! compressed text expands and a one-byte element needs dozens of bytes in memory.
 
 use super::{BadDump, Read};
 
@@ -7,7 +7,7 @@ use super::{BadDump, Read};
 pub struct Allowance {
     expanded_bytes: usize,
     items: usize,
-    /// Decoding was stopped because of this allowance, not because the payload is damaged.
+    /// Whether decoding stopped because of this limit, rather than because the payload is damaged.
     pub is_exceeded: bool,
 }
 

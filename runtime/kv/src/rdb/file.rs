@@ -1,5 +1,5 @@
-//! The file of a `SAVE` of Redis or Valkey, key by key: only one of them is in memory. The numbers are those
-//! of their `rdb.h`; from type 22 on they mean something else in each.
+//! Reads an RDB file of Redis or Valkey, with only one key in memory at a time. The type codes come from
+//! their `rdb.h`. From type 22 on, the two servers use the codes differently.
 
 use std::io;
 
@@ -31,30 +31,31 @@ const END: u8 = 255;
 /// Files of earlier versions end without a checksum.
 const VERSION_WITH_CHECKSUM: u64 = 5;
 
-/// Fields of a hash, and when they expire.
+/// The expiring fields of a hash, each with its expiry in milliseconds since the Unix epoch.
 pub type FieldExpiries = Vec<(Bytes, u64)>;
 
-/// A key of the file.
+/// One key of an RDB file, with its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Saved {
-    /// The number of `SELECT`.
+    /// The database number, as in `SELECT`.
     pub database: u64,
-    /// Any bytes.
+    /// The name of the key.
     pub key: Bytes,
-    /// `None` for a type that dkc does not have: a module's type, or an array of Redis 8.8.
+    /// The value. It is `None` for a type that dkc does not support, which is a module type or an array of
+    /// Redis 8.8.
     pub content: Option<Content>,
-    /// Milliseconds since the Unix epoch.
+    /// The expiry in milliseconds since the Unix epoch.
     pub expires_at_ms: Option<u64>,
-    /// Empty for most.
+    /// The expiries of individual fields. It is empty unless the value is a hash with expiring fields.
     pub field_expiries: FieldExpiries,
 }
 
-/// Whether a file begins as one of these.
+/// Returns whether a file with these first bytes is an RDB file.
 pub fn is_one(beginning: &[u8]) -> bool {
     beginning.starts_with(b"REDIS") || beginning.starts_with(b"VALKEY")
 }
 
-/// Why the server wrote a file.
+/// The purpose for which the server wrote an RDB file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// A complete snapshot.
@@ -65,7 +66,7 @@ pub enum Purpose {
     Base,
 }
 
-/// A file that is being read.
+/// A streaming reader of an RDB file.
 pub struct SaveFile<'r> {
     from: Source<'r>,
     is_of_valkey: bool,
@@ -73,12 +74,12 @@ pub struct SaveFile<'r> {
     purpose: Purpose,
     database: u64,
     unknown: Option<u8>,
-    /// Libraries of functions so far.
+    /// The number of function libraries that were skipped so far.
     pub libraries: u64,
 }
 
 impl<'r> SaveFile<'r> {
-    /// At its beginning.
+    /// Creates a reader. `from` must be at the start of the file.
     pub fn new(from: &'r mut dyn io::Read) -> SaveFile<'r> {
         SaveFile {
             from: Source::new(from),
@@ -91,18 +92,19 @@ impl<'r> SaveFile<'r> {
         }
     }
 
-    /// Known after the first call of `next_key`.
+    /// Returns the purpose of the file. It is valid after the first call of [`SaveFile::next_key`].
     pub fn purpose(&self) -> Purpose {
         self.purpose
     }
 
-    /// The number of bytes read so far, and the unread bytes. After the last key these are the commands of an
-    /// append-only file, so a caller must not ignore them.
+    /// Returns the number of bytes read so far, and the unread bytes. After the last key these are the
+    /// commands of an append-only file, so a caller must not ignore them.
     pub fn rest(&mut self) -> (u64, &mut dyn io::Read) {
         (self.from.at, self.from.rest())
     }
 
-    /// `None` at the end, if the checksum is right. The error is for people.
+    /// Reads the next key. Returns `None` at the end of the file if the checksum is correct. The error is a
+    /// message for the operator.
     pub fn next_key(&mut self) -> Result<Option<Saved>, String> {
         self.read_key().map_err(|bad| match (&self.from.failure, self.unknown, self.from.at) {
             (Some(error), ..) if error.kind() == io::ErrorKind::UnexpectedEof => "it is cut short".to_owned(),
@@ -137,7 +139,7 @@ impl<'r> SaveFile<'r> {
             match from.byte()? {
                 END if self.version < VERSION_WITH_CHECKSUM => return Ok(None),
                 END => {
-                    // With `rdbchecksum no` it is 0.
+                    // With `rdbchecksum no`, the stored checksum is 0.
                     let right = [0, from.crc];
                     return if right.contains(&u64::from_le_bytes(from.array()?)) {
                         Ok(None)
@@ -207,7 +209,7 @@ impl<'r> SaveFile<'r> {
     }
 }
 
-/// Fields, values and times; a time of 0 or less is none.
+/// Reads the fields of a hash with their values and expiries. An expiry of 0 or less means none.
 fn expiring_hash(kind: u8, from: &mut Source<'_>) -> Read<Vec<(Bytes, Bytes, i64)>> {
     if kind == VALKEY_EXPIRING_HASH {
         return (0..from.length()?)
@@ -229,7 +231,7 @@ fn expiring_hash(kind: u8, from: &mut Source<'_>) -> Read<Vec<(Bytes, Bytes, i64
         .collect()
 }
 
-/// The module's number, then values that each say what they are.
+/// Skips the data of a module, which is the module's id followed by tagged values.
 fn skip_module(from: &mut Source<'_>) -> Read<()> {
     from.skip_numbers(1)?;
     loop {
@@ -244,7 +246,8 @@ fn skip_module(from: &mut Source<'_>) -> Read<()> {
     }
 }
 
-/// A count, an optional insert position, then the index, the type and the value of each element.
+/// Skips an array. It has a count, an optional insert position, and then the index, type and value of each
+/// element.
 fn skip_array(from: &mut Source<'_>) -> Read<()> {
     let count = from.length()?;
     if from.length()? != 0 {

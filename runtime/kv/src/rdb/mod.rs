@@ -1,14 +1,15 @@
-//! The payload of `DUMP` and `RESTORE`: a value as Redis's database file holds it, with a version and a
-//! checksum behind it. What we write has the plainest form that every Redis reads; what Redis writes is read
-//! in all forms of its releases up to 7.0, and of later ones where it is known to come from a server
-//! (`decode_any`).
+//! Encodes and decodes the payloads of `DUMP` and `RESTORE`. A payload is a value in Redis's RDB format,
+//! followed by a version and a checksum.
+//!
+//! dkc writes the simplest encoding of each type, which every Redis reads. [`decode`] reads all encodings up
+//! to Redis 7.0. [`decode_any`] and [`decode_bounded`] also accept payloads of later versions.
 //!
 //! ```text
 //! payload  u8 type, the value, u16 version, u64 CRC of all before it; both little endian
 //! ```
 //!
-//! *Invariant:* no bytes make reading panic, and what is made of them is at most `EXPANSION_MAX` times as
-//! large.
+//! *Invariant:* no input makes decoding panic, and a compressed text expands to at most `EXPANSION_MAX` times
+//! its size.
 
 mod allowance;
 pub mod file;
@@ -21,16 +22,17 @@ mod write;
 pub use read::{decode, decode_any, decode_bounded, decode_libraries};
 pub use write::{encode, encode_any, encode_libraries};
 
-/// The most strings and numbers that `decode_bounded` reads from one payload. A hash has two for each field.
+/// The maximum number of strings and numbers that [`decode_bounded`] reads from one payload. A hash has two
+/// for each field.
 pub const RESTORE_ITEMS_MAX: usize = 4 * 1024 * 1024;
 
-/// Of Redis 7.0. Redis refuses a later one, and so do we.
+/// The RDB version of Redis 7.0. Like that release, [`decode`] refuses later versions.
 const VERSION: u16 = 10;
-/// The first one in which everything that we write is known, but for streams.
+/// The oldest RDB version that has all the encodings that dkc writes, except for streams.
 const VERSION_OLDEST: u16 = 8;
 const FOOTER_BYTES: usize = 2 + 8;
 
-/// Types of values in the file.
+/// The RDB type codes of values.
 mod kind {
     pub const STRING: u8 = 0;
     pub const LIST: u8 = 1;
@@ -48,31 +50,31 @@ mod kind {
     pub const HASH_LISTPACK: u8 = 16;
     pub const SORTED_SET_LISTPACK: u8 = 17;
     pub const QUICKLIST_2: u8 = 18;
-    /// Since 7.2.
+    /// Written since Redis 7.2.
     pub const SET_LISTPACK: u8 = 20;
     pub const STREAM: u8 = 15;
     pub const STREAM_2: u8 = 19;
     pub const STREAM_3: u8 = 21;
-    /// Of Redis 8.6 and 8.8.
+    /// This type and the next are written by Redis 8.6 and 8.8.
     pub const STREAM_4: u8 = 26;
     pub const STREAM_5: u8 = 27;
     pub const LIBRARY: u8 = 245;
 }
 
-/// Why bytes are no payload.
+/// The reason why a payload is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadDump {
-    /// Of a later release, or changed on its way.
+    /// The version is too new, or the checksum does not match.
     #[error("ERR DUMP payload version or checksum are wrong")]
     Footer,
-    /// The value itself.
+    /// The encoded value is malformed or has an unsupported type.
     #[error("ERR Bad data format")]
     Content,
 }
 
 type Read<T> = Result<T, BadDump>;
 
-/// CRC-64 of Jones, as Redis computes it.
+/// Continues Redis's CRC-64 (Jones polynomial) over `bytes`.
 fn crc64(before: u64, bytes: &[u8]) -> u64 {
     const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
     static OF_BYTE: std::sync::LazyLock<[u64; 256]> = std::sync::LazyLock::new(|| {
@@ -98,8 +100,8 @@ mod tests {
         assert_eq!(crc64(0, b"123456789"), 0xe9c6_d914_c4b8_d9ca);
     }
 
-    /// As Redis 7.2, Redis 8.8 and Valkey 9 write them; the last one has a field that expires, which is not
-    /// known here.
+    /// The payloads come from Redis 7.2, Redis 8.8 and Valkey 9. The last one has an expiring field, which
+    /// the payload decoder does not support.
     #[test]
     fn what_later_releases_write_is_read_where_it_is_asked_for() {
         let check = |payload: &str, want: Read<Content>| {

@@ -1,4 +1,5 @@
-//! Small collections that Redis keeps in one piece of memory and writes as it is.
+//! Handles the compact encodings of small collections. Redis keeps them in one block of memory and writes
+//! that block to RDB unchanged.
 
 use bytes::Bytes;
 
@@ -22,7 +23,7 @@ fn text(bytes: &Bytes, at: usize, length: usize) -> Read<Bytes> {
     Ok(bytes.slice(at..end))
 }
 
-/// u32 width, u32 count, integers.
+/// Decodes an intset: u32 width, u32 count, integers.
 pub fn intset(bytes: &Bytes, allowance: &mut Allowance) -> Read<Vec<Bytes>> {
     let (width, count) = (unsigned(bytes, 0, 4)?, unsigned(bytes, 4, 4)?);
     let is_right = matches!(width, 2 | 4 | 8) && count.checked_mul(width) == bytes.len().checked_sub(8);
@@ -33,7 +34,8 @@ pub fn intset(bytes: &Bytes, allowance: &mut Allowance) -> Read<Vec<Bytes>> {
     (0..count).map(|n| Ok(number(bytes, 8 + n * width, width)?.to_string().into())).collect()
 }
 
-/// u32 bytes, u16 count, entries, 0xff. Behind each entry stands its length, for reading backwards.
+/// Decodes a listpack: u32 total bytes, u16 count, entries, 0xff. Each entry is followed by its length, for
+/// reading backwards.
 pub fn listpack(bytes: &Bytes, allowance: &mut Allowance) -> Read<Vec<Bytes>> {
     if unsigned(bytes, 0, 4)? != bytes.len() {
         return Err(BadDump::Content);
@@ -69,12 +71,12 @@ pub fn listpack(bytes: &Bytes, allowance: &mut Allowance) -> Read<Vec<Bytes>> {
         allowance.count_items(1)?;
         all.push(entry);
         at += length;
-        // Redis 7.0 takes a byte too many, a zero, for the greatest length of each width.
+        // For the greatest length of each width, Redis 7.0 writes one extra zero byte.
         at += length_of_length(length) + usize::from(bytes.get(at) == Some(&0));
     }
 }
 
-/// The reverse. What is a number is written as one.
+/// Encodes a listpack. Texts that are canonical integers are written as integers.
 pub fn to_listpack(all: &[Bytes]) -> Vec<u8> {
     let mut body = Vec::new();
     for text in all {
@@ -96,7 +98,7 @@ pub fn to_listpack(all: &[Bytes]) -> Vec<u8> {
     [&(body.len() as u32 + 7).to_le_bytes()[..], &count.to_le_bytes(), &body, &[0xff]].concat()
 }
 
-/// Seven bits a byte.
+/// Returns the size of the length that follows a listpack entry, which has seven bits in each byte.
 fn length_of_length(length: usize) -> usize {
     match length {
         0..=127 => 1,
@@ -107,8 +109,8 @@ fn length_of_length(length: usize) -> usize {
     }
 }
 
-/// u32 bytes, u32 place of the last entry, u16 count, entries, 0xff. Before each entry stands the length of
-/// the one before.
+/// Decodes a ziplist: u32 total bytes, u32 offset of the last entry, u16 count, entries, 0xff. Each entry
+/// begins with the length of the previous entry.
 pub fn ziplist(bytes: &Bytes, allowance: &mut Allowance) -> Read<Vec<Bytes>> {
     if unsigned(bytes, 0, 4)? != bytes.len() {
         return Err(BadDump::Content);
@@ -153,10 +155,10 @@ pub fn ziplist(bytes: &Bytes, allowance: &mut Allowance) -> Read<Vec<Bytes>> {
     }
 }
 
-/// A u8 count, fields with their values, and 0xff. A value's length is followed by the number of unused bytes
-/// behind the value.
+/// Decodes a zipmap: u8 count, fields with their values, 0xff. A value's length is followed by the number of
+/// unused bytes after the value.
 pub fn zipmap(bytes: &Bytes, allowance: &mut Allowance) -> Read<Vec<(Bytes, Bytes)>> {
-    // A length, and the position behind it.
+    // Returns a length and the position after it.
     let length = |at: usize| match unsigned(bytes, at, 1)? {
         0xff => Err(BadDump::Content),
         0xfe => Ok((unsigned(bytes, at + 1, 4)?, at + 5)),

@@ -1,4 +1,4 @@
-//! Payloads to values.
+//! Decodes `DUMP` payloads into values.
 
 use bytes::Bytes;
 
@@ -10,18 +10,19 @@ use crate::decimal::parse_float;
 use crate::operation::Content;
 use crate::{RESTORE_MAX_BYTES, Score};
 
-/// The value of a payload.
+/// Decodes a payload from Redis 7.0 or earlier.
 pub fn decode(payload: &Bytes) -> Read<Content> {
     decode_until(payload, VERSION)
 }
 
-/// The same of any release. What a type means never changes; a later one has further types.
+/// Decodes a payload with any RDB version. This is safe because later versions only add type codes, and never
+/// change the meaning of existing ones.
 pub fn decode_any(payload: &Bytes) -> Read<Content> {
     decode_until(payload, u16::MAX)
 }
 
-/// Like `decode_any`, for a payload that a client sent. Returns `None` if the value is larger than
-/// `RESTORE_MAX_BYTES` without compression, or has more than `RESTORE_ITEMS_MAX` strings and numbers.
+/// Like [`decode_any`], but for a payload that a client sent. Returns `None` if the uncompressed value is
+/// larger than [`RESTORE_MAX_BYTES`], or has more than [`RESTORE_ITEMS_MAX`] strings and numbers.
 pub fn decode_bounded(payload: &Bytes) -> Read<Option<Content>> {
     let mut body = body_of(payload, u16::MAX)?;
     let mut from = Source::new(&mut body);
@@ -32,7 +33,7 @@ pub fn decode_bounded(payload: &Bytes) -> Read<Option<Content>> {
     }
 }
 
-/// The sources in a payload of `FUNCTION DUMP`.
+/// Returns the sources of the libraries in a payload of `FUNCTION DUMP`.
 pub fn decode_libraries(payload: &[u8]) -> Read<Vec<Bytes>> {
     let (mut body, mut all) = (body_of(payload, u16::MAX)?, Vec::new());
     while let [kind::LIBRARY, rest @ ..] = body {
@@ -47,7 +48,7 @@ fn body_of(payload: &[u8], version_max: u16) -> Read<&[u8]> {
     let (body, footer) = payload.split_at(length);
     let version = u16::from_le_bytes([footer[0], footer[1]]);
     let crc = footer[2..].first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-    // As Redis: a checksum of 0 is none.
+    // As in Redis, a checksum of 0 is not verified.
     if version > version_max || crc != 0 && crc != crc64(0, &payload[..length + 2]) {
         return Err(BadDump::Footer);
     }
@@ -126,7 +127,7 @@ fn pairs(all: Vec<Bytes>) -> Read<Vec<(Bytes, Bytes)>> {
     }
 }
 
-/// Members and scores in turn.
+/// Builds a sorted set from alternating members and scores.
 fn scored(all: Vec<Bytes>) -> Read<Content> {
     let score = |text: &Bytes| parse_float(text).map(Score).ok_or(BadDump::Content);
     let all = pairs(all)?.into_iter().map(|(member, text)| Ok((score(&text)?, member)));

@@ -1,4 +1,4 @@
-//! Lengths, texts and numbers as Redis writes them.
+//! Reads the primitives of the RDB format: lengths, strings and numbers.
 
 use std::io::{self, Read as _};
 
@@ -9,24 +9,26 @@ use super::{BadDump, Read, crc64};
 use crate::Score;
 use crate::decimal::parse_float;
 
-/// Compressed texts may become so many times as long.
+/// The maximum factor by which a compressed text may expand.
 const EXPANSION_MAX: usize = 512;
 
-/// Made before a text is read; further room is made as its bytes come.
+/// The most memory that is reserved on the strength of a declared length. The buffer grows further only as
+/// bytes arrive.
 const ROOM_MAX_BYTES: usize = 64 * 1024;
 
-/// The bytes that are left.
+/// A reader of RDB primitives that tracks its offset and checksum.
 pub struct Source<'r> {
     from: &'r mut dyn io::Read,
-    /// Bytes that were read, and their checksum.
+    /// The number of bytes read so far.
     pub at: u64,
+    /// The checksum of the bytes read so far.
     pub crc: u64,
-    /// Why no more could be read.
+    /// The I/O error that stopped reading, if any.
     pub failure: Option<io::Error>,
     pub allowance: Allowance,
 }
 
-/// A length, or how a text is written instead.
+/// A length, or the code of a special string encoding (integer or compressed).
 enum Length {
     Plain(u64),
     Special(u8),
@@ -37,7 +39,7 @@ impl<'r> Source<'r> {
         Source { from, at: 0, crc: 0, failure: None, allowance: Allowance::UNLIMITED }
     }
 
-    /// The bytes that have not been read yet.
+    /// Returns the bytes that have not been read yet.
     pub fn rest(&mut self) -> &mut dyn io::Read {
         self.from
     }
@@ -72,7 +74,7 @@ impl<'r> Source<'r> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// Written as lengths are.
+    /// Reads a number that is encoded like a length.
     pub fn number(&mut self) -> Read<u64> {
         self.length().map(|number| number as u64)
     }
@@ -129,10 +131,11 @@ impl<'r> Source<'r> {
         unpack(&self.text()?, &mut self.allowance)
     }
 
-    /// A count, and so many texts or groups of them.
+    /// Reads a count, followed by that many groups of `width` texts.
     pub fn texts(&mut self, width: usize) -> Read<Vec<Bytes>> {
         let count = self.length()?.checked_mul(width).ok_or(BadDump::Content)?;
-        // Room is made as they come: each takes a byte at least.
+        // The count is untrusted, so the vector grows only as texts are read. Each text consumes at least one
+        // byte.
         let mut all = Vec::new();
         for _ in 0..count {
             all.push(self.text()?);
@@ -155,7 +158,7 @@ impl<'r> Source<'r> {
     }
 }
 
-/// LZF: texts as they are, and repetitions of what came before.
+/// Decompresses LZF, which consists of literal runs and back-references.
 fn decompress(packed: &[u8], length: usize) -> Read<Bytes> {
     let mut out: Vec<u8> = Vec::new();
     let mut at = 0;
@@ -177,7 +180,7 @@ fn decompress(packed: &[u8], length: usize) -> Read<Bytes> {
         }
         let back = ((control & 0x1f) << 8) + byte(&mut at)? + 1;
         let begin = out.len().checked_sub(back).ok_or(BadDump::Content)?;
-        // What is repeated may reach into the repetition.
+        // Copy byte by byte, because a back-reference may overlap its own output.
         (begin..begin + count + 2).for_each(|at| out.push(out[at]));
     }
     if out.len() == length && at == packed.len() { Ok(out.into()) } else { Err(BadDump::Content) }

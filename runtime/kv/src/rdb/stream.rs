@@ -1,4 +1,4 @@
-//! Streams as Redis writes them: nodes of entries, counters, groups.
+//! Decodes a stream in RDB format, which consists of nodes of entries, counters and consumer groups.
 //!
 //! ```text
 //! node   its first id, and a listpack: entries, deleted ones, a count and so many names, 0, then each entry
@@ -97,7 +97,8 @@ fn group(kind: u8, group: Bytes, from: &mut Source<'_>) -> Read<Parts> {
             pending.get_mut(&raw_id(from.array()?)).ok_or(BadDump::Content)?.2 = name.clone();
         }
     }
-    // What was given back with `XNACK` waits with a consumer that has no name.
+    // Entries that were released with `XNACK` have no owner. They are assigned to a consumer with an empty
+    // name.
     if kind >= kind::STREAM_5 {
         (0..from.length()?).try_for_each(|_| from.array::<16>().map(drop))?;
     }
@@ -120,7 +121,7 @@ fn group(kind: u8, group: Bytes, from: &mut Source<'_>) -> Read<Parts> {
     Ok(parts)
 }
 
-/// What `XADD IDMP` remembers for some minutes.
+/// Skips the producer state that `XADD IDMP` keeps for a few minutes.
 fn skip_producers(from: &mut Source<'_>) -> Read<()> {
     from.skip_numbers(2)?;
     for _ in 0..from.length()? {

@@ -1,4 +1,4 @@
-//! Values to payloads.
+//! Encodes values as `DUMP` payloads.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,13 @@ use super::{VERSION, VERSION_OLDEST, crc64, kind};
 use crate::operation::Content;
 use crate::operation::stream::{StreamId, StreamPart};
 
-/// The payload of a value.
+/// Encodes a value with the RDB version of Redis 7.0.
 pub fn encode(content: &Content) -> Bytes {
     encode_as(content, VERSION)
 }
 
-/// The same for a server of any release.
+/// Encodes a value with an old RDB version, so that older servers accept it too. Streams still need Redis
+/// 7.0.
 pub fn encode_any(content: &Content) -> Bytes {
     encode_as(content, VERSION_OLDEST)
 }
@@ -52,7 +53,7 @@ fn encode_as(content: &Content, version: u16) -> Bytes {
     sealed(out, version)
 }
 
-/// The payload of `FUNCTION DUMP`.
+/// Encodes library sources as a payload of `FUNCTION DUMP`.
 pub fn encode_libraries<'s>(sources: impl Iterator<Item = &'s str>) -> Bytes {
     let mut out = BytesMut::new();
     for source in sources {
@@ -65,13 +66,13 @@ pub fn encode_libraries<'s>(sources: impl Iterator<Item = &'s str>) -> Bytes {
 #[derive(Default)]
 struct Group<'p> {
     progress: [u64; 3],
-    /// When each entry was delivered, and how often.
+    /// The delivery time and delivery count of each pending entry.
     pending: BTreeMap<StreamId, (u64, u64)>,
-    /// When each was seen, and its entries.
+    /// The time at which each consumer was last seen, and its pending entries.
     consumers: BTreeMap<&'p Bytes, (u64, Vec<StreamId>)>,
 }
 
-/// Each entry gets a node of its own; see `stream` for the layout.
+/// Writes a stream, with a separate node for each entry. `stream.rs` describes the layout.
 fn put_stream(parts: &[StreamPart<Bytes>], out: &mut BytesMut) {
     let (mut entries, mut state, mut groups) =
         (Vec::new(), Default::default(), BTreeMap::<_, Group<'_>>::new());
@@ -144,6 +145,7 @@ fn put_stream(parts: &[StreamPart<Bytes>], out: &mut BytesMut) {
     }
 }
 
+/// Appends the version and the checksum.
 fn sealed(mut out: BytesMut, version: u16) -> Bytes {
     out.put_u16_le(version);
     let crc = crc64(0, &out);

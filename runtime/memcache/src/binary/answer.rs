@@ -1,4 +1,4 @@
-//! Outcomes to packets.
+//! Encodes the replies of the binary protocol.
 
 use bytes::{BufMut, BytesMut};
 use dkc_kv::{Reply, number};
@@ -6,7 +6,7 @@ use dkc_kv::{Reply, number};
 use super::{ANSWER, HEAD_BYTES, Head, Opcode, Status};
 use crate::answer::{ERROR_TEXT_MAX_BYTES, OUTCOME_UNKNOWN};
 
-/// What stands in the head of an answer.
+/// The lengths of the body's parts, for the header of a reply.
 #[derive(Default)]
 struct Lengths {
     extras: usize,
@@ -28,7 +28,7 @@ fn put_head(out: &mut BytesMut, head: Head, status: Status, lengths: &Lengths, v
     out.put_u64(version);
 }
 
-/// A status without a reply behind it; success only where the request is not a quiet one.
+/// Appends a reply that consists of a status and its standard text. A quiet request gets no reply on success.
 pub fn write_status(out: &mut BytesMut, head: Head, status: Status) {
     if status != Status::Success {
         return write_failure(out, head, status, status.text());
@@ -38,30 +38,30 @@ pub fn write_status(out: &mut BytesMut, head: Head, status: Status) {
     }
 }
 
-/// Likewise, in other words. Quiet requests get it, too.
+/// Appends an error with a custom text. Quiet requests receive errors too.
 pub fn write_failure(out: &mut BytesMut, head: Head, status: Status, text: &str) {
     let text = &text.as_bytes()[..text.len().min(ERROR_TEXT_MAX_BYTES)];
     put_head(out, head, status, &Lengths { value: text.len(), ..Lengths::default() }, 0);
     out.put_slice(text);
 }
 
-/// It may or may not have been carried out; that can no longer be decided.
+/// Appends the error for a write that may or may not have been executed.
 pub fn write_unknown(out: &mut BytesMut, head: Head) {
     write_failure(out, head, Status::Internal, OUTCOME_UNKNOWN);
 }
 
-/// A success with a text, such as a version.
+/// Appends a successful reply with a text, such as the version.
 pub fn write_text(out: &mut BytesMut, head: Head, text: &str) {
     put_head(out, head, Status::Success, &Lengths { value: text.len(), ..Lengths::default() }, 0);
     out.put_slice(text.as_bytes());
 }
 
-/// The ways to log in.
+/// Appends the list of supported SASL mechanisms.
 pub fn write_mechanisms(out: &mut BytesMut, head: Head) {
     write_text(out, head, "PLAIN");
 }
 
-/// The answer to a command. True if the value of the record has to follow.
+/// Appends the reply to a command. Returns true if the caller must append the record's value.
 pub fn write_packet(out: &mut BytesMut, head: Head, key: &[u8], reply: &Reply) -> bool {
     let Some((opcode, is_quiet)) = Opcode::of(head.opcode) else { return false };
     let status = match reply {
@@ -122,7 +122,7 @@ pub fn write_packet(out: &mut BytesMut, head: Head, key: &[u8], reply: &Reply) -
     false
 }
 
-/// Statistics in the text protocol's lines, one packet for each, and an empty one at the end.
+/// Converts statistics from the lines of the text protocol into one packet each, followed by an empty packet.
 pub fn write_stats(out: &mut BytesMut, head: Head, lines: &[u8]) {
     for line in lines.split(|byte| *byte == b'\n') {
         let line = line.strip_suffix(b"\r").unwrap_or(line);

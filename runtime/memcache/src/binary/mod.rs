@@ -1,5 +1,5 @@
-//! memcached's binary protocol, as 1.6 speaks it beside text and meta commands: PHP's sessions, dalli and
-//! memjs know no other. The first byte of a connection tells it from text.
+//! Implements the binary protocol of memcached 1.6, which PHP's sessions, dalli and memjs require. The first
+//! byte of a connection distinguishes it from the text protocol.
 //!
 //! ```text
 //! request  0x80 | u8 opcode | u16 key's length | u8 extras' length | u8 0 | u16 0 | u32 body's length | u32 opaque | u64 cas
@@ -24,7 +24,7 @@ pub const BINARY_REQUEST: u8 = 0x80;
 const ANSWER: u8 = 0x81;
 const HEAD_BYTES: usize = 24;
 
-/// What an answer repeats of its request.
+/// The header fields of a request that its reply repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {
     opcode: u8,
@@ -32,13 +32,13 @@ pub struct Head {
 }
 
 impl Head {
-    /// Whether the request is a `set`, with or without a cas value.
+    /// Returns whether the request is a `set`, with or without a cas value.
     pub fn is_set(self) -> bool {
         matches!(Opcode::of(self.opcode), Some((Opcode::Set, _)))
     }
 }
 
-/// Without its quiet form.
+/// A binary command. The quiet and the normal form share a variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Opcode {
     Get,
@@ -65,7 +65,8 @@ enum Opcode {
 }
 
 impl Opcode {
-    /// And whether an answer that says nothing new is left out.
+    /// Decodes an opcode, and returns whether it is the quiet form. Quiet commands omit the reply for a
+    /// successful write or a missed read.
     fn of(byte: u8) -> Option<(Opcode, bool)> {
         Some(match byte {
             0x00 => (Opcode::Get, false),
@@ -112,10 +113,10 @@ impl Opcode {
     }
 }
 
-/// The outcome of a request, in memcached's numbers.
+/// The status of a reply, with memcached's codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
-    /// It was done.
+    /// The request succeeded.
     Success = 0x00,
     /// There is no such record.
     NotFound = 0x01,
@@ -123,21 +124,21 @@ pub enum Status {
     Exists = 0x02,
     /// The value is larger than the limit.
     TooLarge = 0x03,
-    /// The request has not the form that its opcode wants.
+    /// The request is malformed for its opcode.
     Invalid = 0x04,
-    /// There is nothing to append to.
+    /// An append or prepend found no record, or its result would be too large.
     NotStored = 0x05,
-    /// Counting in what is no number.
+    /// The value to increment or decrement is not a number.
     NotANumber = 0x06,
-    /// The password is wrong, or was not shown.
+    /// The password is wrong, or the client has not logged in.
     Unauthenticated = 0x20,
-    /// No such opcode.
+    /// The opcode is unknown.
     Unknown = 0x81,
     /// There is no memory for the value at the moment.
     OutOfMemory = 0x82,
-    /// Something else went wrong, and the text says what.
+    /// Another error, which the reply's text describes.
     Internal = 0x84,
-    /// No server carried it out.
+    /// No server executed the request.
     Temporary = 0x86,
 }
 
@@ -160,52 +161,55 @@ impl Status {
     }
 }
 
-/// What the parser found at the beginning of the buffer. Everything but `NeedMore` has been taken out of it.
-/// Without `Debug`: nothing logs a password.
+/// The result of [`BinaryParser::next`]. For every variant except `NeedMore`, the parser has consumed the
+/// corresponding input. The type does not implement `Debug`, so that passwords cannot be logged.
 pub enum Packet {
-    /// Nothing whole yet; at least so many bytes are missing.
+    /// The buffer does not contain a complete request yet.
     NeedMore {
-        /// At least 1.
+        /// The minimum number of missing bytes, at least 1.
         bytes_min: usize,
     },
-    /// To be carried out; its answer keeps its place among the others.
+    /// A request to execute. Replies must be sent in the order of the requests.
     Request(Head, BinaryRequest),
-    /// Close the connection once the answers before are sent. Returned again by every later call.
+    /// The caller must close the connection after sending the earlier replies. Every later call returns
+    /// `Close` too.
     Close,
 }
 
-/// What a request asks for, and how it is answered.
+/// The kinds of binary requests. Each variant says how the caller must reply.
 pub enum BinaryRequest {
-    /// With `write_packet`.
+    /// A command for a tablet. Reply with [`write_packet`].
     Command(Command),
-    /// A value that there is no room for, with this status once what the key held is removed.
+    /// A `set` that was refused, because the value is too large or memory is short. Delete the old value,
+    /// then reply with the status.
     Unstored {
-        /// To be deleted, whether or not it exists.
+        /// The key to delete. It need not exist.
         key: Key,
-        /// Why.
+        /// The reason for the refusal.
         status: Status,
     },
-    /// A `Write::Flush` for every tablet; with `write_status`. `when` is never `Never`.
+    /// A flush. Send a `Write::Flush` to every tablet, then reply with [`write_status`].
     Flush {
-        /// `After(0)` without a delay.
+        /// The time of the flush. It is `After(0)` if there is no delay, and never `Never`.
         when: Expiry,
     },
-    /// With `write_stats`.
+    /// A request for statistics. Reply with [`write_stats`].
     Stats {
-        /// Empty for the general ones.
+        /// The group of statistics. It is empty for the general statistics.
         word: Bytes,
     },
-    /// Nothing is to be done; with `write_status`.
+    /// A request with nothing to execute. Reply with [`write_status`].
     Answer(Status),
-    /// With `write_text`.
+    /// A request for the version. Reply with [`write_text`].
     Version,
-    /// With `write_mechanisms`.
+    /// A request for the SASL mechanisms. Reply with [`write_mechanisms`].
     Mechanisms,
-    /// To be compared; with `write_text` or `Status::Unauthenticated`.
+    /// A SASL PLAIN login. Check the credentials, then reply with [`write_text`] or
+    /// [`Status::Unauthenticated`].
     Login {
-        /// As SASL's PLAIN has it.
+        /// The user name (SASL's authentication identity).
         user: Bytes,
-        /// Likewise.
+        /// The password in plain text.
         password: Bytes,
     },
 }

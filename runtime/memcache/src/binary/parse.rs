@@ -1,5 +1,7 @@
-//! Bytes to requests. *Invariant:* as in the text protocol: each call takes bytes out of the buffer or says
-//! that it needs more, no bytes make it fail, and what is announced costs no memory before it has come.
+//! Parses the requests of the binary protocol.
+//!
+//! *Invariant:* as in the text protocol, each call consumes input or asks for more, and no input causes a
+//! panic. A declared length allocates no memory before the bytes arrive.
 
 use bytes::{Buf, Bytes, BytesMut};
 use dkc_base::ids::Namespace;
@@ -9,22 +11,22 @@ use super::{BINARY_REQUEST, BinaryRequest, HEAD_BYTES, Head, Opcode, Packet, Sta
 use crate::expiry::expiry_of;
 use crate::{KEY_MAX_BYTES, LOGIN_MAX_BYTES};
 
-/// The expiry of a count that creates no record.
+/// The expiry with which an increment or decrement asks not to create a missing record.
 const CREATES_NOTHING: u32 = u32::MAX;
-/// The only way to log in.
+/// The only supported SASL mechanism.
 const MECHANISM: &[u8] = b"PLAIN";
 
-/// The state of one connection between two requests.
+/// An incremental parser for one connection that uses the binary protocol.
 #[derive(Debug)]
 pub struct BinaryParser {
     namespace: Namespace,
     value_max_bytes: usize,
-    /// Bytes of a refused body that are still to come.
+    /// The number of bytes of a refused body that must still be discarded.
     swallow_bytes: usize,
     is_over: bool,
 }
 
-/// The head of a request, with the lengths of what follows.
+/// The header of a request, with the lengths of the body's parts.
 struct Announced {
     head: Head,
     key_bytes: usize,
@@ -40,7 +42,7 @@ impl Announced {
         }
         let opcode = head.get_u8();
         let (key_bytes, extras_bytes) = (head.get_u16().into(), head.get_u8().into());
-        // The type of the data and a bucket, which memcached leaves alone.
+        // Skip the data type and the vbucket, which memcached ignores too.
         head.advance(3);
         let (body_bytes, opaque) = (head.get_u32() as usize, head.get_u32());
         let head_of = Head { opcode, opaque };
@@ -51,7 +53,7 @@ impl Announced {
         self.body_bytes - self.key_bytes - self.extras_bytes
     }
 
-    /// Whether the parts have the lengths that the opcode wants.
+    /// Returns whether the parts have the lengths that the opcode requires.
     fn has_form_of(&self, opcode: Opcode) -> bool {
         let (has_key, has_value) = (self.key_bytes > 0, self.value_bytes() > 0);
         match opcode {
@@ -71,12 +73,14 @@ impl Announced {
 }
 
 impl BinaryParser {
-    /// Keys go into `namespace`; larger values than `value_max_bytes` are refused without being kept.
+    /// Creates a parser whose keys belong to `namespace`. Values larger than `value_max_bytes` are refused
+    /// without being buffered.
     pub fn new(namespace: Namespace, value_max_bytes: usize) -> BinaryParser {
         BinaryParser { namespace, value_max_bytes, swallow_bytes: 0, is_over: false }
     }
 
-    /// Takes the next request out of the buffer. Before the connection is admitted only a login is one.
+    /// Removes the next request from the buffer and returns it. Unless `is_admitted` is set, only the SASL
+    /// commands and `version` are accepted, and any other request ends the connection.
     pub fn next(&mut self, buffer: &mut BytesMut, is_admitted: bool) -> Packet {
         let swallowed = self.swallow_bytes.min(buffer.len());
         buffer.advance(swallowed);
@@ -134,8 +138,8 @@ impl BinaryParser {
         Packet::Request(announced.head, request)
     }
 
-    /// Refuses a value that has been announced and is still on its way, for want of memory. `None` when what
-    /// is unfinished is no value.
+    /// Refuses a partly received value, because the caller has no memory for it. Returns `None` if the
+    /// unfinished request has no value, or its key has not arrived yet.
     pub fn refuse_value(&mut self, buffer: &mut BytesMut) -> Option<Packet> {
         let announced = Announced::read(buffer.get(..HEAD_BYTES)?)?;
         let (opcode, _) = Opcode::of(announced.head.opcode)?;
@@ -144,7 +148,7 @@ impl BinaryParser {
         (is_value && is_there).then(|| self.unstored(buffer, &announced, opcode, Status::OutOfMemory))
     }
 
-    /// As with text commands, only `set` removes what the key held.
+    /// Refuses a store and discards its value. As in the text protocol, only `set` deletes the old value.
     fn unstored(
         &mut self,
         buffer: &mut BytesMut,
@@ -163,8 +167,8 @@ impl BinaryParser {
         Packet::Request(announced.head, BinaryRequest::Unstored { key, status })
     }
 
-    /// Takes the request out of the buffer, of which so many bytes are there, and swallows the rest as it
-    /// comes.
+    /// Refuses a request. It removes the first `there` bytes from the buffer, and discards the rest as it
+    /// arrives.
     fn leave_out(
         &mut self,
         buffer: &mut BytesMut,
@@ -177,7 +181,7 @@ impl BinaryParser {
         Packet::Request(announced.head, BinaryRequest::Answer(status))
     }
 
-    /// The connection ends after this answer: where the next request begins is unknown.
+    /// Replies with an error and ends the connection, because the start of the next request is unknown.
     fn end(&mut self, head: Head, status: Status) -> Packet {
         self.is_over = true;
         Packet::Request(head, BinaryRequest::Answer(status))
@@ -252,7 +256,8 @@ impl BinaryParser {
     }
 }
 
-/// PLAIN: whom to act as, the user and the password, with a zero between them.
+/// Parses a SASL PLAIN message. It consists of the authorisation identity, the user and the password,
+/// separated by NUL bytes.
 fn login(mechanism: &[u8], value: &Bytes) -> BinaryRequest {
     let mut zeros = memchr::memchr_iter(0, value);
     match (zeros.next(), zeros.next()) {

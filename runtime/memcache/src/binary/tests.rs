@@ -1,5 +1,5 @@
-//! Packets in front of a real tablet, as memcached 1.6.18 answers them; what it answers to random ones is
-//! compared by the slave's tests.
+//! Tests the binary protocol on a real tablet against the replies of memcached 1.6.18. The slave's tests
+//! compare the replies to random packets.
 
 use super::BINARY_REQUEST;
 use crate::testing::Server;
@@ -47,7 +47,7 @@ fn a_value_is_stored_and_read_in_packets() {
     check(&sent.concat(), &want.concat());
 }
 
-/// Clients send many quiet ones and a `noop`, and wait for its answer.
+/// Clients send many quiet requests followed by a `noop`, and wait for the reply to the `noop`.
 #[test]
 fn quiet_packets_are_answered_only_where_they_say_something_new() {
     let sent = [

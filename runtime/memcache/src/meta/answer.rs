@@ -1,4 +1,4 @@
-//! Answers to meta commands. Flags that were asked for come back in the order in which they were sent.
+//! Encodes the replies to meta commands. Requested flags are returned in the order in which they were sent.
 
 use bytes::{BufMut, BytesMut};
 use dkc_kv::{Recache, Record, Reply, Winner};
@@ -9,9 +9,9 @@ use crate::Usage;
 use crate::answer::{put_decimal, write_reply};
 use crate::line::next_word;
 
-/// Appends the line of an answer, or nothing where `q` suppresses it. When it returns true, the record's
-/// value and a line's end have to follow. `usage` is that of the record before; `now_ms` is the time of day,
-/// for the remaining time to live.
+/// Appends the reply line, unless the flag `q` suppresses it. Returns true if the caller must append the
+/// record's value and CRLF. `usage` describes the record's use before this command. `now_ms` is the current
+/// Unix time, from which the remaining time to live is computed.
 pub fn write_meta(out: &mut BytesMut, meta: &Meta, reply: &Reply, usage: Usage, now_ms: u64) -> bool {
     match (meta.verb, reply) {
         (Verb::Debug, Reply::Record(record)) => write_debug(out, meta, record, usage, now_ms),
@@ -30,7 +30,7 @@ pub fn write_meta(out: &mut BytesMut, meta: &Meta, reply: &Reply, usage: Usage, 
                 Reply::Exists => b"EX",
                 _ => b"NF",
             };
-            // A store that failed has no version.
+            // A failed store reports the version 0.
             write_short(out, meta, code, (verb == Verb::Set).then_some(0));
         }
         _ => write_reply(out, reply),
@@ -68,7 +68,8 @@ fn write_record(out: &mut BytesMut, meta: &Meta, record: &Record, usage: Usage, 
     meta.wants_value
 }
 
-/// Whether another reader makes the record anew, whether it is stale, and whether this reader is to make it.
+/// Appends the recache flags: `Z` if another reader has won, `X` if the record is stale, and `W` if this
+/// reader has won.
 fn put_recache(out: &mut BytesMut, recache: Recache) {
     let marks = [
         (recache.winner == Winner::Other, b" Z"),
@@ -78,7 +79,7 @@ fn put_recache(out: &mut BytesMut, recache: Recache) {
     marks.iter().filter(|(is_said, _)| *is_said).for_each(|(_, mark)| out.put_slice(*mark));
 }
 
-/// A line without a record; `version` where `c` asks for one.
+/// Appends a reply line without a record. `version` is returned if the flag `c` asks for it.
 fn write_short(out: &mut BytesMut, meta: &Meta, code: &[u8; 2], version: Option<u64>) {
     out.put_slice(code);
     each_flag(meta, |letter, token| match (letter, version) {
@@ -88,7 +89,7 @@ fn write_short(out: &mut BytesMut, meta: &Meta, code: &[u8; 2], version: Option<
     out.put_slice(b"\r\n");
 }
 
-/// What is known of a record. memcached also reports its slab class.
+/// Appends the reply to `me`. memcached also reports the slab class.
 fn write_debug(out: &mut BytesMut, meta: &Meta, record: &Record, usage: Usage, now_ms: u64) {
     out.put_slice(b"ME ");
     out.put_slice(&meta.key);
@@ -112,7 +113,7 @@ fn each_flag(meta: &Meta, mut visit: impl FnMut(u8, &[u8])) {
     }
 }
 
-/// Opaque and key, which come back from every command.
+/// Echoes the opaque token (`O`) or the key (`k`), which every meta command supports.
 fn put_echo(out: &mut BytesMut, meta: &Meta, letter: u8, token: &[u8]) {
     match letter {
         b'O' => {
@@ -135,7 +136,7 @@ fn put_number(out: &mut BytesMut, letter: u8, number: u64) {
     put_decimal(out, number);
 }
 
-/// Seconds until a record expires, the one that has begun counted; -1 for never.
+/// Appends the seconds until the record expires, rounded up, or -1 if it never expires.
 fn put_life(out: &mut BytesMut, record: &Record, now_ms: u64) {
     match seconds_left(record.expires_at_ms, now_ms) {
         None => out.put_slice(b"-1"),

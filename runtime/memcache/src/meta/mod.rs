@@ -1,5 +1,5 @@
-//! The meta commands `mg`, `ms`, `md`, `ma` and `me` as memcached 1.6.18 carries them out. A meta command is
-//! a key-value command with flags; which of them come back in the answer, and with what, is `answer`'s.
+//! Implements the meta commands `mg`, `ms`, `md`, `ma` and `me` of memcached 1.6.18. Each becomes a key-value
+//! command and a [`Meta`], from which [`write_meta`] builds the reply.
 
 mod answer;
 mod parse;
@@ -12,7 +12,7 @@ use bytes::Bytes;
 pub(super) use parse::{MetaLine, SetHead};
 use recache::Renewal;
 
-/// Which meta command.
+/// The name of a meta command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
     /// `mg`
@@ -40,19 +40,19 @@ impl Verb {
     }
 }
 
-/// What is needed to answer a meta command.
+/// The parts of a meta command that are needed to build its reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Meta {
-    /// Decides which flags are returned.
+    /// The command, which determines the flags that can be returned.
     pub verb: Verb,
     /// The key as it was sent.
     key: Bytes,
     is_base64: bool,
     is_quiet: bool,
     wants_value: bool,
-    /// `mg` with `u`: it does not count as a use.
+    /// Whether the flag `u` is set, with which an `mg` does not count as an access.
     pub(super) is_unnoted: bool,
-    /// Of `mg` with `N` or `R`. Boxed, because most have neither.
+    /// The recache options of an `mg` with `N` or `R`. Boxed, because most commands have neither.
     renewal: Option<Box<Renewal>>,
     /// The flags as they were sent, separated by spaces.
     flags: Bytes,

@@ -1,4 +1,4 @@
-//! The line of a meta command: its flags, and the command that it is.
+//! Parses the flags of a meta command, and builds the corresponding key-value command.
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
@@ -11,7 +11,7 @@ use crate::expiry::expiry;
 use crate::line::next_word;
 use crate::{BAD_FORMAT, KEY_MAX_BYTES};
 
-/// memcached's limit for an opaque, with its letter.
+/// memcached's maximum length of an opaque token, including the letter `O`.
 const OPAQUE_MAX_BYTES: usize = 32;
 
 const BAD_KEY: &[u8] = b"CLIENT_ERROR error decoding key\r\n";
@@ -24,10 +24,10 @@ const BAD_INITIAL: &[u8] = b"CLIENT_ERROR invalid numeric initial value\r\n";
 const BAD_FLAG: &[u8] = b"CLIENT_ERROR invalid flag\r\n";
 const DUPLICATE_FLAG: &[u8] = b"CLIENT_ERROR duplicate flag\r\n";
 const OPAQUE_TOO_LONG: &[u8] = b"CLIENT_ERROR opaque token too long\r\n";
-/// What `md` and `ma` say to all of these.
+/// The error that `md` and `ma` return for any invalid flag.
 const BAD_OR_DUPLICATE_FLAG: &[u8] = b"CLIENT_ERROR invalid or duplicate flag\r\n";
 
-/// What flags say.
+/// The parsed flags of a meta command.
 #[derive(Debug, Default)]
 struct Flags {
     is_base64: bool,
@@ -41,21 +41,21 @@ struct Flags {
     expiry: Option<Expiry>,
     vivify: Option<Expiry>,
     recache: Option<Expiry>,
-    /// Whichever of T and N came last: what `mg` makes lives so long.
+    /// The value of `T` or `N`, whichever came last. A record that the command creates gets this expiry.
     last_expiry: Option<Expiry>,
     version: Option<u64>,
     delta: Option<u64>,
     initial: Option<u64>,
 }
 
-/// A line that has been cut into its key and its flags.
+/// The line of a meta command, split into its key and its flags.
 pub(crate) struct MetaLine {
     pub verb: Verb,
     pub key: Bytes,
     pub flags: Bytes,
 }
 
-/// What is known of a `ms` before its value has come.
+/// The parsed line of an `ms`, without its value.
 pub(crate) struct SetHead {
     pub key: Key,
     pub mode: StoreMode,
@@ -65,7 +65,7 @@ pub(crate) struct SetHead {
 }
 
 impl MetaLine {
-    /// Every command but `ms`.
+    /// Builds the command for any verb except `ms`.
     pub fn command(self, namespace: &Namespace) -> Result<(Command, Meta), &'static [u8]> {
         let (verb, flags, key) = self.read(namespace)?;
         let command = match verb {
@@ -119,8 +119,8 @@ impl MetaLine {
 }
 
 impl Flags {
-    /// An unknown or duplicate flag is reported at once; of other errors memcached reports the last. A key in
-    /// base64 is decoded.
+    /// Parses the flags, and decodes `key` if it is in base64. As in memcached, an unknown or duplicate flag
+    /// fails immediately, and otherwise the last error is reported.
     fn read(words: &[u8], key: &mut Key) -> Result<Flags, &'static [u8]> {
         let (mut flags, mut seen, mut at) = (Flags::default(), 0u128, 0);
         let mut error = None;

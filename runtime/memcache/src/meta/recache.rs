@@ -1,13 +1,15 @@
-//! What follows from the record that a `mg` has found, or from finding none: this reader may have to make it,
-//! and is told so (`W`), or that another one does (`Z`). The read comes first, so that only what changes
-//! something costs a write; whether it does the tablet decides, by the version that was read.
+//! Decides which reader of an `mg` recomputes a record that is missing, stale or about to expire. The winner
+//! gets the flag `W`, and other readers get `Z`.
+//!
+//! The slave reads first, so that only a change of state costs a write. The tablet decides the winner by
+//! comparing the version that was read.
 
 use bytes::Bytes;
 use dkc_kv::{Command, Expiry, Key, Read, Recache, Record, Reply, StoreMode, Winner, Write};
 
 use super::{Meta, Verb};
 
-/// What `mg` begins with.
+/// Returns the first command of an `mg`. It is a write only if the flag `T` sets an expiry.
 pub fn get(key: Key, touch: Option<Expiry>) -> Command {
     match touch {
         None => Command::Read(Read::Get { key }),
@@ -15,24 +17,25 @@ pub fn get(key: Key, touch: Option<Expiry>) -> Command {
     }
 }
 
-/// What `N` and `R` ask for.
+/// The options of an `mg` with the flag `N` or `R`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Renewal {
-    /// `T`, for a record that another reader has made meanwhile.
+    /// The value of `T`. It is needed to repeat the read if another reader creates the record first.
     pub touch: Option<Expiry>,
-    /// What is not found is made, and lives so long.
+    /// The expiry of the empty record that is created on a miss (`N`).
     pub vivify: Option<Expiry>,
-    /// What has less time left than this is made anew.
+    /// The threshold of `R`. A record with less time to live than this must be recomputed.
     pub recache: Option<Expiry>,
 }
 
 impl Meta {
-    /// What follows may change what other requests see of the key.
+    /// Returns whether the command has the flag `N` or `R`, whose follow-up commands may change the key.
     pub fn may_write(&self) -> bool {
         self.renewal.is_some()
     }
 
-    /// The next command, after one with this reply. Its own reply goes to `follow`.
+    /// Returns the follow-up command that this reply requires, if any. Pass its reply to [`Meta::follow`],
+    /// and repeat until the result is `None`.
     pub fn next(&self, key: &Key, reply: &Reply, now_ms: u64) -> Option<Command> {
         if self.verb != Verb::Get {
             return None;
@@ -46,7 +49,7 @@ impl Meta {
                 expiry: self.renewal.as_ref()?.vivify?,
                 value: Bytes::new(),
             }),
-            // Another reader was faster.
+            // Another reader created the record first, so read it again.
             Reply::NotStored => get(key(), self.renewal.as_ref()?.touch),
             Reply::Record(record) if self.is_due(record, now_ms) => {
                 Command::Write(Write::Win { key: key(), version: record.version })
@@ -55,7 +58,7 @@ impl Meta {
         })
     }
 
-    /// Takes what the command of `next` was answered into the reply before it.
+    /// Merges `next`, the reply to the command from [`Meta::next`], into `reply`.
     pub fn follow(&self, reply: &mut Reply, next: Reply, now_ms: u64) {
         match (&mut *reply, next) {
             (Reply::NotFound, Reply::Stored { version }) => {
@@ -69,7 +72,7 @@ impl Meta {
                 });
             }
             (Reply::Record(record), Reply::Stored { .. }) => record.recache.winner = Winner::Reader,
-            // Somebody has won meanwhile, or has already made the record anew.
+            // Another reader has won in the meantime, or has already recomputed the record.
             (Reply::Record(record), _) => record.recache.winner = Winner::Other,
             (_, next) => *reply = next,
         }
@@ -82,7 +85,7 @@ impl Meta {
         record.recache.winner == Winner::Nobody && (record.recache.is_stale || is_old)
     }
 
-    /// Milliseconds since the Unix epoch.
+    /// Returns the selected option as a time in milliseconds since the Unix epoch.
     fn time(&self, of: impl Fn(&Renewal) -> Option<Expiry>, now_ms: u64) -> Option<u64> {
         match self.renewal.as_deref().and_then(of)? {
             Expiry::Never => None,
@@ -92,7 +95,7 @@ impl Meta {
     }
 }
 
-/// Until a record expires, the second that has begun counted; `None` for never.
+/// Returns the seconds until a record expires, rounded up, or `None` if it never expires.
 pub fn seconds_left(expires_at_ms: Option<u64>, now_ms: u64) -> Option<u64> {
     expires_at_ms.map(|at_ms| at_ms.saturating_sub(now_ms).div_ceil(1000))
 }

@@ -1,4 +1,4 @@
-//! Meta commands in front of a real tablet, against what memcached 1.6.18 was seen to answer.
+//! Tests the meta commands on a real tablet against replies recorded from memcached 1.6.18.
 
 use crate::tests::check;
 
@@ -11,22 +11,22 @@ fn every_answer_is_the_one_of_memcached() {
 
 #[test]
 fn where_we_differ_from_memcached_it_is_on_purpose() {
-    // Whether a count changes the record in place, and so leaves its use, goes by its digits there.
+    // In memcached, a counter keeps its access state only if the new number fits in place.
     check(
         b"ms a 1\r\n9\r\nmg a\r\nma a\r\nmg a h\r\nma b N0\r\nma b\r\nmg b h\r\n",
         b"HD\r\nHD\r\nHD\r\nHD h1\r\nHD\r\nHD\r\nHD h0\r\n",
     );
-    // memcached tells what the life was before T and N when t stands before them, and R goes by it.
+    // If `t` or `R` precedes `T` or `N`, memcached uses the old time to live for them.
     check(
         b"ms a 2 T100\r\nhi\r\nmg a T200 t\r\nmg a t T300\r\nmg a T0 t\r\n",
         b"HD\r\nHD t200\r\nHD t300\r\nHD t-1\r\n",
     );
     check(b"mg a t N30\r\nms a 2 T100\r\nhi\r\nmg a R30 T10\r\n", b"HD t30 W\r\nHD\r\nHD W\r\n");
-    // memcached forgets the T of a count that has more digits than the number before.
+    // memcached ignores the `T` of an increment whose result has more digits.
     check(b"ms a 1\r\n9\r\nma a T100 t v\r\nmg a t\r\n", b"HD\r\nVA 2 t100\r\n10\r\nHD t100\r\n");
     // memcached remembers that a key was sent as base64.
     check(b"ms YWJj 2 b\r\nhi\r\nmg abc k v\r\n", b"HD\r\nVA 2 kabc\r\nhi\r\n");
-    // memcached tells cls, too, and a size with its own header; its exp has the wrong sign.
+    // memcached also reports `cls` and includes its header in the size. Its `exp` has the wrong sign.
     check(
         b"ms a 2 T100\r\nhi\r\nme a\r\nms YWJj 2 b\r\nhi\r\nme YWJj b\r\nme\r\nme a b\r\n",
         b"HD\r\nME a exp=100 la=0 cas=1 fetch=no size=2\r\nHD\r\nME YWJj exp=-1 la=0 cas=2 fetch=no size=2\r\n\
@@ -46,7 +46,7 @@ fn a_data_block_of_a_refused_ms_is_never_carried_out() {
     check(b"ms a 9 Z\r\nflush_all\r\nmn\r\n", b"CLIENT_ERROR invalid flag\r\nMN\r\n");
 }
 
-/// Sent to memcached 1.6.18, each on a new server, and what came back.
+/// Requests and their replies, each recorded from a fresh memcached 1.6.18.
 const SEEN: &[(&[u8], &[u8])] = &[
     (b"mg a\r\n", b"EN\r\n"),
     (b"mg a v\r\n", b"EN\r\n"),

@@ -1,4 +1,4 @@
-//! The commands of each ACL category, collected from the command table.
+//! Collects the commands of each ACL category from the command table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -7,12 +7,13 @@ use crate::command::{CATEGORIES, rows};
 
 pub type Names = BTreeSet<&'static str>;
 
-/// The command of a subcommand.
+/// Returns the name without its subcommand, such as `client` for `client|id`.
 pub fn command_of(name: &str) -> &str {
     name.split('|').next().unwrap_or(name)
 }
 
-/// The commands and subcommands of a category, or of `all`.
+/// Returns the commands and subcommands in a category, which may be `all`. Returns `None` for an unknown
+/// category.
 pub fn commands_in(category: &str) -> Option<&'static Names> {
     static ALL: LazyLock<BTreeMap<&str, Names>> = LazyLock::new(|| {
         let mut all: BTreeMap<&str, Names> = CATEGORIES.split(' ').map(|name| (name, Names::new())).collect();

@@ -1,6 +1,6 @@
-//! Users and their rights, in the rules of Redis 7.0's `ACL SETUSER`.
+//! Implements users and their permissions, with the rule syntax of `ACL SETUSER` in Redis 7.0.
 //!
-//! *Invariant:* the text of a user, read again, is the same user. That text is what the cluster keeps.
+//! *Invariant:* parsing the text form of a user gives the same user. The cluster stores users in that form.
 
 mod categories;
 mod selector;
@@ -18,17 +18,18 @@ use selector::Selector;
 pub use crate::command::CATEGORIES;
 use crate::command::{Request, whole_name};
 
-/// The user of the pair's own password, who may do everything.
+/// The user that logs in with the pair's own password. It has all permissions.
 pub const DEFAULT: &str = "default";
-/// What needs neither a password nor a right.
+/// The commands that need neither a login nor a permission.
 pub const ALWAYS_ALLOWED: [&str; 4] = ["auth", "hello", "quit", "reset"];
-/// Of a user's rules: every command is held against them, and every script carries them.
+/// The maximum size of a user's rules. Every command is checked against them, and every script call carries
+/// them.
 const RULES_MAX_BYTES: usize = 16 * 1024;
 const NAME_MAX_BYTES: usize = 256;
 const BAD_HASH: &str =
     "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
 
-/// A new one is off, and may do nothing.
+/// An ACL user. A new user is disabled and has no permissions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct User {
     is_on: bool,
@@ -38,7 +39,7 @@ pub struct User {
     further: Vec<Selector>,
 }
 
-/// The name of a user that can be made or removed.
+/// Validates the name of a user that is to be created, changed or removed. The name `default` is refused.
 pub fn user_name(name: &[u8]) -> Result<&str, String> {
     match std::str::from_utf8(name) {
         Ok(DEFAULT) => {
@@ -53,17 +54,17 @@ pub fn user_name(name: &[u8]) -> Result<&str, String> {
 }
 
 impl User {
-    /// From its text. What this release cannot read gives no rights.
+    /// Parses the stored text form. A text that this release cannot parse gives a user without permissions.
     pub fn of_text(text: &str) -> User {
         User::default().with(text.split(' ')).unwrap_or_default()
     }
 
-    /// The user `default` of a pair. The digest of its password is not told.
+    /// Returns the user `default` of a pair. It does not include the hash of the pair's password.
     pub fn of_pair(has_password: bool) -> User {
         User { needs_no_password: !has_password, ..User::of_text("on ~* &* +@all") }
     }
 
-    /// The same after these rules.
+    /// Applies `ACL SETUSER` rules in order, and returns the changed user.
     pub fn with<'r>(mut self, rules: impl IntoIterator<Item = &'r str>) -> Result<User, String> {
         let too_long = || format!("the rules of a user have at most {RULES_MAX_BYTES} bytes");
         let rules: Vec<&str> = rules.into_iter().collect();
@@ -90,7 +91,7 @@ impl User {
             how @ ("nopass" | "resetpass") => {
                 (self.needs_no_password, self.passwords) = (how == "nopass", Vec::new())
             }
-            // Every payload is checked here.
+            // The sanitize rules have no effect, because dkc validates every `RESTORE` payload.
             "" | "sanitize-payload" | "skip-sanitize-payload" => {}
             "clearselectors" => self.further.clear(),
             "reset" => *self = User::default(),
@@ -128,7 +129,7 @@ impl User {
         Ok(())
     }
 
-    /// Whether it may log in so.
+    /// Returns whether the user may log in with this password.
     pub fn admits(&self, password: &[u8]) -> bool {
         self.is_on && (self.needs_no_password || self.passwords.iter().any(|known| known.is_of(password)))
     }
@@ -137,7 +138,8 @@ impl User {
         std::iter::once(&self.root).chain(&self.further)
     }
 
-    /// One selector has to allow all of a command.
+    /// Checks whether the user may run a command. A single selector must allow the command with all its keys
+    /// and channels.
     pub fn check(&self, words: &[Bytes], request: &Request) -> Result<(), Denied> {
         let name = whole_name(words);
         if ALWAYS_ALLOWED.contains(&name) {
@@ -148,17 +150,17 @@ impl User {
         denials.into_iter().flatten().max().map_or(Ok(()), Err)
     }
 
-    /// Whether a subscription may go on.
+    /// Returns whether the user may be subscribed to this topic.
     pub fn may_hear(&self, topic: &Topic) -> bool {
         self.selectors().any(|selector| selector.allows_channel(topic.kind, &topic.name))
     }
 
-    /// Its rules without its passwords.
+    /// Returns the user's rules for commands, keys and channels, without flags and passwords.
     pub fn rights(&self) -> String {
         self.further.iter().fold(self.root.text(), |all, selector| all + " (" + &selector.text() + ")")
     }
 
-    /// `on` or `off`, and perhaps `nopass`.
+    /// Returns `on` or `off`, followed by `nopass` if that is set.
     pub fn flags(&self) -> Vec<&'static str> {
         [if self.is_on { "on" } else { "off" }]
             .into_iter()
@@ -166,7 +168,7 @@ impl User {
             .collect()
     }
 
-    /// The answer of `ACL GETUSER`.
+    /// Returns the reply to `ACL GETUSER`.
     pub fn described(&self) -> Value {
         let rights = |of: &Selector| {
             [("commands", of.commands_text()), ("keys", of.keys_text()), ("channels", of.channels_text())]

@@ -1,4 +1,5 @@
-//! One set of rights: commands, keys and channels. A user has one or more.
+//! Implements a selector, which is one set of permissions for commands, keys and channels. A user has one or
+//! more selectors.
 
 use bytes::Bytes;
 use dkc_kv::channels::TopicKind;
@@ -11,19 +12,20 @@ use crate::command::{Request, key_uses};
 const SYNTAX: &str = "Syntax error";
 const UNKNOWN: &str = "Unknown command or category name in ACL";
 
-/// What a command lacks the right to; the later ones say more.
+/// The permission that a command lacks. Later variants are more specific, and are preferred if several
+/// selectors deny a command.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
-    /// With its subcommand.
+    /// The command is not allowed. The name includes the subcommand.
     Command(&'static str),
-    /// The first such key.
+    /// The first key that is not allowed.
     Key(Bytes),
-    /// The first such channel.
+    /// The first channel that is not allowed.
     Channel(Bytes),
 }
 
 impl Denied {
-    /// `command`, `key` or `channel`, and which.
+    /// Returns the kind (`command`, `key` or `channel`) and the name of the denied object.
     pub fn what(&self) -> (&'static str, String) {
         match self {
             Denied::Command(name) => ("command", (*name).to_owned()),
@@ -32,7 +34,7 @@ impl Denied {
         }
     }
 
-    /// What its client is told.
+    /// Returns the error message for the client.
     pub fn words(&self) -> String {
         match self.what() {
             ("command", name) => format!("NOPERM this user has no permissions to run the '{name}' command"),
@@ -52,7 +54,8 @@ struct KeyPattern {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selector {
-    /// As they were given since `-@all`, so that a category has what later releases add to it.
+    /// The command rules since the last `-@all`, as they were given. Categories are not expanded here, so
+    /// that they include the commands that later releases add.
     command_rules: Vec<String>,
     commands: Names,
     /// Commands that are allowed with this first argument, as in `+select|1`.
@@ -138,7 +141,7 @@ impl Selector {
                 self.first_arguments
                     .extend(named(command).first().map(|command| (*command, argument.to_owned())))
             }
-            // Rules that come from a Redis name commands that do not exist here.
+            // Rules that were copied from Redis may name commands that dkc does not have.
             _ if ABSENT.split(' ').any(|absent| absent == name || absent == command_of(name)) => {}
             _ => return Err(UNKNOWN.into()),
         }
@@ -173,14 +176,15 @@ impl Selector {
         self.channels.iter().map(|glob| format!("&{glob}")).collect::<Vec<_>>().join(" ")
     }
 
-    /// The rules that make it.
+    /// Returns the rules that recreate this selector.
     pub fn text(&self) -> String {
         let reset = if self.channels == ["*"] { "" } else { "resetchannels" };
         let parts = [&self.keys_text(), reset, &self.channels_text(), &self.commands_text()];
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
     }
 
-    /// A pattern has to be one of the rules itself.
+    /// Returns whether a channel is allowed. As in Redis, a pattern subscription must equal one of the rules,
+    /// unless all channels are allowed.
     pub fn allows_channel(&self, kind: TopicKind, name: &[u8]) -> bool {
         self.channels.iter().map(String::as_bytes).any(|glob| {
             if kind == TopicKind::Pattern { glob == b"*" || glob == name } else { matches(glob, name) }
@@ -220,6 +224,7 @@ impl Selector {
     }
 }
 
+/// Redis commands that dkc does not have. Rules that name them are accepted and have no effect.
 const ABSENT: &str = "acl|load asking bgrewriteaof bgsave cluster config|rewrite debug failover lolwut \
     memory|doctor memory|purge memory|stats migrate module pfdebug pfselftest psync readonly readwrite \
     replconf replicaof save script|debug shutdown slaveof sync";

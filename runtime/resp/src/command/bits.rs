@@ -1,4 +1,4 @@
-//! Commands on the bits of strings.
+//! Defines and parses the bitmap commands.
 
 use bytes::Bytes;
 use dkc_kv::number::parse_exact;
@@ -24,7 +24,7 @@ pub const ROWS: &[CommandInfo] = &group("bitmap", [
     row("setbit", 4, Grows, Constant, Basic, one(READ_UPDATE), BITMAP | SLOW, set_bit),
 ]);
 
-/// Bits are addressed up to here, as in Redis.
+/// The largest bit offset, as in Redis.
 const BIT_OFFSET_MAX: i64 = (1 << 32) - 1;
 
 fn set_bit(words: &mut Words<'_>) -> Parse {
@@ -74,7 +74,8 @@ fn overflow_of(words: &mut Words<'_>) -> Result<Overflow, Refused> {
     found.ok_or("ERR Invalid OVERFLOW type specified".into())
 }
 
-/// A type such as `u8` and an offset: in bits, or with `#` in numbers of that type.
+/// Parses a type such as `u8` and an offset. The offset is in bits, or in multiples of the type's width if it
+/// starts with `#`.
 fn bit_field(words: &mut Words<'_>) -> Result<BitField, Refused> {
     let (kind, place) = (words.next()?, words.next()?);
     let is_signed = kind.first() == Some(&b'i');
@@ -102,7 +103,7 @@ fn bit(word: &Bytes, otherwise: &'static str) -> Result<bool, Refused> {
     }
 }
 
-/// `BYTE`, `BIT` or nothing: true for bits.
+/// Parses an optional final `BYTE` or `BIT`. Returns true for `BIT`.
 fn unit(words: &mut Words<'_>) -> Result<bool, Refused> {
     let in_bits = words.takes("bit");
     if !in_bits {

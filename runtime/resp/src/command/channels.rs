@@ -1,4 +1,4 @@
-//! Publish and subscribe.
+//! Defines and parses the publish/subscribe commands.
 
 use bytes::Bytes;
 use dkc_kv::channels;
@@ -60,16 +60,16 @@ const QUESTIONS: &[Subcommand] = &[
     help("pubsub|help", SLOW),
 ];
 
-/// A change of what a connection is subscribed to.
+/// A change of a connection's subscriptions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subscription {
-    /// The command, which its confirmations repeat.
+    /// The name of the command, which each confirmation repeats.
     pub verb: &'static str,
-    /// What the names are.
+    /// Whether the names are channels, shard channels or patterns.
     pub kind: TopicKind,
-    /// None: all of that kind end.
+    /// The channels or patterns. An empty list unsubscribes from all topics of this kind.
     pub names: Vec<Bytes>,
-    /// Otherwise they begin.
+    /// Whether to unsubscribe instead of subscribe.
     pub is_ending: bool,
 }
 

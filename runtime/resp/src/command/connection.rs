@@ -1,4 +1,4 @@
-//! Commands about the connection and its transaction.
+//! Defines and parses the connection and transaction commands.
 
 use bytes::Bytes;
 use dkc_kv::Value;
@@ -105,27 +105,27 @@ const CLIENT: &[Subcommand] = &[
     help("client|help", CONNECTION | SLOW),
 ];
 
-/// A command whose answer only the slave knows.
+/// A command that the slave answers from its own state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionCommand {
-    /// In small letters, with its subcommand if it has one: `client|id`.
+    /// The name in lower case, including any subcommand, such as `client|id`.
     pub name: &'static str,
-    /// Behind the name.
+    /// The arguments that follow the name.
     pub words: Vec<Bytes>,
 }
 
-/// Which commands of a connection are answered.
+/// The mode of `CLIENT REPLY`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Replies {
-    /// All from here on, this one included.
+    /// Replies to all commands, including this one.
     On,
-    /// None until `On`.
+    /// Replies to no command until the mode is `On` again.
     Off,
-    /// All but this one and the next.
+    /// Skips the replies to this command and the next.
     Skip,
 }
 
-/// The parser of a command that the slave answers from its own state. The slave checks the arguments.
+/// Parses a command that the slave answers from its own state. The slave checks the arguments.
 pub fn for_slave(words: &mut Words<'_>) -> Parse {
     Ok(Request::Connection(ConnectionCommand { name: words.name, words: words.rest() }))
 }
@@ -144,7 +144,8 @@ fn replies(words: &mut Words<'_>) -> Parse {
     found.map(|(_, replies)| Request::Replies(replies)).ok_or(SYNTAX)
 }
 
-/// No client is evicted, and reads do not count for `OBJECT IDLETIME`.
+/// Accepts `CLIENT NO-EVICT` and `CLIENT NO-TOUCH` without effect. dkc never evicts clients, and reads never
+/// count for `OBJECT IDLETIME`.
 fn ignored_switch(words: &mut Words<'_>) -> Parse {
     words.takes_any(&["on", "off"]).map(|_| Request::Known(Value::OKAY)).ok_or(SYNTAX)
 }

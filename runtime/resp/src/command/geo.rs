@@ -1,4 +1,4 @@
-//! Commands on places.
+//! Defines and parses the geospatial commands.
 
 use dkc_kv::Score;
 use dkc_kv::geo::Point;
@@ -90,7 +90,7 @@ fn unit_m(words: &mut Words<'_>) -> Result<f64, Refused> {
     Ok(unit.ok_or("ERR unsupported unit provided. please use M, KM, FT, MI")?.1)
 }
 
-/// With the metres of its unit.
+/// Parses the size and unit of a search area. Returns the shape and the length of the unit in metres.
 fn shape(words: &mut Words<'_>, is_box: bool) -> Result<(Shape, f64), Refused> {
     let mut length = |name| words.float().map_err(|_| format!("ERR need numeric {name}"));
     let (first, second) =

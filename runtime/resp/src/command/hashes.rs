@@ -1,4 +1,4 @@
-//! Commands on hashes.
+//! Defines and parses the hash commands.
 
 use bytes::Bytes;
 use dkc_kv::Expiry;
@@ -58,7 +58,7 @@ pub const ROWS: &[CommandInfo] = &group("hash", [
     row("hvals", 2, Reads, Linear, Basic, one(READ), HASH | SLOW, |words| on(words.next()?, Values)),
 ]);
 
-/// Redis keeps the time of a field in 46 bits.
+/// The largest expiry of a field. Redis stores it in 46 bits.
 const FIELD_TIME_MAX_MS: u64 = (1 << 46) - 1;
 
 fn expire(words: &mut Words<'_>, unit_ms: u64, expiry: fn(u64) -> Expiry) -> Parse {
@@ -103,7 +103,8 @@ fn random(words: &mut Words<'_>) -> Parse {
     on(key, Random { count, with_values, seed: words.seed })
 }
 
-/// How many are drawn by chance, and whether with what belongs to them.
+/// Parses the optional count of a command that returns random elements, and the option `with` that may follow
+/// it, such as `WITHVALUES`.
 pub fn drawn(words: &mut Words<'_>, with: &str) -> Result<(Option<i64>, bool), Refused> {
     if words.left() == 0 {
         return Ok((None, false));

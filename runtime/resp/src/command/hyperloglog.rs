@@ -1,4 +1,4 @@
-//! Commands on HyperLogLogs.
+//! Defines and parses the HyperLogLog commands.
 
 use dkc_kv::operation::HyperLogLogAct::*;
 

@@ -1,5 +1,5 @@
-//! The keys of a request and what it does with each, in the flags of `COMMAND GETKEYSANDFLAGS`. ACL key
-//! patterns are checked against them.
+//! Lists the keys of a request with their access flags, as `COMMAND GETKEYSANDFLAGS` reports them. ACL key
+//! patterns are checked against this list.
 
 use bytes::Bytes;
 use dkc_kv::operation::{Act, GeoAct, SetAnswer, SortedSetAct, StringAct};
@@ -7,14 +7,15 @@ use dkc_kv::operation::{Act, GeoAct, SetAnswer, SortedSetAct, StringAct};
 use super::row::{READ, READ_UPDATE};
 use super::{Request, find_whole};
 
-/// Lists a key as often as the command names it. `name` includes the subcommand.
+/// Returns the keys of a request with their flags. A key appears as often as the command names it. `name`
+/// includes the subcommand.
 pub fn key_uses<'r>(name: &str, request: &'r Request) -> Vec<(&'r Bytes, &'static str)> {
     let act = request.operation().map(|operation| &operation.act);
     let keys: Vec<&Bytes> = match (request, request.operation()) {
         (Request::Watch { keys }, _) => keys.iter().collect(),
         (Request::Script { script, .. }, _) => script.keys.iter().collect(),
         (_, Some(operation)) if !matches!(act, Some(Act::Publish(_))) => {
-            // The first source is the operation's key, too.
+            // The operation's key is also its first source, and must be listed only once.
             let is_twice = matches!(act, Some(Act::SortedSet(SortedSetAct::Merged { .. })));
             operation.keys().skip(usize::from(is_twice)).collect()
         }

@@ -1,4 +1,4 @@
-//! Commands on keys, whatever they hold.
+//! Defines and parses the commands that work on keys of any type.
 
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, ExpireCondition, KeyAct, Sort};
@@ -140,7 +140,7 @@ fn expire(words: &mut Words<'_>, unit_ms: i64, is_absolute: bool) -> Parse {
     on(key, KeyAct::Expire { expiry, condition })
 }
 
-/// `IDLETIME` and `FREQ` are looked at and forgotten: nothing here goes by them.
+/// Parses `RESTORE`. `IDLETIME` and `FREQ` are validated and then ignored, because dkc does not store them.
 fn restore(words: &mut Words<'_>) -> Result<KeyAct, Refused> {
     let (time, payload) = (words.next()?, words.next()?);
     let (mut replaces, mut is_absolute) = (false, false);

@@ -1,4 +1,4 @@
-//! Commands on lists.
+//! Defines and parses the list commands.
 
 use bytes::Bytes;
 use dkc_kv::decimal::parse_float;
@@ -114,7 +114,7 @@ fn position(words: &mut Words<'_>) -> Result<ListAct, Refused> {
     Ok(ListAct::Position { element, rank, count, look_at_max })
 }
 
-/// 0: no timeout.
+/// Parses a timeout in seconds into milliseconds. 0 means no timeout and gives `None`.
 pub fn timeout_ms(words: &mut Words<'_>) -> Result<Option<u64>, Refused> {
     let seconds = parse_float(&words.next()?).ok_or("ERR timeout is not a float or out of range")?;
     if seconds < 0.0 {
@@ -126,7 +126,7 @@ pub fn timeout_ms(words: &mut Words<'_>) -> Result<Option<u64>, Refused> {
     Ok((seconds > 0.0).then_some((seconds * 1000.0).ceil() as u64))
 }
 
-/// The first key, the other keys, and the timeout that follows them.
+/// Parses the first key, the other keys and the timeout that follows them.
 pub fn keys_and_timeout(words: &mut Words<'_>) -> Result<(Bytes, Vec<Bytes>, Option<u64>), Refused> {
     let key = words.next()?;
     let others = (1..words.left()).map(|_| words.next()).collect::<Result<_, _>>()?;
@@ -151,7 +151,7 @@ fn pop_first(words: &mut Words<'_>) -> Result<Operation, Refused> {
     Ok(operation(key, ListAct::PopFirst { others: keys, end, count }))
 }
 
-/// `COUNT n` or nothing, and then the end.
+/// Parses an optional `COUNT n` at the end of the command. The default is 1.
 pub fn count(words: &mut Words<'_>) -> Result<u64, Refused> {
     let mut count = 1;
     if words.left() > 0 {

@@ -1,7 +1,7 @@
-//! Words to operations. A command that cannot be understood is refused here, in Redis's words, before it goes
-//! anywhere.
+//! Translates the words of a command into a [`Request`]. An invalid command is refused here with Redis's
+//! error message, and never reaches a server.
 //!
-//! Each command is one row (`row`) in the file of its group, and `table` collects the rows.
+//! Each command is one row (see `row.rs`) in the file of its group. `table.rs` collects the rows.
 
 mod bits;
 mod channels;
@@ -42,40 +42,40 @@ pub use server::time;
 pub use table::{COMMANDS, find, find_whole, rows};
 use words::Words;
 
-/// `COUNT` of a `SCAN` without one.
+/// The `COUNT` of a scan that does not specify one.
 pub const SCAN_COUNT_DEFAULT: u32 = 10;
-/// Longest name of a command that is looked up.
+/// The maximum length of a command name. Longer names are unknown without a lookup.
 const NAME_MAX_BYTES: usize = 32;
-/// How much of unknown words an error repeats.
+/// The maximum number of bytes of the name, and of the arguments, that an "unknown command" error repeats.
 const TOLD_MAX_BYTES: usize = 128;
 
-/// The error that the application gets.
+/// The error message for an invalid command.
 pub type Refused = Cow<'static, str>;
 
 /// The result of a command's parser.
 type Parse = Result<Request, Refused>;
 
-/// What a command asks for.
+/// A parsed command, which says what the slave has to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// Carried out by the tablet of its key.
+    /// An operation that the tablet of its key executes.
     Operation(Operation),
-    /// Tried until there is an element or time is up.
+    /// An operation that is retried until it finds data or times out.
     Blocking(Blocking),
-    /// A scan of a collection, of which only matching names are returned.
+    /// A scan of a collection, whose reply is then filtered with [`matching`].
     Matching {
-        /// A scan of a hash, set or sorted set.
+        /// The scan of a hash, set or sorted set.
         operation: Operation,
         /// The glob that names must match.
         pattern: Bytes,
-        /// Names and values come in turn; both go or stay together.
+        /// Whether each name is followed by a value, which is kept or dropped with it.
         in_pairs: bool,
     },
-    /// The answer is known without asking anybody.
+    /// A command whose reply is already known, such as `PING`.
     Known(Value),
-    /// `SCAN`: over every tablet of the namespace.
+    /// `SCAN`, which iterates over all tablets of the namespace.
     Scan(Scan),
-    /// `KEYS`: over every tablet of the namespace.
+    /// `KEYS`, which reads all tablets of the namespace.
     Keys {
         /// The glob that keys must match.
         pattern: Bytes,
@@ -84,44 +84,45 @@ pub enum Request {
     RandomKey,
     /// `DBSIZE`
     Count,
-    /// `FLUSHDB` and `FLUSHALL`: the listener's namespace alone.
+    /// `FLUSHDB` and `FLUSHALL`. Both empty only one namespace.
     Flush,
-    /// The connection queues commands from here on.
+    /// `MULTI`. The connection starts to queue commands.
     Multi,
-    /// What was queued becomes one log entry.
+    /// `EXEC`. The queued commands run atomically, in at most one log entry.
     Exec,
-    /// What was queued is forgotten.
+    /// `DISCARD`. The queued commands are dropped.
     Discard,
-    /// The next `EXEC` is carried out only if these have not changed.
+    /// `WATCH`. The next `EXEC` runs only if the keys have not changed.
     Watch {
-        /// Any slots; `EXEC` then needs them to share one.
+        /// The keys to watch. Any slots are accepted here, but `EXEC` requires a single slot.
         keys: Vec<Bytes>,
     },
-    /// Forgets every watched key.
+    /// `UNWATCH`. The connection forgets all watched keys.
     Unwatch,
-    /// The connection is closed after the answer.
+    /// `QUIT`. The connection is closed after the reply.
     Quit,
-    /// The connection is as if it were new.
+    /// `RESET`. The connection returns to its initial state.
     Reset,
     /// `CLIENT REPLY`
     Replies(Replies),
-    /// Answered by the slave from what it knows of the connection and of itself.
+    /// A command that the slave answers from the state of the connection or its own state.
     Connection(ConnectionCommand),
-    /// `EVAL` and its like. The slave fills in the digest, or the source.
+    /// `EVAL`, `FCALL` and their variants. The slave fills in the missing digest or source.
     Script {
-        /// As far as the command says it.
+        /// The parts of the call that the command provides.
         script: Box<Script>,
-        /// `EVALSHA`
+        /// Whether the command names the script by its digest (`EVALSHA`).
         is_by_digest: bool,
     },
-    /// `SUBSCRIBE`, `UNSUBSCRIBE` and their like.
+    /// `SUBSCRIBE`, `UNSUBSCRIBE` and their variants.
     Subscription(Subscription),
     /// `PUBSUB`
     Channels(Question),
 }
 
 impl Request {
-    /// A command on all keys as one operation, which it can be in a namespace with a tag.
+    /// Converts a command on all keys into a single operation. The result is valid only in a one-slot
+    /// namespace.
     pub fn on_namespace(&self) -> Option<Operation> {
         let act = match self {
             Request::Flush => NamespaceAct::Flush,
@@ -139,7 +140,7 @@ impl Request {
         Some(operation(Bytes::new(), Act::Namespace(act)))
     }
 
-    /// What it does with keys, unless it is a script.
+    /// Returns the operation that the request sends to a tablet, if it has one. A script has none.
     pub fn operation(&self) -> Option<&Operation> {
         match self {
             Request::Operation(operation)
@@ -149,7 +150,7 @@ impl Request {
         }
     }
 
-    /// Whether it may change data or publish.
+    /// Returns whether the request may change data or publish a message.
     pub fn is_write(&self) -> bool {
         match self {
             Request::Flush => true,
@@ -159,31 +160,32 @@ impl Request {
     }
 }
 
-/// A pop that waits for an element.
+/// A blocking command, such as `BLPOP` or `XREAD BLOCK`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blocking {
-    /// A pop: answers nil or nothing while the keys are empty.
+    /// One non-blocking attempt. It returns nil or an empty reply while the keys have no data.
     pub operation: Operation,
-    /// `None`: no timeout.
+    /// The timeout, or `None` to wait indefinitely.
     pub timeout_ms: Option<u64>,
-    /// What is said when there was none.
+    /// The reply if the wait ends without data.
     pub nothing: Value,
 }
 
-/// One page of `SCAN`.
+/// The request for one page of `SCAN`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scan {
-    /// As the page before answered; 0 begins.
+    /// The cursor from the previous page, or 0 to start.
     pub cursor: u64,
-    /// `MATCH`: keys that do not match are left out, so that a page may be empty.
+    /// The `MATCH` pattern. It filters the keys after they are read, so a page may be empty.
     pub pattern: Option<Bytes>,
-    /// `COUNT`: keys looked at, not keys answered.
+    /// `COUNT`, which is the number of keys to examine rather than to return.
     pub count: u32,
-    /// Only keys that hold this.
+    /// The data type that keys must have (`TYPE`), in lower case.
     pub kind: Option<Bytes>,
 }
 
-/// What a command asks for. `seed` decides what is drawn by chance.
+/// Parses the words of a command, or returns Redis's error message. `seed` determines the result of commands
+/// that choose random elements.
 pub fn request(words: &[Bytes], seed: u64) -> Result<Request, Refused> {
     let Some(name) = words.first() else { return Err("ERR unknown command".into()) };
     let Some(command) = named(name) else {
@@ -195,12 +197,13 @@ pub fn request(words: &[Bytes], seed: u64) -> Result<Request, Refused> {
     understand(command, words, seed)
 }
 
-/// The seed of the next command, without a system call.
+/// Derives the seed for the next command, without a system call.
 pub fn next_seed(seed: u64) -> u64 {
     xxhash_rust::xxh3::xxh3_64(&seed.to_be_bytes())
 }
 
-/// `request` for a call of a script, where Redis has other words for two mistakes.
+/// Like [`request`], but for a command that a script calls. Redis uses different messages there for an
+/// unknown command and a wrong number of arguments.
 pub fn request_of_script(words: &[Bytes], seed: u64) -> Result<Request, Refused> {
     let command = words.first().and_then(named).ok_or("ERR Unknown Redis command called from script")?;
     if !has_arity(command.arity, words) {
@@ -209,7 +212,7 @@ pub fn request_of_script(words: &[Bytes], seed: u64) -> Result<Request, Refused>
     understand(command, words, seed)
 }
 
-/// The command of that name, in any case.
+/// Looks up a command by its name, ignoring case.
 pub fn named(name: &Bytes) -> Option<&'static CommandInfo> {
     let mut lower = [0; NAME_MAX_BYTES];
     let lower = lower.get_mut(..name.len())?;
@@ -218,13 +221,13 @@ pub fn named(name: &Bytes) -> Option<&'static CommandInfo> {
     std::str::from_utf8(lower).ok().and_then(find)
 }
 
-/// The name of a command that was understood, with its subcommand: `client|id`.
+/// Returns the name of a valid command including its subcommand, such as `client|id`.
 pub fn whole_name(words: &[Bytes]) -> &'static str {
     let Some(command) = words.first().and_then(named) else { return "" };
     words.get(1).and_then(|word| command.subcommand(word)).unwrap_or(command).name
 }
 
-/// The answer to `Request::Matching`, from that of its operation.
+/// Filters the reply to the operation of a [`Request::Matching`] by its pattern.
 pub fn matching(mut page: Value, pattern: &[u8], in_pairs: bool) -> Value {
     if let Value::Array(parts) = &mut page
         && let Some(Value::Array(elements)) = parts.get_mut(1)
@@ -236,7 +239,7 @@ pub fn matching(mut page: Value, pattern: &[u8], in_pairs: bool) -> Value {
     page
 }
 
-/// `arity` as in the table of commands.
+/// Checks the number of words against [`CommandInfo::arity`].
 fn has_arity(arity: i32, words: &[Bytes]) -> bool {
     match arity {
         exact @ 0.. => words.len() == exact as usize,
@@ -281,12 +284,12 @@ fn operation(key: Bytes, act: impl Into<Act>) -> Operation {
     Operation { key, act: act.into() }
 }
 
-/// The request for one act on a key.
+/// Returns the request for one action on a key.
 fn on(key: Bytes, act: impl Into<Act>) -> Parse {
     Ok(Request::Operation(operation(key, act)))
 }
 
-/// The request for an operation that waits for data.
+/// Returns the request for an operation that waits for data.
 fn blocking(operation: Operation, timeout_ms: Option<u64>) -> Parse {
     Ok(Request::Blocking(Blocking { operation, timeout_ms, nothing: Value::NilArray }))
 }

@@ -1,4 +1,4 @@
-//! The ranges of sorted sets: by rank, by score and by member.
+//! Parses the ranges of sorted sets, which select by rank, by score or by member.
 
 use bytes::Bytes;
 use dkc_kv::decimal::parse_float;
@@ -7,7 +7,7 @@ use dkc_kv::operation::{LexBound, Part, ScoreBound, Which};
 use super::words::Words;
 use super::{Refused, SYNTAX, score};
 
-/// What the two bounds of a range are.
+/// The meaning of the two bounds of a range.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum By {
     Rank,
@@ -75,7 +75,7 @@ pub fn range(words: &mut Words<'_>, form: Form) -> Result<Range, Refused> {
         (_, true) => lex(&mut bounds, is_reverse)?,
         _ => Which::Ranks(bounds.span()?),
     };
-    // A negative offset leads to nothing, a negative count to everything.
+    // A negative offset selects nothing, and a negative count means no limit.
     let (offset, count) = limit.unwrap_or((0, -1));
     let part = Part { offset: u64::try_from(offset).unwrap_or(u64::MAX), count: u64::try_from(count).ok() };
     Ok(Range { which, is_reverse, part, with_scores })

@@ -1,7 +1,7 @@
-//! The row that defines a Redis command, and the vocabulary of its columns.
+//! Defines the table row that describes a Redis command, and the values of its columns.
 //!
-//! *Invariant:* `row` is the only way to make a row and takes every column as an argument, so a command that
-//! lacks a part does not compile. To add a column, add an argument.
+//! *Invariant:* [`row()`] is the only way to make a row and takes every column as an argument, so a command
+//! that lacks a column does not compile. To add a column, add an argument.
 
 pub use Access::*;
 pub use Complexity::*;
@@ -15,7 +15,7 @@ use super::words::Words;
 /// row describes the form that does the most.
 #[derive(Debug, Clone, Copy)]
 pub struct CommandInfo {
-    /// In lower case. The name of a subcommand includes its command: `client|id`.
+    /// The name in lower case. The name of a subcommand includes its command, as in `client|id`.
     pub name: &'static str,
     /// The number of words, including the name. A negative number is a minimum.
     pub arity: i32,
@@ -28,20 +28,20 @@ pub struct CommandInfo {
     pub group: &'static str,
     /// Whether the command reads, writes or may add data.
     pub access: Access,
-    /// How the work of the command grows in Redis. It must not grow faster here.
+    /// The time complexity of the command in Redis. dkc must not exceed it.
     pub complexity: Complexity,
-    /// Every server must know this feature before the command can run.
+    /// The feature that every server must support before the command can run.
     pub feature: Feature,
-    /// In the order of `HELP`. Most commands have none.
+    /// The subcommands, in the order of `HELP`. Most commands have none.
     pub subcommands: &'static [Subcommand],
     /// The flags of the key that routes the command, and the flags of its other keys.
     pub(super) key_flags: (KeyFlags, KeyFlags),
     categories: Categories,
-    /// Is called after the arity was checked, with the words that follow the name.
+    /// The parser. It is called after the arity was checked, with the words that follow the name.
     pub(super) parser: fn(&mut Words<'_>) -> Parse,
 }
 
-/// Names are unique, and function pointers cannot be compared reliably.
+/// Compares only the names, because they are unique and function pointers cannot be compared reliably.
 impl PartialEq for CommandInfo {
     fn eq(&self, other: &CommandInfo) -> bool {
         self.name == other.name
@@ -53,13 +53,13 @@ impl Eq for CommandInfo {}
 /// A subcommand such as `CLIENT ID`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subcommand {
-    /// Its row. The arity counts both words of the name.
+    /// The row of the subcommand. Its arity counts both words of the name.
     pub command: CommandInfo,
-    /// Its lines in the answer to `HELP`. There are none if Redis 7.0 lacks the subcommand.
+    /// The subcommand's lines in the reply to `HELP`. There are none if Redis 7.0 lacks the subcommand.
     pub help: &'static [&'static str],
 }
 
-/// What a command does with stored data.
+/// The way in which a command accesses stored data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     /// It is in neither of the ACL categories `read` and `write`.
@@ -168,12 +168,12 @@ pub const fn group<const N: usize>(name: &'static str, mut rows: [CommandInfo; N
 }
 
 impl CommandInfo {
-    /// For a command that also works without a subcommand.
+    /// Adds subcommands to a command that also works without one.
     pub(super) const fn with_subcommands(self, subcommands: &'static [Subcommand]) -> CommandInfo {
         CommandInfo { subcommands, ..self }
     }
 
-    /// Its subcommand of that name, in any case.
+    /// Looks up a subcommand by its name, ignoring case.
     pub fn subcommand(&self, word: &[u8]) -> Option<&'static CommandInfo> {
         let mut all = self.subcommands.iter().map(|subcommand| &subcommand.command);
         all.find(|row| {
@@ -181,7 +181,7 @@ impl CommandInfo {
         })
     }
 
-    /// The names of its ACL categories, without `@`.
+    /// Returns the names of the command's ACL categories, without `@`.
     pub fn categories(&self) -> impl Iterator<Item = &'static str> + use<> {
         let bits = self.categories;
         CATEGORIES.split(' ').enumerate().filter(move |(bit, _)| bits & (1 << bit) != 0).map(|(_, name)| name)
@@ -222,7 +222,7 @@ pub const SCRIPTING: Categories = 1 << 20;
 /// them: `access` needs the right to read, and every flag but `RO` needs the right to write.
 pub type KeyFlags = &'static str;
 
-/// Returns facts about the value, but not the value.
+/// The command returns facts about the value, but not the value.
 pub const INSPECT: KeyFlags = "RO";
 pub const READ: KeyFlags = "RO access";
 pub const INSERT: KeyFlags = "RW insert";
@@ -230,16 +230,16 @@ pub const UPDATE: KeyFlags = "RW update";
 pub const DELETE: KeyFlags = "RW delete";
 pub const READ_INSERT: KeyFlags = "RW access insert";
 pub const READ_UPDATE: KeyFlags = "RW access update";
-/// Returns the data that it deletes.
+/// The command returns the data that it deletes.
 pub const TAKE: KeyFlags = "RW access delete";
-/// Writes a whole value if the key is absent.
+/// The command writes a whole value if the key is absent.
 pub const CREATE: KeyFlags = "OW insert";
-/// Writes a whole value.
+/// The command overwrites the whole value.
 pub const REPLACE: KeyFlags = "OW update";
-/// Deletes the whole key.
+/// The command deletes the whole key.
 pub const REMOVE: KeyFlags = "RM delete";
 
-/// Where the keys of a command are, and how it uses them.
+/// The positions of a command's keys, and their access flags.
 pub struct Keys {
     positions: (i32, i32, i32),
     flags: (KeyFlags, KeyFlags),
@@ -247,7 +247,8 @@ pub struct Keys {
 
 pub const NO_KEYS: Keys = at((0, 0, 0), READ, READ);
 
-/// `first` is for the key that routes the command, and `others` is for all other keys.
+/// Describes keys at any positions. `first` has the flags of the key that routes the command, and `others`
+/// has the flags of all other keys.
 pub const fn at(positions: (i32, i32, i32), first: KeyFlags, others: KeyFlags) -> Keys {
     Keys { positions, flags: (first, others) }
 }

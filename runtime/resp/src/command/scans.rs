@@ -1,4 +1,4 @@
-//! The cursors and options of `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`.
+//! Parses the cursors and options of `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`.
 
 use bytes::Bytes;
 use dkc_kv::number::parse_exact;
@@ -7,13 +7,13 @@ use dkc_kv::operation::Act;
 use super::words::Words;
 use super::{NOT_AN_INTEGER, Parse, Refused, Request, SCAN_COUNT_DEFAULT, SYNTAX, Scan, operation};
 
-/// `SCAN`
+/// Parses `SCAN`.
 pub fn of_keys(words: &mut Words<'_>) -> Parse {
     arguments(words, true).map(Request::Scan)
 }
 
-/// A scan of one collection. `act` gets the cursor and the count. `in_pairs` says that a value or a score
-/// follows each name in the answer.
+/// Parses a scan of one collection. `act` builds the action from the cursor and the count. `in_pairs` says
+/// that a value or a score follows each name in the reply.
 pub fn of_collection<A: Into<Act>>(words: &mut Words<'_>, in_pairs: bool, act: fn(u64, u32) -> A) -> Parse {
     let key = words.next()?;
     let Scan { cursor, pattern, count, .. } = arguments(words, false)?;
@@ -24,7 +24,7 @@ pub fn of_collection<A: Into<Act>>(words: &mut Words<'_>, in_pairs: bool, act: f
     })
 }
 
-/// Cursors are decimal numbers.
+/// Parses a cursor, which is a decimal number.
 fn cursor(word: &Bytes) -> Result<u64, Refused> {
     let cursor = std::str::from_utf8(word).ok().and_then(|word| word.parse().ok());
     cursor.ok_or("ERR invalid cursor".into())

@@ -1,4 +1,4 @@
-//! `EVAL` and its like, `SCRIPT` and `FUNCTION`.
+//! Defines and parses the scripting commands: `EVAL`, `FCALL`, their variants, `SCRIPT` and `FUNCTION`.
 
 use dkc_kv::operation::Script;
 

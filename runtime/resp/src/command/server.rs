@@ -1,4 +1,4 @@
-//! Commands about the server. The slave answers most of them from its own state.
+//! Defines and parses the server commands. The slave answers most of them from its own state.
 
 use bytes::Bytes;
 use dkc_kv::Value;
@@ -175,7 +175,7 @@ const MEMORY: &[Subcommand] = &[
     help("memory|help", SLOW),
 ];
 
-/// No command is logged for being slow, and `CONFIG GET` says so.
+/// The subcommands of `SLOWLOG`. The slow log is always empty, and `CONFIG GET` reports it as disabled.
 #[rustfmt::skip]
 const SLOWLOG: &[Subcommand] = &[
     subcommand(
@@ -196,7 +196,7 @@ const SLOWLOG: &[Subcommand] = &[
 const DOCTOR: &str = "Latencies are told by `dkc top` and `dkc metrics`.\n";
 const NO_SWAP: &str = "ERR SWAPDB is not supported: databases lie on different servers";
 
-/// The answer of `TIME`.
+/// Returns the reply to `TIME`.
 pub fn time(now_ms: u64) -> Value {
     Value::texts([(now_ms / 1000).to_string().into(), (now_ms % 1000 * 1000).to_string().into()])
 }
@@ -232,12 +232,12 @@ fn memory_usage(words: &mut Words<'_>) -> Parse {
     on(key, KeyAct::Size)
 }
 
-/// The keys of a whole command. It is understood for that, as if it were to be carried out.
+/// Answers `COMMAND GETKEYS` and `GETKEYSANDFLAGS`. It finds the keys by fully parsing the given command.
 fn keys(words: &mut Words<'_>, with_flags: bool) -> Parse {
     const NONE: Refused = Refused::Borrowed("ERR The command has no key arguments");
     let words = &words.rest();
     let command = named(&words[0]).ok_or("ERR Invalid command specified")?;
-    // Checked first: a `COMMAND GETKEYS` may hold thousands of itself.
+    // Check this before parsing, because `COMMAND GETKEYS` could otherwise recurse thousands of levels deep.
     if matches!(command.group, "connection" | "server" | "pubsub") && command.name != "memory" {
         return Err(NONE);
     }

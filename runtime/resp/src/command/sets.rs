@@ -1,4 +1,4 @@
-//! Commands on sets.
+//! Defines and parses the set commands.
 
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::Combination;
@@ -70,7 +70,7 @@ fn random(words: &mut Words<'_>) -> Parse {
     on(key, Random { count, seed: words.seed })
 }
 
-/// `LIMIT n` or nothing; 0 is none.
+/// Parses an optional `LIMIT n` at the end of the command. 0 means no limit.
 pub fn limit(words: &mut Words<'_>) -> Result<u64, Refused> {
     if words.left() == 0 {
         return Ok(0);

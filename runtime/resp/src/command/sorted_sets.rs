@@ -1,4 +1,4 @@
-//! Commands on sorted sets.
+//! Defines and parses the sorted set commands.
 
 use dkc_kv::decimal::parse_float;
 use dkc_kv::operation::Combination::{Difference, Intersection, Union};

@@ -1,4 +1,4 @@
-//! Commands on strings.
+//! Defines and parses the string commands.
 
 use dkc_kv::Expiry;
 use dkc_kv::operation::StringAct::*;
@@ -98,7 +98,7 @@ fn set(words: &mut Words<'_>) -> Result<StringAct, Refused> {
             expiry = Some(Some((unit_ms, is_absolute, words.next()?)));
         }
     }
-    // Redis looks at the whole line before it looks at the number.
+    // Redis checks the syntax of all options before it validates the expiry.
     let expiry = match expiry {
         None => Some(Expiry::Never),
         Some(None) => None,
@@ -111,7 +111,7 @@ fn set(words: &mut Words<'_>) -> Result<StringAct, Refused> {
     Ok(Set { value, condition, expiry, answer })
 }
 
-/// Unit in milliseconds, and whether it is a time of day.
+/// Parses `EX`, `PX`, `EXAT` or `PXAT`. Returns the unit in milliseconds, and whether the time is absolute.
 fn expiry_option(words: &mut Words<'_>) -> Option<(i64, bool)> {
     let all = [("ex", (1000, false)), ("px", (1, false)), ("exat", (1000, true)), ("pxat", (1, true))];
     all.into_iter().find(|(word, _)| words.takes(word)).map(|(_, option)| option)

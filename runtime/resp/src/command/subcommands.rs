@@ -1,4 +1,4 @@
-//! What commands with subcommands share: `HELP`, and errors in Redis's words.
+//! Provides `HELP` and Redis's error messages for the commands that have subcommands.
 
 use bytes::Bytes;
 use dkc_kv::Value;
@@ -30,13 +30,13 @@ fn help_text(words: &mut Words<'_>) -> Parse {
     )))
 }
 
-/// The error for a subcommand that the command `name` does not have.
+/// Returns the error for a subcommand that the command `name` does not have.
 pub fn unknown(name: &str, word: &[u8]) -> Refused {
     let (name, sub) = (name.to_ascii_uppercase(), String::from_utf8_lossy(word));
     format!("ERR unknown subcommand '{sub}'. Try {name} HELP.").into()
 }
 
-/// The error for arguments that a subcommand does not take.
+/// Returns the error for arguments that a subcommand does not accept.
 pub fn bad_syntax(words: &Words<'_>) -> Refused {
     let (name, sub) = (words.command().to_ascii_uppercase(), String::from_utf8_lossy(&words.all[1]));
     format!("ERR unknown subcommand or wrong number of arguments for '{sub}'. Try {name} HELP.").into()

@@ -1,5 +1,5 @@
-//! The table of all Redis commands. Each row stands beside its parser, in the file of its group. The compiler
-//! joins and sorts the rows, and rejects a name that is defined twice.
+//! Builds the table of all Redis commands. Each row is defined next to its parser, in the file of its group.
+//! The rows are joined and sorted at compile time, where a duplicate name is an error.
 
 use super::row::CommandInfo;
 use super::{
@@ -28,12 +28,12 @@ const GROUPS: &[&[CommandInfo]] = &[
 /// All commands, sorted by name. Subcommands are in the rows of their commands.
 pub const COMMANDS: &[CommandInfo] = &sorted::<{ count() }>();
 
-/// The command of that name, in lower case.
+/// Looks up a command by its lower-case name.
 pub fn find(name: &str) -> Option<&'static CommandInfo> {
     COMMANDS.binary_search_by(|command| command.name.cmp(name)).ok().map(|at| &COMMANDS[at])
 }
 
-/// The command or subcommand of that name, in lower case: `get` or `client|id`.
+/// Looks up a command or subcommand by its lower-case name, such as `get` or `client|id`.
 pub fn find_whole(name: &str) -> Option<&'static CommandInfo> {
     match name.split_once('|') {
         Some((command, subcommand)) => find(command)?.subcommand(subcommand.as_bytes()),
@@ -41,7 +41,7 @@ pub fn find_whole(name: &str) -> Option<&'static CommandInfo> {
     }
 }
 
-/// All commands, each followed by its subcommands.
+/// Returns all commands, each followed by its subcommands.
 pub fn rows() -> impl Iterator<Item = &'static CommandInfo> {
     COMMANDS.iter().flat_map(|command| {
         std::iter::once(command).chain(command.subcommands.iter().map(|subcommand| &subcommand.command))
@@ -57,7 +57,8 @@ const fn count() -> usize {
     count
 }
 
-/// An insertion sort with a binary search, because the standard library cannot sort at compile time.
+/// Joins and sorts the rows by binary insertion sort, because the standard library cannot sort at compile
+/// time.
 const fn sorted<const N: usize>() -> [CommandInfo; N] {
     let (mut all, mut filled, mut group) = ([GROUPS[0][0]; N], 0, 0);
     while group < GROUPS.len() {

@@ -1,5 +1,5 @@
-//! Holds every row of the command table to the requests that its parser produces. The slave's tests compare
-//! the rows with a real Redis.
+//! Checks every row of the command table against the requests that its parser produces. The slave's tests
+//! compare the rows with a real Redis.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ fn examples_of(row: &CommandInfo) -> Vec<(Vec<Bytes>, Request)> {
     all.filter(|words| whole_name(words) == row.name).map(parsed).collect()
 }
 
-/// The act that a request sends to a tablet, if it sends one.
+/// Returns the action that a request sends to a tablet, if it sends one.
 fn act_of(request: &Request) -> Option<Act> {
     match request {
         Request::Script { script, .. } => Some(Act::Script(script.clone())),
@@ -41,7 +41,7 @@ fn declared(access: Access) -> (bool, bool) {
     }
 }
 
-/// The same of an act. A script is judged by the commands that it calls.
+/// Returns whether an action uses the log and may add data. A script is judged by the commands that it calls.
 fn actual(act: &Act) -> (bool, bool) {
     (act.is_write(), !matches!(act, Act::Script(_)) && quota::may_grow(act))
 }

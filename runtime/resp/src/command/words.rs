@@ -1,4 +1,4 @@
-//! The words of one command, taken one after the other.
+//! Provides the cursor with which parsers consume the words of a command.
 
 use bytes::Bytes;
 use dkc_kv::Expiry;
@@ -12,9 +12,10 @@ use super::{NOT_AN_INTEGER, NOT_POSITIVE, Refused, SYNTAX, wrong_number};
 pub const SECONDS: i64 = 1000;
 pub const MILLISECONDS: i64 = 1;
 
+/// A cursor over the words of one command. `at` is the index of the next word.
 pub struct Words<'a> {
-    /// The name in the command's row. It is for messages and for the slave: a parser that serves several rows
-    /// gets their differences as arguments.
+    /// The name in the command's row, for error messages and for the slave. Parsers do not branch on it. A
+    /// parser that serves several rows gets their differences as arguments.
     pub name: &'static str,
     pub all: &'a [Bytes],
     pub at: usize,
@@ -22,7 +23,7 @@ pub struct Words<'a> {
 }
 
 impl Words<'_> {
-    /// The name without its subcommand.
+    /// Returns the name without its subcommand.
     pub fn command(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(command, _)| command)
     }
@@ -37,14 +38,14 @@ impl Words<'_> {
         Ok(word)
     }
 
-    /// All that are left.
+    /// Consumes all remaining words.
     pub fn rest(&mut self) -> Vec<Bytes> {
         let rest = self.all[self.at..].to_vec();
         self.at = self.all.len();
         rest
     }
 
-    /// Likewise, two by two; an odd one is one too many.
+    /// Consumes all remaining words as pairs. An odd number of words is an error.
     pub fn pairs(&mut self) -> Result<Vec<(Bytes, Bytes)>, Refused> {
         let rest = self.rest();
         if !rest.len().is_multiple_of(2) {
@@ -53,14 +54,14 @@ impl Words<'_> {
         Ok(rest.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
     }
 
-    /// The next word if it is this one, whatever its case.
+    /// Consumes the next word if it equals `word`, ignoring case.
     pub fn takes(&mut self, word: &str) -> bool {
         let is_it = self.all.get(self.at).is_some_and(|next| next.eq_ignore_ascii_case(word.as_bytes()));
         self.at += usize::from(is_it);
         is_it
     }
 
-    /// The same for any of these.
+    /// Consumes and returns the next word if it is one of `words`, ignoring case.
     pub fn takes_any(&mut self, words: &[&'static str]) -> Option<&'static str> {
         words.iter().copied().find(|word| self.takes(word))
     }
@@ -69,7 +70,7 @@ impl Words<'_> {
         parse_exact(&self.next()?).ok_or(NOT_AN_INTEGER)
     }
 
-    /// A number of elements.
+    /// Parses a number of elements. Despite the function's name, 0 is allowed.
     pub fn positive(&mut self) -> Result<u64, Refused> {
         let number = parse_exact(&self.next()?).ok_or(NOT_POSITIVE)?;
         u64::try_from(number).map_err(|_| NOT_POSITIVE)
@@ -84,12 +85,12 @@ impl Words<'_> {
         Ok(Span { start: self.integer()?, end: self.integer()? })
     }
 
-    /// Nothing may follow.
+    /// Checks that no words remain.
     pub fn end(&self) -> Result<(), Refused> {
         if self.left() == 0 { Ok(()) } else { Err(SYNTAX) }
     }
 
-    /// Keys preceded by their number.
+    /// Parses a count, followed by that many keys.
     pub fn counted_keys(&mut self) -> Result<Vec<Bytes>, Refused> {
         let count = parse_exact(&self.next()?).filter(|count| *count > 0);
         let count = count.ok_or("ERR numkeys should be greater than 0")? as usize;
@@ -105,7 +106,7 @@ impl Words<'_> {
         format!("ERR invalid expire time in '{}' command", self.name).into()
     }
 
-    /// An expiry that must lie in the future.
+    /// Parses an expiry whose number must be greater than 0.
     pub fn expiry(&mut self, unit_ms: i64, is_absolute: bool) -> Result<Expiry, Refused> {
         let number = self.integer()?;
         if number <= 0 {
@@ -114,7 +115,7 @@ impl Words<'_> {
         self.expiry_of(number, unit_ms, is_absolute)
     }
 
-    /// One that may lie in the past.
+    /// Parses an expiry whose number may be 0 or negative.
     pub fn any_expiry(&mut self, unit_ms: i64, is_absolute: bool) -> Result<Expiry, Refused> {
         let number = self.integer()?;
         self.expiry_of(number, unit_ms, is_absolute)
@@ -122,12 +123,12 @@ impl Words<'_> {
 
     fn expiry_of(&self, number: i64, unit_ms: i64, is_absolute: bool) -> Result<Expiry, Refused> {
         let ms = number.checked_mul(unit_ms).ok_or_else(|| self.bad_expiry())?;
-        // Added to the time of day it must still be a time.
+        // The sum with the current time must still fit into an i64.
         if !is_absolute && ms > i64::MAX / 2 {
             return Err(self.bad_expiry());
         }
         Ok(match u64::try_from(ms) {
-            // Long gone. No time of a record is 0: that is for "never".
+            // A negative time is in the past. Use 1, because a stored time of 0 means "never".
             Err(_) => Expiry::At(1),
             Ok(ms) if is_absolute => Expiry::At(ms.max(1)),
             Ok(ms) => Expiry::After(ms),

@@ -1,4 +1,4 @@
-//! Commands on a consumer group, from the word behind its name on.
+//! Parses the commands on consumer groups. Each parser starts at the word after the group's name.
 
 use dkc_kv::operation::stream::{Claim, GroupAct, IdRange, Progress};
 
@@ -6,7 +6,7 @@ use super::{ids, option};
 use crate::command::words::Words;
 use crate::command::{Refused, SYNTAX, subcommands};
 
-/// `COUNT` of `XAUTOCLAIM`.
+/// The default `COUNT` of `XAUTOCLAIM`.
 const CLAIM_COUNT_DEFAULT: u64 = 100;
 
 pub fn set_id(words: &mut Words<'_>, is_new: bool) -> Result<GroupAct, Refused> {
@@ -33,7 +33,7 @@ pub fn set_id(words: &mut Words<'_>, is_new: bool) -> Result<GroupAct, Refused> 
     Ok(if is_new { GroupAct::Create { progress, makes_stream } } else { GroupAct::SetId(progress) })
 }
 
-/// A negative number is as good as none.
+/// Parses an integer argument. A negative number is treated as absent.
 fn argument(words: &mut Words<'_>, what: &str) -> Result<Option<u64>, Refused> {
     let number = words
         .integer()

@@ -1,4 +1,4 @@
-//! Ids of entries as commands spell them.
+//! Parses the ids of stream entries in the forms that commands accept.
 
 use dkc_kv::operation::stream::{NewId, StreamId};
 
@@ -21,7 +21,7 @@ pub fn exact(word: &[u8]) -> Result<StreamId, Refused> {
     with_sequence(word, 0)
 }
 
-/// Also `-` and `+`.
+/// Parses an id, `-` or `+`. `missing` is the sequence number for an id that has none.
 pub fn bound(word: &[u8], missing: u64) -> Result<StreamId, Refused> {
     match word {
         b"-" => Ok(StreamId::MIN),

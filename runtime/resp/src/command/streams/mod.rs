@@ -1,4 +1,4 @@
-//! Commands on streams.
+//! Defines and parses the stream commands.
 
 mod groups;
 mod ids;
@@ -92,12 +92,12 @@ const XINFO: &[Subcommand] = &[
     help("xinfo|help", STREAM | SLOW),
 ];
 
-/// `LIMIT` of trimming with `~`, as in Redis.
+/// The default `LIMIT` of approximate trimming (`~`), as in Redis.
 const TRIM_LIMIT_DEFAULT: u64 = 10_000;
-/// `COUNT` of `XINFO STREAM FULL`.
+/// The default `COUNT` of `XINFO STREAM FULL`.
 const FULL_COUNT_DEFAULT: u64 = 10;
 
-/// A command whose first arguments are a key and a consumer group. `act` parses the others.
+/// Parses a command whose first arguments are a key and a consumer group. `act` parses the other arguments.
 fn on_group(words: &mut Words<'_>, act: fn(&mut Words<'_>) -> Result<GroupAct, Refused>) -> Parse {
     on(words.next()?, StreamAct::Group { group: words.next()?, act: act(words)? })
 }
@@ -109,7 +109,7 @@ fn pending(words: &mut Words<'_>) -> Parse {
     }
 }
 
-/// Takes this word if it is next and a value follows.
+/// Consumes the next word if it is `name` and a value follows it.
 fn option(words: &mut Words<'_>, name: &str) -> bool {
     words.left() > 1 && words.takes(name)
 }
@@ -126,7 +126,7 @@ fn all_ids(words: &mut Words<'_>) -> Result<Vec<StreamId>, Refused> {
     words.rest().iter().map(|word| ids::exact(word)).collect()
 }
 
-/// Of `XADD` and `XTRIM`: how to trim, and `NOMKSTREAM`.
+/// Parses the options of `XADD` and `XTRIM`. Returns the trimming options and whether `NOMKSTREAM` was given.
 fn options(words: &mut Words<'_>, is_add: bool) -> Result<(Option<Trim>, bool), Refused> {
     let (mut keep, mut is_rough, mut limit, mut only_if_present) = (None, false, None, false);
     loop {
