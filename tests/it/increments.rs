@@ -139,19 +139,18 @@ fn a_schedule_is_a_timer_and_a_service_that_systemd_takes() {
     let listed = here.ok(&line("list"));
     assert!(listed.contains("daily") && listed.contains("backup prune -n c0"), "{listed}");
 
-    if Command::new("systemd-analyze").arg("--version").output().is_ok() {
-        assert!(
-            here.exits(&line("-n c0 --every 'every full moon' --yes"), 2)
-                .contains("not a calendar time of systemd")
-        );
-        let verify = |unit: &str| {
-            let ran = Command::new("systemd-analyze").arg("verify").arg(units.join(unit)).output().unwrap();
-            let said = String::from_utf8_lossy(&ran.stderr).into_owned();
-            assert!(ran.status.success() && !said.contains("dkc-backup"), "{unit}: {said}");
-        };
-        verify("dkc-backup-c0.service");
-        verify("dkc-backup-c0.timer");
-    }
+    assert!(
+        here.exits(&line("-n c0 --every 'every full moon' --yes"), 2)
+            .contains("not a calendar time of systemd")
+    );
+    let verify = |unit: &str| {
+        let ran = Command::new("systemd-analyze").arg("verify").arg(units.join(unit)).output();
+        let ran = ran.expect("tests/install installs systemd-analyze");
+        let said = String::from_utf8_lossy(&ran.stderr).into_owned();
+        assert!(ran.status.success() && !said.contains("dkc-backup"), "{unit}: {said}");
+    };
+    verify("dkc-backup-c0.service");
+    verify("dkc-backup-c0.timer");
 
     // What the service runs are commands of this program.
     let service = fs::read_to_string(units.join("dkc-backup-c0.service")).unwrap();

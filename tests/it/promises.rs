@@ -1,7 +1,7 @@
 //! What operators have written into scripts goes on working: the commands, flags and fields of every release,
 //! each kept in a file of `tests/releases`, against today's program. For a release that is out, write its
-//! file once: `RELEASE=COMMIT cargo test --workspace --test it what_a_release_promised`. It is made of that
-//! commit's manual pages, book and transcripts, and never changes afterwards.
+//! file once: `RELEASE=COMMIT cargo test --workspace --test it -- --ignored what_a_release_promised`. It is
+//! made of that commit's manual pages, book and transcripts, and never changes afterwards.
 //!
 //! A line that is refused or means something else since, because what it did was wrong, is in `CORRECTED`
 //! with the reason.
@@ -241,8 +241,9 @@ fn of_transcript(name: &str, text: &str, out: &mut String) {
 
 /// Writes the file of a release that is out.
 #[test]
+#[ignore = "needs RELEASE, and writes into the project; see the head of the file"]
 fn what_a_release_promised() {
-    let Ok(commit) = std::env::var("RELEASE") else { return };
+    let commit = std::env::var("RELEASE").expect("RELEASE=COMMIT names the release");
     let listed = git(&["ls-tree", "-r", "--name-only", &commit]);
     let text_of = |path: &str| git(&["show", &format!("{commit}:{path}")]);
     let mut out = String::new();

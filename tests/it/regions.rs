@@ -9,8 +9,6 @@ use crate::support::wait_for;
 
 const LIMIT: Duration = Duration::from_secs(90);
 const KEYS: usize = 30;
-/// What the lab says where the kernel cannot hold packets back.
-const NO_QUEUES: i32 = 3;
 
 /// Sets and reads keys of all tablets through the slave.
 #[track_caller]
@@ -25,6 +23,7 @@ fn is_served(lab: &Lab, round: &str) -> Duration {
 }
 
 #[test]
+#[ignore = "needs packet queues in the kernel: tests/lab/lab can packet-queues"]
 fn regions_are_served_at_80_ms_and_at_200_with_the_parameter_that_status_names() {
     let lab = Lab::up(4, &[]);
     registered(&lab);
@@ -32,12 +31,7 @@ fn regions_are_served_at_80_ms_and_at_200_with_the_parameter_that_status_names()
     for name in ["heartbeat_ms", "election_timeout_min_ms", "election_timeout_max_ms"] {
         lab.dkc(&format!("modify cluster -n c0 --reset {name}")).ok();
     }
-    let far = lab.run(&["far", "80", "h1", "h2", "h3"]);
-    if far.status == NO_QUEUES {
-        println!("skipped, and left to the simulation: {}", far.stderr);
-        return;
-    }
-    far.ok();
+    lab.run(&["far", "80", "h1", "h2", "h3"]).ok();
     lab.dkc("deploy --yes").ok();
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc("start slave --id 0 --yes").ok();
