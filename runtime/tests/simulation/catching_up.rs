@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::clients::{Client, key};
 use crate::cluster::Cluster;
-use crate::operators::newest_ring;
+use crate::operators::{newest_ring, register};
 
 const KEYS: u32 = 200;
 const VALUE_BYTES: usize = 1_000;
@@ -50,11 +50,8 @@ async fn moves() -> bool {
     };
     let replace = async {
         let (entry, old) = (cluster.fresh(), cluster.all()[2].id());
-        let (node, address) = (entry.node_id, entry.address.clone());
-        let (uuid, number) = (entry.node_uuid, entry.number);
-        let register = MemberChange::RegisterNode { node_id: node, uuid, number, address, zone: None };
-        let first = cluster.all()[0].clone();
-        let registered = first.change(None, register).await;
+        let (node, first) = (entry.node_id, cluster.all()[0].clone());
+        let registered = first.change(None, register(&entry)).await;
         assert!(matches!(registered, Some(ControlReply::Registered { .. })), "{registered:?}");
         cluster.deploy(entry).start().await;
         slow_down(&cluster);

@@ -4,8 +4,9 @@
 
 use std::time::Duration;
 
+use dkc_core::config::ServerEntry;
 use dkc_core::control::ControlReply;
-use dkc_core::ids::{NodeAddress, NodeId, NodeUuid, TabletId};
+use dkc_core::ids::{NodeId, TabletId};
 use dkc_core::meta::{MemberChange, OperationId};
 use dkc_core::ring::{InRing, MemberAction, RingMap};
 use dkcd::simulation::process::CrashKind;
@@ -74,8 +75,7 @@ async fn grow(cluster: &Cluster, record: &Record) {
         return;
     }
     let entry = cluster.fresh();
-    let register = register(entry.node_id, entry.node_uuid, &entry.address, entry.number);
-    if !matches!(ask(cluster, record, register).await, Some(ControlReply::Registered { .. })) {
+    if !matches!(ask(cluster, record, register(&entry)).await, Some(ControlReply::Registered { .. })) {
         return;
     }
     let node = entry.node_id;
@@ -84,13 +84,15 @@ async fn grow(cluster: &Cluster, record: &Record) {
     ask(cluster, record, MemberChange::ServiceIn { node }).await;
 }
 
-fn register(
-    node_id: NodeId,
-    uuid: NodeUuid,
-    address: &NodeAddress,
-    number: dkc_core::ids::MemberNo,
-) -> MemberChange {
-    MemberChange::RegisterNode { node_id, uuid, number, address: address.clone(), zone: None }
+/// Returns the change that registers this server with the ring.
+pub fn register(entry: &ServerEntry) -> MemberChange {
+    MemberChange::RegisterNode {
+        node_id: entry.node_id,
+        uuid: entry.node_uuid,
+        number: entry.number,
+        address: entry.address.clone(),
+        zone: entry.zone.clone(),
+    }
 }
 
 async fn shrink(cluster: &Cluster, record: &Record) {
@@ -194,10 +196,10 @@ async fn zombie(cluster: &Cluster, record: &Record) {
 pub async fn same_name_again(cluster: &Cluster, record: &Record) {
     let Some(member) = pick(&cluster.of_fate(Fate::Removed)) else { return };
     let fresh = cluster.fresh();
-    let by_uuid = register(fresh.node_id, member.entry.node_uuid, &fresh.address, fresh.number);
+    let by_uuid = register(&ServerEntry { node_uuid: member.entry.node_uuid, ..fresh.clone() });
     let is_taken = is_ok(&ask(cluster, record, by_uuid).await);
     record.comebacks.borrow_mut().push(Comeback::Registered { is_taken });
-    let by_id = register(member.id(), fresh.node_uuid, &fresh.address, fresh.number);
+    let by_id = register(&ServerEntry { node_id: member.id(), ..fresh });
     let is_taken = is_ok(&ask(cluster, record, by_id).await);
     record.comebacks.borrow_mut().push(Comeback::IdAskedFor { is_taken });
 }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use crate::clients::{Client, key};
 use crate::cluster::Cluster;
 use crate::leases::seeds_with;
-use crate::operators::newest_ring;
+use crate::operators::{newest_ring, register};
 
 const SEEDS: u64 = 20;
 const TABLETS: u16 = 6;
@@ -74,9 +74,8 @@ async fn longest_write_and_lag_during_a_grow() -> (Duration, Duration) {
     let cluster = Cluster::of_size(3, MANY_TABLETS);
     cluster.found().await.expect("it is founded");
     let (entry, first) = (cluster.fresh(), cluster.all()[0].clone());
-    let (node_id, uuid, number) = (entry.node_id, entry.node_uuid, entry.number);
-    let (address, zone) = (entry.address.clone(), entry.zone.clone());
-    first.change(None, MemberChange::RegisterNode { node_id, uuid, number, address, zone }).await;
+    let node_id = entry.node_id;
+    first.change(None, register(&entry)).await;
     cluster.deploy(entry).start().await;
     cluster.all().iter().for_each(|member| world().disk(member.host()).lock().is_steady = true);
     world().network().set_regions(4, ROUND_TRIP);

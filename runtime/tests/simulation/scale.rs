@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use crate::clients::{Client, client_host, key, number_of};
 use crate::cluster::{Cluster, Member};
 use crate::number;
-use crate::operators::newest_ring;
+use crate::operators::{newest_ring, register};
 
 const SERVERS: u64 = 60;
 const TABLETS_PER_SERVER: u64 = 2;
@@ -285,9 +285,8 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
     ring.until("and to few again", || connections() < brief.members.len()).await;
 
     let entry = ring.cluster.fresh();
-    let (node, uuid, number) = (entry.node_id, entry.node_uuid, entry.number);
-    let (address, zone) = (entry.address.clone(), entry.zone.clone());
-    ring.change(MemberChange::RegisterNode { node_id: node, uuid, number, address, zone }).await;
+    let node = entry.node_id;
+    ring.change(register(&entry)).await;
     ring.cluster.deploy(entry).start().await;
     ring.serves(node, InRing::ServiceIn).await;
     assert_eq!(server(&last).meta().state().format_version(), 6, "the leader has computed the placement");
