@@ -17,7 +17,6 @@ use dkc_core::kv::Recache;
 use dkc_core::meta::{MemberChange, NewToken};
 use dkc_core::token::{SecretHash, TokenId};
 use dkc_core::versions::DiskFormats;
-use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::lab::{Lab, Server, wait_for};
@@ -26,8 +25,6 @@ use crate::scripts::redis;
 
 /// In the data, too: a server's ring names it. No other test has an address on this part of loopback.
 pub const ADDRESS: &str = "127.77.0.1:20077";
-/// The tests take turns, because they all use `ADDRESS`.
-pub static TURN: Mutex<()> = Mutex::new(());
 /// Beside the data: the cluster's id, and how long each file was whose zeros at the end are left out.
 const CLUSTER: &str = "cluster";
 const LENGTHS: &str = "lengths";
@@ -41,6 +38,12 @@ const TOKEN: &str = "for the rack";
 /// Leaves an entry of a stream that its consumer has not acknowledged.
 const SCRIPT: &str = "redis.call('xadd', 's', '1-1', 'f', 'v') redis.call('xgroup', 'create', 's', 'g', 0) \
     redis.call('xreadgroup', 'group', 'g', 'c', 'streams', 's', '>') return redis.call('publish', 'c', 'm')";
+
+/// Waits until no other test uses `ADDRESS`, and reserves it until the result is dropped.
+#[must_use]
+pub fn reserve_address() -> fs::File {
+    crate::shared::lock("formats-address")
+}
 
 pub fn kept(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/formats").join(name)
@@ -205,7 +208,7 @@ fn keeps_a_directory_of_the_present_format() {
 
 #[test]
 fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
-    let _turn = TURN.lock();
+    let _address = reserve_address();
     let landed = [
         ("node-3", DiskFormats { state: 3, log: 1, meta: 3 }, vec![]),
         ("node-4", DiskFormats { state: 3, log: 1, meta: 4 }, vec![TOKEN]),
@@ -255,7 +258,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
 
 #[test]
 fn what_a_later_program_has_written_is_refused_and_stays_as_it_is() {
-    let _turn = TURN.lock();
+    let _address = reserve_address();
     let mut lab = server_of(&kept("node-3"));
     let data = lab.servers[0].directory.join(layout::DATA_DIR);
     let mut check = |path: &Path, change: &dyn Fn(&mut Vec<u8>), want: &str| {

@@ -2,11 +2,9 @@
 //! made the way the shell makes them. Whatever a test starts ends with the test.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use dkc_core::config::{
@@ -25,6 +23,7 @@ use tempfile::TempDir;
 use uuid::Uuid;
 
 use super::authority::Authority;
+use super::shared::free_port;
 
 /// Nothing in these tests takes this long on a machine that also builds.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -215,19 +214,6 @@ impl Lab {
                     !status.tablets.is_empty() && status.tablets_without_leader.is_empty()
                 })
             });
-        }
-    }
-}
-
-/// A port that stays free while its server is down: none that Linux gives to outgoing connections (32768 and
-/// above).
-pub fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = 21_000 + (std::process::id() % 100) as u16 * 50;
-    loop {
-        let port = first + NEXT.fetch_add(1, Ordering::Relaxed) % 5_000;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
         }
     }
 }

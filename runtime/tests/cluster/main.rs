@@ -35,6 +35,8 @@ mod rolling_upgrade;
 mod script_costs;
 mod scripts;
 mod service;
+#[path = "../../../tests/it/support/shared.rs"]
+mod shared;
 mod slave;
 mod split;
 #[cfg(not(feature = "simulation"))]

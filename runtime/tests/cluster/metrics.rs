@@ -2,18 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 
 use dkc_core::control::{ControlReply, ControlRequest};
 
 use crate::lab::{Lab, wait_for};
-
-/// A port that nobody uses now.
-fn free_port() -> u16 {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
-    listener.local_addr().expect("bound").port()
-}
+use crate::shared::free_port;
 
 /// The whole answer; `None` if nobody listens.
 pub fn fetch(port: u16, path: &str) -> Option<String> {

@@ -11,7 +11,7 @@ use dkc_core::control::{ControlReply, ControlRequest};
 use dkc_core::ids::{ClusterId, NodeUuid};
 use uuid::Uuid;
 
-use crate::formats::{ADDRESS, TURN, formats_of, keep, kept, server_of};
+use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of};
 use crate::lab::{Lab, Server, wait_for};
 use crate::redis_client::Client;
 use crate::rolling_upgrade::{assert_replicas_are_equal, start_with_wire};
@@ -71,7 +71,7 @@ fn keeps_strings_of_the_present_format() {
 
 #[test]
 fn a_directory_with_paged_strings_opens_whole_and_takes_more() {
-    let _turn = TURN.lock();
+    let _address = reserve_address();
     let mut lab = server_of(&kept("strings-8"));
     let (status, said) = lab.servers[0].dkcd(&["check-directory"]);
     assert_eq!((status, said.trim()), (0, "ok"));

@@ -9,7 +9,8 @@ use std::thread;
 use dkc_core::control::{RoleStatus, ServerLink};
 use dkc_core::ids::NodeAddress;
 
-use super::lab::{Lab, Server, free_port, wait_for};
+use super::lab::{Lab, Server, wait_for};
+use super::shared::free_port;
 use super::slave::Application;
 
 /// So a slave names itself in the handshake (ALPN), which nothing encrypts.

@@ -8,8 +8,9 @@ use dkc_core::control::{ControlReply, ControlRequest, DataRequest};
 use dkc_core::ids::Namespace;
 use dkc_core::kv::{Command, Expiry, Key, Read as KeyRead, Reply, StoreMode, Write};
 
-use crate::lab::{Lab, Server, TIMEOUT, free_port, wait_for};
+use crate::lab::{Lab, Server, TIMEOUT, wait_for};
 use crate::metrics::fetch;
+use crate::shared::free_port;
 
 fn reload(server: &Server, change: impl FnOnce(&mut Parameters)) -> Vec<String> {
     server.reconfigure(change);

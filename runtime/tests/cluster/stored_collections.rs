@@ -18,7 +18,7 @@ use dkc_core::ids::{ClusterId, NodeUuid};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-use crate::formats::{ADDRESS, TURN, formats_of, keep, kept, server_of};
+use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of};
 use crate::lab::{Lab, wait_for};
 use crate::redis_client::Client;
 
@@ -220,7 +220,7 @@ fn assert_same(found: &[String], expected: &[&str], when: &str) {
 }
 
 fn check(name: &str) {
-    let _turn = TURN.lock();
+    let _address = reserve_address();
     let answers = fs::read_to_string(kept(name).join(ANSWERS)).expect("kept");
     let answers = Vec::from_iter(answers.lines());
     let (stored, after_writes) = answers.split_at(READS.len() + 1);

@@ -1,16 +1,14 @@
 //! Translates between the addresses that the pages show and the loopback addresses that the test uses.
 
-use std::net::{Ipv4Addr, TcpListener};
 use std::ops::RangeInclusive;
+
+use crate::support::shared::free_port;
 
 /// The ports that examples may use. The standard ports are left out, because a playground or a real server
 /// may listen there.
 const SHOWN_PORTS: [RangeInclusive<u16>; 2] = [6380..=6399, 11212..=11219];
 /// The host that examples use for a pair that is reachable over the network, and its stand-in.
 const HOST: (&str, &str) = ("10.0.0.5", "127.0.0.5");
-/// Above the ports of playgrounds, and below the ports that Linux gives to outgoing connections. A port that
-/// is free at the start is therefore still free when a later page needs it.
-const ACTUAL_PORTS: RangeInclusive<u16> = 21_000..=31_999;
 
 pub struct Addresses {
     /// Each port of the pages, and the port that replaces it.
@@ -19,11 +17,7 @@ pub struct Addresses {
 
 impl Addresses {
     pub fn choose() -> Addresses {
-        // Test runs in different checkouts start their search at different ports.
-        let skipped = std::process::id() as usize % 100 * 100;
-        let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
-        let mut free = ACTUAL_PORTS.skip(skipped).filter(is_free);
-        let with_actual = |shown: u16| (shown.to_string(), free.next().expect("a free port").to_string());
+        let with_actual = |shown: u16| (shown.to_string(), free_port().to_string());
         Addresses { ports: SHOWN_PORTS.into_iter().flatten().map(with_actual).collect() }
     }
 

@@ -11,7 +11,8 @@ use super::terminal::{COLUMNS, Terminal};
 
 pub const PASSWORD: &str = "correct-horse";
 
-/// Labs at once. With two of them two cores are idle for a third of the time.
+/// The most labs that one process runs at once. With only two, two cores are idle for a third of the time.
+/// Under cargo-nextest each test is a process, and the runner's configuration sets the limit.
 const LABS_MAX: usize = 3;
 
 /// Numbers of labs that are up.

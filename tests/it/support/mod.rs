@@ -7,6 +7,7 @@ pub mod lab;
 pub mod load;
 pub mod manual;
 pub mod s3;
+pub mod shared;
 pub mod terminal;
 pub mod writer;
 
