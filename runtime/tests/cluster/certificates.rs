@@ -2,7 +2,7 @@
 //! was away comes back. What a certificate does not allow is refused.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_core::control::{CertificateStatus, ControlReply, ControlRequest, RoleStatus, ServerLink};
@@ -20,8 +20,6 @@ use super::stranger::{ask, connect, request, try_connect};
 
 /// Long enough to start a cluster within.
 const LEAF_LIFETIME: Duration = Duration::from_secs(12);
-/// How long a server may take to honour a revocation.
-const HONOURED_MAX: Duration = Duration::from_secs(10);
 const DAY_S: i64 = 86_400;
 
 fn certificate(node: &Server) -> CertificateStatus {
@@ -180,7 +178,8 @@ fn without_issuers_certificates_end_and_the_node_says_why() {
 fn a_revoked_slave_is_cut_off_by_every_server_and_stays_out() {
     let mut lab = Lab::founded(3, 3, |_| {});
     lab.wait_for_leaders();
-    let (slave, listen) = lab.slave(|_| {});
+    // The deadline is ten times as long as an application of this test waits for an answer.
+    let (slave, listen) = lab.slave(|parameters| parameters.request_deadline_ms = 600_000);
     let (revoked, other) = (lab.stranger(), lab.stranger());
     let mut application = Application::connect(&listen);
     application.check("set k 0 0 1\r\nv\r\n", "STORED\r\n");
@@ -192,11 +191,7 @@ fn a_revoked_slave_is_cut_off_by_every_server_and_stays_out() {
     let revoke = |uuid| ControlRequest::RevokeSlave { uuid, id: SlaveId(7), by: "ann@admin1".into() };
     assert_eq!(lab.servers[1].ask(&revoke(revoked.identity().node)), ControlReply::Ok);
     assert_eq!(lab.servers[2].ask(&revoke(revoked.identity().node)), ControlReply::Ok);
-    let until = Instant::now() + HONOURED_MAX;
-    while cut.iter().any(Client::is_open) {
-        assert!(Instant::now() < until, "a connection of the revoked slave stands");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait_for("every connection of the revoked slave is closed", || !cut.iter().any(Client::is_open));
     assert!(standing.iter().all(Client::is_open), "another slave was cut off too");
     let refused = |server: &Server| match runtime.block_on(try_connect(server, &revoked)) {
         Ok(_) => panic!("it was let in again"),
@@ -224,10 +219,8 @@ fn a_revoked_slave_is_cut_off_by_every_server_and_stays_out() {
             |link: &ServerLink| link.error.as_ref().is_some_and(|why| why.contains("was revoked by ann"));
         !status.servers.is_empty() && status.servers.iter().all(says)
     });
-    // Its applications are told at once, not when the time of a request is over.
-    let asked = Instant::now();
+    // An answer shows that the slave refuses the request without waiting for its deadline.
     application.check("get k\r\n", "SERVER_ERROR no server carried it out within ");
-    assert!(asked.elapsed() < Duration::from_secs(2), "{:?}", asked.elapsed());
 }
 
 /// The slave has got another one since.
