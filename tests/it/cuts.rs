@@ -17,16 +17,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// An operation that is resumed so often in a row without one more step does not go on.
 const IN_VAIN_MAX: usize = 2;
 
+/// Returns the path and the length of the newest operation's journal.
+fn newest_journal(here: &Here) -> Option<(PathBuf, u64)> {
+    let dir = std::fs::read_dir(here.stage.inventory().join("journal")).ok()?;
+    let newest = dir.flatten().max_by_key(|entry| entry.metadata().and_then(|m| m.modified()).ok())?;
+    Some((newest.path(), newest.metadata().ok()?.len()))
+}
+
 /// Steps that the newest operation has written down as done, and all of its plan; `None` while it has written
 /// nothing.
 fn steps(here: &Here) -> Option<(PathBuf, usize, usize)> {
-    let dir = std::fs::read_dir(here.stage.inventory().join("journal")).ok()?;
-    let newest = dir.flatten().max_by_key(|entry| entry.metadata().and_then(|m| m.modified()).ok())?;
-    let text = std::fs::read_to_string(newest.path()).ok()?;
+    let (newest, _) = newest_journal(here)?;
+    let text = std::fs::read_to_string(&newest).ok()?;
     let mut lines = text.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
     let all = lines.next()?["plan"]["steps"].as_array()?.len();
     let done = lines.filter(|line| line["step"].is_object() && line["step"]["error"].is_null()).count();
-    Some((newest.path(), done, all))
+    Some((newest, done, all))
 }
 
 /// Begins a command, kills the shell after one more step again and again, and resumes it each time until
@@ -68,9 +74,14 @@ pub fn cut_after_one_more_step(here: &Here, line: &str) -> Result<(), String> {
     let shell = here.stage.program().args(words).stdout(both()).stderr(both()).process_group(0).spawn();
     let mut shell = shell.expect("the program runs");
     let until = Instant::now() + Duration::from_secs(60);
+    let mut parsed = None;
     let has_gone_on = loop {
         let has_ended = shell.try_wait().expect("a child").is_some();
-        let is_more = match (&before, steps(here)) {
+        // Parsing a whole plan at every poll would keep a processor busy, so only a changed journal is read.
+        let journal = newest_journal(here);
+        let latest = if journal == parsed { None } else { steps(here) };
+        parsed = journal;
+        let is_more = match (&before, latest) {
             (Some((file, done, _)), Some((now_file, now, _))) if *file == now_file => now > *done,
             (_, Some((_, now, _))) => now > 0,
             _ => false,

@@ -55,11 +55,13 @@ fn a_leader_cut_off_from_the_others_but_not_from_the_slave_loses_nothing_and_ans
 /// Returns while h1 writes the tables of an ingestion that its engine does not name yet, as seen on the host
 /// itself.
 fn wait_for_an_ingestion(lab: &Lab) {
-    let look = "tables=$(ls -d /var/lib/dkc/c0-*/data/state/fjall/keyspaces/*/tables); \
-                before=$(ls $tables | sort | tail -n 1000 | md5sum); n=0; \
-                until [ \"$(ls $tables | sort | tail -n 1000 | md5sum)\" != \"$before\" ]; do \
-                n=$((n+1)); [ $n -lt 6000 ] || exit 1; sleep 0.005; done";
-    lab.sh("h1", look).ok();
+    // The loop starts no process, so that it leaves the processors to the servers.
+    let look = r#"exec 4<> <(:); n=0
+        look() { tables=(/var/lib/dkc/c0-*/data/state/fjall/keyspaces/*/tables/*); }
+        look; before=${tables[*]}
+        while look; [ "${tables[*]}" = "$before" ]; do
+            n=$((n+1)); [ $n -lt 30000 ] || exit 1; read -r -t 0.005 -u 4; done; true"#;
+    lab.on("h1", &["bash", "-c", look]).ok();
 }
 
 /// Values of this size fill a generation of a server with the least memory within seconds.

@@ -33,9 +33,10 @@ fn deploy_until(lab: &Lab, step: usize) {
     lab.run(&["service", "root", "admin", "sh", "-c", &begin]).ok();
     // Looked at on the host itself, where nothing lies between the receipt and the look.
     let look = format!(
-        "n=0; until ls /var/lib/dkc/receipts/*-{step} >/dev/null 2>&1; do n=$((n+1)); [ $n -lt 6000 ] || exit 1; sleep 0.005; done"
+        "exec 4<> <(:); n=0; until compgen -G '/var/lib/dkc/receipts/*-{step}' >/dev/null; do
+            n=$((n+1)); [ $n -lt 12000 ] || exit 1; read -r -t 0.005 -u 4; done; true"
     );
-    lab.sh("h1", &look).ok();
+    lab.on("h1", &["bash", "-c", &look]).ok();
     lab.run(&["powercut", "h1"]).ok();
     lab.sh("admin", "kill -9 $(cat /root/pid); true").ok();
     lab.run(&["boot", "h1"]).ok();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::cluster::{registered, talk};
 use crate::support::lab::Lab;
-use crate::support::wait_for;
+use crate::support::wait_for_slowly;
 
 const LIMIT: Duration = Duration::from_secs(90);
 const KEYS: usize = 30;
@@ -39,7 +39,7 @@ fn regions_are_served_at_80_ms_and_at_200_with_the_parameter_that_status_names()
 
     lab.run(&["far", "200", "h1", "h2", "h3"]).ok();
     println!("200 ms: {:?}", is_served(&lab, "far"));
-    let said = wait_for("the parameter to be named", LIMIT, || {
+    let said = wait_for_slowly("the parameter to be named", LIMIT, || {
         let said = lab.dkc("status cluster -n c0").stdout;
         // The median of half a minute passes through what was measured while the lab changed one host after
         // the other.
@@ -51,7 +51,7 @@ fn regions_are_served_at_80_ms_and_at_200_with_the_parameter_that_status_names()
     lab.dkc(remedy).ok().says("apply config -c c0");
     lab.dkc("apply config -c c0 --yes").ok();
     println!("200 ms, allowed for: {:?}", is_served(&lab, "allowed"));
-    wait_for("nothing to be named any more", LIMIT, || {
+    wait_for_slowly("nothing to be named any more", LIMIT, || {
         let said = lab.dkc("status cluster -n c0").stdout;
         let named = said.lines().find(|line| line.contains("ms apart"));
         named.inspect(|line| println!("{line}")).is_none().then_some(())

@@ -8,10 +8,10 @@ use crate::support::Ran;
 use crate::support::cluster::{crash, founded};
 use crate::support::elastic::is_running;
 use crate::support::lab::Lab;
-use crate::support::wait_for;
 use crate::support::writer::{
     all_acknowledged_are_there, end_writer, start_fast_writer, start_writer, wait_until_acknowledged,
 };
+use crate::support::{wait_for, wait_for_slowly};
 
 const LIMIT: Duration = Duration::from_secs(120);
 const SILENT_LIMIT: Duration = Duration::from_secs(180);
@@ -90,7 +90,7 @@ fn what_a_colleague_left_half_way_is_continued_or_taken_back_from_another_machin
     grow_is_killed(&lab, "c0-3");
     let grow = "grow -n c0 10.77.0.15:8020";
     colleague(&lab, &format!("{grow} --yes")).exits(6).says("is running 'grow c0 by 10.77.0.15:8020' on c0");
-    let refused = wait_for("the killed shell to be called silent", SILENT_LIMIT, || {
+    let refused = wait_for_slowly("the killed shell to be called silent", SILENT_LIMIT, || {
         let refused = colleague(&lab, "shrink -n c0 --no 2 --yes").exits(6);
         refused.stderr.contains("silent for").then_some(refused)
     });
@@ -105,7 +105,7 @@ fn what_a_colleague_left_half_way_is_continued_or_taken_back_from_another_machin
     // The first machine learns from the ring that its server has left since.
     colleague(&lab, "shrink -n c0 --no 3 --yes").ok();
     grow_is_killed(&lab, "c0-4");
-    let back = wait_for("the killed grow to be taken back", SILENT_LIMIT, || {
+    let back = wait_for_slowly("the killed grow to be taken back", SILENT_LIMIT, || {
         let back = colleague(&lab, "ring abortmerge -n c0 --yes");
         (back.status != 6).then_some(back)
     });

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::support::cluster::{founded, registered, talk};
 use crate::support::lab::Lab;
 use crate::support::manual::is_in_the_manual;
-use crate::support::wait_for;
+use crate::support::{wait_for, wait_for_slowly};
 
 /// Measurements count for half a minute; a busy machine takes its time.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -54,7 +54,7 @@ fn wait_for_trouble(lab: &Lab, want: &str) {
         });
         words.collect::<Vec<_>>().join(" ")
     };
-    wait_for(want, LIMIT, || {
+    wait_for_slowly(want, LIMIT, || {
         let found = troubles(lab);
         if found != last {
             println!("{found:?}");
@@ -65,7 +65,7 @@ fn wait_for_trouble(lab: &Lab, want: &str) {
 }
 
 fn wait_until_well(lab: &Lab) {
-    wait_for("no trouble", LIMIT, || troubles(lab).is_empty().then_some(()));
+    wait_for_slowly("no trouble", LIMIT, || troubles(lab).is_empty().then_some(()));
 }
 
 /// What a server measured, by its number.

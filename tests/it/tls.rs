@@ -149,15 +149,21 @@ const NODES: [(&str, &str); 4] = [("h1", "c0-0"), ("h2", "c0-1"), ("h3", "c0-2")
 fn cut_after_one_more_step(lab: &Lab, command: &str) {
     let line = format!(
         r#"cd /root/inventory/journal
-newest() {{ ls -t | head -n 1; }}
-steps() {{ grep -c '^{{"step":' "$(newest)"; true; }}
-file=$(newest) steps=$(steps) n=0
-{dkc} {command} > /root/said 2>&1 & pid=$!
-one_more() {{ if [ "$(newest)" = "$file" ]; then [ "$(steps)" -gt "$steps" ]; else [ "$(steps)" -gt 0 ]; fi; }}
+# The loop starts no process, so that it leaves the processors to the operation.
+exec 4<> <(:)
+look() {{
+  newest= steps=0
+  for name in *; do [ "$name" -nt "$newest" ] && newest=$name; done
+  mapfile -t lines < "$newest"
+  for line in "${{lines[@]}}"; do [[ $line == '{{"step":'* ]] && steps=$((steps+1)); done
+}}
+look; file=$newest before=$steps n=0
+{dkc} {command} > /root/said 2>&1 4<&- & pid=$!
+one_more() {{ look; if [ "$newest" = "$file" ]; then [ $steps -gt $before ]; else [ $steps -gt 0 ]; fi; }}
 # Looked at before the journal is: a shell that has ended since has written its last step.
-until runs=$(kill -0 $pid 2>/dev/null && echo yes); one_more; do
-  [ "$runs" ] && n=$((n+1)) && [ $n -lt 6000 ] || {{ cat /root/said; exit 1; }}
-  sleep 0.005
+until runs=; kill -0 $pid 2>/dev/null && runs=yes; one_more; do
+  [ "$runs" ] && n=$((n+1)) && [ $n -lt 12000 ] || {{ cat /root/said; exit 1; }}
+  read -r -t 0.01 -u 4
 done
 # After the last step of all it may have ended by itself.
 kill -9 $pid 2>/dev/null || wait $pid"#,

@@ -14,7 +14,24 @@ pub mod writer;
 use std::time::{Duration, Instant};
 
 /// Waits until `ask` answers something; the limit is generous because two cores may carry several tests.
-pub fn wait_for<T>(what: &str, limit: Duration, mut ask: impl FnMut() -> Option<T>) -> T {
+pub fn wait_for<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) -> T {
+    // A question such as `status` takes the processors from what it waits for.
+    poll(what, limit, |took| (2 * took).clamp(Duration::from_millis(50), Duration::from_secs(1)), ask)
+}
+
+/// Like [`wait_for`], but asks only every few seconds. Use it when the question logs in to hosts, and the
+/// condition takes many seconds to come true and then stays true.
+pub fn wait_for_slowly<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) -> T {
+    poll(what, limit, |_| Duration::from_secs(4), ask)
+}
+
+/// `pause` computes the time between two questions from the time that the last question took.
+fn poll<T>(
+    what: &str,
+    limit: Duration,
+    pause: fn(Duration) -> Duration,
+    mut ask: impl FnMut() -> Option<T>,
+) -> T {
     let begun = Instant::now();
     loop {
         let asked = Instant::now();
@@ -22,8 +39,7 @@ pub fn wait_for<T>(what: &str, limit: Duration, mut ask: impl FnMut() -> Option<
             return answer;
         }
         assert!(begun.elapsed() < limit, "waited {limit:?} in vain for: {what}");
-        // A question such as `status` takes the processors from what it waits for.
-        std::thread::sleep((2 * asked.elapsed()).clamp(Duration::from_millis(50), Duration::from_secs(1)));
+        std::thread::sleep(pause(asked.elapsed()));
     }
 }
 

@@ -44,7 +44,8 @@ fn start(lab: &Lab, pause: &str) {
 }
 
 pub fn acknowledged(lab: &Lab) -> Vec<u64> {
-    lab.sh("h4", "cat /tmp/acked 2>/dev/null || true").stdout.lines().filter_map(|l| l.parse().ok()).collect()
+    let noted = std::fs::read_to_string(lab.path_on("h4", "/tmp/acked")).unwrap_or_default();
+    noted.lines().filter_map(|line| line.parse().ok()).collect()
 }
 
 pub fn wait_until_acknowledged(lab: &Lab, count: usize) {
@@ -56,7 +57,7 @@ pub fn wait_until_acknowledged(lab: &Lab, count: usize) {
 pub fn end_writer(lab: &Lab) {
     lab.sh("h4", "touch /tmp/enough").ok();
     wait_for("the writer to end", Duration::from_secs(60), || {
-        (lab.sh("h4", "test -e /tmp/ended").status == 0).then_some(())
+        lab.path_on("h4", "/tmp/ended").exists().then_some(())
     });
 }
 
