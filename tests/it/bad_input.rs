@@ -102,8 +102,11 @@ done
     wait_for("acknowledged writes", Duration::from_secs(60), || {
         (lab.sh("h4", "cat /tmp/acked").stdout.lines().count() >= 50).then_some(())
     });
+    // Most of the space is only allocated, which is much cheaper than writing it.
+    let fill = "cd /var/lib/dkc; fallocate -l $(($(df -m --output=avail . | tail -1) - 20))M filler
+        head -c 1000M /dev/zero >> filler";
     for host in ["h1", "h2", "h3"] {
-        lab.sh(host, "su dkc -s /bin/sh -c 'head -c 1000M /dev/zero > /var/lib/dkc/filler' 2>/dev/null; df -k /var/lib/dkc | tail -1");
+        lab.run(&["as", "dkc", host, "sh", "-c", fill]).says("No space left on device");
     }
     let refused = wait_for("a write to be refused", Duration::from_secs(120), || {
         Some(lab.sh("h4", "cat /tmp/refused").stdout).filter(|text| !text.is_empty())

@@ -86,7 +86,8 @@ fn a_cluster_is_launched_with_a_backup_on_three_hosts_and_its_slave_starts_last(
     lab.dkc("register host --accept-new --group rack1 10.77.0.12 10.77.0.13 10.77.0.14").ok();
     lab.dkc("register host --accept-new --group apps 10.77.0.15").ok();
     lab.dkc("launch cluster -n c0 --servers 1 --from 10.77.0.11 --yes").ok();
-    (0..50).for_each(|key| drop(lab.dkc(&format!("data set -n c0 user:{key} v{key}")).ok()));
+    let sets: Vec<String> = (0..50).map(|key| format!("data set -n c0 user:{key} v{key}")).collect();
+    lab.dkc(&format!("-c '{}'", sets.join("; "))).ok();
     lab.dkc("backup create -n c0 --backup one --yes").ok();
 
     let line = "launch cluster -n c1 --servers 3 --from @rack1 --slaves @apps --backup one";

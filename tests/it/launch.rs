@@ -60,7 +60,8 @@ fn a_server_is_detached_and_attached_with_a_shell_that_is_killed_after_each_step
     let here = Here::registered(3);
     here.ok("deploy --yes");
     here.ok("start cluster -n c0 --yes");
-    (0..20).for_each(|key| drop(here.ok(&format!("data set -n c0 key-{key} {key}"))));
+    let sets: Vec<String> = (0..20).map(|key| format!("data set -n c0 key-{key} {key}")).collect();
+    here.ok(&format!("-c '{}'", sets.join("; ")));
     let plan = here.exits("detach -n c0 --no 2 --dry-run --exit-code", 10);
     assert!(plan.contains("No.2 keeps running without data") && !plan.contains("stop c0-2"), "{plan}");
     here.exits("detach -n c0 --no 7 --yes", 3);
