@@ -45,7 +45,7 @@ impl Cluster {
         if let Some(file) = std::env::var_os("CHAOS_LAB_FILE") {
             fs::write(file, &name).expect("the file for the lab's name can be written");
         }
-        let lab = Lab::up_with_disk(hosts, &[], DISK);
+        let lab = Lab::up_with_disk(hosts, DISK);
         let all = [&SERVERS[..], &SLAVES, &SPARES].concat();
         lab.dkc(&format!("register host --timeout 30s --accept-new {}", addresses(&all, ""))).ok();
         lab.dkc(&format!("register cluster -n c0 {}", addresses(&SERVERS, ":8020"))).ok();

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::export::{content, records};
 use crate::here::Here;
-use crate::support::cluster::founded;
+use crate::support::cluster::founded_on_disks;
 use crate::support::lab::Lab;
 use crate::support::wait_for;
 use crate::support::writer::{acknowledged, end_writer, start_fast_writer, wait_until_acknowledged};
@@ -263,7 +263,7 @@ fn numbers(lab: &Lab, cluster: &str) -> BTreeSet<u64> {
 
 #[test]
 fn a_backup_under_writes_is_one_moment_of_three_servers_and_comes_back_on_two() {
-    let lab = founded(4, &[]);
+    let lab = founded_on_disks();
     lab.dkc("register cluster -n c1 --tablets 5 10.77.0.11:8120 10.77.0.12:8120").ok();
     lab.dkc("deploy --yes").ok();
     lab.dkc("start cluster -n c1 --yes").ok();

@@ -131,7 +131,7 @@ done
 
 #[test]
 fn a_disk_with_too_little_room_is_refused_before_anything_is_changed() {
-    let lab = Lab::up_with_disk(4, &[], "24M");
+    let lab = Lab::up_with_disk(4, "24M");
     registered(&lab);
     lab.dkc("deploy --yes").exits(4).says("10.77.0.11").says("free");
     lab.sh("h1", "ls -A /var/lib/dkc").never_says("c0-0");

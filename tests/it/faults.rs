@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{founded, registered};
-use crate::support::lab::Lab;
+use crate::support::cluster::{founded_on_disks, registered};
+use crate::support::lab::{DISK, Lab};
 use crate::support::wait_for;
 use crate::support::writer::{
     acknowledged, all_acknowledged_are_there, end_writer, start_fast_writer, wait_until_acknowledged,
@@ -12,7 +12,7 @@ use crate::support::writer::{
 
 #[test]
 fn a_server_killed_during_writes_loses_nothing_and_service_resumes() {
-    let lab = founded(4, &[]);
+    let lab = founded_on_disks();
     start_fast_writer(&lab);
     wait_until_acknowledged(&lab, 200);
     // The daemon and its supervisor, so that it stays dead. No shell: its own command line would match too.
@@ -30,7 +30,7 @@ fn a_server_killed_during_writes_loses_nothing_and_service_resumes() {
 
 #[test]
 fn a_leader_cut_off_from_the_others_but_not_from_the_slave_loses_nothing_and_answers_nothing_old() {
-    let lab = founded(4, &[]);
+    let lab = founded_on_disks();
     start_fast_writer(&lab);
     wait_until_acknowledged(&lab, 200);
     // h1 leads a third of the tablets, and the slave goes on reaching it.
@@ -69,7 +69,7 @@ const FILLING_VALUE_BYTES: usize = 8192;
 
 #[test]
 fn power_cuts_of_all_servers_while_they_ingest_lose_nothing_acknowledged() {
-    let lab = Lab::up(4, &[]);
+    let lab = Lab::up_with_disk(4, DISK);
     registered(&lab);
     lab.dkc("modify cluster -n c0 --config memory_bytes=67108864").ok();
     lab.dkc("deploy --yes").ok();

@@ -1,12 +1,12 @@
 //! Power that fails while something is deployed: what a step said it did is there afterwards, and what an
 //! older shell left torn is mended.
 
-use crate::support::lab::Lab;
+use crate::support::lab::{DISK, Lab};
 
 const NODE: &str = "/var/lib/dkc/c0-0";
 
 fn registered() -> Lab {
-    let lab = Lab::up(1, &[]);
+    let lab = Lab::up_with_disk(1, DISK);
     lab.dkc("register host --accept-new 10.77.0.11").ok();
     lab.dkc("register cluster -n c0 10.77.0.11:8020").ok();
     lab

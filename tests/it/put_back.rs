@@ -2,7 +2,7 @@
 //! does it: refused by the server itself, shown with the way out, and healed by `replace` while an
 //! application writes.
 
-use crate::support::cluster::founded;
+use crate::support::cluster::founded_on_disks;
 use crate::support::elastic::{ends_well, is_running, writes_go_on};
 use crate::support::writer::{start_fast_writer, wait_until_acknowledged};
 
@@ -11,7 +11,7 @@ const TOLD: &str = "was put back from an older copy";
 
 #[test]
 fn an_older_copy_of_a_servers_data_is_refused_shown_and_replaced() {
-    let lab = founded(4, &[]);
+    let lab = founded_on_disks();
     start_fast_writer(&lab);
     wait_until_acknowledged(&lab, 100);
     lab.dkc("stop cluster -n c0 --no 2 --yes").ok();

@@ -2,7 +2,7 @@
 //! types.
 
 use super::Ran;
-use super::lab::Lab;
+use super::lab::{DISK, Lab};
 
 /// Heartbeats and elections for servers of a debug build, a dozen of which share a few processors: at the
 /// default pace half of their time goes into heartbeats. The chaos run and every test that registers its own
@@ -14,6 +14,15 @@ const PACE: &str =
 #[track_caller]
 pub fn founded(hosts: usize, systemd: &[usize]) -> Lab {
     let lab = Lab::up(hosts, systemd);
+    registered(&lab);
+    start(&lab);
+    lab
+}
+
+/// The same on four hosts whose disks are not in memory, for tests that write as fast as they can.
+#[track_caller]
+pub fn founded_on_disks() -> Lab {
+    let lab = Lab::up_with_disk(4, DISK);
     registered(&lab);
     start(&lab);
     lab

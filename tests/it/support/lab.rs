@@ -10,6 +10,8 @@ use super::Ran;
 use super::terminal::{COLUMNS, Terminal};
 
 pub const PASSWORD: &str = "correct-horse";
+/// The size of a host's disk unless a test asks for another.
+pub const DISK: &str = "768M";
 
 /// The most labs that one process runs at once. With only two, two cores are idle for a third of the time.
 /// Under cargo-nextest each test is a process, and the runner's configuration sets the limit.
@@ -54,28 +56,25 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// `count` hosts, those of `systemd` (counting from 1) with systemd as pid 1.
+    /// `count` hosts, those of `systemd` (counting from 1) with systemd as pid 1. Their disks are in memory.
     #[track_caller]
     pub fn up(count: usize, systemd: &[usize]) -> Lab {
-        Lab::up_with_disk(count, systemd, "768M")
+        let systemd: Vec<String> = systemd.iter().map(|n| n.to_string()).collect();
+        Lab::up_with(count, &["--in-memory", "--systemd", &systemd.join(",")])
     }
 
     /// `count` hosts whose pid 1 never collects a process that has ended.
     #[track_caller]
     pub fn up_careless(count: usize) -> Lab {
         let all: Vec<String> = (1..=count).map(|n| n.to_string()).collect();
-        Lab::up_with(count, &["--careless", &all.join(",")])
+        Lab::up_with(count, &["--in-memory", "--careless", &all.join(",")])
     }
 
+    /// `count` hosts with disks of this size, whose images are ordinary files below `/run`. Tests of lost
+    /// writes use these, because a faster sync would shorten the time in which a write can be lost.
     #[track_caller]
-    pub fn up_with_disk(count: usize, systemd: &[usize], disk: &str) -> Lab {
-        let systemd: Vec<String> = systemd.iter().map(|n| n.to_string()).collect();
-        let systemd = systemd.join(",");
-        let mut words = vec!["--disk", disk];
-        if !systemd.is_empty() {
-            words.extend(["--systemd", &systemd]);
-        }
-        Lab::up_with(count, &words)
+    pub fn up_with_disk(count: usize, disk: &str) -> Lab {
+        Lab::up_with(count, &["--disk", disk])
     }
 
     #[track_caller]

@@ -30,7 +30,7 @@ touch /tmp/ended
 
 /// An application that always writes, and leaves the processors to what the test is about.
 pub fn start_writer(lab: &Lab) {
-    start(lab, "0.01");
+    start(lab, "0.015");
 }
 
 /// One that writes as fast as it is answered, for tests of what is lost at the worst moment.
