@@ -22,7 +22,7 @@ pub fn slaves<const N: usize>(here: &Here, all: [(&str, &str); N]) -> [String; N
             "register pair --id {id} --protocol redis --namespace {namespace} --listen 127.0.0.1:{port}"
         ));
     }
-    here.ok("deploy --yes");
+    here.deploy();
     here.ok("start cluster -n c0 --yes");
     (0..N).for_each(|id| drop(here.ok(&format!("start slave --id {id} --yes"))));
     ports

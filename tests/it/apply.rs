@@ -9,7 +9,7 @@ fn attached(servers: usize) -> Here {
     let here = Here::registered(servers);
     here.ok("register config -n prod log_level=warn");
     here.ok("modify cluster -n c0 --config prod");
-    here.ok("deploy --yes");
+    here.deploy();
     here.ok("start cluster -n c0 --yes");
     here
 }

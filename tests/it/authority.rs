@@ -16,9 +16,7 @@ fn key(here: &Here, name: &str) -> (String, String) {
 
 #[test]
 fn the_authority_of_a_lost_inventory_is_imported_and_the_cluster_grows() {
-    let here = Here::registered(2);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
+    let here = Here::running(2);
     let (mine, recipient) = key(&here, "mine");
     let (others, _) = key(&here, "others");
     let file = |name: &str| here.stage.state().join(name).display().to_string();

@@ -6,9 +6,7 @@ use crate::here::Here;
 
 #[test]
 fn a_cluster_grows_onto_a_spare_and_shrinks_back_and_each_step_is_in_the_audit() {
-    let here = Here::registered(1);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
+    let here = Here::running(1);
     here.ok("data set -n c0 k v");
     // A pool of hosts that are gone is no pool: it waits, and names them.
     here.ok("register host --accept-new --port 1 127.0.0.3 127.0.0.4");

@@ -31,7 +31,7 @@ impl Two {
         let port = listener.local_addr().expect("its address").port();
         drop(listener);
         here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 5 127.0.0.1:{port}"));
-        here.ok("deploy --yes");
+        here.deploy();
         let two = Two { here };
         two.here.ok("start cluster -n c0 --yes");
         two.here.ok("start cluster -n c1 --yes");
@@ -299,9 +299,7 @@ fn a_backup_under_writes_is_one_moment_of_three_servers_and_comes_back_on_two() 
 
 #[test]
 fn a_backup_with_a_value_that_is_too_large_is_refused_before_a_cluster_is_made() {
-    let here = Here::registered(1);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
+    let here = Here::running(1);
     here.ok(&format!("data set -n c0 k {}", "x".repeat(100_001)));
     here.ok("backup create -n c0 --backup one --yes");
     let port = here.free_port();
@@ -313,10 +311,8 @@ fn a_backup_with_a_value_that_is_too_large_is_refused_before_a_cluster_is_made()
 
 #[test]
 fn a_share_that_cannot_sync_directories_takes_a_backup_and_one_that_fails_to_does_not() {
-    let here = Here::registered(1);
-    for line in ["deploy --yes", "start cluster -n c0 --yes", "data set k v"] {
-        here.ok(line);
-    }
+    let here = Here::running(1);
+    here.ok("data set k v");
     for (error, is_taken) in [("EINVAL", true), ("EIO", false)] {
         let share = tempfile::tempdir().unwrap();
         let (share, dkc) = (share.path().display().to_string(), here.stage.program());

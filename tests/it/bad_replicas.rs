@@ -23,7 +23,7 @@ impl Cluster {
         let members = [0, 1, 2].map(|number| format!("127.0.0.1:{}", here.port(number)));
         here.ok(&format!("register cluster -n c0 --tablets 2 {}", members.join(" ")));
         here.ok("modify config -n c0 script_timeout_ms=20000 request_deadline_ms=30000");
-        here.ok("deploy --yes");
+        here.deploy();
         let mut cluster = Cluster { here, port: String::new() };
         cluster.inject(&[0, 1, 2], faults);
         [cluster.port] = slaves(&cluster.here, [("c0", "default")]);

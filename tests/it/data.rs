@@ -5,13 +5,6 @@ use std::fs;
 
 use crate::here::Here;
 
-fn started() -> Here {
-    let here = Here::registered(1);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
-    here
-}
-
 /// Lines of an export, by key.
 #[track_caller]
 fn is_exported(here: &Here, want: &str) {
@@ -21,7 +14,7 @@ fn is_exported(here: &Here, want: &str) {
 
 #[test]
 fn sub_keys_queues_and_numbers_are_what_other_clients_know() {
-    let here = started();
+    let here = Here::running(1);
     let (ok, exits) = (
         |line: &str| here.ok(&format!("data {line} -n c0")),
         |line: &str, status: i32| here.exits(&format!("data {line} -n c0"), status),
@@ -92,7 +85,7 @@ fn sub_keys_queues_and_numbers_are_what_other_clients_know() {
 
 #[test]
 fn attributes_history_and_encrypted_values_belong_to_a_key_and_go_with_it() {
-    let here = started();
+    let here = Here::running(1);
     let (ok, exits) = (
         |line: &str| here.ok(&format!("data {line} -n c0")),
         |line: &str, status: i32| here.exits(&format!("data {line} -n c0"), status),
@@ -144,7 +137,7 @@ fn attributes_history_and_encrypted_values_belong_to_a_key_and_go_with_it() {
 
 #[test]
 fn the_data_prompt_knows_its_cluster_completes_keys_and_leaves_no_value_behind() {
-    let here = started();
+    let here = Here::running(1);
     here.ok("data set -n c0 user:1:mail ann@example.org");
     here.ok("data set -n c0 user:2 two");
     let mut terminal = here.prompt();

@@ -14,9 +14,7 @@ fn causes(here: &Here) -> Vec<String> {
 
 #[test]
 fn what_somebody_changed_is_shown_and_mended_also_by_a_shell_that_is_killed_after_each_step() {
-    let here = Here::registered(1);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
+    let here = Here::running(1);
     here.ok("data set -n c0 k v");
     assert!(here.ok("status --drift --exit-code").contains("no drift"));
     assert!(here.ok("check --fix --dry-run --exit-code").contains("nothing to do"));

@@ -20,13 +20,6 @@ use crate::transcripts;
 const LARGE: usize = 25_000;
 const FAR_AHEAD_MS: u64 = 4_102_444_800_000;
 
-fn started() -> Here {
-    let here = Here::registered(1);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
-    here
-}
-
 /// Records of every type, as another program may write them.
 pub fn records() -> String {
     let mut text = format!(
@@ -93,7 +86,7 @@ fn file(here: &Here, name: &str) -> PathBuf {
 
 #[test]
 fn what_is_exported_is_what_was_imported_and_torn_files_change_nothing() {
-    let here = started();
+    let here = Here::running(1);
     let (from, to) = (file(&here, "from.jsonl"), file(&here, "to.jsonl"));
     fs::write(&from, records()).unwrap();
     let import = format!("data import -n c0 {}", from.display());
@@ -223,7 +216,7 @@ impl Drop for Redis {
 
 #[test]
 fn redis_and_memcached_load_what_is_exported_for_them() {
-    let here = started();
+    let here = Here::running(1);
     let (from, resp) = (file(&here, "from.jsonl"), file(&here, "c0.resp"));
     fs::write(&from, records()).unwrap();
     here.ok(&format!("data import -n c0 {}", from.display()));

@@ -6,7 +6,7 @@ use crate::here::Here;
 fn an_inventory_that_was_lost_is_rebuilt_and_works() {
     let here = Here::registered(2);
     here.ok("modify cluster -n c0 --config log_level=warn");
-    here.ok("deploy --yes");
+    here.deploy();
     here.ok("start cluster -n c0 --yes");
     here.ok("data set -n c0 k v");
     let authority = here.stage.inventory().join("authority");

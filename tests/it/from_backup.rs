@@ -28,9 +28,7 @@ fn damage(file: &Path) -> Vec<u8> {
 
 #[test]
 fn a_restore_into_new_members_is_killed_after_each_step_and_ends_in_the_same_records() {
-    let here = Here::registered(1);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
+    let here = Here::running(1);
     let from = here.stage.state().join("from.jsonl");
     fs::write(&from, records()).unwrap();
     here.ok(&format!("data import -n c0 {}", from.display()));

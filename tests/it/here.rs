@@ -2,8 +2,10 @@
 //! is left when the handle is dropped.
 
 use std::net::TcpListener;
+use std::path::Path;
 use std::process::{Command, Output};
 
+use crate::support::program::preinstall;
 use crate::support::terminal::Terminal;
 use crate::transcripts::Stage;
 
@@ -33,6 +35,22 @@ impl Here {
         let members: Vec<String> = here.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         here.ok(&format!("register cluster -n c0 --replicas 1 --tablets 2 {}", members.join(" ")));
         here
+    }
+
+    /// The same cluster, deployed and started.
+    #[track_caller]
+    pub fn running(servers: usize) -> Here {
+        let here = Here::registered(servers);
+        here.deploy();
+        here.ok("start cluster -n c0 --yes");
+        here
+    }
+
+    /// Deploys without uploading the program. A test of `deploy` itself runs the command instead.
+    #[track_caller]
+    pub fn deploy(&self) {
+        preinstall(Path::new(&self.data()));
+        self.ok("deploy --yes");
     }
 
     pub fn port(&self, number: usize) -> u16 {

@@ -176,9 +176,7 @@ fn a_schedule_is_a_timer_and_a_service_that_systemd_takes() {
 
 #[test]
 fn a_failed_backup_is_retried_a_bounded_number_of_times() {
-    let here = Here::registered(1);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
+    let here = Here::running(1);
     // A file is in the place of the directory for backups.
     let obstacle = here.stage.state().join("share");
     fs::write(&obstacle, "").unwrap();

@@ -1,5 +1,6 @@
 //! A ring of real servers that is too large for every node to be connected to all.
 
+use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -8,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::applications::{LIMIT, ask, slaves};
 use crate::here::Here;
+use crate::support::program::preinstall;
 use crate::support::wait_for;
 
 const SERVERS: usize = 17;
@@ -16,7 +18,9 @@ const SERVERS: usize = 17;
 fn large(tablets: u16) -> (Here, String) {
     let here = Here::bare(SERVERS + 1);
     for host in 2..=4 {
-        here.ok(&format!("register host --local --data-dir {}-{host} 127.0.0.{host}", here.data()));
+        let root = format!("{}-{host}", here.data());
+        here.ok(&format!("register host --local --data-dir {root} 127.0.0.{host}"));
+        preinstall(Path::new(&root));
     }
     let members = Vec::from_iter((0..SERVERS).map(|at| format!("127.0.0.{}:{}", at % 4 + 1, here.port(at))));
     here.ok(&format!("register cluster -n c0 --tablets {tablets} {}", members.join(" ")));

@@ -57,9 +57,7 @@ fn a_cluster_is_launched_on_a_group_of_hosts_with_a_slave_beside_its_application
 
 #[test]
 fn a_server_is_detached_and_attached_with_a_shell_that_is_killed_after_each_step() {
-    let here = Here::registered(3);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
+    let here = Here::running(3);
     let sets: Vec<String> = (0..20).map(|key| format!("data set -n c0 key-{key} {key}")).collect();
     here.ok(&format!("-c '{}'", sets.join("; ")));
     let plan = here.exits("detach -n c0 --no 2 --dry-run --exit-code", 10);
@@ -87,9 +85,7 @@ fn a_server_is_detached_and_attached_with_a_shell_that_is_killed_after_each_step
 
 #[test]
 fn a_cluster_is_built_by_attaching_a_fresh_server_to_a_single_one() {
-    let here = Here::registered(1);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
+    let here = Here::running(1);
     here.ok("data set -n c0 k v");
     let attach = format!("attach -n c0 127.0.0.1:{}", here.free_port());
     let plan = here.exits(&format!("{attach} --dry-run --exit-code"), 10);

@@ -18,9 +18,7 @@ fn followers(directory: &str) -> usize {
 
 #[test]
 fn the_logs_of_several_nodes_are_followed_until_ctrl_c() {
-    let here = Here::registered(2);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
+    let here = Here::running(2);
     let seen = here.stage.state().join("seen");
     let file = std::fs::File::create(&seen).expect("a file");
     let mut shell = here

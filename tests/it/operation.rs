@@ -6,9 +6,7 @@ use crate::here::Here;
 
 #[test]
 fn a_ring_that_changed_while_the_operator_thought_is_not_touched() {
-    let here = Here::registered(2);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
+    let here = Here::running(2);
     let mut terminal = here.prompt();
     terminal.line("restart cluster -n c0").expect("Apply? [y/N]");
     here.ok("ring suspendmerge -n c0 --yes");
@@ -110,9 +108,7 @@ fn nothing_is_deployed_where_others_could_replace_it() {
 
 #[test]
 fn autoscale_goes_on_with_its_own_step_and_with_nobody_elses() {
-    let here = Here::registered(1);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
+    let here = Here::running(1);
     let spare = here.stage.state().join("spare").display().to_string();
     here.ok(&format!("register host --local --data-dir {spare} --group pool 127.0.0.2"));
     let resumed = |here: &Here| here.ok("audit list -o json").matches("resume op-").count();

@@ -306,9 +306,7 @@ fn answer_as_the_first_release(directory: &std::path::Path) {
 
 #[test]
 fn data_commands_of_the_first_release_work_on_its_servers() {
-    let here = Here::registered(1);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
+    let here = Here::running(1);
     // A list of digests, as in the first release, and the sizes beside it.
     let shown: Value = serde_json::from_str(&here.ok("status host -o json")).expect("JSON");
     let facts = &shown[0]["facts"];

@@ -36,7 +36,7 @@ impl Ring {
         let members: Vec<String> = (0..servers).map(|n| format!("127.0.0.1:{}", here.port(n))).collect();
         let members = members.join(" ");
         here.ok(&format!("register cluster -n c0 --replicas {servers} --tablets 2 {members}"));
-        here.ok("deploy --yes");
+        here.deploy();
         here.ok("start cluster -n c0 --yes");
         Ring { here, servers }
     }

@@ -11,9 +11,7 @@ fn is_automerge(here: &Here) -> bool {
 
 #[test]
 fn a_changed_parameter_is_in_use_without_a_restart_and_what_needs_one_is_not() {
-    let here = Here::registered(1);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
+    let here = Here::running(1);
     let before = here.pid(0);
     assert!(is_automerge(&here));
     here.ok("modify cluster -n c0 --config automerge=off");

@@ -200,7 +200,7 @@ fn random_and_extreme_data_survives_backup_and_restore_and_export_and_import() {
     for database in [2, 3] {
         pair(0, &format!("--namespace default-{database}"));
     }
-    here.ok("deploy --yes");
+    here.deploy();
     for id in [0, 1] {
         here.ok(&format!("start cluster -n c{id} --yes"));
         here.ok(&format!("start slave --id {id} --yes"));

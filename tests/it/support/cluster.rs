@@ -3,6 +3,7 @@
 
 use super::Ran;
 use super::lab::{DISK, Lab};
+use super::program::preinstall;
 
 /// Heartbeats and elections for servers of a debug build, a dozen of which share a few processors: at the
 /// default pace half of their time goes into heartbeats. The chaos run and every test that registers its own
@@ -38,9 +39,18 @@ pub fn founded_for_both_protocols(hosts: usize, systemd: &[usize]) -> Lab {
     lab
 }
 
+/// Deploys the four hosts without uploading the program.
+#[track_caller]
+pub fn deploy(lab: &Lab) {
+    for host in ["h1", "h2", "h3", "h4"] {
+        preinstall(&lab.path_on(host, "/var/lib/dkc"));
+    }
+    lab.dkc("deploy --yes").ok();
+}
+
 #[track_caller]
 fn start(lab: &Lab) {
-    lab.dkc("deploy --yes").ok();
+    deploy(lab);
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc("status cluster --short").ok().prints("c0: running");
     lab.dkc("start slave --id 0 --yes").ok();

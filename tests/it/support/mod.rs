@@ -6,6 +6,7 @@ pub mod elastic;
 pub mod lab;
 pub mod load;
 pub mod manual;
+pub mod program;
 pub mod s3;
 pub mod shared;
 pub mod terminal;
