@@ -24,7 +24,6 @@ const ASK_PAUSE: Duration = Duration::from_millis(300);
 
 pub struct Cluster {
     pub lab: Lab,
-    name: String,
     /// Hosts whose server is meant to be in the ring.
     members: Mutex<Vec<&'static str>>,
 }
@@ -41,9 +40,8 @@ fn addresses(hosts: &[&str], suffix: &str) -> String {
 impl Cluster {
     pub fn deploy() -> Cluster {
         let hosts = SERVERS.len() + SLAVES.len() + SPARES.len();
-        let name = lab::name_of(0);
         if let Some(file) = std::env::var_os("CHAOS_LAB_FILE") {
-            fs::write(file, &name).expect("the file for the lab's name can be written");
+            fs::write(file, lab::name_of(0)).expect("the file for the lab's name can be written");
         }
         let lab = Lab::up_with_disk(hosts, DISK);
         let all = [&SERVERS[..], &SLAVES, &SPARES].concat();
@@ -59,7 +57,7 @@ impl Cluster {
         lab.dkc("start cluster -n c0 --yes --timeout 30s").ok();
         lab.dkc("status cluster --short --timeout 30s").ok().prints("c0: running");
         lab.dkc("start slave --yes --timeout 30s").ok();
-        Cluster { lab, name, members: Mutex::new(SERVERS.to_vec()) }
+        Cluster { lab, members: Mutex::new(SERVERS.to_vec()) }
     }
 
     pub fn members(&self) -> Vec<&'static str> {
@@ -73,17 +71,12 @@ impl Cluster {
     /// A slave's socket as this machine sees it: an application on the slave's host, without the way through
     /// a network.
     pub fn socket(&self, slave: &str) -> PathBuf {
-        self.path_on(slave, SOCKET)
+        self.lab.path_on(slave, SOCKET)
     }
 
     /// The same for the slave's Redis pair.
     pub fn redis_socket(&self, slave: &str) -> PathBuf {
-        self.path_on(slave, REDIS_SOCKET)
-    }
-
-    fn path_on(&self, slave: &str, path: &str) -> PathBuf {
-        let pid = fs::read_to_string(format!("/run/dkc-lab/{}/{slave}/pid", self.name)).unwrap_or_default();
-        PathBuf::from(format!("/proc/{}/root{path}", pid.trim()))
+        self.lab.path_on(slave, REDIS_SOCKET)
     }
 
     /// Starts what is down, until the shell says that the whole cluster runs.

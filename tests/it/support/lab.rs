@@ -120,10 +120,9 @@ impl Lab {
     }
 
     /// Returns the path under which this machine sees a file of a running host. Using it starts no process.
-    #[track_caller]
     pub fn path_on(&self, host: &str, path: &str) -> PathBuf {
         let pid = std::fs::read_to_string(format!("/run/dkc-lab/{}/{host}/pid", self.name));
-        PathBuf::from(format!("/proc/{}/root{path}", pid.expect("the host is up").trim()))
+        PathBuf::from(format!("/proc/{}/root{path}", pid.unwrap_or_default().trim()))
     }
 
     /// A command as root on a host.
