@@ -1,52 +1,65 @@
 //! What is wrong outside must come back as a clear error with the right exit status, and lose nothing.
 
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpStream};
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use crate::here::{self, Here};
 use crate::support::cluster::{founded, registered, talk};
 use crate::support::lab::Lab;
 use crate::support::wait_for;
 
 #[test]
-fn keys_and_values_over_the_limits_are_refused_and_the_connection_goes_on() {
-    let lab = founded(4, &[]);
-    let long_key = "k".repeat(251);
-    let said = talk(
-        &lab,
-        "h4",
-        11211,
-        &format!("set {long_key} 0 0 1\r\nx\r\nset k 0 0 1\r\ny\r\nget k\r\nquit\r\n"),
-    );
-    assert!(said.starts_with("CLIENT_ERROR"), "{said}");
-    assert!(said.ends_with("STORED\r\nVALUE k 0 1\r\ny\r\nEND\r\n"), "{said}");
-    let too_large = "{ printf 'set k 0 0 1048577\\r\\n'; head -c 1048577 /dev/zero; printf '\\r\\nget k\\r\\nquit\\r\\n'; }";
-    let line = format!("exec 3<>/dev/tcp/127.0.0.1/11211; {too_large} >&3; timeout 20 cat <&3");
-    // As memcached does: nobody reads the value that was to be replaced.
-    let ran = lab.on("h4", &["bash", "-c", &line]);
-    ran.says("SERVER_ERROR object too large for cache").never_says("VALUE k").says("END");
+fn input_over_the_limits_and_garbage_disturb_nobody() {
+    let (here, port) = Here::founded();
+    keys_and_values_over_the_limits_are_refused_and_the_connection_goes_on(port);
+    garbage_on_every_port_disturbs_nobody(&here, port);
 }
 
-#[test]
-fn garbage_on_every_port_disturbs_nobody() {
-    let lab = founded(4, &[]);
-    lab.dkc("data set -n c0 k before").ok();
-    let noise = "head -c 200000 /dev/urandom";
-    for (host, port) in [("h1", "10.77.0.11/8020"), ("h2", "10.77.0.12/8020"), ("h4", "127.0.0.1/11211")] {
+fn keys_and_values_over_the_limits_are_refused_and_the_connection_goes_on(port: u16) {
+    let long_key = "k".repeat(251);
+    let said =
+        here::talk(port, &format!("set {long_key} 0 0 1\r\nx\r\nset k 0 0 1\r\ny\r\nget k\r\nquit\r\n"));
+    assert!(said.starts_with("CLIENT_ERROR"), "{said}");
+    assert!(said.ends_with("STORED\r\nVALUE k 0 1\r\ny\r\nEND\r\n"), "{said}");
+    let too_large = "\0".repeat(1_048_577);
+    let said = here::talk(port, &format!("set k 0 0 1048577\r\n{too_large}\r\nget k\r\nquit\r\n"));
+    assert!(said.contains("SERVER_ERROR object too large for cache"), "{said}");
+    // As memcached does: nobody reads the value that was to be replaced.
+    assert!(!said.contains("VALUE k") && said.contains("END"), "{said}");
+}
+
+fn noise(length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    std::fs::File::open("/dev/urandom").unwrap().read_exact(&mut bytes).unwrap();
+    bytes
+}
+
+fn garbage_on_every_port_disturbs_nobody(here: &Here, pair_port: u16) {
+    let limit = Some(Duration::from_secs(5));
+    here.ok("data set -n c0 k before");
+    // A node may close the connection at any point, so errors of reads and writes do not count.
+    for port in [here.port(0), here.port(1), pair_port] {
         for _ in 0..3 {
-            lab.on(
-                host,
-                &[
-                    "bash",
-                    "-c",
-                    &format!("exec 3<>/dev/tcp/{port}; {noise} >&3; timeout 5 cat <&3 >/dev/null; true"),
-                ],
-            );
+            let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the node listens");
+            stream.set_read_timeout(limit).unwrap();
+            stream.set_write_timeout(limit).unwrap();
+            let _ = stream.write_all(&noise(200_000));
+            let _ = stream.shutdown(Shutdown::Write);
+            let _ = stream.read_to_end(&mut Vec::new());
         }
     }
-    let socket = "python3 -c 'import socket,os\nfor i in range(20):\n s=socket.socket(socket.AF_UNIX); s.settimeout(5); s.connect(\"/var/lib/dkc/c0-0/run/control.sock\")\n try:\n  s.sendall(os.urandom(5000)+b\"\\n\"); s.recv(100)\n except OSError: pass'";
-    lab.sh("h1", socket).ok();
-    lab.dkc("status cluster --short").ok().prints("c0: running");
-    lab.dkc("data print -n c0 k").ok().prints("\"k\" => \"before\"");
-    assert_eq!(talk(&lab, "h4", 11211, "get k\r\nquit\r\n"), "VALUE k 0 6\r\nbefore\r\nEND\r\n");
+    for _ in 0..20 {
+        let socket = format!("{}/c0-0/run/control.sock", here.data());
+        let mut stream = UnixStream::connect(socket).expect("the server listens");
+        stream.set_read_timeout(limit).unwrap();
+        let _ = stream.write_all(&[noise(5000), b"\n".to_vec()].concat());
+        let _ = stream.read_exact(&mut [0]);
+    }
+    assert_eq!(here.ok("status cluster --short").trim(), "c0: running");
+    assert_eq!(here.ok("data print -n c0 k").trim(), "\"k\" => \"before\"");
+    assert_eq!(here::talk(pair_port, "get k\r\nquit\r\n"), "VALUE k 0 6\r\nbefore\r\nEND\r\n");
 }
 
 #[test]

@@ -2,23 +2,17 @@
 //! for the run only.
 
 use crate::applications::LIMIT;
+use crate::here::Here;
 use crate::support::lab::Lab;
 use crate::support::wait_for;
 
 const LOAD: &str = "--seconds 1 --clients 4 --keys 1 -o json";
 
-/// One server on h1; the slave on h2 stays registered only when it is wanted.
-fn one_server(hosts: usize) -> Lab {
-    let lab = Lab::up(hosts, &[]);
-    let addresses: Vec<String> = (1..=hosts).map(|n| format!("10.77.0.1{n}")).collect();
-    lab.dkc(&format!("register host --accept-new {}", addresses.join(" "))).ok();
-    lab.dkc("register cluster -n c0 10.77.0.11:8020").ok();
-    lab
-}
-
 #[test]
 fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
-    let lab = one_server(2);
+    let lab = Lab::up(2, &[]);
+    lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12").ok();
+    lab.dkc("register cluster -n c0 10.77.0.11:8020").ok();
     lab.dkc("bench -n c0").exits(1).says("it is not founded").says("start cluster -n c0");
     lab.dkc("deploy --yes").ok();
     lab.dkc("start cluster -n c0 --yes").ok();
@@ -79,15 +73,14 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
 
 #[test]
 fn many_slaves_of_no_inventory_are_counted_on_a_screen_and_listed_for_scripts() {
-    let lab = one_server(1);
-    lab.dkc("deploy --yes").ok();
-    lab.dkc("start cluster -n c0 --yes").ok();
-    let mut bench = lab.terminal(&["bench", "--idle-slaves", "45", "--seconds", "120", "--clients", "1"]);
+    let here = Here::running(1);
+    let mut bench = here.terminal(&["bench", "--idle-slaves", "45", "--seconds", "120", "--clients", "1"]);
     bench.expect("45 idle slaves follow the ring of c0");
     // With the one that carries the load.
-    let listed = || lab.dkc("status -o table").stdout.matches("to disconnect it").count();
+    let listed =
+        || String::from_utf8_lossy(&here.run("status -o table").stdout).matches("to disconnect it").count();
     wait_for("all are listed", LIMIT, || (listed() == 46).then_some(()));
-    let mut status = lab.terminal(&["status"]);
+    let mut status = here.terminal(&["status"]);
     status.expect("46 unknown slaves").expect("(-o table lists them)").ends();
     bench.type_text("\x03").ends();
 }

@@ -1,13 +1,19 @@
 //! A cluster of servers on this very machine, made with the same commands that a person types. Nothing of it
 //! is left when the handle is dropped.
 
-use std::net::TcpListener;
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Output};
+use std::time::Duration;
 
+use crate::support::cluster::PACE;
 use crate::support::program::preinstall;
 use crate::support::terminal::Terminal;
 use crate::transcripts::Stage;
+
+/// The longest that [`talk`] waits for a part of the answer.
+const ANSWER_MAX: Duration = Duration::from_secs(60);
 
 /// An inventory whose nodes run on this machine, below the stage's directory.
 pub struct Here {
@@ -46,6 +52,23 @@ impl Here {
         here
     }
 
+    /// The cluster of `support::cluster::founded` on loopback: three servers with three replicas, and a slave.
+    /// Also returns the port of the slave's memcached pair.
+    #[track_caller]
+    pub fn founded() -> (Here, u16) {
+        let here = Here::bare(4);
+        let [members @ .., pair] = [0, 1, 2, 3].map(|number| format!("127.0.0.1:{}", here.port(number)));
+        here.ok(&format!("register cluster -n c0 {PACE} {}", members.join(" ")));
+        here.ok("register slave --cluster c0 --host 127.0.0.1");
+        here.ok(&format!("register pair --id 0 --listen {pair}"));
+        here.deploy();
+        here.ok("start cluster -n c0 --yes");
+        assert_eq!(here.ok("status cluster --short").trim(), "c0: running");
+        here.ok("start slave --id 0 --yes");
+        let port = here.port(3);
+        (here, port)
+    }
+
     /// Deploys without uploading the program. A test of `deploy` itself runs the command instead.
     #[track_caller]
     pub fn deploy(&self) {
@@ -79,13 +102,18 @@ impl Here {
     }
 
     pub fn prompt(&self) -> Terminal {
+        let mut terminal = self.terminal(&[]);
+        terminal.expect("(dkc");
+        terminal
+    }
+
+    /// Runs `dkc` with these arguments at a terminal.
+    pub fn terminal(&self, words: &[&str]) -> Terminal {
         let inventory = self.stage.inventory().display().to_string();
         let state = self.stage.state().display().to_string();
         let environment =
             [("DKC_INVENTORY", inventory.as_str()), ("XDG_STATE_HOME", &state), ("NO_COLOR", "1")];
-        let mut terminal = Terminal::start(&[env!("CARGO_BIN_EXE_dkc")], &environment);
-        terminal.expect("(dkc");
-        terminal
+        Terminal::start(&[&[env!("CARGO_BIN_EXE_dkc")], words].concat(), &environment)
     }
 
     pub fn run(&self, line: &str) -> Output {
@@ -107,6 +135,17 @@ impl Here {
     pub fn ok(&self, line: &str) -> String {
         self.exits(line, 0)
     }
+}
+
+/// Sends text to a loopback port, and returns everything that arrives until the other side closes.
+#[track_caller]
+pub fn talk(port: u16, text: &str) -> String {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the pair listens");
+    stream.set_read_timeout(Some(ANSWER_MAX)).expect("a limit");
+    stream.write_all(text.as_bytes()).expect("the request is sent");
+    let mut said = String::new();
+    stream.read_to_string(&mut said).expect("an answer");
+    said
 }
 
 impl Drop for Here {

@@ -1,8 +1,11 @@
 //! The line of the first release, typed by a person: from registering hosts to a replicated, fsynced key and
 //! back.
 
+use std::io::Write as _;
+use std::process::Stdio;
 use std::time::Duration;
 
+use crate::here::Here;
 use crate::support::cluster::{self, founded};
 use crate::support::lab::Lab;
 use crate::support::terminal::Terminal;
@@ -128,21 +131,6 @@ fn a_restarted_cluster_keeps_its_data() {
 }
 
 #[test]
-fn the_same_lines_work_one_shot_from_a_file_and_from_standard_input() {
-    let lab = founded(4, &[]);
-    lab.dkc("status css --short").ok().prints("c0: running");
-    lab.dkc("status memcache --short").ok().prints("slave 0: running");
-    lab.dkc("status cluster -o json").ok().says("\"running\"");
-    lab.sh("admin", "printf 'data set -n c0 k v\\n# a comment\\ndata print -n c0 k\\n' > /root/lines.dkc")
-        .ok();
-    lab.dkc("-f /root/lines.dkc").ok().says("\"k\" => \"v\"");
-    let piped = format!("printf 'data print -n c0 k\\nstatus cluster --short\\n' | {} -f -", lab.dkc_line());
-    lab.sh("admin", &piped).ok().says("\"k\" => \"v\"").says("c0: running");
-    lab.sh("admin", "printf 'show host\\nnonsense\\nshow cluster\\n' > /root/bad.dkc").ok();
-    lab.dkc("-f /root/bad.dkc").exits(2).says("bad.dkc:2").never_says("name: c0");
-}
-
-#[test]
 fn a_destroyed_cluster_leaves_nothing_and_is_made_anew_empty() {
     let lab = founded(4, &[2]);
     lab.dkc("data set -n c0 k v").ok();
@@ -203,4 +191,36 @@ fn under_systemd_a_killed_daemon_comes_back_by_itself_and_stop_and_start_go_thro
     lab.dkc("start cluster -n c0 --yes").ok();
     assert_eq!(shown("ActiveState"), "active");
     lab.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
+}
+
+#[test]
+fn the_same_lines_work_one_shot_from_a_file_and_from_standard_input() {
+    let (here, _) = Here::founded();
+    let file = |name: &str, lines: &str| {
+        let path = here.stage.state().join(name);
+        std::fs::write(&path, lines).expect("written");
+        path.display().to_string()
+    };
+    let lines = file("lines.dkc", "data set -n c0 k v\n# a comment\ndata print -n c0 k\n");
+    assert!(here.ok(&format!("-f {lines}")).contains("\"k\" => \"v\""));
+
+    let mut program = here.stage.program();
+    program.args(["-f", "-"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut shell = program.spawn().expect("it starts");
+    let input = b"data print -n c0 k\nstatus cluster --short\n";
+    shell.stdin.take().expect("a pipe").write_all(input).expect("written");
+    let piped = shell.wait_with_output().expect("it ends");
+    let said = String::from_utf8_lossy(&piped.stdout);
+    assert!(
+        piped.status.success() && said.contains("\"k\" => \"v\"") && said.contains("c0: running"),
+        "{said}"
+    );
+
+    let bad = file("bad.dkc", "show host\nnonsense\nshow cluster\n");
+    let said = here.exits(&format!("-f {bad}"), 2);
+    assert!(said.contains("bad.dkc:2") && !said.contains("name: c0"), "{said}");
+
+    assert_eq!(here.ok("status css --short").trim(), "c0: running");
+    assert_eq!(here.ok("status memcache --short").trim(), "slave 0: running");
+    assert!(here.ok("status cluster -o json").contains("\"running\""));
 }

@@ -1,9 +1,13 @@
 //! Nodes without systemd: what a supervisor that was killed leaves behind, a pid 1 that collects nobody, and
 //! a reboot where cron runs.
 
+use std::process::Command;
 use std::time::Duration;
 
-use crate::support::cluster::founded;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::here::Here;
 use crate::support::lab::Lab;
 use crate::support::wait_for;
 
@@ -25,10 +29,6 @@ fn wait_until_running(lab: &Lab) {
     wait_for("c0: running", LIMIT, || {
         (lab.dkc("status cluster --short").stdout.trim() == "c0: running").then_some(())
     });
-}
-
-fn process_in(lab: &Lab, host: &str, file: &str) -> String {
-    lab.sh(host, &format!("cat /var/lib/dkc/*/run/{file}")).ok().stdout.trim().to_owned()
 }
 
 #[test]
@@ -56,38 +56,6 @@ fn where_pid_1_never_collects_a_process_that_has_ended_is_not_one_that_runs() {
     .ok();
     lab.dkc("status cluster --short").says("c0: stopped");
     lab.dkc("start cluster -n c0 --yes").ok().never_says("nothing to do");
-    lab.dkc("status cluster --short").ok().prints("c0: running");
-}
-
-#[test]
-fn all_servers_killed_at_once_come_back_by_themselves_and_are_counted() {
-    let lab = founded(4, &[]);
-    for host in ["h1", "h2", "h3"] {
-        let daemon = process_in(&lab, host, "daemon.lock");
-        lab.on(host, &["kill", "-9", &daemon]).ok();
-    }
-    wait_until_running(&lab);
-    lab.dkc("status cluster -n c0").ok().says("restarts: 1");
-    // What systemd would do for it, the daemon does itself.
-    let daemon = process_in(&lab, "h1", "daemon.lock");
-    let confined = lab.sh("h1", &format!("grep -E '^(NoNewPrivs|Seccomp):' /proc/{daemon}/status")).ok();
-    confined.says("NoNewPrivs:\t1").says("Seccomp:\t2");
-
-    // Only the supervisor: its daemon serves on, status says what is wrong, and start mends it.
-    let (supervisor, daemon) = (process_in(&lab, "h2", "dkcd.pid"), process_in(&lab, "h2", "daemon.lock"));
-    lab.on("h2", &["kill", "-9", &supervisor]).ok();
-    lab.dkc("status cluster -n c0").says("supervisor has exited").says("after a crash: run start");
-    lab.dkc("start cluster -n c0 --yes").ok();
-    assert_ne!(process_in(&lab, "h2", "daemon.lock"), daemon);
-    lab.dkc("status cluster -n c0").ok().never_says("supervisor has exited");
-
-    // And once more, stopped instead.
-    let supervisor = process_in(&lab, "h3", "dkcd.pid");
-    lab.on("h3", &["kill", "-9", &supervisor]).ok();
-    lab.dkc("stop slave --id 0 --yes").ok();
-    lab.dkc("stop cluster -n c0 --yes").ok();
-    lab.on("h3", &["pgrep", "-f", "dkcd run"]).exits(1);
-    lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc("status cluster --short").ok().prints("c0: running");
 }
 
@@ -174,18 +142,6 @@ fn what_sudo_refuses_is_never_said_to_be_done() {
 }
 
 #[test]
-fn servers_that_are_too_few_are_said_to_be_started_only_if_they_run() {
-    let lab = founded(4, &[]);
-    lab.dkc("stop slave --id 0 --yes").ok();
-    lab.dkc("stop cluster -n c0 --yes").ok();
-    lab.dkc("start cluster -n c0 --no 0 --yes").ok().says("some keys of c0 remain unavailable");
-    lab.dkc("stop cluster -n c0 --yes").ok();
-    // Its supervisor starts it, and it ends at once.
-    lab.sh("h1", "echo nonsense > /var/lib/dkc/c0-0/data/state/catalog").ok();
-    lab.dkc("start cluster -n c0 --no 0 --yes").exits(1).says("c0-0 did not become ready: it keeps crashing");
-}
-
-#[test]
 fn under_systemd_the_cause_of_an_exit_is_told_where_somebody_looks() {
     let lab = Lab::up(1, &[1]);
     may_become_root(&lab, "ALL");
@@ -199,4 +155,69 @@ fn under_systemd_the_cause_of_an_exit_is_told_where_somebody_looks() {
     lab.dkc("deploy --config-only --yes").ok();
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc("status cluster -n c0").ok().never_says(cause);
+}
+
+/// Returns the process id in a file of a server's `run` directory.
+fn process_in(here: &Here, number: usize, file: &str) -> i32 {
+    let text =
+        std::fs::read_to_string(format!("{}/c0-{number}/run/{file}", here.data())).expect("a pid file");
+    text.trim().parse().expect("a process id")
+}
+
+fn kill_process_in(here: &Here, number: usize, file: &str) {
+    kill(Pid::from_raw(process_in(here, number, file)), Signal::SIGKILL).expect("it runs");
+}
+
+#[test]
+fn all_servers_killed_at_once_come_back_by_themselves_and_are_counted() {
+    let (here, _) = Here::founded();
+    let shown = |line: &str| String::from_utf8(here.run(line).stdout).expect("text");
+    (0..3).for_each(|number| kill_process_in(&here, number, "daemon.lock"));
+    wait_for("c0: running", LIMIT, || {
+        (shown("status cluster --short").trim() == "c0: running").then_some(())
+    });
+    let status = here.ok("status cluster -n c0");
+    assert!(status.contains("restarts: 1"), "{status}");
+    // What systemd would do for it, the daemon does itself.
+    let daemon = process_in(&here, 0, "daemon.lock");
+    let confined = std::fs::read_to_string(format!("/proc/{daemon}/status")).expect("it runs");
+    assert!(confined.contains("NoNewPrivs:\t1") && confined.contains("Seccomp:\t2"), "{confined}");
+
+    // Only the supervisor: its daemon serves on, status says what is wrong, and start mends it.
+    let daemon = process_in(&here, 1, "daemon.lock");
+    kill_process_in(&here, 1, "dkcd.pid");
+    let status = wait_for("status to miss the supervisor", LIMIT, || {
+        Some(shown("status cluster -n c0")).filter(|status| status.contains("supervisor has exited"))
+    });
+    assert!(status.contains("after a crash: run start"), "{status}");
+    here.ok("start cluster -n c0 --yes");
+    assert_ne!(process_in(&here, 1, "daemon.lock"), daemon);
+    let status = here.ok("status cluster -n c0");
+    assert!(!status.contains("supervisor has exited"), "{status}");
+
+    // And once more, stopped instead.
+    let pattern = format!("run --dir {}/c0-2", here.data());
+    let is_running =
+        || Command::new("pgrep").args(["-f", &pattern]).output().expect("pgrep").status.success();
+    kill_process_in(&here, 2, "dkcd.pid");
+    assert!(is_running(), "the daemon outlives its supervisor");
+    here.ok("stop slave --id 0 --yes");
+    here.ok("stop cluster -n c0 --yes");
+    assert!(!is_running(), "the daemon was left running");
+    here.ok("start cluster -n c0 --yes");
+    assert_eq!(here.ok("status cluster --short").trim(), "c0: running");
+}
+
+#[test]
+fn servers_that_are_too_few_are_said_to_be_started_only_if_they_run() {
+    let (here, _) = Here::founded();
+    here.ok("stop slave --id 0 --yes");
+    here.ok("stop cluster -n c0 --yes");
+    let said = here.ok("start cluster -n c0 --no 0 --yes");
+    assert!(said.contains("some keys of c0 remain unavailable"), "{said}");
+    here.ok("stop cluster -n c0 --yes");
+    // Its supervisor starts it, and it ends at once.
+    std::fs::write(format!("{}/c0-0/data/state/catalog", here.data()), "nonsense\n").expect("written");
+    let said = here.exits("start cluster -n c0 --no 0 --yes", 1);
+    assert!(said.contains("c0-0 did not become ready: it keeps crashing"), "{said}");
 }

@@ -8,7 +8,7 @@ use super::program::preinstall;
 /// Heartbeats and elections for servers of a debug build, a dozen of which share a few processors: at the
 /// default pace half of their time goes into heartbeats. The chaos run and every test that registers its own
 /// cluster keep the defaults.
-const PACE: &str =
+pub const PACE: &str =
     "--config heartbeat_ms=250 --config election_timeout_min_ms=900 --config election_timeout_max_ms=1500";
 
 /// Registers, deploys and starts everything; the lab has four hosts.
