@@ -63,10 +63,31 @@ fn garbage_on_every_port_disturbs_nobody(here: &Here, pair_port: u16) {
 }
 
 #[test]
-fn a_taken_port_is_found_by_check_and_refused_by_start() {
+fn mistakes_on_the_way_to_the_first_start_are_explained() {
     let lab = Lab::up(4, &[]);
     registered(&lab);
+    a_start_without_a_deploy_says_what_to_do(&lab);
+    deploy_twice_changes_nothing_and_a_dry_run_neither(&lab);
+    a_taken_port_is_found_by_check_and_refused_by_start(&lab);
+}
+
+fn a_start_without_a_deploy_says_what_to_do(lab: &Lab) {
+    lab.dkc("start cluster -n c0 --yes").exits(4).says("deploy");
+    lab.dkc("status cluster --short").says("c0: stopped");
+    lab.dkc("start cluster -n nosuch --yes").exits(3).says("nosuch");
+}
+
+fn deploy_twice_changes_nothing_and_a_dry_run_neither(lab: &Lab) {
+    lab.dkc("deploy --dry-run").ok().says("10.77.0.13");
+    lab.sh("h3", "ls -A /var/lib/dkc").never_says("c0-2");
+    lab.dkc("deploy --dry-run --exit-code").exits(10);
+    lab.dkc("deploy").exits(5);
     lab.dkc("deploy --yes").ok();
+    lab.dkc("deploy --yes").ok().says("nothing to do");
+    lab.dkc("deploy --dry-run --exit-code").exits(0);
+}
+
+fn a_taken_port_is_found_by_check_and_refused_by_start(lab: &Lab) {
     lab.sh("h2", "setsid python3 -c 'import socket,time\ns=socket.socket(); s.bind((\"0.0.0.0\",8020)); s.listen(); time.sleep(600)' </dev/null >/dev/null 2>&1 &").ok();
     wait_for("the port to be taken", Duration::from_secs(20), || {
         (lab.on("h2", &["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/8020"]).status == 0).then_some(())
@@ -77,6 +98,28 @@ fn a_taken_port_is_found_by_check_and_refused_by_start() {
     let started = lab.dkc("start cluster -n c0 --yes");
     assert_ne!(started.status, 0);
     started.says("10.77.0.12").says("8020");
+}
+
+#[test]
+fn full_disks_refuse_writes_and_lose_nothing() {
+    let lab = founded(4, &[]);
+    a_full_disk_refuses_what_adds_and_takes_what_frees(&lab);
+    lab.sh("h3", "rm /var/lib/dkc/filler").ok();
+    a_full_disk_stops_acknowledging_and_free_space_is_enough_to_recover(&lab);
+}
+
+fn a_full_disk_refuses_what_adds_and_takes_what_frees(lab: &Lab) {
+    let say = |lines: &str| talk(lab, "h4", 11211, &format!("{lines}\r\nquit\r\n"));
+    assert_eq!(say("set a 0 0 1\r\na\r\nset b 0 0 1\r\nb"), "STORED\r\nSTORED\r\n");
+    let fill = "cd /var/lib/dkc; fallocate -l $(($(df -m --output=avail . | tail -1) - 220))M filler";
+    ["h1", "h2", "h3"].iter().for_each(|host| drop(lab.sh(host, fill).ok()));
+    let set = "set c 0 0 1\r\nc";
+    wait_for("the refusal", Duration::from_secs(90), || say(set).contains("disks are full").then_some(()));
+    assert!(say("set b 0 0 1\r\nx").contains("disks are full"));
+    assert_eq!(say("delete a\r\nget a b"), "DELETED\r\nVALUE b 0 1\r\nb\r\nEND\r\n");
+    assert_eq!(say("flush_all\r\nget b"), "OK\r\nEND\r\n");
+    ["h1", "h2"].iter().for_each(|host| drop(lab.sh(host, "rm /var/lib/dkc/filler").ok()));
+    wait_for("a majority with space", Duration::from_secs(90), || (say(set) == "STORED\r\n").then_some(()));
 }
 
 /// Asks for every acknowledged write of the flood, on one connection, and counts those that are not there.
@@ -91,9 +134,7 @@ done < /tmp/acked
 echo "lost: $lost"
 "#;
 
-#[test]
-fn a_full_disk_stops_acknowledging_and_free_space_is_enough_to_recover() {
-    let lab = founded(4, &[]);
+fn a_full_disk_stops_acknowledging_and_free_space_is_enough_to_recover(lab: &Lab) {
     lab.dkc("data set -n c0 k before").ok();
     // Writes go on while the disks become full; then they must be refused, not acknowledged and lost.
     let flood = r#"
@@ -136,7 +177,7 @@ done
         lab.sh(host, "rm -f /var/lib/dkc/filler").ok();
     }
     wait_for("writes to be taken again", Duration::from_secs(90), || {
-        (talk(&lab, "h4", 11211, "set k 0 0 5\r\nafter\r\nquit\r\n") == "STORED\r\n").then_some(())
+        (talk(lab, "h4", 11211, "set k 0 0 5\r\nafter\r\nquit\r\n") == "STORED\r\n").then_some(())
     });
     let counted = lab.on("h4", &["bash", "-c", COUNT_KEPT]).ok();
     counted.prints("lost: 0");
@@ -148,26 +189,4 @@ fn a_disk_with_too_little_room_is_refused_before_anything_is_changed() {
     registered(&lab);
     lab.dkc("deploy --yes").exits(4).says("10.77.0.11").says("free");
     lab.sh("h1", "ls -A /var/lib/dkc").never_says("c0-0");
-}
-
-#[test]
-fn deploy_twice_changes_nothing_and_a_dry_run_neither() {
-    let lab = Lab::up(4, &[]);
-    registered(&lab);
-    lab.dkc("deploy --dry-run").ok().says("10.77.0.13");
-    lab.sh("h3", "ls -A /var/lib/dkc").never_says("c0-2");
-    lab.dkc("deploy --dry-run --exit-code").exits(10);
-    lab.dkc("deploy").exits(5);
-    lab.dkc("deploy --yes").ok();
-    lab.dkc("deploy --yes").ok().says("nothing to do");
-    lab.dkc("deploy --dry-run --exit-code").exits(0);
-}
-
-#[test]
-fn a_start_without_a_deploy_says_what_to_do() {
-    let lab = Lab::up(4, &[]);
-    registered(&lab);
-    lab.dkc("start cluster -n c0 --yes").exits(4).says("deploy");
-    lab.dkc("status cluster --short").says("c0: stopped");
-    lab.dkc("start cluster -n nosuch --yes").exits(3).says("nosuch");
 }

@@ -2,15 +2,19 @@
 
 use crate::support::lab::{Lab, PASSWORD};
 
-/// Takes the admin's key away, so that only passwords are left.
-fn without_key(lab: &Lab) {
+#[test]
+fn passwords_are_asked_for_only_as_often_as_needed() {
+    let lab = Lab::up(3, &[]);
+    // Without the admin's key only passwords are left.
     lab.sh("admin", "rm -f /root/.ssh/id_ed25519*").ok();
+    one_password_serves_several_hosts(&lab);
+    lab.reset_admin();
+    a_wrong_password_is_asked_for_again_and_ctrl_c_gives_the_terminal_back(&lab);
+    lab.reset_admin();
+    without_a_terminal_no_password_is_asked_and_the_exit_status_says_login(&lab);
 }
 
-#[test]
-fn one_password_serves_several_hosts() {
-    let lab = Lab::up(3, &[]);
-    without_key(&lab);
+fn one_password_serves_several_hosts(lab: &Lab) {
     lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12 10.77.0.13").ok();
     let mut shell = lab.terminal(&["check", "host"]);
     shell.expect("Login password for 'dkc':").line(PASSWORD);
@@ -21,10 +25,7 @@ fn one_password_serves_several_hosts() {
     assert!(!shown.contains(PASSWORD), "the password is on the screen:\n{shown}");
 }
 
-#[test]
-fn a_wrong_password_is_asked_for_again_and_ctrl_c_gives_the_terminal_back() {
-    let lab = Lab::up(1, &[]);
-    without_key(&lab);
+fn a_wrong_password_is_asked_for_again_and_ctrl_c_gives_the_terminal_back(lab: &Lab) {
     lab.dkc("register host --accept-new 10.77.0.11").ok();
     let mut shell = lab.terminal(&["check", "host"]);
     shell.expect("[dkc@10.77.0.11] Login password for 'dkc':").line("wrong-horse");
@@ -45,17 +46,24 @@ fn a_wrong_password_is_asked_for_again_and_ctrl_c_gives_the_terminal_back() {
     assert!(shell.echoes());
 }
 
-#[test]
-fn without_a_terminal_no_password_is_asked_and_the_exit_status_says_login() {
-    let lab = Lab::up(1, &[]);
-    without_key(&lab);
+fn without_a_terminal_no_password_is_asked_and_the_exit_status_says_login(lab: &Lab) {
     lab.dkc("register host --accept-new 10.77.0.11").ok();
     lab.dkc("exec 10.77.0.11 -- true").exits(7).says("10.77.0.11");
 }
 
 #[test]
-fn an_unknown_host_key_is_shown_and_a_changed_one_is_a_hard_stop() {
-    let lab = Lab::up(1, &[]);
+fn host_keys_are_pinned_and_silent_hosts_are_reported() {
+    let lab = Lab::up(2, &[]);
+    an_unknown_host_key_is_shown_and_a_changed_one_is_a_hard_stop(&lab);
+    lab.reset_admin();
+    keys_of_several_new_hosts_are_one_list_and_one_question(&lab);
+    lab.reset_admin();
+    a_host_that_does_not_answer_costs_its_limit_once(&lab);
+    lab.reset_admin();
+    the_operators_own_configuration_cannot_lead_past_the_pinned_key(&lab);
+}
+
+fn an_unknown_host_key_is_shown_and_a_changed_one_is_a_hard_stop(lab: &Lab) {
     lab.dkc("register host 10.77.0.11").ok();
     lab.dkc("exec 10.77.0.11 -- true").exits(7).says("SHA256:");
     let mut shell = lab.terminal(&["exec", "10.77.0.11", "--", "hostname"]);
@@ -70,9 +78,7 @@ fn an_unknown_host_key_is_shown_and_a_changed_one_is_a_hard_stop() {
     lab.dkc("exec 10.77.0.11 -- hostname").ok().says("h1");
 }
 
-#[test]
-fn keys_of_several_new_hosts_are_one_list_and_one_question() {
-    let lab = Lab::up(2, &[]);
+fn keys_of_several_new_hosts_are_one_list_and_one_question(lab: &Lab) {
     lab.dkc("register host 10.77.0.11 10.77.0.12").ok();
     let both = ["exec", "10.77.0.11", "10.77.0.12", "--", "hostname"];
     let mut shell = lab.terminal(&both);
@@ -87,9 +93,7 @@ fn keys_of_several_new_hosts_are_one_list_and_one_question() {
     lab.dkc("exec 10.77.0.11 10.77.0.12 -- hostname").ok().says("h1").says("h2");
 }
 
-#[test]
-fn a_host_that_does_not_answer_costs_its_limit_once() {
-    let lab = Lab::up(2, &[]);
+fn a_host_that_does_not_answer_costs_its_limit_once(lab: &Lab) {
     lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12 10.77.0.99").ok();
     lab.run(&["freeze", "h2"]).ok();
     let checked = lab.dkc("check host");
@@ -97,9 +101,7 @@ fn a_host_that_does_not_answer_costs_its_limit_once() {
     checked.exits(7).says("10.77.0.12").says("10.77.0.99");
 }
 
-#[test]
-fn the_operators_own_configuration_cannot_lead_past_the_pinned_key() {
-    let lab = Lab::up(1, &[]);
+fn the_operators_own_configuration_cannot_lead_past_the_pinned_key(lab: &Lab) {
     let hostile = "Host *\\n  NoHostAuthenticationForLocalhost yes\\n  GSSAPIAuthentication yes\\n  \
                    GSSAPIDelegateCredentials yes\\n  FingerprintHash md5\\n  StrictHostKeyChecking no\\n  \
                    ForwardAgent yes\\n  ForwardX11 yes\\n  Tunnel yes\\n  KnownHostsCommand /bin/echo %%H %%t %%K\\n  \

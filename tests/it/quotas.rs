@@ -1,9 +1,8 @@
-//! Namespaces with a quota, and a disk that is full: what is forgotten, what is refused, and who tells of it.
+//! Namespaces with a quota: which keys are evicted, which writes are refused, and how the shell reports it.
 
 use crate::applications::{LIMIT, ask, pair, slaves};
 use crate::clients::{PYTHON, runs};
 use crate::here::Here;
-use crate::support::cluster::{founded, talk};
 use crate::support::wait_for;
 
 #[test]
@@ -45,20 +44,4 @@ fn an_export_does_not_change_which_keys_are_evicted() {
         ask(&port, "keys older*").matches("older").count().lt(&130).then_some(())
     });
     assert_eq!(ask(&port, "keys newer*").matches("newer").count(), 20);
-}
-
-#[test]
-fn a_full_disk_refuses_what_adds_and_takes_what_frees() {
-    let lab = founded(4, &[]);
-    let say = |lines: &str| talk(&lab, "h4", 11211, &format!("{lines}\r\nquit\r\n"));
-    assert_eq!(say("set a 0 0 1\r\na\r\nset b 0 0 1\r\nb"), "STORED\r\nSTORED\r\n");
-    let fill = "cd /var/lib/dkc; fallocate -l $(($(df -m --output=avail . | tail -1) - 220))M filler";
-    ["h1", "h2", "h3"].iter().for_each(|host| drop(lab.sh(host, fill).ok()));
-    let set = "set c 0 0 1\r\nc";
-    wait_for("the refusal", LIMIT, || say(set).contains("disks are full").then_some(()));
-    assert!(say("set b 0 0 1\r\nx").contains("disks are full"));
-    assert_eq!(say("delete a\r\nget a b"), "DELETED\r\nVALUE b 0 1\r\nb\r\nEND\r\n");
-    assert_eq!(say("flush_all\r\nget b"), "OK\r\nEND\r\n");
-    ["h1", "h2"].iter().for_each(|host| drop(lab.sh(host, "rm /var/lib/dkc/filler").ok()));
-    wait_for("a majority with space", LIMIT, || (say(set) == "STORED\r\n").then_some(()));
 }

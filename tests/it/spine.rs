@@ -69,14 +69,24 @@ fn a_person_types_the_whole_session() {
     assert_eq!(shell.ends(), 0);
 }
 
+/// Each check begins with all nodes running. Only h2 has systemd.
 #[test]
-fn an_application_beside_a_slave_needs_to_know_nothing_of_the_servers() {
-    let lab = founded(4, &[]);
+fn a_cluster_serves_and_is_killed_destroyed_and_restarted() {
+    let lab = founded(4, &[2]);
+    an_application_beside_a_slave_needs_to_know_nothing_of_the_servers(&lab);
+    under_systemd_a_killed_daemon_comes_back_by_itself_and_stop_and_start_go_through_its_unit(&lab);
+    lab.dkc("start slave --id 0 --yes").ok();
+    a_destroyed_cluster_leaves_nothing_and_is_made_anew_empty(&lab);
+    lab.dkc("start slave --id 0 --yes").ok();
+    a_restarted_cluster_keeps_its_data(&lab);
+}
+
+fn an_application_beside_a_slave_needs_to_know_nothing_of_the_servers(lab: &Lab) {
     lab.sh("h4", "printf hello > /tmp/greeting && memccp --servers=127.0.0.1:11211 /tmp/greeting").ok();
     lab.sh("h4", "memccat --servers=127.0.0.1:11211 greeting").ok().prints("hello");
     lab.dkc("data print -n c0 greeting").ok().prints("\"greeting\" => \"hello\"");
     let talk = "set a 5 0 3\r\nabc\r\ngets a\r\nincr a 1\r\nset n 0 0 2\r\n41\r\nincr n 1\r\ndelete a\r\nget a\r\nquit\r\n";
-    let said = cluster::talk(&lab, "h4", 11211, talk);
+    let said = cluster::talk(lab, "h4", 11211, talk);
     let version = said
         .lines()
         .find(|l| l.starts_with("VALUE a"))
@@ -106,9 +116,7 @@ fn replies_are_shown_while_another_host_is_waited_for(lab: &Lab) {
     shell.ends();
 }
 
-#[test]
-fn a_restarted_cluster_keeps_its_data() {
-    let lab = founded(4, &[2]);
+fn a_restarted_cluster_keeps_its_data(lab: &Lab) {
     lab.dkc("data set -n c0 kept yes").ok();
     lab.dkc("stop slave --id 0 --yes").ok();
     lab.dkc("stop cluster -n c0 --yes").ok();
@@ -121,7 +129,7 @@ fn a_restarted_cluster_keeps_its_data() {
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
     lab.dkc("start cluster -n c0 --yes").ok().says("nothing to do");
-    replies_are_shown_while_another_host_is_waited_for(&lab);
+    replies_are_shown_while_another_host_is_waited_for(lab);
     // A host without power is not waited for once the others have its server DOWN.
     lab.run(&["kill", "h3"]).ok();
     wait_for("status to go by what the ring says of h3", Duration::from_secs(60), || {
@@ -130,9 +138,7 @@ fn a_restarted_cluster_keeps_its_data() {
     });
 }
 
-#[test]
-fn a_destroyed_cluster_leaves_nothing_and_is_made_anew_empty() {
-    let lab = founded(4, &[2]);
+fn a_destroyed_cluster_leaves_nothing_and_is_made_anew_empty(lab: &Lab) {
     lab.dkc("data set -n c0 k v").ok();
     lab.dkc("destroy cluster -n c0 --yes").exits(4).says("destroy slave --id 0");
     lab.dkc("destroy slave --id 0 --yes").ok();
@@ -154,10 +160,8 @@ fn a_destroyed_cluster_leaves_nothing_and_is_made_anew_empty() {
     lab.dkc("data print -n c0 k").exits(1).says("value is not found");
 }
 
-#[test]
-fn under_systemd_a_killed_daemon_comes_back_by_itself_and_stop_and_start_go_through_its_unit() {
-    const UNIT: &str = "dkcd@c0-0.service";
-    let lab = founded(4, &[1]);
+fn under_systemd_a_killed_daemon_comes_back_by_itself_and_stop_and_start_go_through_its_unit(lab: &Lab) {
+    const UNIT: &str = "dkcd@c0-1.service";
     let shown = |what: &str| {
         // The login user's own service manager: nothing on the host runs as root for it.
         let words = [
@@ -171,12 +175,12 @@ fn under_systemd_a_killed_daemon_comes_back_by_itself_and_stop_and_start_go_thro
             what,
             UNIT,
         ];
-        lab.run(&[&["as", "dkc", "h1"], &words[..]].concat()).ok().stdout.trim().to_owned()
+        lab.run(&[&["as", "dkc", "h2"], &words[..]].concat()).ok().stdout.trim().to_owned()
     };
     lab.dkc("data set -n c0 kept yes").ok();
     let killed = shown("MainPID");
-    assert_ne!(killed, "0", "the daemon on h1 is not systemd's");
-    lab.on("h1", &["kill", "-9", &killed]).ok();
+    assert_ne!(killed, "0", "the daemon on h2 is not systemd's");
+    lab.on("h2", &["kill", "-9", &killed]).ok();
     wait_for("systemd to start the daemon again", Duration::from_secs(60), || {
         (shown("ActiveState") == "active" && !["0", &killed].contains(&shown("MainPID").as_str()))
             .then_some(())

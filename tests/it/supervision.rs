@@ -96,10 +96,16 @@ fn may_become_root(lab: &Lab, rule: &str) {
 }
 
 #[test]
-fn what_sudo_refuses_is_never_said_to_be_done() {
+fn failures_under_systemd_and_sudo_are_reported() {
     let lab = Lab::up(1, &[1]);
     may_become_root(&lab, "ALL");
     one_host_with_both(&lab);
+    under_systemd_the_cause_of_an_exit_is_told_where_somebody_looks(&lab);
+    lab.dkc("start slave --id 0 --yes").ok();
+    what_sudo_refuses_is_never_said_to_be_done(&lab);
+}
+
+fn what_sudo_refuses_is_never_said_to_be_done(lab: &Lab) {
     let (slave, server) = ("dkcd@c0-slave0.service", "dkcd@c0-0.service");
     let process =
         |unit: &str| lab.on("h1", &["systemctl", "show", "--value", "-p", "MainPID", unit]).ok().stdout;
@@ -114,18 +120,18 @@ fn what_sudo_refuses_is_never_said_to_be_done() {
     assert_eq!((process(slave), process(server)), before);
 
     // It may stop nodes, but not keep them from coming back.
-    may_become_root(&lab, "ALL, !/usr/bin/systemctl disable *, !/bin/systemctl disable *");
+    may_become_root(lab, "ALL, !/usr/bin/systemctl disable *, !/bin/systemctl disable *");
     lab.dkc("stop slave --id 0 --yes").exits(1).says("it was stopped, but starts after a reboot");
-    may_become_root(&lab, "ALL");
+    may_become_root(lab, "ALL");
     lab.dkc("start slave --id 0 --yes").ok();
     lab.dkc("stop slave --id 0 --yes").ok();
     lab.sh("h1", "rm /etc/sudoers.d/dkc").ok();
     lab.dkc("stop cluster -n c0 --yes").exits(1).says("c0-0.service still runs");
-    may_become_root(&lab, "ALL");
+    may_become_root(lab, "ALL");
     lab.dkc("stop cluster -n c0 --yes").ok();
-    may_become_root(&lab, "ALL, !/usr/bin/systemctl enable *, !/bin/systemctl enable *");
+    may_become_root(lab, "ALL, !/usr/bin/systemctl enable *, !/bin/systemctl enable *");
     lab.dkc("start cluster -n c0 --yes").exits(1).says("it was started, but will not be after a reboot");
-    may_become_root(&lab, "ALL");
+    may_become_root(lab, "ALL");
 
     // Old programs go although system users run the others, and the disk has a directory that nobody may
     // enter.
@@ -141,11 +147,7 @@ fn what_sudo_refuses_is_never_said_to_be_done() {
     assert_eq!(left.trim(), "2");
 }
 
-#[test]
-fn under_systemd_the_cause_of_an_exit_is_told_where_somebody_looks() {
-    let lab = Lab::up(1, &[1]);
-    may_become_root(&lab, "ALL");
-    one_host_with_both(&lab);
+fn under_systemd_the_cause_of_an_exit_is_told_where_somebody_looks(lab: &Lab) {
     lab.dkc("stop slave --id 0 --yes").ok();
     lab.dkc("stop cluster -n c0 --yes").ok();
     lab.sh("h1", UNREADABLE).ok();

@@ -75,15 +75,47 @@ fn with_sudo_the_systems_systemd_keeps_a_server() {
     lives_under_the_systems_manager(&lab, "dkc");
 }
 
+/// The first check deploys a cluster, and the other two begin with that cluster stopped.
 #[test]
-fn a_server_that_the_users_systemd_keeps_is_stopped_there_after_sudo_has_come() {
+fn without_sudo_the_users_systemd_keeps_a_server() {
     let lab = Lab::up(1, &[1]);
+    sudo_that_is_refused_is_tried_once_for_a_deploy_and_never_to_look(&lab);
+    a_server_that_the_users_systemd_keeps_is_stopped_there_after_sudo_has_come(&lab);
+    lab.sh("h1", "rm /etc/sudoers.d/dkc").ok();
+    the_users_systemd_puts_a_server_into_a_sandbox_where_the_system_lets_it(&lab);
+}
+
+fn sudo_that_is_refused_is_tried_once_for_a_deploy_and_never_to_look(lab: &Lab) {
+    note_sudo(lab);
     lab.dkc("register host --accept-new 10.77.0.11").ok();
     lab.dkc("register cluster -n c0 10.77.0.11:8020").ok();
+    lab.dkc("status host").ok();
+    assert_eq!(sudo_attempts(lab), Vec::<String>::new());
+    let mut shell = lab.terminal(&[]);
+    shell.prompt();
+    for _ in 0..3 {
+        shell.line("deploy --dry-run").expect("plan op-").prompt();
+    }
+    assert_eq!(shell.line("quit").ends(), 0);
+    assert_eq!(sudo_attempts(lab), ["-n true"]);
     lab.dkc("deploy --yes").ok();
+    assert_eq!(sudo_attempts(lab), ["-n true"]);
+    for line in [
+        "start cluster -n c0 --yes",
+        "status",
+        "data set -n c0 k v",
+        "stop cluster -n c0 --yes",
+        "tls show -n c0",
+    ] {
+        lab.dkc(line).ok();
+    }
+    assert_eq!(sudo_attempts(lab), Vec::<String>::new());
+}
+
+fn a_server_that_the_users_systemd_keeps_is_stopped_there_after_sudo_has_come(lab: &Lab) {
     lab.dkc("start cluster -n c0 --yes").ok();
     let daemon = lab.sh("h1", "pgrep -u dkc -x dkcd").ok().stdout.trim().to_owned();
-    allow_sudo(&lab);
+    allow_sudo(lab);
     lab.dkc("deploy --yes").ok().says("nothing to do");
     lab.dkc("stop cluster -n c0 --yes").ok();
     lab.sh("h1", &format!("test ! -d /proc/{daemon}")).ok();
@@ -96,15 +128,10 @@ fn as_user(lab: &Lab, line: &str) -> crate::support::Ran {
     lab.on("h1", &["runuser", "-u", "dkc", "--", "env", "HOME=/home/dkc", "sh", "-c", &all])
 }
 
-#[test]
-fn the_users_systemd_puts_a_server_into_a_sandbox_where_the_system_lets_it() {
-    let lab = Lab::up(1, &[1]);
-    lab.dkc("register host --accept-new 10.77.0.11").ok();
-    lab.dkc("register cluster -n c0 10.77.0.11:8020").ok();
-    lab.dkc("deploy --yes").ok();
+fn the_users_systemd_puts_a_server_into_a_sandbox_where_the_system_lets_it(lab: &Lab) {
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc("data set -n c0 kept yes").ok();
-    as_user(&lab, &format!("systemd-analyze --user security --no-pager --threshold=20 {UNIT}")).ok();
+    as_user(lab, &format!("systemd-analyze --user security --no-pager --threshold=20 {UNIT}")).ok();
     lab.dkc("deploy --yes").ok().says("nothing to do");
     lab.dkc("status --drift --exit-code").ok();
 
@@ -116,7 +143,7 @@ fn the_users_systemd_puts_a_server_into_a_sandbox_where_the_system_lets_it() {
     lab.dkc("deploy --yes").ok().says("install");
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
-    as_user(&lab, &format!("systemctl --user show --value -p PrivateUsers {UNIT}")).ok().prints("no");
+    as_user(lab, &format!("systemctl --user show --value -p PrivateUsers {UNIT}")).ok().prints("no");
 }
 
 /// A `sudo` that notes each attempt before it does what was asked.
@@ -198,35 +225,6 @@ fn clusters_of_one_host_run_as_users_who_cannot_read_each_others_keys() {
     lab.dkc(&format!("destroy cluster -n c0 --confirm {word}")).ok();
     lab.sh("h1", "ls -A /var/lib/dkc /etc/systemd/system").never_says("c0-0");
     lab.dkc("status cluster -n c1 --short").ok().prints("c1: running");
-}
-
-#[test]
-fn sudo_that_is_refused_is_tried_once_for_a_deploy_and_never_to_look() {
-    let lab = Lab::up(1, &[1]);
-    note_sudo(&lab);
-    lab.dkc("register host --accept-new 10.77.0.11").ok();
-    lab.dkc("register cluster -n c0 10.77.0.11:8020").ok();
-    lab.dkc("status host").ok();
-    assert_eq!(sudo_attempts(&lab), Vec::<String>::new());
-    let mut shell = lab.terminal(&[]);
-    shell.prompt();
-    for _ in 0..3 {
-        shell.line("deploy --dry-run").expect("plan op-").prompt();
-    }
-    assert_eq!(shell.line("quit").ends(), 0);
-    assert_eq!(sudo_attempts(&lab), ["-n true"]);
-    lab.dkc("deploy --yes").ok();
-    assert_eq!(sudo_attempts(&lab), ["-n true"]);
-    for line in [
-        "start cluster -n c0 --yes",
-        "status",
-        "data set -n c0 k v",
-        "stop cluster -n c0 --yes",
-        "tls show -n c0",
-    ] {
-        lab.dkc(line).ok();
-    }
-    assert_eq!(sudo_attempts(&lab), Vec::<String>::new());
 }
 
 /// CHMPX's service helper waits for another service, pauses, and runs a command before a node starts. So does

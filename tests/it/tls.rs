@@ -28,21 +28,29 @@ fn all_differ(before: &[(String, String)], after: &[(String, String)], from: usi
 }
 
 #[test]
-fn certificates_and_their_authority_are_replaced_while_an_application_writes_and_a_slave_is_revoked() {
+fn certificates_are_replaced_and_revoked() {
     let lab = founded(4, &[]);
-    start_writer(&lab);
-    wait_until_acknowledged(&lab, 50);
-    let first = shown(&lab);
+    certificates_and_their_authority_are_replaced_while_an_application_writes_and_a_slave_is_revoked(&lab);
+    what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(&lab);
+}
+
+/// Ends with a new slave 0 that serves.
+fn certificates_and_their_authority_are_replaced_while_an_application_writes_and_a_slave_is_revoked(
+    lab: &Lab,
+) {
+    start_writer(lab);
+    wait_until_acknowledged(lab, 50);
+    let first = shown(lab);
     lab.dkc("tls show -n c0").ok().says("HOLDER").says("c0-slave0").says("authority");
     lab.dkc("tls rotate -n c0 --dry-run").ok().says("issue a slave certificate into");
-    assert_eq!(shown(&lab), first, "a dry run changes nothing");
+    assert_eq!(shown(lab), first, "a dry run changes nothing");
     lab.dkc("tls rotate -n c0 --yes").ok();
-    let second = shown(&lab);
+    let second = shown(lab);
     all_differ(&first, &second, 1);
     assert_eq!(first[0], second[0], "the authority stays");
 
     lab.dkc("tls rotate -n c0 --ca --yes").ok();
-    let third = shown(&lab);
+    let third = shown(lab);
     all_differ(&second, &third, 0);
     for (host, node) in [("h1", "c0-0"), ("h2", "c0-1"), ("h3", "c0-2"), ("h4", "c0-slave0")] {
         let count = format!("grep -c BEGIN /var/lib/dkc/{node}/tls/ca.pem");
@@ -50,12 +58,12 @@ fn certificates_and_their_authority_are_replaced_while_an_application_writes_and
     }
     // Every connection is made anew under the new authority.
     lab.dkc("restart cluster -n c0 --rolling --yes").ok();
-    wait_until_acknowledged(&lab, acknowledged(&lab).len() + 50);
+    wait_until_acknowledged(lab, acknowledged(lab).len() + 50);
     lab.dkc("deploy --yes").ok().says("nothing to do");
-    ends_well(&lab);
+    ends_well(lab);
 
     lab.dkc("tls revoke -n c0 --slave 0 --yes").ok();
-    let said = talk(&lab, "h4", 11211, "get w:1\r\nquit\r\n");
+    let said = talk(lab, "h4", 11211, "get w:1\r\nquit\r\n");
     assert!(said.contains("SERVER_ERROR"), "{said}");
     lab.dkc("tls show -n c0").ok().says("revoked");
     lab.dkc("tls revoke -n c0 --slave 0 --yes").ok().says("nothing to do");
@@ -67,7 +75,7 @@ fn certificates_and_their_authority_are_replaced_while_an_application_writes_and
     lab.dkc("register pair --id 0 --listen 127.0.0.1:11211").ok();
     lab.dkc("deploy --yes").ok();
     lab.dkc("start slave --id 0 --yes").ok();
-    let said = talk(&lab, "h4", 11211, "get k\r\nquit\r\n");
+    let said = talk(lab, "h4", 11211, "get k\r\nquit\r\n");
     assert!(said.contains("VALUE k 0 1"), "{said}");
 }
 
@@ -87,38 +95,36 @@ for i in $(seq 200); do (exec 3<>/dev/tcp/127.0.0.1/7379) 2>/dev/null && exit; s
     lab.on("h4", &["bash", "-c", &line]).ok();
 }
 
-#[test]
-fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too() {
+fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(lab: &Lab) {
     const SELECT_AND_GET: &str = "SELECT 1\r\nGET k\r\nQUIT\r\n";
-    let lab = founded(4, &[]);
     for (port, namespace) in [(6379, "app"), (6380, "app-1")] {
         let listen = format!("--listen 127.0.0.1:{port} --protocol redis --namespace {namespace}");
         lab.dkc(&format!("register pair --id 0 {listen}")).ok();
     }
     lab.dkc("deploy --yes").ok();
-    assert_eq!(talk(&lab, "h4", 6379, "SELECT 1\r\nSET k v\r\nQUIT\r\n"), "+OK\r\n+OK\r\n+OK\r\n");
-    copy_slave(&lab, "/var/lib/dkc/copy");
-    start_copy(&lab, "/var/lib/dkc/copy");
-    assert_eq!(talk(&lab, "h4", 7379, SELECT_AND_GET), "+OK\r\n$1\r\nv\r\n+OK\r\n");
+    assert_eq!(talk(lab, "h4", 6379, "SELECT 1\r\nSET k v\r\nQUIT\r\n"), "+OK\r\n+OK\r\n+OK\r\n");
+    copy_slave(lab, "/var/lib/dkc/copy");
+    start_copy(lab, "/var/lib/dkc/copy");
+    assert_eq!(talk(lab, "h4", 7379, SELECT_AND_GET), "+OK\r\n$1\r\nv\r\n+OK\r\n");
 
     lab.dkc("unregister pair --id 0 --listen 127.0.0.1:6380").ok();
     lab.dkc("deploy --yes").ok().says("revoke access to app-1 for earlier certificates of slave 0");
-    let said = talk(&lab, "h4", 6379, "SELECT 1\r\nSET k w\r\nQUIT\r\n");
+    let said = talk(lab, "h4", 6379, "SELECT 1\r\nSET k w\r\nQUIT\r\n");
     assert!(
         said.starts_with("-ERR database 1 is the namespace app-1, which this slave may not use"),
         "{said}"
     );
-    let said = talk(&lab, "h4", 7379, "GET k\r\nQUIT\r\n");
+    let said = talk(lab, "h4", 7379, "GET k\r\nQUIT\r\n");
     assert!(said.contains("replaced by one for fewer namespaces"), "{said}");
     lab.sh("h4", "kill $(head -n 1 /var/lib/dkc/copy/run/daemon.lock)").ok();
 
     // Unregistered while nobody could be told: it is seen, and revoked by its identity.
-    copy_slave(&lab, "/var/lib/dkc/second");
+    copy_slave(lab, "/var/lib/dkc/second");
     lab.dkc("destroy slave --id 0 --yes").ok();
     lab.dkc("stop cluster -n c0 --yes").ok();
     lab.dkc("unregister slave --id 0").ok().says("slave 0 is not revoked");
     lab.dkc("start cluster -n c0 --yes").ok();
-    start_copy(&lab, "/var/lib/dkc/second");
+    start_copy(lab, "/var/lib/dkc/second");
     let revoke = wait_for("the copy is seen", Duration::from_secs(20), || {
         let said = lab.dkc("status -n c0").stdout;
         let (_, command) = said.split_once("not in this inventory; to disconnect it: ")?;
@@ -126,7 +132,7 @@ fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too() {
     });
     lab.dkc(&format!("{revoke} --yes")).ok();
     wait_for("it is told", Duration::from_secs(10), || {
-        talk(&lab, "h4", 7379, "GET k\r\nQUIT\r\n").contains("was revoked by").then_some(())
+        talk(lab, "h4", 7379, "GET k\r\nQUIT\r\n").contains("was revoked by").then_some(())
     });
     lab.dkc("status -n c0").ok().never_says("not in this inventory");
     lab.sh("h4", "kill $(head -n 1 /var/lib/dkc/second/run/daemon.lock)").ok();
@@ -135,11 +141,11 @@ fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too() {
     lab.dkc("register slave --cluster c0 --host 10.77.0.14").ok();
     lab.dkc("register pair --id 0 --listen 127.0.0.1:6379 --protocol redis").ok();
     lab.dkc("deploy --yes").ok();
-    copy_slave(&lab, "/var/lib/dkc/third");
+    copy_slave(lab, "/var/lib/dkc/third");
     lab.dkc("destroy slave --id 0 --yes").ok();
     lab.dkc("unregister slave --id 0").ok().says("revoke the identity of slave 0");
-    start_copy(&lab, "/var/lib/dkc/third");
-    let said = talk(&lab, "h4", 7379, "GET k\r\nQUIT\r\n");
+    start_copy(lab, "/var/lib/dkc/third");
+    let said = talk(lab, "h4", 7379, "GET k\r\nQUIT\r\n");
     assert!(said.contains("was revoked by"), "{said}");
 }
 

@@ -125,6 +125,12 @@ impl Lab {
         PathBuf::from(format!("/proc/{}/root{path}", pid.unwrap_or_default().trim()))
     }
 
+    /// Removes the inventory and the SSH settings of the admin host, so that the next check begins afresh.
+    #[track_caller]
+    pub fn reset_admin(&self) {
+        self.sh("admin", "cd /root && rm -rf inventory state .ssh/config .ssh/known_hosts").ok();
+    }
+
     /// A command as root on a host.
     pub fn on(&self, host: &str, words: &[&str]) -> Ran {
         let mut all = vec!["exec", host];
