@@ -71,9 +71,18 @@ fn redis_with_log(preamble: &str) -> (Redis, [PathBuf; 2]) {
     (redis, files)
 }
 
+/// The export comes first, while the namespace is still empty. Each import empties it again.
 #[test]
-fn append_only_files_give_the_data_that_redis_has() {
+fn files_of_redis_and_of_people_are_imported_and_exported() {
     let target = Target::start();
+    an_export_for_redis_keeps_pending_entries_that_were_trimmed(&target);
+    append_only_files_give_the_data_that_redis_has(&target);
+    a_replay_keeps_prolonged_keys_and_reports_keys_that_it_cannot_follow(&target);
+    compressed_and_old_rdb_files_are_read(&target);
+    json_is_read_as_people_write_it_or_the_line_and_field_are_named(&target);
+}
+
+fn append_only_files_give_the_data_that_redis_has(target: &Target) {
     for preamble in ["yes", "no"] {
         let (redis, [base, commands]) = redis_with_log(preamble);
         target.import(base.parent().unwrap(), 0);
@@ -93,9 +102,7 @@ fn append_only_files_give_the_data_that_redis_has() {
     }
 }
 
-#[test]
-fn a_replay_keeps_prolonged_keys_and_reports_keys_that_it_cannot_follow() {
-    let target = Target::start();
+fn a_replay_keeps_prolonged_keys_and_reports_keys_that_it_cannot_follow(target: &Target) {
     let command = |line: &str| {
         let words: String = line.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
         format!("*{}\r\n{words}", line.split(' ').count())
@@ -110,9 +117,8 @@ fn a_replay_keeps_prolonged_keys_and_reports_keys_that_it_cannot_follow() {
     assert_eq!(ask(&target.port, "keys *"), "prolonged");
 }
 
-#[test]
-fn compressed_and_old_rdb_files_are_read() {
-    let (target, redis) = (Target::start(), Redis::start());
+fn compressed_and_old_rdb_files_are_read(target: &Target) {
+    let redis = Redis::start();
     tell(&redis, &format!("{BEFORE_REWRITE}; {AFTER_REWRITE}; save"));
     let dump = fs::read(redis.directory.path().join("dump.rdb")).unwrap();
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), Default::default());
@@ -133,9 +139,7 @@ fn compressed_and_old_rdb_files_are_read() {
     assert_eq!([ask(&target.port, "get k"), ask(&target.port, "hget h f")], ["v", "w"]);
 }
 
-#[test]
-fn json_is_read_as_people_write_it_or_the_line_and_field_are_named() {
-    let target = Target::start();
+fn json_is_read_as_people_write_it_or_the_line_and_field_are_named(target: &Target) {
     let record = |key: &str, more: &str| format!(r#"{{"key":"{key}","type":"string","value":"v"{more}}}"#);
     let numbers = [r#","flags":12.0"#, r#","flags":"12""#, r#","flags":null,"expires_at_ms":null"#];
     let records: Vec<String> =
@@ -159,9 +163,8 @@ fn json_is_read_as_people_write_it_or_the_line_and_field_are_named() {
     assert!(target.import(&export, 0).contains("namespace default (exported from {app})"));
 }
 
-#[test]
-fn an_export_for_redis_keeps_pending_entries_that_were_trimmed() {
-    let (target, redis) = (Target::start(), Redis::start());
+fn an_export_for_redis_keeps_pending_entries_that_were_trimmed(target: &Target) {
+    let redis = Redis::start();
     let fill = "xadd s 1-1 f v; xadd s 2-1 f v; xadd s 3-1 f v; xadd s 4-1 f v; xgroup create s g 0; \
                 xreadgroup group g c streams s >; xtrim s maxlen 3; xdel s 3-1";
     fill.split("; ").for_each(|line| drop(ask(&target.port, line)));

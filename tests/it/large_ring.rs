@@ -31,8 +31,14 @@ fn large(tablets: u16) -> (Here, String) {
 }
 
 #[test]
-fn a_slave_serves_by_a_few_connections_while_servers_restart_in_waves() {
+fn a_large_ring_restarts_in_waves_and_status_finds_its_faults() {
     let (here, port) = large(2);
+    a_slave_serves_by_a_few_connections_while_servers_restart_in_waves(&here, &port);
+    status_hears_servers_by_a_roll_call_and_looks_at_the_hosts_of_unusual_ones(&here);
+    here.ok("stop slave --id 0 --yes");
+}
+
+fn a_slave_serves_by_a_few_connections_while_servers_restart_in_waves(here: &Here, port: &str) {
     let status = here.ok(&format!(r#"daemon ctl --dir {}/c0-slave0 '{{"do":"status"}}'"#, here.data()));
     let status: Value = serde_json::from_str(&status).unwrap();
     let links = status["status"]["role"]["slave"]["servers"].as_array().expect("its links").len();
@@ -42,13 +48,12 @@ fn a_slave_serves_by_a_few_connections_while_servers_restart_in_waves() {
     let said = std::thread::scope(|scope| {
         let restart = scope.spawn(|| here.ok("restart cluster -n c0 --rolling --at-once 4 --yes"));
         for count in (1..).take_while(|_| !restart.is_finished()) {
-            assert_eq!(ask(&port, "incr count"), count.to_string());
+            assert_eq!(ask(port, "incr count"), count.to_string());
             std::thread::sleep(Duration::from_millis(100));
         }
         restart.join().unwrap()
     });
     assert!(said.contains("rounds of up to 4 servers"), "{said}");
-    here.ok("stop slave --id 0 --yes");
 }
 
 /// The directory of a server.
@@ -57,9 +62,7 @@ fn home(here: &Here, number: usize) -> String {
     format!("{}{host}/c0-{number}", here.data())
 }
 
-#[test]
-fn status_hears_servers_by_a_roll_call_and_looks_at_the_hosts_of_unusual_ones() {
-    let (here, _) = large(2);
+fn status_hears_servers_by_a_roll_call_and_looks_at_the_hosts_of_unusual_ones(here: &Here) {
     let troubles = |form: &str| {
         let report: Value =
             serde_json::from_str(&here.ok(&format!("status cluster {form} -o json"))).unwrap();
@@ -89,7 +92,7 @@ fn status_hears_servers_by_a_roll_call_and_looks_at_the_hosts_of_unusual_ones() 
     );
     std::fs::write(&path, &inventory).unwrap();
 
-    let file = |number: usize, name: &str| format!("{}/{name}", home(&here, number));
+    let file = |number: usize, name: &str| format!("{}/{name}", home(here, number));
     let read = |path: &str| std::fs::read_to_string(path).unwrap();
     let kill =
         |path: String| kill(Pid::from_raw(read(&path).trim().parse().unwrap()), Signal::SIGKILL).unwrap();
@@ -109,7 +112,6 @@ fn status_hears_servers_by_a_roll_call_and_looks_at_the_hosts_of_unusual_ones() 
     ];
     wait_until_said("--long", &wanted);
     wait_until_said("", &wanted);
-    here.ok("stop slave --id 0 --yes");
 }
 
 #[test]

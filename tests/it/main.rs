@@ -1,6 +1,9 @@
 //! Whole programs: the shell, and what it does on hosts. One binary, so that it is linked once.
-//! `prompt`, `shell`, `transcripts`, `tutorial`, `examples` and `book` need this machine only; the others
-//! have the lab (`tests/lab/lab`) make hosts with sshd in namespaces and type at them what an operator types.
+//! Most tests run their nodes on loopback (`here`). Tests about hosts, SSH, systemd, disks or the network
+//! start a lab (`tests/lab/lab`), which makes hosts with sshd in namespaces.
+//!
+//! A lab is expensive, so checks that need the same hosts are functions that one test calls in turn. Each
+//! test may run in its own process, so tests share state only through files (`support::shared`).
 
 mod addresses;
 mod applications;
