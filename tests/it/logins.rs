@@ -44,6 +44,7 @@ fn a_wrong_password_is_asked_for_again_and_ctrl_c_gives_the_terminal_back(lab: &
     let mut shell = lab.terminal(&["check", "host"]);
     shell.expect("for 'dkc':").type_text("\x03").expect("interrupted");
     assert!(shell.echoes());
+    shell.ends();
 }
 
 fn without_a_terminal_no_password_is_asked_and_the_exit_status_says_login(lab: &Lab) {
