@@ -52,8 +52,8 @@ impl Here {
         here
     }
 
-    /// The cluster of `support::cluster::founded` on loopback: three servers with three replicas, and a slave.
-    /// Also returns the port of the slave's memcached pair.
+    /// The cluster of `support::cluster::founded` on loopback: three servers with three replicas, and a
+    /// slave. Also returns the port of the slave's memcached pair.
     #[track_caller]
     pub fn founded() -> (Here, u16) {
         let here = Here::bare(4);
