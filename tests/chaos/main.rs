@@ -31,6 +31,10 @@ const WORD: &str = "chaos";
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
+    // cargo-nextest asks every test program for its tests, and fails on any other output. This one has none.
+    if words.iter().any(|word| word == "--list") {
+        return ExitCode::SUCCESS;
+    }
     if words.first().map(String::as_str) != Some(WORD) {
         println!("chaos: not asked for; tests/chaos/run runs it");
         return ExitCode::SUCCESS;
