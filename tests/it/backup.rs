@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::export::{content, records};
 use crate::here::Here;
-use crate::support::cluster::founded;
+use crate::support::cluster::founded_on_disks;
 use crate::support::lab::Lab;
 use crate::support::wait_for;
 use crate::support::writer::{acknowledged, end_writer, start_fast_writer, wait_until_acknowledged};
@@ -31,7 +31,7 @@ impl Two {
         let port = listener.local_addr().expect("its address").port();
         drop(listener);
         here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 5 127.0.0.1:{port}"));
-        here.ok("deploy --yes");
+        here.deploy();
         let two = Two { here };
         two.here.ok("start cluster -n c0 --yes");
         two.here.ok("start cluster -n c1 --yes");
@@ -263,7 +263,7 @@ fn numbers(lab: &Lab, cluster: &str) -> BTreeSet<u64> {
 
 #[test]
 fn a_backup_under_writes_is_one_moment_of_three_servers_and_comes_back_on_two() {
-    let lab = founded(4, &[]);
+    let lab = founded_on_disks();
     lab.dkc("register cluster -n c1 --tablets 5 10.77.0.11:8120 10.77.0.12:8120").ok();
     lab.dkc("deploy --yes").ok();
     lab.dkc("start cluster -n c1 --yes").ok();
@@ -299,9 +299,7 @@ fn a_backup_under_writes_is_one_moment_of_three_servers_and_comes_back_on_two() 
 
 #[test]
 fn a_backup_with_a_value_that_is_too_large_is_refused_before_a_cluster_is_made() {
-    let here = Here::registered(1);
-    here.ok("deploy --yes");
-    here.ok("start cluster -n c0 --yes");
+    let here = Here::running(1);
     here.ok(&format!("data set -n c0 k {}", "x".repeat(100_001)));
     here.ok("backup create -n c0 --backup one --yes");
     let port = here.free_port();
@@ -313,10 +311,8 @@ fn a_backup_with_a_value_that_is_too_large_is_refused_before_a_cluster_is_made()
 
 #[test]
 fn a_share_that_cannot_sync_directories_takes_a_backup_and_one_that_fails_to_does_not() {
-    let here = Here::registered(1);
-    for line in ["deploy --yes", "start cluster -n c0 --yes", "data set k v"] {
-        here.ok(line);
-    }
+    let here = Here::running(1);
+    here.ok("data set k v");
     for (error, is_taken) in [("EINVAL", true), ("EIO", false)] {
         let share = tempfile::tempdir().unwrap();
         let (share, dkc) = (share.path().display().to_string(), here.stage.program());

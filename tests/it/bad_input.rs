@@ -1,59 +1,93 @@
 //! What is wrong outside must come back as a clear error with the right exit status, and lose nothing.
 
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpStream};
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use crate::here::{self, Here};
 use crate::support::cluster::{founded, registered, talk};
 use crate::support::lab::Lab;
 use crate::support::wait_for;
 
 #[test]
-fn keys_and_values_over_the_limits_are_refused_and_the_connection_goes_on() {
-    let lab = founded(4, &[]);
+fn input_over_the_limits_and_garbage_disturb_nobody() {
+    let (here, port) = Here::founded();
+    keys_and_values_over_the_limits_are_refused_and_the_connection_goes_on(port);
+    garbage_on_every_port_disturbs_nobody(&here, port);
+}
+
+fn keys_and_values_over_the_limits_are_refused_and_the_connection_goes_on(port: u16) {
     let long_key = "k".repeat(251);
-    let said = talk(
-        &lab,
-        "h4",
-        11211,
-        &format!("set {long_key} 0 0 1\r\nx\r\nset k 0 0 1\r\ny\r\nget k\r\nquit\r\n"),
-    );
+    let said =
+        here::talk(port, &format!("set {long_key} 0 0 1\r\nx\r\nset k 0 0 1\r\ny\r\nget k\r\nquit\r\n"));
     assert!(said.starts_with("CLIENT_ERROR"), "{said}");
     assert!(said.ends_with("STORED\r\nVALUE k 0 1\r\ny\r\nEND\r\n"), "{said}");
-    let too_large = "{ printf 'set k 0 0 1048577\\r\\n'; head -c 1048577 /dev/zero; printf '\\r\\nget k\\r\\nquit\\r\\n'; }";
-    let line = format!("exec 3<>/dev/tcp/127.0.0.1/11211; {too_large} >&3; timeout 20 cat <&3");
+    let too_large = "\0".repeat(1_048_577);
+    let said = here::talk(port, &format!("set k 0 0 1048577\r\n{too_large}\r\nget k\r\nquit\r\n"));
+    assert!(said.contains("SERVER_ERROR object too large for cache"), "{said}");
     // As memcached does: nobody reads the value that was to be replaced.
-    let ran = lab.on("h4", &["bash", "-c", &line]);
-    ran.says("SERVER_ERROR object too large for cache").never_says("VALUE k").says("END");
+    assert!(!said.contains("VALUE k") && said.contains("END"), "{said}");
 }
 
-#[test]
-fn garbage_on_every_port_disturbs_nobody() {
-    let lab = founded(4, &[]);
-    lab.dkc("data set -n c0 k before").ok();
-    let noise = "head -c 200000 /dev/urandom";
-    for (host, port) in [("h1", "10.77.0.11/8020"), ("h2", "10.77.0.12/8020"), ("h4", "127.0.0.1/11211")] {
+fn noise(length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    std::fs::File::open("/dev/urandom").unwrap().read_exact(&mut bytes).unwrap();
+    bytes
+}
+
+fn garbage_on_every_port_disturbs_nobody(here: &Here, pair_port: u16) {
+    let limit = Some(Duration::from_secs(5));
+    here.ok("data set -n c0 k before");
+    // A node may close the connection at any point, so errors of reads and writes do not count.
+    for port in [here.port(0), here.port(1), pair_port] {
         for _ in 0..3 {
-            lab.on(
-                host,
-                &[
-                    "bash",
-                    "-c",
-                    &format!("exec 3<>/dev/tcp/{port}; {noise} >&3; timeout 5 cat <&3 >/dev/null; true"),
-                ],
-            );
+            let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the node listens");
+            stream.set_read_timeout(limit).unwrap();
+            stream.set_write_timeout(limit).unwrap();
+            let _ = stream.write_all(&noise(200_000));
+            let _ = stream.shutdown(Shutdown::Write);
+            let _ = stream.read_to_end(&mut Vec::new());
         }
     }
-    let socket = "python3 -c 'import socket,os\nfor i in range(20):\n s=socket.socket(socket.AF_UNIX); s.settimeout(5); s.connect(\"/var/lib/dkc/c0-0/run/control.sock\")\n try:\n  s.sendall(os.urandom(5000)+b\"\\n\"); s.recv(100)\n except OSError: pass'";
-    lab.sh("h1", socket).ok();
-    lab.dkc("status cluster --short").ok().prints("c0: running");
-    lab.dkc("data print -n c0 k").ok().prints("\"k\" => \"before\"");
-    assert_eq!(talk(&lab, "h4", 11211, "get k\r\nquit\r\n"), "VALUE k 0 6\r\nbefore\r\nEND\r\n");
+    for _ in 0..20 {
+        let socket = format!("{}/c0-0/run/control.sock", here.data());
+        let mut stream = UnixStream::connect(socket).expect("the server listens");
+        stream.set_read_timeout(limit).unwrap();
+        let _ = stream.write_all(&[noise(5000), b"\n".to_vec()].concat());
+        let _ = stream.read_exact(&mut [0]);
+    }
+    assert_eq!(here.ok("status cluster --short").trim(), "c0: running");
+    assert_eq!(here.ok("data print -n c0 k").trim(), "\"k\" => \"before\"");
+    assert_eq!(here::talk(pair_port, "get k\r\nquit\r\n"), "VALUE k 0 6\r\nbefore\r\nEND\r\n");
 }
 
 #[test]
-fn a_taken_port_is_found_by_check_and_refused_by_start() {
+fn mistakes_on_the_way_to_the_first_start_are_explained() {
     let lab = Lab::up(4, &[]);
     registered(&lab);
+    a_start_without_a_deploy_says_what_to_do(&lab);
+    deploy_twice_changes_nothing_and_a_dry_run_neither(&lab);
+    a_taken_port_is_found_by_check_and_refused_by_start(&lab);
+}
+
+fn a_start_without_a_deploy_says_what_to_do(lab: &Lab) {
+    lab.dkc("start cluster -n c0 --yes").exits(4).says("deploy");
+    lab.dkc("status cluster --short").says("c0: stopped");
+    lab.dkc("start cluster -n nosuch --yes").exits(3).says("nosuch");
+}
+
+fn deploy_twice_changes_nothing_and_a_dry_run_neither(lab: &Lab) {
+    lab.dkc("deploy --dry-run").ok().says("10.77.0.13");
+    lab.sh("h3", "ls -A /var/lib/dkc").never_says("c0-2");
+    lab.dkc("deploy --dry-run --exit-code").exits(10);
+    lab.dkc("deploy").exits(5);
     lab.dkc("deploy --yes").ok();
+    lab.dkc("deploy --yes").ok().says("nothing to do");
+    lab.dkc("deploy --dry-run --exit-code").exits(0);
+}
+
+fn a_taken_port_is_found_by_check_and_refused_by_start(lab: &Lab) {
     lab.sh("h2", "setsid python3 -c 'import socket,time\ns=socket.socket(); s.bind((\"0.0.0.0\",8020)); s.listen(); time.sleep(600)' </dev/null >/dev/null 2>&1 &").ok();
     wait_for("the port to be taken", Duration::from_secs(20), || {
         (lab.on("h2", &["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/8020"]).status == 0).then_some(())
@@ -64,6 +98,28 @@ fn a_taken_port_is_found_by_check_and_refused_by_start() {
     let started = lab.dkc("start cluster -n c0 --yes");
     assert_ne!(started.status, 0);
     started.says("10.77.0.12").says("8020");
+}
+
+#[test]
+fn full_disks_refuse_writes_and_lose_nothing() {
+    let lab = founded(4, &[]);
+    a_full_disk_refuses_what_adds_and_takes_what_frees(&lab);
+    lab.sh("h3", "rm /var/lib/dkc/filler").ok();
+    a_full_disk_stops_acknowledging_and_free_space_is_enough_to_recover(&lab);
+}
+
+fn a_full_disk_refuses_what_adds_and_takes_what_frees(lab: &Lab) {
+    let say = |lines: &str| talk(lab, "h4", 11211, &format!("{lines}\r\nquit\r\n"));
+    assert_eq!(say("set a 0 0 1\r\na\r\nset b 0 0 1\r\nb"), "STORED\r\nSTORED\r\n");
+    let fill = "cd /var/lib/dkc; fallocate -l $(($(df -m --output=avail . | tail -1) - 220))M filler";
+    ["h1", "h2", "h3"].iter().for_each(|host| drop(lab.sh(host, fill).ok()));
+    let set = "set c 0 0 1\r\nc";
+    wait_for("the refusal", Duration::from_secs(90), || say(set).contains("disks are full").then_some(()));
+    assert!(say("set b 0 0 1\r\nx").contains("disks are full"));
+    assert_eq!(say("delete a\r\nget a b"), "DELETED\r\nVALUE b 0 1\r\nb\r\nEND\r\n");
+    assert_eq!(say("flush_all\r\nget b"), "OK\r\nEND\r\n");
+    ["h1", "h2"].iter().for_each(|host| drop(lab.sh(host, "rm /var/lib/dkc/filler").ok()));
+    wait_for("a majority with space", Duration::from_secs(90), || (say(set) == "STORED\r\n").then_some(()));
 }
 
 /// Asks for every acknowledged write of the flood, on one connection, and counts those that are not there.
@@ -78,9 +134,7 @@ done < /tmp/acked
 echo "lost: $lost"
 "#;
 
-#[test]
-fn a_full_disk_stops_acknowledging_and_free_space_is_enough_to_recover() {
-    let lab = founded(4, &[]);
+fn a_full_disk_stops_acknowledging_and_free_space_is_enough_to_recover(lab: &Lab) {
     lab.dkc("data set -n c0 k before").ok();
     // Writes go on while the disks become full; then they must be refused, not acknowledged and lost.
     let flood = r#"
@@ -102,8 +156,11 @@ done
     wait_for("acknowledged writes", Duration::from_secs(60), || {
         (lab.sh("h4", "cat /tmp/acked").stdout.lines().count() >= 50).then_some(())
     });
+    // Most of the space is only allocated, which is much cheaper than writing it.
+    let fill = "cd /var/lib/dkc; fallocate -l $(($(df -m --output=avail . | tail -1) - 20))M filler
+        head -c 1000M /dev/zero >> filler";
     for host in ["h1", "h2", "h3"] {
-        lab.sh(host, "su dkc -s /bin/sh -c 'head -c 1000M /dev/zero > /var/lib/dkc/filler' 2>/dev/null; df -k /var/lib/dkc | tail -1");
+        lab.run(&["as", "dkc", host, "sh", "-c", fill]).says("No space left on device");
     }
     let refused = wait_for("a write to be refused", Duration::from_secs(120), || {
         Some(lab.sh("h4", "cat /tmp/refused").stdout).filter(|text| !text.is_empty())
@@ -120,7 +177,7 @@ done
         lab.sh(host, "rm -f /var/lib/dkc/filler").ok();
     }
     wait_for("writes to be taken again", Duration::from_secs(90), || {
-        (talk(&lab, "h4", 11211, "set k 0 0 5\r\nafter\r\nquit\r\n") == "STORED\r\n").then_some(())
+        (talk(lab, "h4", 11211, "set k 0 0 5\r\nafter\r\nquit\r\n") == "STORED\r\n").then_some(())
     });
     let counted = lab.on("h4", &["bash", "-c", COUNT_KEPT]).ok();
     counted.prints("lost: 0");
@@ -128,30 +185,8 @@ done
 
 #[test]
 fn a_disk_with_too_little_room_is_refused_before_anything_is_changed() {
-    let lab = Lab::up_with_disk(4, &[], "24M");
+    let lab = Lab::up_with_disk(4, "24M");
     registered(&lab);
     lab.dkc("deploy --yes").exits(4).says("10.77.0.11").says("free");
     lab.sh("h1", "ls -A /var/lib/dkc").never_says("c0-0");
-}
-
-#[test]
-fn deploy_twice_changes_nothing_and_a_dry_run_neither() {
-    let lab = Lab::up(4, &[]);
-    registered(&lab);
-    lab.dkc("deploy --dry-run").ok().says("10.77.0.13");
-    lab.sh("h3", "ls -A /var/lib/dkc").never_says("c0-2");
-    lab.dkc("deploy --dry-run --exit-code").exits(10);
-    lab.dkc("deploy").exits(5);
-    lab.dkc("deploy --yes").ok();
-    lab.dkc("deploy --yes").ok().says("nothing to do");
-    lab.dkc("deploy --dry-run --exit-code").exits(0);
-}
-
-#[test]
-fn a_start_without_a_deploy_says_what_to_do() {
-    let lab = Lab::up(4, &[]);
-    registered(&lab);
-    lab.dkc("start cluster -n c0 --yes").exits(4).says("deploy");
-    lab.dkc("status cluster --short").says("c0: stopped");
-    lab.dkc("start cluster -n nosuch --yes").exits(3).says("nosuch");
 }

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{founded, registered};
-use crate::support::lab::Lab;
+use crate::support::cluster::{founded_on_disks, registered};
+use crate::support::lab::{DISK, Lab};
 use crate::support::wait_for;
 use crate::support::writer::{
     acknowledged, all_acknowledged_are_there, end_writer, start_fast_writer, wait_until_acknowledged,
@@ -12,7 +12,7 @@ use crate::support::writer::{
 
 #[test]
 fn a_server_killed_during_writes_loses_nothing_and_service_resumes() {
-    let lab = founded(4, &[]);
+    let lab = founded_on_disks();
     start_fast_writer(&lab);
     wait_until_acknowledged(&lab, 200);
     // The daemon and its supervisor, so that it stays dead. No shell: its own command line would match too.
@@ -30,7 +30,7 @@ fn a_server_killed_during_writes_loses_nothing_and_service_resumes() {
 
 #[test]
 fn a_leader_cut_off_from_the_others_but_not_from_the_slave_loses_nothing_and_answers_nothing_old() {
-    let lab = founded(4, &[]);
+    let lab = founded_on_disks();
     start_fast_writer(&lab);
     wait_until_acknowledged(&lab, 200);
     // h1 leads a third of the tablets, and the slave goes on reaching it.
@@ -55,11 +55,13 @@ fn a_leader_cut_off_from_the_others_but_not_from_the_slave_loses_nothing_and_ans
 /// Returns while h1 writes the tables of an ingestion that its engine does not name yet, as seen on the host
 /// itself.
 fn wait_for_an_ingestion(lab: &Lab) {
-    let look = "tables=$(ls -d /var/lib/dkc/c0-*/data/state/fjall/keyspaces/*/tables); \
-                before=$(ls $tables | sort | tail -n 1000 | md5sum); n=0; \
-                until [ \"$(ls $tables | sort | tail -n 1000 | md5sum)\" != \"$before\" ]; do \
-                n=$((n+1)); [ $n -lt 6000 ] || exit 1; sleep 0.005; done";
-    lab.sh("h1", look).ok();
+    // The loop starts no process, so that it leaves the processors to the servers.
+    let look = r#"exec 4<> <(:); n=0
+        look() { tables=(/var/lib/dkc/c0-*/data/state/fjall/keyspaces/*/tables/*); }
+        look; before=${tables[*]}
+        while look; [ "${tables[*]}" = "$before" ]; do
+            n=$((n+1)); [ $n -lt 30000 ] || exit 1; read -r -t 0.005 -u 4; done; true"#;
+    lab.on("h1", &["bash", "-c", look]).ok();
 }
 
 /// Values of this size fill a generation of a server with the least memory within seconds.
@@ -67,7 +69,7 @@ const FILLING_VALUE_BYTES: usize = 8192;
 
 #[test]
 fn power_cuts_of_all_servers_while_they_ingest_lose_nothing_acknowledged() {
-    let lab = Lab::up(4, &[]);
+    let lab = Lab::up_with_disk(4, DISK);
     registered(&lab);
     lab.dkc("modify cluster -n c0 --config memory_bytes=67108864").ok();
     lab.dkc("deploy --yes").ok();
