@@ -34,6 +34,7 @@ mod from_backup;
 mod grow;
 mod here;
 mod import;
+mod imports;
 mod increments;
 mod jump;
 mod large_ring;

@@ -75,21 +75,20 @@ fn files_below(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
+/// Returns the `src` folder of every crate of the product.
+fn source_folders() -> Vec<PathBuf> {
+    let parts = std::fs::read_dir("runtime")
+        .expect("the daemon's folder")
+        .map(|entry| entry.expect("an entry").path());
+    let crates = parts.chain([".", "inventory", "runtime"].map(PathBuf::from));
+    crates.map(|folder| folder.join("src")).filter(|folder| folder.is_dir()).collect()
+}
+
 #[test]
 fn banished_phrases_stay_out_of_help_errors_and_man_pages() {
     let mut files = Vec::new();
-    [
-        "src",
-        "inventory/src",
-        "runtime/src",
-        "runtime/core/src",
-        "runtime/script/src",
-        "man",
-        "completions",
-        "docs/src",
-    ]
-    .iter()
-    .for_each(|dir| files_below(Path::new(dir), &mut files));
+    ["man", "completions", "docs/src"].iter().for_each(|dir| files_below(Path::new(dir), &mut files));
+    source_folders().iter().for_each(|dir| files_below(dir, &mut files));
     files.extend(["README.md", "ARCHITECTURE.md"].map(PathBuf::from));
     let mut found = Vec::new();
     for file in &files {
@@ -105,8 +104,8 @@ fn banished_phrases_stay_out_of_help_errors_and_man_pages() {
 #[test]
 fn comments_keep_to_the_width_of_the_code_and_name_their_actors() {
     let mut files = Vec::new();
-    for dir in ["src", "inventory/src", "runtime/src", "runtime/core/src", "runtime/script/src"] {
-        files_below(Path::new(dir), &mut files);
+    for dir in source_folders() {
+        files_below(&dir, &mut files);
     }
     let mut found = Vec::new();
     for file in files {

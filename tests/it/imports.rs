@@ -1,21 +1,17 @@
-//! No circle of imports between sibling modules, in any of the four crates and at any depth: what lies above
-//! may use what lies below and never the other way round. Read from the sources: the `mod` lines give the
-//! tree, the `use` lines and paths give the imports. Code that only tests use may look anywhere.
-
-#![expect(clippy::disallowed_methods, reason = "reads the sources of the project")]
+//! Checks that sibling modules never import each other in a cycle, in any crate and at any depth. Cargo checks the
+//! same between crates. The `mod` lines of the sources give the tree, and the `use` lines and paths give the
+//! imports. Test code may import anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The crates' roots, from the workspace's folder.
-const ROOTS: [&str; 5] = [
-    "src/lib.rs",
-    "inventory/src/lib.rs",
-    "runtime/src/lib.rs",
-    "runtime/core/src/lib.rs",
-    "runtime/script/src/lib.rs",
-];
+/// Returns the `lib.rs` of every crate of the product.
+fn roots(workspace: &Path) -> Vec<PathBuf> {
+    let parts = fs::read_dir(workspace.join("runtime")).unwrap().map(|entry| entry.unwrap().path());
+    let crates = parts.chain([".", "inventory", "runtime"].map(|folder| workspace.join(folder)));
+    crates.map(|folder| folder.join("src/lib.rs")).filter(|root| root.exists()).collect()
+}
 
 /// A module's path below the crate's root.
 type Module = Vec<String>;
@@ -203,11 +199,14 @@ fn name(parent: &Module) -> String {
 
 #[test]
 fn no_siblings_import_each_other_in_a_circle() {
-    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut found = BTreeSet::new();
-    for root in ROOTS {
+    let roots = roots(workspace);
+    assert!(roots.len() > 15, "{roots:?}");
+    for root in roots {
         let mut sources = Sources::default();
-        sources.read(Module::new(), &workspace.join(root));
+        sources.read(Module::new(), &root);
+        let root = root.display();
         for (parent, imports) in sources.imports() {
             found.extend(
                 circles(&imports).iter().map(|circle| format!("{root}: {}: {circle:?}", name(&parent))),
