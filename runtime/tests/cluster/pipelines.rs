@@ -3,7 +3,6 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::ops::RangeInclusive;
-use std::time::{Duration, Instant};
 
 use dkc_core::config::{Parameters, Protocol, Role, Upstream, UpstreamWrites};
 use dkc_core::wire::WIRE_VERSION_RUNS;
@@ -12,8 +11,18 @@ use dkcd::net::tls::TEST_WIRE_NEWEST;
 use crate::lab::{Lab, Server, TIMEOUT, wait_for};
 use crate::slave::Application;
 
-/// The time after which a leader adds no further script to an entry.
-const ENTRY_TIME_MAX: Duration = Duration::from_millis(250);
+/// Starts a cluster whose leaders never end a log entry early because its scripts were slow. The number of
+/// entries then does not depend on the speed of the machine.
+fn without_time_limits(servers: usize, tablets: u16) -> Lab {
+    let mut lab = Lab::new(servers, tablets, patient);
+    for server in &lab.servers {
+        std::fs::write(server.directory.join("injected-faults"), "entry-time-max-ms 60000\n")
+            .expect("written");
+    }
+    lab.start_all();
+    lab.found();
+    lab
+}
 
 /// Servers and a slave that has already written to every tablet.
 struct Bench {
@@ -74,21 +83,18 @@ impl Bench {
             sent.extend_from_slice(requests.as_ref());
             want.extend_from_slice(replies.as_ref());
         }
-        let has_script = sent.windows(4).any(|word| word == b"EVAL");
         let mut stream = TcpStream::connect(&self.listen).expect("the slave listens");
         stream.set_read_timeout(Some(TIMEOUT)).expect("a limit");
-        let (before, began) = (self.entries(), Instant::now());
+        let before = self.entries();
         stream.write_all(&sent).expect("the slave reads");
         for want in want.chunks(64) {
             let mut got = vec![0; want.len()];
             let read = stream.read_exact(&mut got);
             assert!(got == want, "{read:?}: got {}, not {}", got.escape_ascii(), want.escape_ascii());
         }
-        // On a loaded machine a leader may run out of time for scripts, and then begins another entry.
-        let overruns = if has_script { began.elapsed().div_duration_f64(ENTRY_TIME_MAX) as u64 } else { 0 };
         let taken = self.entries() - before;
         println!("{taken} entries: {}", sent[..sent.len().min(50)].escape_ascii());
-        assert!((*entries.start()..=entries.end() + overruns).contains(&taken), "{taken} entries");
+        assert!(entries.contains(&taken), "{taken} entries");
     }
 }
 
@@ -126,7 +132,7 @@ fn mixture(n: usize) -> (String, String) {
 
 #[test]
 fn a_redis_pipeline_for_one_tablet_takes_at_most_two_entries() {
-    let bench = Bench::new(Lab::founded(3, 1, patient), Protocol::Redis);
+    let bench = Bench::new(without_time_limits(3, 1), Protocol::Redis);
     bench.check(100, 1..=2, |n| (format!("RPUSH list {n}\r\n"), format!(":{n}\r\n")));
     let mut application = Application::connect(&bench.listen);
     application.line("SCRIPT LOAD \"return redis.call('incr', KEYS[1])\"\r\n");
@@ -158,7 +164,7 @@ fn a_redis_pipeline_for_one_tablet_takes_at_most_two_entries() {
 
 #[test]
 fn the_messages_of_scripts_keep_their_order() {
-    let bench = Bench::new(Lab::founded(1, 1, patient), Protocol::Redis);
+    let bench = Bench::new(without_time_limits(1, 1), Protocol::Redis);
     let mut subscriber = Application::connect(&bench.listen);
     subscriber.check("SUBSCRIBE c\r\n", "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n");
     let script = |n| (format!("EVAL \"redis.call('publish', 'c', ARGV[1])\" 1 k {n}\r\n"), "$-1\r\n".into());
@@ -173,7 +179,7 @@ fn the_messages_of_scripts_keep_their_order() {
 
 #[test]
 fn transactions_with_messages_take_at_most_two_entries_in_a_namespace_without_a_tag() {
-    let bench = Bench::new(Lab::founded(1, 1, patient), Protocol::Redis);
+    let bench = Bench::new(without_time_limits(1, 1), Protocol::Redis);
     let mut subscriber = Application::connect(&bench.listen);
     subscriber.check("SUBSCRIBE c\r\n", "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n");
     let transaction = |command: &str, reply: String, n: usize| {
@@ -262,7 +268,7 @@ fn a_pair_with_an_upstream_needs_further_entries_only_to_take_keys_over() {
 
 #[test]
 fn independent_chains_take_one_entry_in_each_tablet() {
-    let bench = Bench::new(Lab::founded(1, 4, patient), Protocol::Redis);
+    let bench = Bench::new(without_time_limits(1, 4), Protocol::Redis);
     bench.check(33, 4..=8, |n| {
         (format!("HSET h{n} f v\r\nHLEN h{n}\r\nEXPIRE h{n} 9999\r\n"), ":1\r\n:1\r\n:1\r\n".into())
     });
