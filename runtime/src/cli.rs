@@ -15,12 +15,12 @@ use dkc_base::ids::NodeUuid;
 use dkc_cluster::config::Protocol;
 use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_node::config::ConfigError;
+#[cfg(not(feature = "simulation"))]
+use dkc_node::slave_error::SlaveError;
 use dkc_node::{config, control, logging, versions};
 use dkc_platform::background::{BackgroundError, Detached};
 use dkc_platform::{background, confine, fatal, notify};
 use dkc_server::StartError;
-#[cfg(not(feature = "simulation"))]
-use dkc_slave::SlaveError;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::before_start::{self, BeforeStartError, Verdict};
@@ -205,7 +205,7 @@ fn carry_out(command: Command) -> Result<ExitCode, Failure> {
         }
         Command::Stop(directory) => supervise::stop(&directory.path)?,
         Command::Init { directory, uuid } => {
-            let is_new = dkc_server::initialise(&directory.path, uuid)?;
+            let is_new = crate::start::initialise(&directory.path, uuid)?;
             println!("{}", if is_new { "made" } else { "already there" });
         }
         Command::CheckConfig(directory) => {
@@ -290,7 +290,7 @@ fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {
         .build();
     let runtime =
         runtime.map_err(|error| Failure { message: format!("cannot start threads: {error}"), status: 1 })?;
-    let result = runtime.block_on(dkc_server::run(directory.to_owned(), config));
+    let result = runtime.block_on(crate::start::run(directory.to_owned(), config));
     // Blocking work in progress must not delay the exit.
     runtime.shutdown_timeout(Duration::from_secs(1));
     Ok(result?)

@@ -3,14 +3,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::cluster::{registered, talk};
+use crate::support::cluster::{deploy, registered, talk};
 use crate::support::lab::Lab;
-use crate::support::wait_for;
+use crate::support::wait_for_slowly;
 
 const LIMIT: Duration = Duration::from_secs(90);
 const KEYS: usize = 30;
-/// What the lab says where the kernel cannot hold packets back.
-const NO_QUEUES: i32 = 3;
 
 /// Sets and reads keys of all tablets through the slave.
 #[track_caller]
@@ -25,6 +23,7 @@ fn is_served(lab: &Lab, round: &str) -> Duration {
 }
 
 #[test]
+#[ignore = "needs packet queues in the kernel: tests/lab/lab can packet-queues"]
 fn regions_are_served_at_80_ms_and_at_200_with_the_parameter_that_status_names() {
     let lab = Lab::up(4, &[]);
     registered(&lab);
@@ -32,20 +31,15 @@ fn regions_are_served_at_80_ms_and_at_200_with_the_parameter_that_status_names()
     for name in ["heartbeat_ms", "election_timeout_min_ms", "election_timeout_max_ms"] {
         lab.dkc(&format!("modify cluster -n c0 --reset {name}")).ok();
     }
-    let far = lab.run(&["far", "80", "h1", "h2", "h3"]);
-    if far.status == NO_QUEUES {
-        println!("skipped, and left to the simulation: {}", far.stderr);
-        return;
-    }
-    far.ok();
-    lab.dkc("deploy --yes").ok();
+    lab.run(&["far", "80", "h1", "h2", "h3"]).ok();
+    deploy(&lab);
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc("start slave --id 0 --yes").ok();
     println!("80 ms: {:?}", is_served(&lab, "near"));
 
     lab.run(&["far", "200", "h1", "h2", "h3"]).ok();
     println!("200 ms: {:?}", is_served(&lab, "far"));
-    let said = wait_for("the parameter to be named", LIMIT, || {
+    let said = wait_for_slowly("the parameter to be named", LIMIT, || {
         let said = lab.dkc("status cluster -n c0").stdout;
         // The median of half a minute passes through what was measured while the lab changed one host after
         // the other.
@@ -57,7 +51,7 @@ fn regions_are_served_at_80_ms_and_at_200_with_the_parameter_that_status_names()
     lab.dkc(remedy).ok().says("apply config -c c0");
     lab.dkc("apply config -c c0 --yes").ok();
     println!("200 ms, allowed for: {:?}", is_served(&lab, "allowed"));
-    wait_for("nothing to be named any more", LIMIT, || {
+    wait_for_slowly("nothing to be named any more", LIMIT, || {
         let said = lab.dkc("status cluster -n c0").stdout;
         let named = said.lines().find(|line| line.contains("ms apart"));
         named.inspect(|line| println!("{line}")).is_none().then_some(())

@@ -2,18 +2,28 @@
 //! types.
 
 use super::Ran;
-use super::lab::Lab;
+use super::lab::{DISK, Lab};
+use super::program::preinstall;
 
 /// Heartbeats and elections for servers of a debug build, a dozen of which share a few processors: at the
 /// default pace half of their time goes into heartbeats. The chaos run and every test that registers its own
 /// cluster keep the defaults.
-const PACE: &str =
+pub const PACE: &str =
     "--config heartbeat_ms=250 --config election_timeout_min_ms=900 --config election_timeout_max_ms=1500";
 
 /// Registers, deploys and starts everything; the lab has four hosts.
 #[track_caller]
 pub fn founded(hosts: usize, systemd: &[usize]) -> Lab {
     let lab = Lab::up(hosts, systemd);
+    registered(&lab);
+    start(&lab);
+    lab
+}
+
+/// The same on four hosts whose disks are not in memory, for tests that write as fast as they can.
+#[track_caller]
+pub fn founded_on_disks() -> Lab {
+    let lab = Lab::up_with_disk(4, DISK);
     registered(&lab);
     start(&lab);
     lab
@@ -29,9 +39,18 @@ pub fn founded_for_both_protocols(hosts: usize, systemd: &[usize]) -> Lab {
     lab
 }
 
+/// Deploys the four hosts without uploading the program.
+#[track_caller]
+pub fn deploy(lab: &Lab) {
+    for host in ["h1", "h2", "h3", "h4"] {
+        preinstall(&lab.path_on(host, "/var/lib/dkc"));
+    }
+    lab.dkc("deploy --yes").ok();
+}
+
 #[track_caller]
 fn start(lab: &Lab) {
-    lab.dkc("deploy --yes").ok();
+    deploy(lab);
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc("status cluster --short").ok().prints("c0: running");
     lab.dkc("start slave --id 0 --yes").ok();
