@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use dkc_core::ids::{ClusterName, ConfigName, MemberNo, SlaveId};
-use dkc_core::units;
+use dkc_base::ids::{ClusterName, ConfigName, MemberNo, SlaveId};
+use dkc_base::units;
 
 use crate::ui::Format;
 

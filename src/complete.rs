@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use clap_complete::engine::{ArgValueCandidates, ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::{Bash, EnvCompleter, Fish, Zsh};
-use dkc_core::config::{Parameter, Range};
+use dkc_cluster::config::{Parameter, Range};
 use dkc_inventory::model::Inventory;
 
 use crate::store::Store;
@@ -186,7 +186,7 @@ pub fn members() -> ArgValueCandidates {
 }
 
 fn parameter_candidates() -> impl Iterator<Item = CompletionCandidate> {
-    let all = dkc_core::config::PARAMETERS.iter();
+    let all = dkc_cluster::config::PARAMETERS.iter();
     all.map(|p| CompletionCandidate::new(format!("{}=", p.name)).help(Some(p.explanation.into())))
 }
 
@@ -215,7 +215,7 @@ fn list_clusters(inventory: &Inventory) -> Vec<(String, String)> {
 }
 
 fn list_configs(inventory: &Inventory) -> Vec<(String, String)> {
-    let about = |name: &dkc_core::ids::ConfigName, set: &dkc_inventory::model::Overrides| {
+    let about = |name: &dkc_base::ids::ConfigName, set: &dkc_inventory::model::Overrides| {
         format!(
             "{} set, {}",
             numbers::count(set.len(), "parameter"),

@@ -97,7 +97,7 @@ use ui::Ui;
 /// is invoked as `dkcd` or as `dkc daemon`. It also runs as a helper for ssh and for the tab completion of
 /// the OS shell.
 pub fn main() -> ExitCode {
-    dkcd::names::keep_to_files();
+    dkc_platform::names::keep_to_files();
     let arguments: Vec<OsString> = std::env::args_os().collect();
     if let Some(status) = world::askpass::run_if_helper(&arguments) {
         return status;

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum as _;
-use dkc_core::ids::NodeAddress;
+use dkc_base::ids::NodeAddress;
 use dkc_inventory::model::Inventory;
 
 use crate::cli::parse_line;

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_core::ids::{ClusterName, ConfigName, Namespace};
+use dkc_base::ids::{ClusterName, ConfigName, Namespace};
 use dkc_inventory::edit::{EditError, Edited};
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::Inventory;

@@ -1,7 +1,7 @@
 //! Lists the certificates of a cluster's authority, servers and slaves as table rows. A row shows the
 //! certificate file on the host, with a notice if the running node uses a different certificate.
 
-use dkc_core::ids::{ClusterName, NodeUuid};
+use dkc_base::ids::{ClusterName, NodeUuid};
 use serde::Serialize;
 
 use crate::certificate_end::days_left;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dkc_core::control::{NodeStatus, RoleStatus};
+use dkc_cluster::control::{NodeStatus, RoleStatus};
 use serde::Serialize;
 
 use crate::certificate_end::certificate_words;

@@ -3,8 +3,8 @@
 //! *Invariant:* `diff config`, `apply config` and `deploy` all use this module, so the differences that dkc
 //! shows are the differences that it acts on.
 
-use dkc_core::config::{ConfigChange, NodeConfig, Pair, Parameter, layout};
-use dkc_core::control::RoleStatus;
+use dkc_cluster::config::{ConfigChange, NodeConfig, Pair, Parameter, layout};
+use dkc_cluster::control::RoleStatus;
 use serde::Serialize;
 
 use crate::model::{Inventory, NodeName};

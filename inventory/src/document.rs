@@ -6,7 +6,7 @@
 
 use std::fmt::Write as _;
 
-use dkc_core::config::Setting;
+use dkc_cluster::config::Setting;
 use serde::ser::{SerializeMap, SerializeSeq};
 use serde::{Serialize, Serializer};
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::control::TokensView;
-use dkc_core::ids::{ClusterName, NodeUuid};
-use dkc_core::meta::TokenView;
+use dkc_base::ids::{ClusterName, NodeUuid};
+use dkc_cluster::control::TokensView;
+use dkc_cluster::meta::TokenView;
 use serde::Serialize;
 
 use crate::model::{Inventory, NodeName};
@@ -102,9 +102,9 @@ fn merged(mut one: TokensView, other: TokensView) -> TokensView {
 mod tests {
     use std::collections::BTreeMap;
 
-    use dkc_core::ids::SlaveId;
-    use dkc_core::meta::{EnrolledSlave, TokenEnd};
-    use dkc_core::token::TokenId;
+    use dkc_base::ids::SlaveId;
+    use dkc_cluster::meta::{EnrolledSlave, TokenEnd};
+    use dkc_cluster::token::TokenId;
 
     use super::*;
 

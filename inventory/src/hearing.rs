@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::control::ServerStatus;
-use dkc_core::ids::NodeId;
+use dkc_base::ids::NodeId;
+use dkc_cluster::control::ServerStatus;
 
 /// The combined reports on one member.
 #[derive(Debug, Clone, Default)]

@@ -1,6 +1,6 @@
 //! Derives the TCP addresses on which a node listens from its configuration.
 
-use dkc_core::config::Role;
+use dkc_cluster::config::Role;
 
 use crate::model::{Inventory, NodeName};
 use crate::render;

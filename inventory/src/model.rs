@@ -7,10 +7,10 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::config::{Pair, ServerEntry, Setting};
-use dkc_core::ids::{
+use dkc_base::ids::{
     ClusterId, ClusterName, ConfigName, HostAddress, MemberNo, NodeAddress, NodeId, NodeUuid, SlaveId,
 };
+use dkc_cluster::config::{Pair, ServerEntry, Setting};
 use serde::{Deserialize, Serialize};
 
 use crate::generation::Generation;

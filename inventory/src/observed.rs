@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::config::{Vocabulary, layout};
-use dkc_core::control::{MetaView, NodeStatus, TokensView};
-use dkc_core::ids::{HostAddress, Namespace, NodeUuid};
-use dkc_core::versions::ProgramVersions;
+use dkc_base::ids::{HostAddress, Namespace, NodeUuid};
+use dkc_cluster::config::{Vocabulary, layout};
+use dkc_cluster::control::{MetaView, NodeStatus, TokensView};
+use dkc_cluster::versions::ProgramVersions;
 use serde::{Deserialize, Serialize};
 
 use crate::model::NodeName;

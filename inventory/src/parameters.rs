@@ -4,8 +4,8 @@
 //! *Invariant:* only this module resolves parameters. Node configurations, checks and `show config` all use
 //! it.
 
-use dkc_core::config::{PARAMETERS, Parameter, Parameters, Setting};
-use dkc_core::ids::{ClusterName, ConfigName};
+use dkc_base::ids::{ClusterName, ConfigName};
+use dkc_cluster::config::{PARAMETERS, Parameter, Parameters, Setting};
 
 use crate::model::{Cluster, Inventory, Overrides};
 

@@ -7,10 +7,10 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::config::{
+use dkc_base::ids::NodeUuid;
+use dkc_cluster::config::{
     NODE_CONFIG_VERSION, NodeConfig, Pair, Role, ServerRole, SlaveRole, Vocabulary, layout,
 };
-use dkc_core::ids::NodeUuid;
 use sha2::{Digest, Sha256};
 
 use crate::document::Document;

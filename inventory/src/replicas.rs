@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::control::{Comparison, ServerStatus, StoppedReplica};
-use dkc_core::ids::{MemberNo, NodeId, TabletId};
+use dkc_base::ids::{MemberNo, NodeId, TabletId};
+use dkc_cluster::control::{Comparison, ServerStatus, StoppedReplica};
 
 use crate::ring_facts::RingFacts;
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::control::{MetaView, NodeStatus, RoleStatus, ServerStatus};
-use dkc_core::ids::{ClusterName, MemberNo, NodeId, TabletId};
-use dkc_core::meta::MoveState;
-use dkc_core::ring::{
+use dkc_base::ids::{ClusterName, MemberNo, NodeId, TabletId};
+use dkc_cluster::control::{MetaView, NodeStatus, RoleStatus, ServerStatus};
+use dkc_cluster::meta::MoveState;
+use dkc_cluster::ring::{
     Assignment, InRing, MemberAction, Node, PlaceNode, RingMap, members_after, placement_after,
 };
 use serde::Serialize;
@@ -314,9 +314,9 @@ impl MergeProgress {
     }
 }
 
-/// Formats a size in bytes, such as `340 KiB`. This is an alias of [`dkc_core::units::format_size`].
+/// Formats a size in bytes, such as `340 KiB`. This is an alias of [`dkc_base::units::format_size`].
 pub fn amount(bytes: u64) -> String {
-    dkc_core::units::format_size(bytes)
+    dkc_base::units::format_size(bytes)
 }
 
 /// Returns a message such as `1 tablet has no leader` or `2 tablets have no leader`.

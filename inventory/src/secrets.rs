@@ -3,7 +3,7 @@
 //!
 //! *Invariant:* every removed secret is replaced by [`MASK`], so the reader can see that something was there.
 
-use dkc_core::token;
+use dkc_cluster::token;
 
 /// The text that replaces a secret.
 pub const MASK: &str = "********";

@@ -1,9 +1,9 @@
 //! Cross-checks the servers' views of each other. A server is good if it answers, has the newest ring map,
 //! and all servers that answer agree that it is up.
 
-use dkc_core::control::{NodeStatus, RoleStatus, ServerStatus};
-use dkc_core::ids::{ClusterName, RingVersion};
-use dkc_core::member::MemberState;
+use dkc_base::ids::{ClusterName, RingVersion};
+use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus};
+use dkc_cluster::member::MemberState;
 use serde::Serialize;
 
 use crate::LISTED_MAX;

@@ -16,7 +16,7 @@
 //! Destroying a node does not delete the user, because a later user with the same uid would own any remaining
 //! files.
 
-use dkc_core::ids::{ClusterId, ClusterName};
+use dkc_base::ids::{ClusterId, ClusterName};
 
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, SYSTEM_USER_PREFIX, ServiceManager};

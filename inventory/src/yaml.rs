@@ -4,9 +4,10 @@
 //! never repaired silently. Retired parameters from the previous release are the exception: the parser drops
 //! them.
 
-use dkc_core::config::{Parameters, Retired};
-use dkc_core::ids::{ClusterName, MemberNo, NodeAddress, SlaveId};
 use std::collections::{BTreeMap, BTreeSet};
+
+use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, SlaveId};
+use dkc_cluster::config::{Parameters, Retired};
 
 use crate::comments;
 use crate::document::Document;

@@ -14,12 +14,11 @@
 //! *Invariant:* a restore does not read the digest files. A damaged, missing or mismatched file makes the
 //! next incremental backup larger, but never wrong.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
-use dkc_core::control::ExportedRecord;
-use dkc_core::ids::Namespace;
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::ExportedRecord;
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use sha2::{Digest as _, Sha256};
@@ -65,7 +64,7 @@ impl BlocksKey {
                 let filled =
                     SystemRandom::new().fill(&mut bytes).map_err(|_| io::Error::other("no random bytes"));
                 filled
-                    .and_then(|()| dkcd::durable_file::replace(path, &bytes, KEY_MODE))
+                    .and_then(|()| dkc_platform::durable_file::replace(path, &bytes, KEY_MODE))
                     .map_err(ArchiveError::file("write", path))?;
                 bytes
             }
@@ -172,8 +171,8 @@ fn sum(entries: &[u8], chunk: &str) -> [u8; SUM_BYTES] {
 
 #[cfg(test)]
 mod tests {
-    use dkc_core::control::{Blob, ExportedContent};
-    use dkc_core::kv::Recache;
+    use dkc_cluster::control::{Blob, ExportedContent};
+    use dkc_kv::Recache;
     use proptest::collection::{btree_map, vec};
     use proptest::prelude::*;
 

@@ -8,9 +8,9 @@ use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use dkc_core::control::ExportedRecord;
-use dkc_core::ids::{ClusterName, Namespace, TabletId};
-use dkc_core::kv::VALUE_MAX_BYTES_LIMIT;
+use dkc_base::ids::{ClusterName, Namespace, TabletId};
+use dkc_cluster::control::ExportedRecord;
+use dkc_kv::VALUE_MAX_BYTES_LIMIT;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -346,8 +346,8 @@ impl<'c> ChunkReader<'c> {
 mod tests {
     use std::path::Path;
 
-    use dkc_core::control::{Blob, ExportedContent};
-    use dkc_core::kv::Recache;
+    use dkc_cluster::control::{Blob, ExportedContent};
+    use dkc_kv::Recache;
 
     use super::super::Place;
     use super::*;

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use dkc_core::ids::TabletId;
+use dkc_base::ids::TabletId;
 
 use super::blocks::Digest;
 use super::chunk::{Chunk, kept_file};

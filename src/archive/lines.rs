@@ -2,8 +2,8 @@
 //! the record count. The trailer exposes a truncated file. A file without a header is accepted too, so that
 //! other programs can produce records.
 
-use dkc_core::control::ExportedRecord;
-use dkc_core::ids::{ClusterName, Namespace};
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::control::ExportedRecord;
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of a line. A longer record would not fit into a request to a server.

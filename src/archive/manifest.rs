@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::{ClusterId, ClusterName, Namespace, RingVersion};
+use dkc_base::ids::{ClusterId, ClusterName, Namespace, RingVersion};
 use dkc_inventory::model::{Inventory, Overrides};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -173,7 +173,7 @@ mod tests {
     fn manifest() -> Manifest {
         let chunk = |file: &str, keys, expiring| Chunk {
             file: file.into(),
-            tablet: dkc_core::ids::TabletId(0),
+            tablet: dkc_base::ids::TabletId(0),
             namespace: "default".parse().unwrap(),
             records: 5,
             keys,

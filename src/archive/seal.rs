@@ -118,7 +118,7 @@ pub fn make_identity(path: &Path) -> Result<String, ArchiveError> {
     let recipient = identity.to_public().to_string();
     let secret = identity.to_string();
     let text = Zeroizing::new(format!("# public key: {recipient}\n{}\n", secret.expose_secret()));
-    dkcd::durable_file::replace(path, text.as_bytes(), KEY_FILE_MODE)
+    dkc_platform::durable_file::replace(path, text.as_bytes(), KEY_FILE_MODE)
         .map_err(ArchiveError::file("write", path))?;
     Ok(recipient)
 }

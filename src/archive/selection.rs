@@ -2,8 +2,8 @@
 
 use std::ops::AddAssign;
 
-use dkc_core::control::ExportedRecord;
-use dkc_core::ids::Namespace;
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::ExportedRecord;
 
 use super::Chunk;
 
@@ -62,8 +62,8 @@ impl AddAssign for Counted {
 
 #[cfg(test)]
 mod tests {
-    use dkc_core::control::{Blob, ExportedContent};
-    use dkc_core::kv::Recache;
+    use dkc_cluster::control::{Blob, ExportedContent};
+    use dkc_kv::Recache;
 
     use super::*;
 

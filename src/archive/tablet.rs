@@ -1,7 +1,7 @@
 //! Writes the records of one tablet into chunks as they arrive.
 
-use dkc_core::control::CutPage;
-use dkc_core::ids::{ClusterName, Namespace, TabletId};
+use dkc_base::ids::{ClusterName, Namespace, TabletId};
+use dkc_cluster::control::CutPage;
 
 use super::blocks::{Block, BlocksKey, NEVER};
 use super::increment::Reuse;

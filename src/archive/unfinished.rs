@@ -11,9 +11,9 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
-use dkc_core::control::CutPart;
-use dkc_core::ids::TabletId;
-use dkcd::durable_file;
+use dkc_base::ids::TabletId;
+use dkc_cluster::control::CutPart;
+use dkc_platform::durable_file;
 use serde::{Deserialize, Serialize};
 
 use super::store::{self, Store};
@@ -203,7 +203,7 @@ fn rename(part: &Path, whole: &Path) -> Result<(), ArchiveError> {
 
 #[cfg(test)]
 mod tests {
-    use dkc_core::ids::RingVersion;
+    use dkc_base::ids::RingVersion;
 
     use super::*;
 

@@ -136,7 +136,7 @@ impl Backup {
 
 #[cfg(test)]
 mod tests {
-    use dkc_core::ids::TabletId;
+    use dkc_base::ids::TabletId;
 
     use super::super::blocks::{Block, NEVER};
     use super::super::chunk::ChunkWriter;

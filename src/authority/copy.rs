@@ -13,7 +13,7 @@ use std::path::Path;
 
 use age::secrecy::SecretString;
 use age::{DecryptError, Decryptor, Encryptor, scrypt};
-use dkc_core::ids::{ClusterId, ClusterName};
+use dkc_base::ids::{ClusterId, ClusterName};
 use rcgen::{KeyPair, PublicKeyData as _};
 use x509_parser::pem::Pem;
 use zeroize::Zeroizing;

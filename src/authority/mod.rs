@@ -19,20 +19,19 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use dkc_core::ids::{ClusterId, ClusterName};
+pub use copy::{AuthorityCopy, COPY_MAX_BYTES, CopyError, Opener, Readers};
+use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_inventory::observed::CertificateView;
 use dkc_inventory::plan::AuthorityView;
 use dkc_inventory::render;
-use dkcd::certificates::params::params;
-use dkcd::durable_file;
+use dkc_net::certificates::params::params;
+use dkc_platform::durable_file;
 use rcgen::{BasicConstraints, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256};
-
-use crate::error::{CommandError, codes};
-
-pub use copy::{AuthorityCopy, COPY_MAX_BYTES, CopyError, Opener, Readers};
 pub use read::{days_left, days_until, view};
 pub use rotation::{begin_rotation, end_rotation, switch};
 pub use sign::Subject;
+
+use crate::error::{CommandError, codes};
 
 /// File names of the certificate and the key in an authority's directory.
 const CERTIFICATE: &str = "ca.pem";
@@ -303,7 +302,7 @@ fn sync_directory_of(path: &Path) -> Result<(), AuthorityError> {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
-    use dkc_core::ids::NodeUuid;
+    use dkc_base::ids::NodeUuid;
 
     use super::*;
 

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use dkc_core::certificate::{self, Holder};
+use dkc_cluster::certificate;
+use dkc_cluster::certificate::Holder;
 use dkc_inventory::observed::CertificateView;
-use dkcd::net::identity::{addresses, uris};
+use dkc_net::identity::{addresses, uris};
 use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
 use x509_parser::extensions::ParsedExtension;

@@ -7,7 +7,7 @@
 
 use std::path::Path;
 
-use dkc_core::ids::{ClusterId, ClusterName};
+use dkc_base::ids::{ClusterId, ClusterName};
 
 use super::{Authority, AuthorityError, CERTIFICATE, KEY, make_in, read, sync_directory_of, write};
 

@@ -1,8 +1,9 @@
 //! Signs the leaf of a node and the issuer of a server.
 
-use dkc_core::certificate::{self, Holder, ISSUER_DAYS, LEAF_DAYS, Validity};
-use dkc_core::ids::{ClusterId, HostAddress, Namespace, NodeUuid};
-use dkcd::certificates::params::{add_uris, leaf_params, params};
+use dkc_base::ids::{ClusterId, HostAddress, Namespace, NodeUuid};
+use dkc_cluster::certificate;
+use dkc_cluster::certificate::{Holder, ISSUER_DAYS, LEAF_DAYS, Validity};
+use dkc_net::certificates::params::{add_uris, leaf_params, params};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::config::{NodeConfig, Role, layout};
-use dkc_core::ids::{HostAddress, NodeUuid, SlaveId};
+use dkc_base::ids::{HostAddress, NodeUuid, SlaveId};
+use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_inventory::edit::{self, AdoptSlave};
 use dkc_inventory::model::{Inventory, NodeName, Slave, this_machine};
 use dkc_inventory::observed::{HostView, NodeView, Observed};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::{ClusterName, HostAddress};
+use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, ApplyRequest};
 use dkc_inventory::show;

@@ -1,6 +1,6 @@
 //! `attach` brings detached or new servers into the ring.
 
-use dkc_core::ids::{ClusterName, MemberNo, NodeAddress};
+use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
 use dkc_inventory::plan::Target;
 use dkc_inventory::ring_facts::RingFacts;
 

@@ -14,11 +14,9 @@ use crate::archive::seal::Identities;
 use crate::arguments::OfCluster;
 use crate::authority::{AuthorityCopy, COPY_MAX_BYTES, CopyError, Opener, Readers};
 use crate::error::{CommandError, Exit, codes};
-use crate::observe;
-use crate::operation;
-use crate::passphrase;
 use crate::session::Session;
 use crate::world::{Input, STEP_LIMIT, Script, Secret, World, WorldError};
+use crate::{observe, operation, passphrase};
 
 const FILE_MODE: u32 = 0o600;
 /// Shell script that prints the trust anchors of the node whose directory is `$1`. It prints nothing if the
@@ -117,8 +115,9 @@ fn export(session: &Session, args: &ExportArgs) -> Result<(), CommandError> {
     } else {
         Readers::Recipients(recipients)
     };
-    let written =
-        copy.sealed(&readers).and_then(|sealed| dkcd::durable_file::replace(file, &sealed, FILE_MODE));
+    let written = copy
+        .sealed(&readers)
+        .and_then(|sealed| dkc_platform::durable_file::replace(file, &sealed, FILE_MODE));
     written.map_err(|error| cannot(file, "write", &error.to_string()))?;
     session.ui.say(&format!("{shown}: the certificate authority of {name}, encrypted {how}"));
     session.ui.say("keep this file on another machine, and store its passphrase or key separately");

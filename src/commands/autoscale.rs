@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use dkc_core::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress, NodeAddress};
+use dkc_base::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress, NodeAddress};
 use dkc_inventory::autoscale::{self, Decision, Look, Rules, Scaler};
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
@@ -414,7 +414,7 @@ fn words(decision: &Decision) -> (&'static str, String) {
 
 #[cfg(test)]
 mod tests {
-    use dkc_core::ids::MemberNo;
+    use dkc_base::ids::MemberNo;
 
     use super::*;
 

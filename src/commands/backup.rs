@@ -11,7 +11,7 @@ mod source;
 
 use std::path::{Path, PathBuf};
 
-use dkc_core::kv::VALUE_MAX_BYTES_DEFAULT;
+use dkc_kv::VALUE_MAX_BYTES_DEFAULT;
 use serde::Serialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -24,8 +24,7 @@ pub use self::source::{Checked, Source};
 use crate::archive::{self, ArchiveError, Backup, Counted, Manifest, Place, Selection};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
-use crate::ui::numbers;
-use crate::ui::{Format, Listing};
+use crate::ui::{Format, Listing, numbers};
 
 /// Back up a cluster, and list, check or delete backups
 ///

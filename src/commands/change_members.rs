@@ -2,8 +2,8 @@
 //! apply`. All joins and departures form one plan. With `--stage` the change is only stored, for `plan show`
 //! and `plan apply`.
 
-use dkc_core::ids::{ClusterName, MemberNo, NodeAddress};
-use dkc_core::meta::OperationId;
+use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
+use dkc_cluster::meta::OperationId;
 use dkc_inventory::edit::{self, Edited};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::Observed;

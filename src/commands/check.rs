@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::certificate::ISSUER_RENEW_DAYS;
-use dkc_core::ids::{ClusterName, HostAddress};
+use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_cluster::certificate::ISSUER_RENEW_DAYS;
 use dkc_inventory::check::{self, Finding, Grade};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{self, MendRequest};
@@ -17,8 +17,7 @@ use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::selector::Selected;
 use crate::session::Session;
-use crate::ui::numbers;
-use crate::ui::{Format, Listing};
+use crate::ui::{Format, Listing, numbers};
 
 /// Check that hosts are ready: login, host key, disk, clock, ports, connections between members
 ///

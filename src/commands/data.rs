@@ -20,22 +20,22 @@ mod values;
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use dkc_core::control::DataRequest;
-use dkc_core::ids::Namespace;
-use dkc_core::kv::{Command, Expiry, Key, StoreMode, Value, Write};
-
-use crate::arguments::{CLUSTER, OfCluster};
-use crate::error::CommandError;
-use crate::session::Session;
-use crate::ui::in_one_line;
 pub use attributes::HISTORY_MAX;
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::DataRequest;
+use dkc_kv::{Command, Expiry, Key, StoreMode, Value, Write};
 use outcome::{print, print_done, print_number, print_outcome};
 pub use prompt::keys_with_prefix;
 use sealed::{Decrypt, Encrypt};
 use server::Server;
 pub use sub::TREE_KEYS_MAX;
 use values::{Given, Style};
+
+use crate::arguments::{CLUSTER, OfCluster};
+use crate::error::CommandError;
+use crate::session::Session;
+use crate::ui::in_one_line;
 
 const DEFAULT_NAMESPACE: &str = "default";
 /// Maximum number of keys in one request for a key listing.

@@ -1,7 +1,7 @@
 //! `destroy` removes nodes and their data from hosts. The nodes stay registered, as before the first deploy.
 //! A destroyed cluster can be unregistered, or deployed and started again without data.
 
-use dkc_core::ids::SlaveId;
+use dkc_base::ids::SlaveId;
 use dkc_inventory::plan::{self, DestroyRequest, DestroyTarget};
 
 use crate::arguments::NamedCluster;

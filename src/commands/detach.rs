@@ -1,6 +1,6 @@
 //! `detach` takes servers out of the ring and leaves them running, without data.
 
-use dkc_core::ids::MemberNo;
+use dkc_base::ids::MemberNo;
 
 use super::change_members::{self, HowArgs, MemberChanges};
 use crate::arguments::NamedCluster;

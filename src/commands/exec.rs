@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 use serde::Serialize;
 
 use crate::error::{CommandError, codes};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 use dkc_inventory::edit::{self, Edited, Fetch, RegisterHosts};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{HostView, Observed};
@@ -11,8 +11,7 @@ use crate::error::{CommandError, codes};
 use crate::observe::Scope;
 use crate::operation;
 use crate::session::Session;
-use crate::ui::numbers;
-use crate::ui::{Format, Listing};
+use crate::ui::{Format, Listing, numbers};
 
 /// Maximum number of rounds of `--follow`. Each round adds the hosts that the previous one discovered.
 const ROUNDS_MAX: usize = 8;

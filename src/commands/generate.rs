@@ -38,7 +38,7 @@ fn write(path: &Path, text: &str) -> std::io::Result<()> {
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir)?;
     }
-    dkcd::durable_file::create_new(path, 0o644)?.write_all(text.as_bytes())
+    dkc_platform::durable_file::create_new(path, 0o644)?.write_all(text.as_bytes())
 }
 
 /// Returns the path (relative to the repository) and the text of every generated file.

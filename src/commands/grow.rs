@@ -1,6 +1,6 @@
 //! `grow` adds servers to a running cluster. All of them join in one merge, so data moves only once.
 
-use dkc_core::ids::NodeAddress;
+use dkc_base::ids::NodeAddress;
 
 use super::change_members::{self, HowArgs, MemberChanges};
 use crate::arguments::OfCluster;

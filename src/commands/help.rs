@@ -1,7 +1,7 @@
 //! `help` lists the verbs by task, or prints the page of one verb or parameter. This module also adds the
 //! EXAMPLES and EXIT STATUS sections to every help page.
 
-use dkc_core::config::Parameter;
+use dkc_cluster::config::Parameter;
 
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;

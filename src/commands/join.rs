@@ -12,15 +12,15 @@ use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use dkc_core::config::{
+use dkc_base::ids::{MemberNo, Namespace, NodeId, NodeUuid};
+use dkc_cluster::config::{
     NODE_CONFIG_VERSION, NodeConfig, Pair, Protocol, Role, ServerEntry, SlaveRole, layout,
 };
-use dkc_core::ids::{MemberNo, Namespace, NodeId, NodeUuid};
-use dkc_core::meta::ENROLLED_ID_FIRST;
-use dkc_core::token::JoinToken;
+use dkc_cluster::meta::ENROLLED_ID_FIRST;
+use dkc_cluster::token::JoinToken;
 use dkc_inventory::model::this_machine;
 use dkc_inventory::plan::{self, JoinRequest, Plan, inventory_of};
-use dkcd::durable_file;
+use dkc_platform::durable_file;
 use dkcd::join::{JoinError, NewSlave, StagedKey, WantedPair, enrol_somewhere, read_token};
 use uuid::Uuid;
 
@@ -140,7 +140,7 @@ async fn plan(session: &Session, config: &NodeConfig, staged: &Path) -> Result<P
 
 /// Returns a placeholder configuration, so that the local checks can run before enrolment.
 fn provisional(token: &JoinToken, wanted: &WantedPair) -> NodeConfig {
-    let server = |(index, address): (usize, &dkc_core::ids::NodeAddress)| ServerEntry {
+    let server = |(index, address): (usize, &dkc_base::ids::NodeAddress)| ServerEntry {
         number: MemberNo(index as u32),
         node_id: NodeId(index as u64 + 1),
         node_uuid: NodeUuid(Uuid::new_v4()),

@@ -1,7 +1,7 @@
 //! Finds, stops and moves slaves that joined with a token and are not in the inventory. The operator must be
 //! able to log in to their hosts. Their directories may be anywhere.
 
-use dkc_core::ids::{HostAddress, NodeUuid, SlaveId};
+use dkc_base::ids::{HostAddress, NodeUuid, SlaveId};
 use dkc_inventory::model::{NodeName, node_dir};
 use dkc_inventory::observed::ServiceManager;
 use dkc_inventory::status::{JoinedSlave, joined_slaves};
@@ -84,7 +84,7 @@ pub async fn find(
     id: SlaveId,
 ) -> Result<Option<(NodeName, JoinedSlave)>, CommandError> {
     let inventory = session.inventory()?;
-    if id < dkc_core::meta::ENROLLED_ID_FIRST
+    if id < dkc_cluster::meta::ENROLLED_ID_FIRST
         || inventory.slaves.contains_key(&id)
         || inventory.clusters.is_empty()
     {

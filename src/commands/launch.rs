@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use dkc_core::config::Protocol;
-use dkc_core::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress, Namespace};
+use dkc_base::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress, Namespace};
+use dkc_cluster::config::Protocol;
 use dkc_inventory::edit::{self, Edited, LaunchCluster, RegisterPair};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, LaunchRequest, Target};

@@ -1,6 +1,6 @@
 //! `list` prints registered names, one per line. With `-o`, it prints the same as `show`.
 
-use dkc_core::config::PARAMETERS;
+use dkc_cluster::config::PARAMETERS;
 use dkc_inventory::show;
 
 use super::show::Args as What;

@@ -1,16 +1,15 @@
 //! `metrics` prints the nodes' metrics in Prometheus' text format.
 
-use dkc_core::control::{ControlReply, ControlRequest};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model::{Inventory, NodeName};
 use serde::Serialize;
 
 use crate::arguments::NodeTarget;
 use crate::error::{CommandError, codes};
-use crate::observe;
-use crate::operation;
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 use crate::world::{WorldError, no_daemon};
+use crate::{observe, operation};
 
 /// Show the metrics of servers or slaves in Prometheus' text format
 ///

@@ -1,7 +1,7 @@
 //! `plan` shows, applies or discards the membership change that `--stage` prepared.
 
-use dkc_core::ids::ClusterName;
-use dkc_core::ring::Assignment;
+use dkc_base::ids::ClusterName;
+use dkc_cluster::ring::Assignment;
 use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 
@@ -10,8 +10,7 @@ use crate::arguments::{CLUSTER, OfCluster};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::store::Staged;
-use crate::ui::numbers;
-use crate::ui::{Format, Listing};
+use crate::ui::{Format, Listing, numbers};
 
 /// Show, apply or discard membership changes staged with --stage
 ///

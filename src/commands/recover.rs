@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::ids::{MemberNo, NodeAddress};
-use dkc_core::salvage::SalvagedServer;
+use dkc_base::ids::{MemberNo, NodeAddress};
+use dkc_cluster::salvage::SalvagedServer;
 use dkc_inventory::edit::{self, RecoverCluster};
 use dkc_inventory::model::{Cluster, Inventory};
 use dkc_inventory::observed::{HostView, Observed};

@@ -1,6 +1,6 @@
 //! `replace` swaps a member for a new server. The old member may be running, stopped or lost.
 
-use dkc_core::ids::{MemberNo, NodeAddress};
+use dkc_base::ids::{MemberNo, NodeAddress};
 use dkc_inventory::plan;
 
 use super::change_members::{self, HowArgs, MemberChanges};

@@ -1,7 +1,7 @@
 //! `rescue` replaces a server whose data is damaged with a new server on the same host, which copies its data
 //! from the other replicas.
 
-use dkc_core::ids::MemberNo;
+use dkc_base::ids::MemberNo;
 use dkc_inventory::plan::{self, Refusal, RescueRequest, Target};
 
 use super::change_members::{self, MemberChanges};

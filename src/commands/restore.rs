@@ -1,7 +1,7 @@
 //! `restore` loads the records of a backup into an empty cluster of any size, or into a new cluster that the
 //! same plan creates.
 
-use dkc_core::ids::{Namespace, NodeAddress};
+use dkc_base::ids::{Namespace, NodeAddress};
 use dkc_inventory::edit::{self, RegisterCluster};
 use dkc_inventory::plan::{self, RestoreRequest, Target};
 use uuid::Uuid;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use dkc_core::control::{ControlReply, ControlRequest};
-use dkc_core::ids::{ClusterName, MemberNo, TabletId};
+use dkc_base::ids::{ClusterName, MemberNo, TabletId};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::edit::{self, Edited};
 use dkc_inventory::model::{Inventory, NodeName, node_dir};
 use dkc_inventory::observed::Observed;

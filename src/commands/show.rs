@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::config::{Parameter, Setting};
-use dkc_core::ids::{ClusterName, HostAddress, Namespace, SlaveId};
+use dkc_base::ids::{ClusterName, HostAddress, Namespace, SlaveId};
+use dkc_cluster::config::{Parameter, Setting};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::parameters::{Origin, Resolved};
 use dkc_inventory::show::{self, ClusterFilter, HostFilter, PairFilter, SlaveFilter};

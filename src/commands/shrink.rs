@@ -1,6 +1,6 @@
 //! `shrink` removes members from a running cluster, after their data has moved to the remaining ones.
 
-use dkc_core::ids::MemberNo;
+use dkc_base::ids::MemberNo;
 
 use super::change_members::{self, HowArgs, MemberChanges};
 use crate::arguments::NamedCluster;

@@ -48,7 +48,7 @@ pub fn servers(session: &Session, target: &ClusterTarget) -> Result<Target, Comm
 
 /// Returns the clusters to mark as bootstrapped (`founded`) in the inventory. Either this plan bootstraps the
 /// cluster, or it found that an earlier bootstrap was not recorded.
-fn founded(target: &Target, plan: &Plan) -> Vec<dkc_core::ids::ClusterName> {
+fn founded(target: &Target, plan: &Plan) -> Vec<dkc_base::ids::ClusterName> {
     match target {
         Target::Servers { cluster, .. } if plan.target != plan.base => vec![cluster.clone()],
         _ => Vec::new(),

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use addr2line::Loader;
-use dkcd::crash::{LOADED_AT, PROGRAM_LINE};
+use dkc_platform::crash::{LOADED_AT, PROGRAM_LINE};
 
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -155,7 +155,7 @@ mod tests {
     fn a_report_of_a_stripped_program_names_functions_and_lines() {
         const CHILD: &str = "DKC_TEST_PRINTS_A_REPORT";
         if std::env::var_os(CHILD).is_some() {
-            return println!("{}", dkcd::crash::report());
+            return println!("{}", dkc_platform::crash::report());
         }
         let own = std::env::current_exe().unwrap();
         let stripped =

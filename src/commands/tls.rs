@@ -1,7 +1,7 @@
 //! `tls` shows and rotates the certificates of a cluster and its slaves, and revokes a slave's identity.
 //! Routine renewal is automatic and needs none of these commands.
 
-use dkc_core::ids::{ClusterName, SlaveId};
+use dkc_base::ids::{ClusterName, SlaveId};
 use dkc_inventory::certificates::{self, CertificateRow};
 use dkc_inventory::model::Cluster;
 use dkc_inventory::plan::{self, NamedSlave, Plan, RevokeRequest, RotateRequest, Target};

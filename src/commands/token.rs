@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use dkc_core::control::TokensView;
-use dkc_core::ids::{ClusterId, ClusterName, Namespace};
-use dkc_core::meta::{
+use dkc_base::ids::{ClusterId, ClusterName, Namespace};
+use dkc_cluster::control::TokensView;
+use dkc_cluster::meta::{
     NewToken, TOKEN_LABEL_MAX_BYTES, TOKEN_NAMESPACES_MAX, TOKEN_TTL_MAX_MS, TOKEN_USES_MAX, TokenEnd,
     TokenView,
 };
-use dkc_core::ring::Node;
-use dkc_core::token::{JoinToken, SecretHash, TOKEN_SERVERS_MAX, TokenId};
+use dkc_cluster::ring::Node;
+use dkc_cluster::token::{JoinToken, SecretHash, TOKEN_SERVERS_MAX, TokenId};
 use dkc_inventory::enrolled;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::Observed;
@@ -182,7 +182,7 @@ fn new_token(
     let nodes = RingFacts::of(inventory, observed, cluster).map(|facts| facts.view.ring.nodes.as_slice());
     let authorities = if nodes.is_some() {
         let anchors_pem = anchors_pem(session, inventory, cluster)?;
-        dkcd::net::tls::fingerprints(anchors_pem.as_bytes()).map_err(CommandError::bug)?
+        dkc_net::tls::fingerprints(anchors_pem.as_bytes()).map_err(CommandError::bug)?
     } else {
         Vec::new()
     };
@@ -190,7 +190,7 @@ fn new_token(
     Ok(JoinToken {
         cluster: id_of(inventory, cluster)?,
         id: TokenId(uuid::Uuid::new_v4()),
-        secret: dkcd::net::tls::new_secret().map_err(CommandError::bug)?,
+        secret: dkc_net::tls::new_secret().map_err(CommandError::bug)?,
         authorities,
         servers: serving.map(|node| node.address.clone()).take(TOKEN_SERVERS_MAX).collect(),
     })

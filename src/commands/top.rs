@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
 use dkc_inventory::live::{Live, Look, Picture};
 use dkc_inventory::plan::Target;
 use serde::Serialize;

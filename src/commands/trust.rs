@@ -1,7 +1,7 @@
 //! `trust` shows and updates the pinned keys of registered hosts and jump hosts. A pinned key is never
 //! replaced automatically.
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 use dkc_inventory::edit;
 use dkc_inventory::model::{DEFAULT_SSH_PORT, Host, Inventory};
 use serde::Serialize;

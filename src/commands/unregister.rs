@@ -4,7 +4,7 @@
 //! The one exception is a slave, whose identity is revoked in its cluster, so that its certificate can no
 //! longer be used.
 
-use dkc_core::ids::{HostAddress, SlaveId};
+use dkc_base::ids::{HostAddress, SlaveId};
 use dkc_inventory::edit::{
     self, ModifyCluster, ModifyConfig, UnregisterCluster, UnregisterPair, UnregisterSlave,
 };

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use dkc_core::versions::ProgramVersions;
+use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::plan::{self, Target, UpgradeRequest, UpgradeTo};
 
 use super::apply;

@@ -1,6 +1,6 @@
 //! `use` sets the default cluster for this session. Commands that lose data ignore it.
 
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
 
 use crate::error::{CommandError, codes};
 use crate::session::Session;

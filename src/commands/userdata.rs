@@ -13,9 +13,9 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use dkc_core::control::{ControlReply, ControlRequest, ProgramView};
-use dkc_core::ids::{ClusterName, NodeAddress};
-use dkc_core::token::JoinToken;
+use dkc_base::ids::{ClusterName, NodeAddress};
+use dkc_cluster::control::{ControlReply, ControlRequest, ProgramView};
+use dkc_cluster::token::JoinToken;
 use dkc_inventory::model::{Inventory, NodeName, node_dir};
 use dkc_inventory::observed::Observed;
 use dkcd::join::{JoinError, read_token};
@@ -128,7 +128,7 @@ fn authority_of(
     token: &JoinToken,
 ) -> Result<String, CommandError> {
     let pem = anchors_pem(session, inventory, cluster)?;
-    let fingerprints = dkcd::net::tls::fingerprints(pem.as_bytes()).map_err(CommandError::bug)?;
+    let fingerprints = dkc_net::tls::fingerprints(pem.as_bytes()).map_err(CommandError::bug)?;
     if fingerprints.iter().any(|fingerprint| token.authorities.contains(fingerprint)) {
         Ok(pem)
     } else {
@@ -238,7 +238,7 @@ mod tests {
     use std::process::{Command, Stdio};
     use std::time::{Duration, Instant};
 
-    use dkc_core::token::{Secret, TokenId};
+    use dkc_cluster::token::{Secret, TokenId};
     use nix::sys::signal::{Signal, kill};
     use nix::unistd::Pid;
     use uuid::Uuid;
@@ -248,7 +248,7 @@ mod tests {
     fn pair(listen: Option<&str>) -> PairArguments {
         PairArguments {
             listen: listen.map(str::to_owned),
-            protocol: dkc_core::config::Protocol::Redis,
+            protocol: dkc_cluster::config::Protocol::Redis,
             namespace: Some("sessions".parse().unwrap()),
         }
     }

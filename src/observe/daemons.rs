@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dkc_core::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus};
-use dkc_core::ids::{ClusterId, RingVersion};
+use dkc_base::ids::{ClusterId, RingVersion};
+use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus};
 use dkc_inventory::model::node_dir;
 use dkc_inventory::observed::{HostFacts, NodeView};
 use tokio::sync::Mutex;

@@ -360,7 +360,7 @@ mod tests {
             .unwrap()
     }
     fn node(cluster: &str, number: u32) -> NodeName {
-        NodeName::Server(cluster.parse().unwrap(), dkc_core::ids::MemberNo(number))
+        NodeName::Server(cluster.parse().unwrap(), dkc_base::ids::MemberNo(number))
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 use dkc_inventory::model::{Inventory, NodeName, node_dir, this_machine};
 use dkc_inventory::observed::Silence;
 

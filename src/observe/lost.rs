@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dkc_core::control::RoleStatus;
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
+use dkc_cluster::control::RoleStatus;
 use dkc_inventory::model;
 use dkc_inventory::observed::{HostFacts, HostView, Silence};
 use tokio::sync::watch;

@@ -15,15 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_core::config::Vocabulary;
-use dkc_core::ids::HostAddress;
-use dkc_core::versions::ProgramVersions;
+use daemons::Daemons;
+use dkc_base::ids::HostAddress;
+use dkc_cluster::config::Vocabulary;
+use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::check::wanted_reaches;
 use dkc_inventory::model::{Host as HostEntry, Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, HostView, NodeView, Observed, Silence};
 use futures::StreamExt;
-
-use daemons::Daemons;
 pub use home::{home_of, open, root_of};
 use lost::Lost;
 use roll::{Heard, Roll};
@@ -303,9 +302,10 @@ async fn ask_programs(host: &Host, root: &str) -> Result<BTreeMap<String, Progra
 
 #[cfg(test)]
 mod tests {
+    use dkc_inventory::observed::ServiceManager;
+
     use super::*;
     use crate::world::NoAsker;
-    use dkc_inventory::observed::ServiceManager;
 
     #[tokio::test]
     async fn this_machine_answers_like_any_host() {

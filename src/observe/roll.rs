@@ -8,12 +8,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dkc_core::config::layout;
-use dkc_core::control::{ControlReply, ControlRequest, Present, ROLL_CALL_MAX, RoleStatus, ServerStatus};
-use dkc_core::ids::{ClusterName, NodeId};
+use dkc_base::ids::{ClusterName, NodeId};
+use dkc_cluster::config::layout;
+use dkc_cluster::control::{ControlReply, ControlRequest, Present, ROLL_CALL_MAX, RoleStatus, ServerStatus};
 use dkc_inventory::model::{Inventory, NodeName, Server};
 use dkc_inventory::observed::{NodeView, RunState};
-use dkcd::net::is_large;
+use dkc_net::is_large;
 
 use super::home::home_of;
 use crate::authority;

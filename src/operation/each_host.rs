@@ -1,6 +1,6 @@
 //! Runs the same task on every selected host, for the commands that have no plan: `exec`, `push` and `pull`.
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 use dkc_inventory::model::Inventory;
 use futures::StreamExt;
 

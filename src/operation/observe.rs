@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use dkc_core::control::{ControlReply, ControlRequest};
-use dkc_core::ids::{ClusterName, HostAddress, RingVersion};
+use dkc_base::ids::{ClusterName, HostAddress, RingVersion};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::edit::{self, Edited};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::Observed;

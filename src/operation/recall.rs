@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dkc_core::control::{ControlReply, ControlRequest, PastEvent};
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
+use dkc_cluster::control::{ControlReply, ControlRequest, PastEvent};
 use dkc_inventory::live::Past;
 use dkc_inventory::model::{Inventory, NodeName};
 use futures::StreamExt;

@@ -1,6 +1,6 @@
 //! Records the result of a plan in the inventory. This is the fourth stage of an operation.
 
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
 use dkc_inventory::edit::{self, Edited};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{self, Plan, Record};

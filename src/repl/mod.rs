@@ -14,18 +14,16 @@ mod reader;
 
 use std::time::Duration;
 
-use dkc_core::ids::Namespace;
+use dkc_base::ids::Namespace;
 use output::OutputFile;
 use reader::{KeysWanted, Reader, Typed};
 
 use crate::batch::{Statement, statements};
 use crate::commands::data;
 use crate::error::{CommandError, Exit, codes};
-use crate::runner::redact;
-use crate::runner::run_words;
+use crate::runner::{redact, run_words};
 use crate::session::{DataPrompt, Session};
-use crate::ui::Answer;
-use crate::ui::numbers;
+use crate::ui::{Answer, numbers};
 
 /// Consecutive unreadable lines after which the terminal counts as broken.
 const BAD_LINES_MAX: u32 = 20;

@@ -133,7 +133,7 @@ fn read(editor: &mut Editor<LineHelper, FileHistory>, prompt: &str) -> Typed {
     match editor.readline(prompt) {
         Ok(line) => {
             // A token is a secret, so a line that contains one stays out of the history.
-            if !line.trim().is_empty() && !line.contains(dkc_core::token::PREFIX) {
+            if !line.trim().is_empty() && !line.contains(dkc_cluster::token::PREFIX) {
                 let _ = editor.add_history_entry(&line);
             }
             Typed::Line(line)

@@ -4,7 +4,7 @@
 //! *Invariant:* the parser decides which word holds a value. A word is redacted if replacing it changes the
 //! parsed value, so this module never has to guess at the syntax.
 
-use dkc_core::token;
+use dkc_cluster::token;
 
 use crate::cli::Command;
 

@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
-use dkcd::durable_file;
+use dkc_platform::durable_file;
 
 use crate::error::{Code, CommandError, codes};
 use crate::saved_text;

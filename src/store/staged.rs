@@ -3,7 +3,7 @@
 //! *Invariant:* every addition increments the version, and discarding does not reset it. A version therefore
 //! always denotes the same change.
 
-use dkc_core::ids::{ClusterName, MemberNo, NodeAddress};
+use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
 use serde::{Deserialize, Serialize};
 
 use super::{Locked, Store, files};

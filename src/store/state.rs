@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use directories::ProjectDirs;
-use dkcd::names;
-pub(super) use dkcd::names::user_name;
+use dkc_platform::names;
+pub(super) use dkc_platform::names::user_name;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 

@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use dkc_core::control::NodeStatus;
-pub use dkc_core::units::format_size as bytes;
+pub use dkc_base::units::format_size as bytes;
+use dkc_cluster::control::NodeStatus;
 pub use dkc_inventory::status::duration;
 
 /// Formats microseconds as `850 us`, `64 ms` or `2 s`.

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::control::{HEAT_RANGES, Sample};
-use dkc_core::ring::SLOTS;
+use dkc_cluster::control::{HEAT_RANGES, Sample};
+use dkc_cluster::ring::SLOTS;
 use dkc_inventory::live::Past;
 use time::OffsetDateTime;
 use time::macros::format_description;

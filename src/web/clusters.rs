@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dkc_core::control::{RoleStatus, ServerStatus};
-use dkc_core::ids::{ClusterName, HostAddress};
+use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_cluster::control::{RoleStatus, ServerStatus};
 use dkc_inventory::live::{Live, Look, ServerLine, SlaveLine, TabletLine};
 use dkc_inventory::model::{Host, Inventory, NodeName};
 use dkc_inventory::observed::{HostView, Observed, Silence};

@@ -14,7 +14,7 @@ impl Launcher {
     pub fn open(address: &str) -> Option<Launcher> {
         ["DISPLAY", "WAYLAND_DISPLAY"].into_iter().find_map(std::env::var_os)?;
         let launcher = Launcher(std::env::temp_dir().join(format!("dkc-web-{}.html", uuid::Uuid::new_v4())));
-        let mut file = dkcd::durable_file::create_new(&launcher.0, 0o600).ok()?;
+        let mut file = dkc_platform::durable_file::create_new(&launcher.0, 0o600).ok()?;
         writeln!(file, r#"<!doctype html><meta http-equiv="refresh" content="0;url={address}">"#).ok()?;
         let mut opener = tokio::process::Command::new("xdg-open");
         // A separate process group keeps Ctrl-C from reaching the browser.

@@ -15,10 +15,16 @@ mod launcher;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dkc_core::config::PARAMETERS;
+use access::Access;
+use clusters::Clusters;
+use dkc_cluster::config::PARAMETERS;
 use dkc_inventory::model::Inventory;
+use forms::Form;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use http::{Request, Response};
+use jobs::{Job, Jobs};
+pub use launcher::Launcher;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -26,12 +32,6 @@ use tokio::time::timeout;
 
 use crate::operation;
 use crate::session::Session;
-use access::Access;
-use clusters::Clusters;
-use forms::Form;
-use http::{Request, Response};
-use jobs::{Job, Jobs};
-pub use launcher::Launcher;
 
 /// Maximum number of open connections. A browser opens six.
 const CONNECTIONS_MAX: usize = 128;

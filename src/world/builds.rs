@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use dkc_core::versions::ProgramVersions;
+use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::plan;
 
 use super::program::{ARCHITECTURES, Program};

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_core::control::{ControlReply, ControlRequest};
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
 

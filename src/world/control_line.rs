@@ -4,8 +4,8 @@
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use std::time::Duration;
 
-use dkc_core::control::{CONTROL_LINE_MAX_BYTES, ControlReply, ControlRequest};
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
+use dkc_cluster::control::{CONTROL_LINE_MAX_BYTES, ControlReply, ControlRequest};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 

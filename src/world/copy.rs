@@ -247,7 +247,7 @@ impl Part {
         self.file.sync_all()?;
         std::fs::rename(&self.path, to)?;
         self.is_settled = true;
-        dkcd::durable_file::sync_directory_of(to)
+        dkc_platform::durable_file::sync_directory_of(to)
     }
 }
 

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 use tokio::net::UnixStream;
 
 use super::follow::{OnLine, read_lines};
@@ -48,7 +48,7 @@ impl LocalHost {
 
     /// Connects to the control socket of the daemon in `dir`.
     pub async fn control_stream(&self, dir: &str) -> std::io::Result<UnixStream> {
-        UnixStream::connect(PathBuf::from(dir).join(dkc_core::config::layout::CONTROL_SOCKET)).await
+        UnixStream::connect(PathBuf::from(dir).join(dkc_cluster::config::layout::CONTROL_SOCKET)).await
     }
 }
 

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 use dkc_inventory::model;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedMutexGuard};

@@ -10,7 +10,7 @@ use std::process::Stdio as ProcessStdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 use dkc_inventory::model::DEFAULT_SSH_PORT;
 use dkc_inventory::observed::Silence;
 use tokio::net::UnixListener;

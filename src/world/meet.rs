@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 use dkc_inventory::model;
 use futures::StreamExt;
 

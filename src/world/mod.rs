@@ -34,18 +34,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dkc_core::ids::HostAddress;
-use dkc_inventory::model;
-use dkc_inventory::observed::Silence;
-use parking_lot::Mutex;
-use tokio::io::AsyncReadExt;
-
 pub use control::ControlClient;
 pub use control_line::no_daemon;
+use dkc_base::ids::HostAddress;
+use dkc_inventory::model;
+use dkc_inventory::observed::Silence;
 #[cfg(test)]
 pub use login::NoAsker;
 pub use login::{Asker, Secret};
+use parking_lot::Mutex;
 pub use root_access::RootAccess;
+use tokio::io::AsyncReadExt;
 
 /// Timeout of a short remote step. It is long enough for a loaded host and short enough for a waiting
 /// operator.
@@ -217,7 +216,7 @@ pub enum Door {
 /// is always returned only after the full `limit`.
 pub async fn knock(address: &HostAddress, port: u16, limit: Duration) -> Door {
     let until = tokio::time::Instant::now() + limit;
-    let connecting = dkcd::names::connect(address.as_str(), port);
+    let connecting = dkc_platform::names::connect(address.as_str(), port);
     let Ok(Ok(mut taken)) = tokio::time::timeout_at(until, connecting).await else {
         tokio::time::sleep_until(until).await;
         return Door::Shut;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use dkc_core::control::{ControlReply, ControlRequest};
-use dkc_core::salvage::SalvagedServer;
+use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::salvage::SalvagedServer;
 
 use super::{ControlClient, Host, Input, Script, WorldError};
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use dkc_core::control::ControlRequest;
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
+use dkc_cluster::control::ControlRequest;
 use dkc_inventory::observed::Silence;
 use openssh::{ForwardType, RemoteChild, Session, Stdio};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
@@ -260,7 +260,7 @@ impl SshHost {
 
     /// Forwards a new private socket to the daemon's control socket, and opens one connection through it.
     async fn forward(&self, dir: &str) -> Result<UnixStream, WorldError> {
-        let far = PathBuf::from(dir).join(dkc_core::config::layout::CONTROL_SOCKET);
+        let far = PathBuf::from(dir).join(dkc_cluster::config::layout::CONTROL_SOCKET);
         let name = format!("f{}", self.next_forward.fetch_add(1, Ordering::Relaxed));
         let near = self.master.with_extension(name);
         let forward = self.session.request_port_forward(ForwardType::Local, unix(&near), unix(&far));

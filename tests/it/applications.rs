@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dkc_core::control::{NodeStatus, RoleStatus};
+use dkc_cluster::control::{NodeStatus, RoleStatus};
 
 use crate::backup::Two;
 use crate::clients::{PYTHON, runs};

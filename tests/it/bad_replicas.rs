@@ -4,8 +4,8 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-use dkc_core::control::{NodeStatus, RoleStatus, ServerStatus};
-use dkc_core::ring::slot_of;
+use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus};
+use dkc_cluster::ring::slot_of;
 
 use crate::applications::{LIMIT, slaves};
 use crate::here::Here;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::control::{NodeStatus, RoleStatus, ServerStatus};
-use dkc_core::ids::{ClusterName, MemberNo};
+use dkc_base::ids::{ClusterName, MemberNo};
+use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus};
 
 use super::Rules;
 use super::rules::LOW_PERCENT_OF_HIGH;

@@ -13,12 +13,11 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
-use dkc_core::ids::MemberNo;
-
-use crate::edit::plural;
-
+use dkc_base::ids::MemberNo;
 pub use look::{Look, ServerLook, look};
 pub use rules::{BadRules, PERCENT_MAX, Rules};
+
+use crate::edit::plural;
 
 /// The action that `autoscale` should take now.
 #[derive(Debug, Clone, PartialEq, Eq)]

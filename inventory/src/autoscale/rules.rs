@@ -1,6 +1,6 @@
 //! Defines and validates the thresholds and delays of `autoscale`.
 
-use dkc_core::config::SERVICEOUT_AFTER_MIN_MS;
+use dkc_cluster::config::SERVICEOUT_AFTER_MIN_MS;
 
 /// The largest valid percentage threshold.
 pub const PERCENT_MAX: u32 = 100;

@@ -1,7 +1,7 @@
 //! Runs `autoscale` against days of simulated load. A model cluster carries out each decision, and the tests
 //! check the rules that must always hold.
 
-use dkc_core::ids::MemberNo;
+use dkc_base::ids::MemberNo;
 
 use super::*;
 

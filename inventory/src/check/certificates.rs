@@ -1,7 +1,7 @@
 //! Checks when certificates expire, and whether anything prevents their automatic renewal.
 
-use dkc_core::certificate::ISSUER_RENEW_DAYS;
-use dkc_core::ids::{ClusterName, HostAddress};
+use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_cluster::certificate::ISSUER_RENEW_DAYS;
 
 use super::{Finding, Grade, finding};
 use crate::certificate_end::{certificate_words, days_left};

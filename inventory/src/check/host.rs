@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 
 use super::{Finding, Grade, finding};
 use crate::model::{Host, Inventory, NodeName, node_dir};
@@ -77,7 +77,7 @@ pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &Ho
     }
     for node in inventory.nodes_on(address) {
         let dir = node_dir(&facts.root, &node);
-        let path = format!("{dir}/{}", dkc_core::config::layout::CONTROL_SOCKET);
+        let path = format!("{dir}/{}", dkc_cluster::config::layout::CONTROL_SOCKET);
         if path.len() > render::SOCKET_PATH_MAX_BYTES {
             let host = address.clone();
             findings.push(Finding::of(address, "directory", &Refusal::socket_path(&host, &path)));
@@ -158,7 +158,7 @@ pub(super) fn disk(address: &HostAddress, facts: &HostFacts) -> Finding {
             .advise("delete small files on that file system");
     }
     let free = facts.disk_free_bytes;
-    let what = format!("{} free below {}", dkc_core::units::format_size(free), facts.root);
+    let what = format!("{} free below {}", dkc_base::units::format_size(free), facts.root);
     let grade = match free {
         n if n < DISK_FREE_FAIL_BYTES => Grade::Fail,
         n if n < DISK_FREE_WARN_BYTES => Grade::Warn,

@@ -9,17 +9,16 @@ mod ways;
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::HostAddress;
+pub use certificates::joined;
+use dkc_base::ids::HostAddress;
 use serde::Serialize;
+pub use text::{brief_text, documents, table, text};
+pub use ways::wanted_reaches;
 
 use crate::model::Inventory;
 use crate::observed::{HostView, Observed, Silence};
 use crate::plan::{Program, Refusal};
 use crate::troubles::silent_advice;
-
-pub use certificates::joined;
-pub use text::{brief_text, documents, table, text};
-pub use ways::wanted_reaches;
 
 /// The seriousness of a finding. The worst grade determines the exit status of `check host`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::{ClusterName, HostAddress};
+use dkc_base::ids::{ClusterName, HostAddress};
 
 use super::{Finding, Grade, finding};
 use crate::model::{Inventory, NodeName};

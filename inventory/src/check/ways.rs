@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::ids::{HostAddress, NodeAddress};
+use dkc_base::ids::{HostAddress, NodeAddress};
 
 use super::{Finding, Grade, finding};
 use crate::listeners::listeners;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 
 use super::unknown::unknown_host;
 use super::{EditError, Edited};

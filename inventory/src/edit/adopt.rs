@@ -1,8 +1,8 @@
 //! Adds a slave that joined with a token to the inventory. From then on it is managed like any registered
 //! slave.
 
-use dkc_core::config::Pair;
-use dkc_core::ids::{ClusterName, HostAddress, NodeUuid, SlaveId};
+use dkc_base::ids::{ClusterName, HostAddress, NodeUuid, SlaveId};
+use dkc_cluster::config::Pair;
 
 use super::pair::check_free;
 use super::slave::{check_cluster_and_host, check_same};

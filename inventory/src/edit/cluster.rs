@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::{ClusterId, ClusterName, ConfigName, MemberNo, NodeAddress, NodeId, NodeUuid};
-use dkc_core::ring::{SERVERS_MAX, tablets_wanted};
+use dkc_base::ids::{ClusterId, ClusterName, ConfigName, MemberNo, NodeAddress, NodeId, NodeUuid};
+use dkc_cluster::ring::{SERVERS_MAX, tablets_wanted};
 
 use super::error::plural;
 use super::parameters::{apply_words, change, check_cluster, check_new};
@@ -39,7 +39,7 @@ pub struct RegisterCluster {
     pub tablets: Option<u16>,
     /// The configuration group to attach the cluster to. It must be registered.
     pub config: Option<ConfigName>,
-    /// Parameters for this cluster alone. They are checked against the parameter table in `dkc_core::config`.
+    /// Parameters for this cluster alone. They are checked against the parameter table in `dkc_cluster::config`.
     pub parameters: Overrides,
 }
 

@@ -4,7 +4,7 @@
 //! A group must be valid both by itself and combined with each attached cluster's overrides. A change does
 //! not reach the nodes until it is applied.
 
-use dkc_core::ids::ConfigName;
+use dkc_base::ids::ConfigName;
 
 use super::parameters::{apply_words, change, check_cluster, check_new, check_parameters};
 use super::unknown::unknown_config;

@@ -1,6 +1,6 @@
 //! Defines the errors of inventory edits, with their codes and their advice for the operator.
 
-use dkc_core::ids::{ClusterName, ConfigName, HostAddress, MemberNo, NodeAddress, SlaveId};
+use dkc_base::ids::{ClusterName, ConfigName, HostAddress, MemberNo, NodeAddress, SlaveId};
 
 use crate::names::suggestion;
 use crate::problem::{Problem, ProblemKind};

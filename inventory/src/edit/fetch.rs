@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::config::{NodeConfig, PARAMETERS, Parameters, Role, ServerEntry, ServerRole, layout};
-use dkc_core::control::{MetaView, RoleStatus};
-use dkc_core::ids::{ClusterName, HostAddress, NodeId, NodeUuid};
+use dkc_base::ids::{ClusterName, HostAddress, NodeId, NodeUuid};
+use dkc_cluster::config::{NodeConfig, PARAMETERS, Parameters, Role, ServerEntry, ServerRole, layout};
+use dkc_cluster::control::{MetaView, RoleStatus};
 
 use super::{EditError, Edited, plural};
 use crate::model::{CONTACTS_MAX, Cluster, Host, Inventory, NodeName, Overrides, Server, Slave};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 
 use super::unknown::unknown_host;
 use super::{Change, EditError, Edited, check_data_dir, check_group, check_pin, check_user};

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use dkc_core::ids::{ClusterName, ConfigName, HostAddress, NodeAddress, SlaveId};
+use dkc_base::ids::{ClusterName, ConfigName, HostAddress, NodeAddress, SlaveId};
 
 use super::cluster::{RegisterCluster, register_cluster};
 use super::pair::{RegisterPair, register_pair};

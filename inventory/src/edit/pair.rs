@@ -3,8 +3,10 @@
 
 use std::net::SocketAddr;
 
-use dkc_core::config::{Pair, PairCache, PasswordHash, Protocol, Upstream, UpstreamAccess, UpstreamWrites};
-use dkc_core::ids::{Namespace, NodeAddress, SlaveId};
+use dkc_base::ids::{Namespace, NodeAddress, SlaveId};
+use dkc_cluster::config::{
+    Pair, PairCache, PasswordHash, Protocol, Upstream, UpstreamAccess, UpstreamWrites,
+};
 
 use super::unknown::unknown_slave;
 use super::{Change, EditError, Edited, check_listen};

@@ -1,7 +1,7 @@
 //! Validates and applies parameter changes, for both configuration groups and clusters.
 
-use dkc_core::config::{PARAMETERS, Parameter, Parameters};
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
+use dkc_cluster::config::{PARAMETERS, Parameter, Parameters};
 
 use super::EditError;
 use crate::model::{Cluster, Inventory, Overrides};

@@ -1,7 +1,7 @@
 //! Records the results of plans in the inventory: which configurations are deployed, and which rings are
 //! bootstrapped.
 
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
 
 use super::Edited;
 use crate::model::{Inventory, NodeName};

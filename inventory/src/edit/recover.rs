@@ -2,7 +2,7 @@
 //! remaining hosts. The old servers are kept as removed members, so their numbers, ids and directories are
 //! never reused.
 
-use dkc_core::ids::{ClusterId, ClusterName, NodeAddress, NodeId, NodeUuid};
+use dkc_base::ids::{ClusterId, ClusterName, NodeAddress, NodeId, NodeUuid};
 
 use super::cluster::once_each;
 use super::unknown::unknown_cluster;
@@ -44,7 +44,7 @@ pub fn recover_cluster(
     cluster.founded = false;
     for (address, index) in addresses.into_iter().zip(0..) {
         cluster.servers.push(Server {
-            number: dkc_core::ids::MemberNo(first.0 + index),
+            number: dkc_base::ids::MemberNo(first.0 + index),
             node_id: NodeId(cluster.next_node_id.0 + u64::from(index)),
             node_uuid: NodeUuid(fresh()),
             address,

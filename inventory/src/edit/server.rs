@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::{ClusterName, MemberNo, NodeAddress, NodeId, NodeUuid};
+use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId, NodeUuid};
 
 use super::cluster::{check_addresses_free, once_each, register_unknown_hosts};
 use super::unknown::unknown_cluster;

@@ -1,6 +1,6 @@
 //! Registers, modifies and unregisters slaves.
 
-use dkc_core::ids::{ClusterName, HostAddress, NodeUuid, SlaveId};
+use dkc_base::ids::{ClusterName, HostAddress, NodeUuid, SlaveId};
 
 use super::unknown::{unknown_cluster, unknown_host, unknown_slave};
 use super::{Change, EditError, Edited, Fresh};

@@ -1,7 +1,7 @@
 //! Builds the errors for names that are not registered. Each error carries the registered names for its
 //! advice.
 
-use dkc_core::ids::{ClusterName, ConfigName, HostAddress, SlaveId};
+use dkc_base::ids::{ClusterName, ConfigName, HostAddress, SlaveId};
 
 use super::EditError;
 use crate::model::Inventory;

@@ -1,9 +1,9 @@
-//! Validates values that have no type of their own in `dkc_core`: users, groups, directories, host keys and
+//! Validates values that have no type of their own in `dkc_base`: users, groups, directories, host keys and
 //! listen addresses. The same rules apply to commands and to the inventory file.
 
 use std::net::SocketAddr;
 
-use dkc_core::config::Pair;
+use dkc_cluster::config::Pair;
 
 use super::EditError;
 use crate::render::SOCKET_PATH_MAX_BYTES;

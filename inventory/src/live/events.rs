@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use dkc_core::ids::{MemberNo, SlaveId};
+use dkc_base::ids::{MemberNo, SlaveId};
 
 use super::look::Look;
 use crate::edit::counted;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::control::{RoleStatus, SlaveStatus};
-use dkc_core::ids::{ClusterName, MemberNo, NodeId};
-use dkc_core::ring::RingMap;
+use dkc_base::ids::{ClusterName, MemberNo, NodeId};
+use dkc_cluster::control::{RoleStatus, SlaveStatus};
+use dkc_cluster::ring::RingMap;
 
 use crate::model::Inventory;
 use crate::observed::Observed;

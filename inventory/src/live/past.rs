@@ -1,6 +1,6 @@
 //! Aligns the histories that a cluster's nodes have recorded on one time axis.
 
-use dkc_core::control::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
+use dkc_cluster::control::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
 use serde::Serialize;
 
 /// A cluster's history in equal time steps, as shown by `status --since`, `top` and the web page.

@@ -1,7 +1,7 @@
 //! Computes the numbers on `top`'s screen from the current sample and the previous one.
 
-use dkc_core::control::{Latency, NodeStatus, TabletStatus};
-use dkc_core::ids::{MemberNo, SlaveId, TabletId};
+use dkc_base::ids::{MemberNo, SlaveId, TabletId};
+use dkc_cluster::control::{Latency, NodeStatus, TabletStatus};
 
 use super::look::{Look, slave_said};
 use crate::ring_facts::MergeProgress;
@@ -225,7 +225,7 @@ fn tablets(elapsed: Option<Elapsed>, before: Option<&Look>, now: &Look) -> Vec<T
     let ring = now.ring.iter();
     let places = ring.flat_map(|ring| &ring.tablets);
     let numbers =
-        |nodes: &[dkc_core::ids::NodeId]| nodes.iter().filter_map(|node| now.number_of(*node)).collect();
+        |nodes: &[dkc_base::ids::NodeId]| nodes.iter().filter_map(|node| now.number_of(*node)).collect();
     places
         .map(|place| {
             let held: Vec<&TabletStatus> = replicas(now, place.tablet).map(|(_, held)| held).collect();

@@ -5,10 +5,10 @@
 //!
 //! *Invariant:* every action is idempotent, so that an interrupted step can be repeated.
 
-use dkc_core::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeId, NodeUuid, SlaveId, TabletId};
-use dkc_core::meta::{MemberChange, NewToken, OperationId};
-use dkc_core::salvage::SalvagePart;
-use dkc_core::token::TokenId;
+use dkc_base::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeId, NodeUuid, SlaveId, TabletId};
+use dkc_cluster::meta::{MemberChange, NewToken, OperationId};
+use dkc_cluster::salvage::SalvagePart;
+use dkc_cluster::token::TokenId;
 use serde::{Deserialize, Serialize};
 
 use super::restoration::Restoration;
@@ -547,7 +547,7 @@ impl HostAction {
             MakeRoot { root } => format!("create {root}"),
             CloseRoot { root } => format!("make {root} writable only by its owner"),
             UploadProgram { root, digest, bytes, .. } => {
-                format!("upload dkcd {digest} to {root}/bin ({})", dkc_core::units::format_size(*bytes))
+                format!("upload dkcd {digest} to {root}/bin ({})", dkc_base::units::format_size(*bytes))
             }
             MakeUser { user, .. } => format!("create the system user {user}"),
             MakeNode { dir, owner: Some(owner), .. } => format!("create {dir} for {owner}"),

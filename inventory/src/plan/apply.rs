@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::config::Parameters;
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
+use dkc_cluster::config::Parameters;
 
 use super::authority::{Authorities, AuthorityView, issue_certificate};
 use super::deploy::{config_step, parameter_refusals, service_step, unreadable};

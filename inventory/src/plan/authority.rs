@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use dkc_core::certificate::{ISSUER_RENEW_DAYS, SERVER_NAME};
-use dkc_core::config::{Pair, layout};
-use dkc_core::control::{NodeStatus, RoleStatus};
-use dkc_core::ids::{ClusterName, HostAddress, Namespace, NodeUuid};
+use dkc_base::ids::{ClusterName, HostAddress, Namespace, NodeUuid};
+use dkc_cluster::certificate::{ISSUER_RENEW_DAYS, SERVER_NAME};
+use dkc_cluster::config::{Pair, layout};
+use dkc_cluster::control::{NodeStatus, RoleStatus};
 
 use super::steps::{ObservedNode, Phase, Steps};
 use super::{HostAction, Refusal};

@@ -1,6 +1,6 @@
 //! Plans `backup create`, a single step that does not change the cluster's data.
 
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
 
 use super::header::endpoints;
 use super::steps::{Phase, Steps};

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::config::{NodeConfig, Role, layout};
-use dkc_core::ids::{ClusterId, ClusterName, MemberNo, NodeAddress, NodeId, NodeUuid};
+use dkc_base::ids::{ClusterId, ClusterName, MemberNo, NodeAddress, NodeId, NodeUuid};
+use dkc_cluster::config::{NodeConfig, Role, layout};
 
 use super::doing::Doing;
 use crate::edit::{Fresh, add_members, remove_members};

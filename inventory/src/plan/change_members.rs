@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::config::layout;
-use dkc_core::ids::{ClusterName, MemberNo, NodeId};
-use dkc_core::meta::{MemberChange, MembershipOperation, OperationId, Split};
-use dkc_core::ring::{self, ActionProgress, PlaceNode, members_after, tablets_wanted};
+use dkc_base::ids::{ClusterName, MemberNo, NodeId};
+use dkc_cluster::config::layout;
+use dkc_cluster::meta::{MemberChange, MembershipOperation, OperationId, Split};
+use dkc_cluster::ring;
+use dkc_cluster::ring::{ActionProgress, PlaceNode, members_after, tablets_wanted};
 
 use super::authority::AuthorityView;
 use super::deploy::config_step;

@@ -11,8 +11,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::config::{Vocabulary, layout};
-use dkc_core::ids::{ClusterName, HostAddress};
+use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_cluster::config::{Vocabulary, layout};
 
 use super::authority::{Authorities, AuthorityView, issue_certificate};
 use super::deploy::{

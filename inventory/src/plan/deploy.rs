@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::config::{ConfigChange, NodeConfig, Vocabulary, layout};
-use dkc_core::ids::{ClusterName, HostAddress};
+use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_cluster::config::{ConfigChange, NodeConfig, Vocabulary, layout};
 
 use super::authority::{Authorities, AuthorityView, issue_certificate};
 use super::header::ring_version;
@@ -22,8 +22,7 @@ use crate::config_drift::{change_in_use, closed_by_reload, in_use};
 use crate::edit::record_deployed;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, NodeView, Observed, ServiceManager, UNIT_FILE};
-use crate::render;
-use crate::system_user;
+use crate::{render, system_user};
 
 /// The largest allowed offset of a host's clock, in milliseconds. A larger offset would make new certificates
 /// invalid and expiry times wrong.

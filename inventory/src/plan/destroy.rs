@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::ids::{ClusterName, HostAddress, SlaveId};
+use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
 
 use super::deploy::ownership_refusal;
 use super::header::ring_version;

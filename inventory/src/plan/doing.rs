@@ -2,8 +2,8 @@
 //!
 //! All shell messages about another operator's operation are built from this module.
 
-use dkc_core::ids::{ClusterName, MemberNo, NodeAddress};
-use dkc_core::meta::{HOLDER_SILENT_MS, MembershipOperation};
+use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
+use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation};
 
 use crate::ring_facts::RingFacts;
 
@@ -81,7 +81,7 @@ impl RingFacts<'_> {
         let Some(id) = self.view.operation.as_ref().map(|running| running.id) else {
             return HolderState::Unknown;
         };
-        let of_it = |status: &&&dkc_core::control::ServerStatus| {
+        let of_it = |status: &&&dkc_cluster::control::ServerStatus| {
             status.operation.as_ref().is_some_and(|running| running.id == id)
         };
         match self.statuses.iter().filter(of_it).filter_map(|status| status.holder_silent_ms).min() {

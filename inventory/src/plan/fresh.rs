@@ -3,7 +3,7 @@
 //! Comparing generations is not enough. An inventory that was edited by hand or came from another clone can
 //! have the same generation, so a digest of the content is compared too.
 
-use dkc_core::ids::RingVersion;
+use dkc_base::ids::RingVersion;
 use serde::{Deserialize, Serialize};
 
 use super::{Plan, Refusal, Refused};

@@ -3,7 +3,7 @@
 //! The cluster must be as healthy as it was at planning time, and a canary key must be written and read back.
 //! If the check fails, the plan stops before the next node, and `resume` repeats the check.
 
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
 
 use super::header::endpoints_among;
 use super::steps::{ObservedNode, Phase, Steps};

@@ -3,8 +3,9 @@
 //! They are installed like any other node and registered in the ring before they start. They hold no data
 //! until the merge.
 
-use dkc_core::meta::MemberChange;
-use dkc_core::ring::{self, InRing};
+use dkc_cluster::meta::MemberChange;
+use dkc_cluster::ring;
+use dkc_cluster::ring::InRing;
 
 use super::authority::Authorities;
 use super::change_members::Membership;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::{ClusterName, RingVersion};
+use dkc_base::ids::{ClusterName, RingVersion};
 use serde::{Deserialize, Serialize};
 
 use super::{Action, Content, Danger, Endpoint, Plan};

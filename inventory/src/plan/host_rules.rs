@@ -1,6 +1,6 @@
 //! Defines the refusals about hosts that `check` and several planners share.
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 
 use super::Refusal;
 use crate::model::NodeName;

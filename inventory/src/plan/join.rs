@@ -3,8 +3,8 @@
 //! The files are laid out as by `deploy`, so that an inventory can adopt the slave later. This machine does
 //! not have the cluster's inventory, so the planner derives a minimal one from the slave's configuration.
 
-use dkc_core::config::{NodeConfig, Role, Vocabulary};
-use dkc_core::ids::NodeId;
+use dkc_base::ids::NodeId;
+use dkc_cluster::config::{NodeConfig, Role, Vocabulary};
 
 use super::deploy::{config_step, host_refusals, node_refusal, program_steps, service_step, user_steps};
 use super::start::{is_kept, is_running, port_refusals, start_action};
@@ -34,7 +34,7 @@ pub struct JoinRequest {
 /// `None` for a server's configuration.
 pub fn inventory_of(config: &NodeConfig) -> Option<(Inventory, NodeName)> {
     let Role::Slave(role) = &config.role else { return None };
-    let server = |entry: &dkc_core::config::ServerEntry| Server {
+    let server = |entry: &dkc_cluster::config::ServerEntry| Server {
         number: entry.number,
         node_id: entry.node_id,
         node_uuid: entry.node_uuid,

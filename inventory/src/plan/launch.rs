@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
 
 use super::authority::{Authorities, AuthorityView};
 use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};

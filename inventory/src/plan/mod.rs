@@ -81,9 +81,6 @@ mod undone;
 mod upgrade;
 mod waves;
 
-use dkc_core::ids::{HostAddress, RingVersion};
-use serde::{Deserialize, Serialize};
-
 pub use action::{Action, AuthorityStep, ClusterAction, Endpoint, HostAction, SalvageSource, UNREGISTERED};
 pub use apply::{ApplyRequest, apply};
 pub use authority::{AuthorityView, CERTIFICATE_RENEW_DAYS};
@@ -95,6 +92,7 @@ pub use deploy::{CLOCK_OFFSET_MAX_MS, DeployRequest, deploy};
 pub(crate) use deploy::{exposures, restart_command};
 pub use destroy::{DestroyRequest, DestroyTarget, destroy};
 pub use diff::unified;
+use dkc_base::ids::{HostAddress, RingVersion};
 pub use doing::{Doing, HolderState, operation_words};
 pub use fresh::{Content, check_unchanged};
 pub use header::Operation;
@@ -113,6 +111,7 @@ pub use restore::{PastPlan, RestoreRequest, restore};
 pub use revive::{has_moving_servers, still_stopped};
 pub use ring::{RingRequest, RingWord, ring};
 pub use scope::{Selection, Target};
+use serde::{Deserialize, Serialize};
 pub use splitting::Splitting;
 pub use start::{StartRequest, start};
 pub use status::{Cause, DriftRequest, FileDrift, drift, drift_text};

@@ -1,7 +1,7 @@
 //! Checks that a directory belongs to the expected node, and that a server has not lost the data it once
 //! held.
 
-use dkc_core::ids::{HostAddress, NodeUuid};
+use dkc_base::ids::{HostAddress, NodeUuid};
 
 use super::Refusal;
 use crate::model::{Inventory, NodeName};
@@ -12,7 +12,7 @@ pub(crate) fn ownership_refusal(
     host: &HostAddress,
     dir: &str,
     view: &NodeView,
-    uuid: dkc_core::ids::NodeUuid,
+    uuid: dkc_base::ids::NodeUuid,
 ) -> Option<Refusal> {
     let (host, dir) = (host.clone(), dir.to_owned());
     match (view.exists, view.marker, view.identity) {

@@ -1,6 +1,6 @@
 //! Describes the dkc executable that a plan uploads to hosts, with one build for each architecture.
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 
 use super::{HostAction, Refusal};
 use crate::observed::{HostFacts, Obstacle};

@@ -13,9 +13,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::ids::{ClusterName, MemberNo};
-use dkc_core::ring::SLOTS;
-use dkc_core::salvage::{Salvage, SalvagePart, SalvagedServer, SlotRange, choose};
+use dkc_base::ids::{ClusterName, MemberNo};
+use dkc_cluster::ring::SLOTS;
+use dkc_cluster::salvage::{Salvage, SalvagePart, SalvagedServer, SlotRange, choose};
 
 use super::authority::Authorities;
 use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};
@@ -362,7 +362,7 @@ fn left_words(inventory: &Inventory, observed: &Observed, request: &RecoverReque
             away.join(", ")
         ));
     }
-    let is_left = |id: &dkc_core::ids::SlaveId| {
+    let is_left = |id: &dkc_base::ids::SlaveId| {
         let host = inventory.host_of(&NodeName::Slave(name.clone(), *id));
         host.is_some_and(|host| facts(observed, &host).is_err())
     };

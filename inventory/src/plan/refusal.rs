@@ -3,7 +3,7 @@
 //! Each refusal is constructed next to the rule that raises it. Planners collect the refusals of all hosts
 //! and report them together, so that the operator can fix everything in one round.
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 
 use super::Operation;
 use crate::observed::Silence;

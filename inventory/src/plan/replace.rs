@@ -1,7 +1,7 @@
 //! Validates `replace`, in which one member joins and another leaves in a single merge.
 //! [`super::change_members()`] makes the plan itself.
 
-use dkc_core::ids::{ClusterName, MemberNo, NodeAddress};
+use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
 
 use super::{Refusal, Refused};
 use crate::model::Inventory;

@@ -7,13 +7,12 @@
 //! *Invariant:* a member that has lost acknowledged writes is never refilled under its old identity, because
 //! it could vote without those writes.
 
-use dkc_core::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
+use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 
 use super::doing::Doing;
 use super::ownership::has_held_data;
 use super::steps::{ObservedNode, places};
-use super::take_over;
-use super::{Refusal, Refused, Target};
+use super::{Refusal, Refused, Target, take_over};
 use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::{HostFacts, NodeView, Observed};

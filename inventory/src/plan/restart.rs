@@ -3,8 +3,8 @@
 //! A rolling restart takes one server, or one wave of servers, at a time. A health check and a canary write
 //! follow each.
 
-use dkc_core::control::RoleStatus;
-use dkc_core::ids::{ClusterName, NodeId};
+use dkc_base::ids::{ClusterName, NodeId};
+use dkc_cluster::control::RoleStatus;
 
 use super::gate::Gate;
 use super::standing::{is_up, members_up, tolerated};

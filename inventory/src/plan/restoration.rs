@@ -1,6 +1,6 @@
 //! Describes the backup that a restore reads, and the records that it selects.
 
-use dkc_core::ids::Namespace;
+use dkc_base::ids::Namespace;
 use serde::{Deserialize, Serialize};
 
 /// The location of a backup, and the selection of records to restore from it.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
 
 use super::backup::{one_step, serving};
 use super::header::endpoints;

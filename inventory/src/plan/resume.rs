@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::meta::MemberChange;
+use dkc_cluster::meta::MemberChange;
 
 use super::{Action, ClusterAction, HostAction, Plan, Refusal, Refused};
 use crate::generation::Generation;
@@ -68,11 +68,12 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
+    use dkc_base::ids::{MemberNo, NodeId};
+    use dkc_cluster::meta::OperationId;
+
     use super::super::{Danger, Step};
     use super::*;
     use crate::observed::ServiceManager;
-    use dkc_core::ids::{MemberNo, NodeId};
-    use dkc_core::meta::OperationId;
 
     fn plan(actions: Vec<Action>) -> Plan {
         let node = NodeName::Server("c0".parse().unwrap(), MemberNo(0));

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::config::{Role, layout};
+use dkc_cluster::config::{Role, layout};
 
 use super::gate::Gate;
 use super::restart::{restart_steps, rolling_refusal, stop_action};
@@ -110,7 +110,7 @@ fn is_to_start(steps: &Steps, place: &ObservedNode<'_>, view: &NodeView) -> bool
 /// Returns whether a running server listens at another address than the inventory says. Either the inventory
 /// was changed, or the server's file was edited by hand.
 pub(super) fn listens_elsewhere(inventory: &Inventory, place: &ObservedNode<'_>, view: &NodeView) -> bool {
-    let role = |config: dkc_core::config::NodeConfig| match config.role {
+    let role = |config: dkc_cluster::config::NodeConfig| match config.role {
         Role::Server(server) => Some(server.listen),
         Role::Slave(_) => None,
     };
@@ -163,7 +163,7 @@ pub fn still_stopped(
 /// unusable.
 fn was_broken(view: &NodeView) -> bool {
     let is_installed = view.identity.is_some() && view.program.is_some();
-    let reads = |text: &String| dkc_core::config::NodeConfig::parse(text, layout::CONFIG).is_ok();
+    let reads = |text: &String| dkc_cluster::config::NodeConfig::parse(text, layout::CONFIG).is_ok();
     is_installed
         && (!view.config_text.as_ref().is_some_and(reads)
             || view.certificate_days.is_none_or(|days| days < 0))

@@ -4,20 +4,19 @@
 //! has more steps, because it undoes all work of the interrupted operation. `split` also waits for the new
 //! tablet.
 
-use dkc_core::ids::{ClusterName, MemberNo, TabletId};
-use dkc_core::meta::{MemberChange, MetaCommand, MetaReply, MetaState};
-use dkc_core::ring::{MemberAction, Node, TabletPlace};
+use dkc_base::ids::{ClusterName, MemberNo, TabletId};
+use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, MetaState};
+use dkc_cluster::ring::{MemberAction, Node, TabletPlace};
 
 use super::begun::gone;
 use super::change_members::is_pending;
 use super::header::endpoints;
 use super::ring_changes::Changes;
-use super::splitting;
 use super::standing::{failures, tolerated};
 use super::steps::{Phase, Steps};
 use super::take_over::{self, GoesOn};
 use super::undone::Undone;
-use super::{ClusterAction, Danger, Lock, Operation, Plan, Refusal, Refused, Target};
+use super::{ClusterAction, Danger, Lock, Operation, Plan, Refusal, Refused, Target, splitting};
 use crate::generation::Generation;
 use crate::model::Inventory;
 use crate::observed::Observed;

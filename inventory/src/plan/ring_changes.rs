@@ -1,6 +1,6 @@
 //! Collects the steps of one `ring` subcommand, and tags each change with the operation that holds the lock.
 
-use dkc_core::meta::{MemberChange, OperationId};
+use dkc_cluster::meta::{MemberChange, OperationId};
 
 use super::steps::{Phase, Steps};
 use super::{ClusterAction, Endpoint};

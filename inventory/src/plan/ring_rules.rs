@@ -1,6 +1,6 @@
 //! Defines the refusals about a cluster's ring that several planners share.
 
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
 
 use super::Refusal;
 use crate::model::{Inventory, NodeName};

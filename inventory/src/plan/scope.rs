@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
+use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
 
 use super::{Refusal, Refused};
 use crate::model::{Inventory, NodeName};

@@ -2,6 +2,8 @@
 //!
 //! No node stops before its data has moved. A removed member can never rejoin.
 
+use dkc_cluster::ring::InRing;
+
 use super::change_members::Membership;
 use super::standing::is_up;
 use super::steps::{ObservedNode, Phase, Steps};
@@ -9,7 +11,6 @@ use super::{Danger, HostAction, Plan};
 use crate::edit::plural;
 use crate::model::Server;
 use crate::observed::HostView;
-use dkc_core::ring::InRing;
 
 impl<'a> Membership<'a> {
     pub(super) fn leaving_numbers(&self) -> String {

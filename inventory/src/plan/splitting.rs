@@ -8,9 +8,9 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::ids::TabletId;
-use dkc_core::meta::{MemberChange, MetaCommand, MetaReply, MetaState, Split};
-use dkc_core::ring::{RingMap, TabletPlace};
+use dkc_base::ids::TabletId;
+use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, MetaState, Split};
+use dkc_cluster::ring::{RingMap, TabletPlace};
 
 use crate::ring_facts::RingFacts;
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::control::RoleStatus;
-use dkc_core::ids::{ClusterName, MemberNo};
+use dkc_base::ids::{ClusterName, MemberNo};
+use dkc_cluster::control::RoleStatus;
 
 use crate::edit::plural;
 use crate::model::{Inventory, NodeName};

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::config::layout;
-use dkc_core::ids::{ClusterName, HostAddress, RingVersion};
+use dkc_base::ids::{ClusterName, HostAddress, RingVersion};
+use dkc_cluster::config::layout;
 
 use super::header::ring_version;
 use super::ownership::{has_held_data, ownership_refusal};

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::config::{NodeConfig, layout};
-use dkc_core::ids::{ClusterName, HostAddress};
+use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_cluster::config::{NodeConfig, layout};
 use serde::Serialize;
 
 use super::authority::{Authorities, AuthorityView};
@@ -18,8 +18,7 @@ use super::diff::unified;
 use super::steps::{ObservedNode, places};
 use super::{HostAction, Program, Refusal};
 use crate::config_drift::Way;
-use crate::edit::DEPLOYED_UNSEEN;
-use crate::edit::counted;
+use crate::edit::{DEPLOYED_UNSEEN, counted};
 use crate::model::{Inventory, NodeName};
 use crate::observed::{NodeView, Observed, UNIT_FILE};
 use crate::render;

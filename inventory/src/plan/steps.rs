@@ -1,7 +1,7 @@
 //! Collects the steps of a plan and numbers them. Steps are sorted by phase, then by host, and otherwise keep
 //! the order in which they were added.
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 
 use super::{Action, ClusterAction, Endpoint, HostAction, Refusal, Step};
 use crate::model::{Inventory, NodeName};

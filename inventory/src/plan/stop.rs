@@ -3,7 +3,7 @@
 //! Stopping a whole cluster is refused while one of its slaves runs. Stopping some servers is refused if the
 //! others would lose their quorum.
 
-use dkc_core::ids::{ClusterName, MemberNo};
+use dkc_base::ids::{ClusterName, MemberNo};
 
 use super::standing::{failures, is_founded, is_up, members_up, tolerated};
 use super::start::{ring_version_of, words_about};

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
+use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 
 use super::recover::not_recoverable;
 use super::standing::is_up;

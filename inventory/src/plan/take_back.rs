@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::Namespace;
+use dkc_base::ids::Namespace;
 
 use super::authority::namespaces;
 use super::header::endpoints;

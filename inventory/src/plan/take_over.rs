@@ -3,8 +3,8 @@
 //! *Invariant:* an active holder never loses the lock in this way. After a transfer, the meta group refuses
 //! all requests of the previous holder.
 
-use dkc_core::ids::ClusterName;
-use dkc_core::meta::{HOLDER_SILENT_MS, MembershipOperation, OperationId};
+use dkc_base::ids::ClusterName;
+use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation, OperationId};
 
 use super::doing::{HolderState, left_words, ways};
 use super::{ClusterAction, Lock, Refusal};

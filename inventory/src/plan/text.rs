@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 
 use super::{Action, ClusterAction, Danger, HostAction, Plan, Step};
 use crate::observed::ServiceManager;

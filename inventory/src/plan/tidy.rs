@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 
 use super::steps::{Phase, Steps, places};
 use super::{Danger, HostAction, Operation, Plan};

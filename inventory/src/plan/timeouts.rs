@@ -1,7 +1,7 @@
 //! Checks that a change of election timeouts is safe to roll out one server at a time.
 
-use dkc_core::config::{NodeConfig, Parameters, layout};
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
+use dkc_cluster::config::{NodeConfig, Parameters, layout};
 
 use super::Refusal;
 use super::steps::ObservedNode;

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use dkc_core::certificate::LEAF_DAYS;
-use dkc_core::ids::{ClusterName, NodeUuid, SlaveId};
-use dkc_core::meta::TokenView;
+use dkc_base::ids::{ClusterName, NodeUuid, SlaveId};
+use dkc_cluster::certificate::LEAF_DAYS;
+use dkc_cluster::meta::TokenView;
 
 use super::authority::{AuthorityView, issue_certificate};
 use super::header::{endpoints, ring_version};

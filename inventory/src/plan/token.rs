@@ -1,9 +1,9 @@
 //! Plans `token issue` and `token revoke`. Each has one step, which any reachable server can handle. A plan
 //! never contains the secret of a token.
 
-use dkc_core::ids::ClusterName;
-use dkc_core::meta::{NewToken, TokenEnd};
-use dkc_core::token::TokenId;
+use dkc_base::ids::ClusterName;
+use dkc_cluster::meta::{NewToken, TokenEnd};
+use dkc_cluster::token::TokenId;
 
 use super::backup::{one_step, serving};
 use super::{ClusterAction, Danger, Operation, Plan, Refusal, Refused};

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::{ClusterName, NodeId};
-use dkc_core::meta::{MemberChange, MembershipOperation};
-use dkc_core::ring::{InRing, MemberAction};
+use dkc_base::ids::{ClusterName, NodeId};
+use dkc_cluster::meta::{MemberChange, MembershipOperation};
+use dkc_cluster::ring::{InRing, MemberAction};
 
 use super::HostAction;
 use super::doing::Doing;

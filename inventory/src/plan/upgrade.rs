@@ -10,9 +10,10 @@
 mod goal;
 mod refusals;
 
-use dkc_core::config::Vocabulary;
-use dkc_core::ids::ClusterName;
-use dkc_core::versions::{DiskFormats, ProgramVersions, STATE_FORMAT_TREES};
+use dkc_base::ids::ClusterName;
+use dkc_cluster::config::Vocabulary;
+use dkc_cluster::versions::{DiskFormats, ProgramVersions, STATE_FORMAT_TREES};
+use goal::Goal;
 
 use super::deploy::{config_step, host_refusals};
 use super::gate::Gate;
@@ -26,7 +27,6 @@ use super::{Danger, HostAction, Operation, Plan, Program, Refusal, Refused, Targ
 use crate::model::{Inventory, NodeName};
 use crate::observed::Observed;
 use crate::render;
-use goal::Goal;
 
 /// The number of unused programs that a host keeps after an upgrade. The newest ones are kept.
 pub const PROGRAMS_KEPT: u32 = 2;
@@ -234,7 +234,7 @@ fn upload_steps(steps: &mut Steps, request: &UpgradeRequest, turns: &[Turn<'_>])
 }
 
 /// Returns the root directory of each affected host.
-fn roots<'t>(turns: &'t [Turn<'_>]) -> std::collections::BTreeMap<&'t dkc_core::ids::HostAddress, String> {
+fn roots<'t>(turns: &'t [Turn<'_>]) -> std::collections::BTreeMap<&'t dkc_base::ids::HostAddress, String> {
     turns.iter().map(|turn| (&turn.place.host, turn.place.facts.root.clone())).collect()
 }
 
@@ -350,6 +350,6 @@ fn one_way(turn: &Turn<'_>) -> Option<OneWay> {
 }
 
 /// Builds a refusal from the node's host and name.
-fn of_node(turn: &Turn<'_>, make: impl Fn(dkc_core::ids::HostAddress, NodeName) -> Refusal) -> Refusal {
+fn of_node(turn: &Turn<'_>, make: impl Fn(dkc_base::ids::HostAddress, NodeName) -> Refusal) -> Refusal {
     make(turn.place.host.clone(), turn.place.node.clone())
 }

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::ids::NodeId;
-use dkc_core::ring::RingMap;
+use dkc_base::ids::NodeId;
+use dkc_cluster::ring::RingMap;
 
 /// The servers that restart together, as indices into the list passed to [`waves()`].
 pub(super) type Wave = Vec<usize>;

@@ -1,6 +1,6 @@
 //! Implements `show cluster` and `list cluster`.
 
-use dkc_core::ids::{ClusterName, HostAddress};
+use dkc_base::ids::{ClusterName, HostAddress};
 
 use super::{Shown, field};
 use crate::document::Document;

@@ -1,6 +1,6 @@
 //! Implements `list config`, and the name check of `show config`.
 
-use dkc_core::ids::ConfigName;
+use dkc_base::ids::ConfigName;
 
 use crate::edit::{EditError, unknown_config};
 use crate::model::Inventory;

@@ -1,6 +1,6 @@
 //! Implements `show host` and `list host`.
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 
 use super::{Shown, field, flow};
 use crate::document::Document;

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use dkc_core::config::Pair;
-use dkc_core::ids::{ClusterName, HostAddress, Namespace, SlaveId};
+use dkc_base::ids::{ClusterName, HostAddress, Namespace, SlaveId};
+use dkc_cluster::config::Pair;
 
 use super::{Shown, field};
 use crate::document::Document;

@@ -1,7 +1,7 @@
 //! Builds the status reports of a cluster and its servers.
 
-use dkc_core::control::{NodeStatus, QuotaStatus, RoleStatus, ServerStatus};
-use dkc_core::ids::{ClusterName, MemberNo};
+use dkc_base::ids::{ClusterName, MemberNo};
+use dkc_cluster::control::{NodeStatus, QuotaStatus, RoleStatus, ServerStatus};
 use serde::Serialize;
 
 use super::{RingReport, is_zero};
@@ -288,8 +288,9 @@ fn first_reason(servers: &[ServerReport]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use dkc_base::ids::{NodeId, TabletId};
+
     use super::*;
-    use dkc_core::ids::{NodeId, TabletId};
 
     fn server(status: State) -> ServerReport {
         ServerReport {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::{ClusterName, Namespace, NodeUuid, SlaveId};
-use dkc_core::token::TokenId;
+use dkc_base::ids::{ClusterName, Namespace, NodeUuid, SlaveId};
+use dkc_cluster::token::TokenId;
 use serde::Serialize;
 
 use crate::condition::State;

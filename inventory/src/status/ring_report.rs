@@ -2,9 +2,9 @@
 //! membership operation, and missing replicas. Member states use the notation of CHMPX, one of the systems
 //! that dkc succeeds.
 
-use dkc_core::ids::{ClusterName, MemberNo};
-use dkc_core::member::MemberState;
-use dkc_core::meta::Split;
+use dkc_base::ids::{ClusterName, MemberNo};
+use dkc_cluster::member::MemberState;
+use dkc_cluster::meta::Split;
 use serde::Serialize;
 
 use crate::model::Inventory;
@@ -63,13 +63,14 @@ impl RingReport {
     pub fn of(inventory: &Inventory, observed: &Observed, name: &ClusterName) -> Option<RingReport> {
         let facts = RingFacts::of(inventory, observed, name)?;
         let ring = &facts.view.ring;
-        let state = |node: &dkc_core::ring::Node| {
+        let state = |node: &dkc_cluster::ring::Node| {
             let own = facts.statuses.iter().find(|status| status.node_id == node.node_id);
             let mut state = MemberState::of(node, facts.is_up(node.node_id));
             state.is_suspended = own.is_some_and(|status| status.trouble.is_some());
             (node.number, state.to_string())
         };
-        let silent = |node: &dkc_core::ring::Node| Some((node.number, facts.silent_ms(node.node_id)? / 1000));
+        let silent =
+            |node: &dkc_cluster::ring::Node| Some((node.number, facts.silent_ms(node.node_id)? / 1000));
         Some(RingReport {
             version: ring.version.0,
             replicas: facts.copies_wanted(),

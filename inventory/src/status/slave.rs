@@ -1,7 +1,7 @@
 //! Builds the status report of a slave, which says whether it is running and can reach its servers.
 
-use dkc_core::control::{NodeStatus, RoleStatus, UpstreamStatus};
-use dkc_core::ids::SlaveId;
+use dkc_base::ids::SlaveId;
+use dkc_cluster::control::{NodeStatus, RoleStatus, UpstreamStatus};
 use serde::Serialize;
 
 use super::is_zero;

@@ -1,9 +1,9 @@
 //! Detects servers whose network latency is higher than the cluster's parameters allow for. Such a cluster
 //! works, but reads occasionally wait for the leader's lease.
 
-use dkc_core::config::Parameters;
-use dkc_core::control::Health;
-use dkc_core::ids::NodeId;
+use dkc_base::ids::NodeId;
+use dkc_cluster::config::Parameters;
+use dkc_cluster::control::Health;
 
 use super::{Look, Severity, Trouble};
 

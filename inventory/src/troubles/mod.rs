@@ -16,19 +16,18 @@ mod slow;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::control::{Health, RoleStatus};
-use dkc_core::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
+use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
+use dkc_cluster::control::{Health, RoleStatus};
+pub use node::RESTARTED_LATELY_S;
+pub(crate) use node::renew_command;
+pub use screen::screen;
 use serde::Serialize;
+pub(crate) use silence::silent_advice;
+pub(crate) use slave::link_trouble;
 
 use crate::model::{Inventory, NodeName};
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
-
-pub use node::RESTARTED_LATELY_S;
-pub(crate) use node::renew_command;
-pub use screen::screen;
-pub(crate) use silence::silent_advice;
-pub(crate) use slave::link_trouble;
 
 /// A problem's effect on applications. The worst severity sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

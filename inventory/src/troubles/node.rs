@@ -1,7 +1,7 @@
 //! Detects the problems that servers and slaves have in common, on hosts that answer, and chooses the command
 //! that fixes each problem.
 
-use dkc_core::config::{NodeConfig, layout};
+use dkc_cluster::config::{NodeConfig, layout};
 
 use super::{Look, Severity, Trouble};
 use crate::certificate_end::certificate_words;

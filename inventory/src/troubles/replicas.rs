@@ -1,6 +1,6 @@
 //! Detects tablets and replicas that have stopped at a log entry, and replicas whose data differs.
 
-use dkc_core::ids::MemberNo;
+use dkc_base::ids::MemberNo;
 
 use super::{Look, Severity, Trouble};
 use crate::replicas::{TabletReplicas, listed};

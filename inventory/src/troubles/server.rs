@@ -1,6 +1,6 @@
 //! Detects servers that cannot accept writes, or that are running out of disk space or memory.
 
-use dkc_core::control::{NodeStatus, RoleStatus, ServerStatus};
+use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus};
 
 use super::node::{self, Ill};
 use super::{Look, Severity, Trouble, silence};

@@ -1,7 +1,7 @@
 //! Diagnoses hosts that do not answer. Only the host itself could give more information, so the advice never
 //! suggests querying it again.
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 
 use super::{Look, Severity, Trouble};
 use crate::model::NodeName;

@@ -1,11 +1,10 @@
 //! Detects slaves that cannot serve their applications or are one failure away from that, and connected
 //! slaves that are not registered.
 
-use dkc_core::control::{RoleStatus, ServerLink, SlaveStatus};
-use dkc_core::ids::{ClusterName, SlaveId};
+use dkc_base::ids::{ClusterName, SlaveId};
+use dkc_cluster::control::{RoleStatus, ServerLink, SlaveStatus};
 
-use super::node;
-use super::{Look, Severity, Trouble, silence};
+use super::{Look, Severity, Trouble, node, silence};
 use crate::condition::{NodeCondition, State};
 use crate::config_drift::in_use;
 use crate::enrolled::{unknown_slaves, views};

@@ -1,6 +1,6 @@
 //! Detects degraded disks, network links and clocks.
 //!
-//! Servers measure themselves and each other over 30 seconds ([`dkc_core::control::Health`]). A brief spike
+//! Servers measure themselves and each other over 30 seconds ([`dkc_cluster::control::Health`]). A brief spike
 //! is therefore not reported, and a problem disappears soon after its cause does.
 //!
 //! *Invariant:* slowness that all servers share is not reported. A healthy cluster has no problems here,
@@ -8,8 +8,8 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::control::{Health, PeerHealth};
-use dkc_core::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
+use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
+use dkc_cluster::control::{Health, PeerHealth};
 
 use super::{Look, Severity, Trouble};
 use crate::model::{NodeName, Server};

@@ -1,7 +1,7 @@
 //! Plans that bring parameters to running nodes: who reloads, who restarts, what stands between two nodes,
 //! and what is refused.
 
-use dkc_core::control::RoleStatus;
+use dkc_cluster::control::RoleStatus;
 use dkc_inventory::config_drift;
 use dkc_inventory::edit::{self, RegisterPair, UnregisterPair};
 use dkc_inventory::model::{Inventory, NodeName};

@@ -1,6 +1,6 @@
 //! `backup` and `restore`: what their plans say, and where a restore is refused.
 
-use dkc_core::control::RoleStatus;
+use dkc_cluster::control::RoleStatus;
 use dkc_inventory::observed::HostView;
 use dkc_inventory::plan::{
     self, Action, BackupRequest, HostAction, PastPlan, Plan, Refused, Restoration, RestoreRequest,

@@ -1,20 +1,18 @@
 //! Plans that change members, and every reason why they are not made. The ring beside the hosts is a real
 //! meta state, so that what the plan shows is what the meta group would do.
 
-use dkc_core::config::Vocabulary;
-use dkc_core::control::{MetaView, RoleStatus, TabletStatus, TokensView};
-use dkc_core::ids::{MemberNo, NodeId, TabletId};
-use dkc_core::meta::{Founder, MemberChange, MetaCommand, MetaReply, MetaState, OperationId};
+use dkc_base::ids::{MemberNo, NodeId, TabletId};
+use dkc_cluster::config::Vocabulary;
+use dkc_cluster::control::{MetaView, RoleStatus, TabletStatus, TokensView};
+use dkc_cluster::meta::{Founder, MemberChange, MetaCommand, MetaReply, MetaState, OperationId};
 use dkc_inventory::autoscale::{self, Decision, Rules, Scaler};
-use dkc_inventory::edit;
 use dkc_inventory::model::{Inventory, NodeName, Server};
 use dkc_inventory::observed::{Observed, RunState};
 use dkc_inventory::plan::{
     self, Danger, HostAction, Lock, MembersRequest, Plan, Program, Refused, RescueRequest, RingRequest,
     RingWord,
 };
-use dkc_inventory::render;
-use dkc_inventory::sides;
+use dkc_inventory::{edit, render, sides};
 use uuid::Uuid;
 
 use crate::lab::{self, operation, refused};
@@ -691,7 +689,7 @@ fn an_undo_neither_forgets_a_member_nor_brings_one_back() {
 
 #[test]
 fn destroy_also_removes_what_members_that_left_have_left_behind() {
-    let name: dkc_core::ids::ClusterName = "c0".parse().unwrap();
+    let name: dkc_base::ids::ClusterName = "c0".parse().unwrap();
     let stage = Stage::three();
     let inventory = edit::remove_members(&stage.inventory, &name, &[MemberNo(1), MemberNo(2)]).inventory;
     let mut observed = stage.observed;
@@ -732,7 +730,7 @@ fn a_merge_says_how_far_it_is() {
     stage.tell(MetaCommand::CaughtUp { merge, tablet: moves[0].tablet });
     let first = lab::facts_mut(&mut stage.observed, "10.77.0.11").nodes.get_mut(&node(0)).unwrap();
     if let RoleStatus::Server(said) = &mut first.status.as_mut().unwrap().role {
-        said.transfers = vec![dkc_core::control::Transfer {
+        said.transfers = vec![dkc_cluster::control::Transfer {
             tablet: moves[1].tablet,
             to: node_id,
             bytes_sent: TABLET_BYTES / 2,

@@ -1,7 +1,7 @@
 //! The preflight as people read it.
 
-use dkc_core::control::{RoleStatus, ServerLink};
-use dkc_core::ids::{MemberNo, SlaveId};
+use dkc_base::ids::{MemberNo, SlaveId};
+use dkc_cluster::control::{RoleStatus, ServerLink};
 use dkc_inventory::check::{self, Grade};
 use dkc_inventory::edit;
 use dkc_inventory::model::{Inventory, NodeName};

@@ -1,6 +1,6 @@
 //! What `status --drift` finds, and that it finds exactly what a deploy would change.
 
-use dkc_core::config::layout;
+use dkc_cluster::config::layout;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{NodeView, Observed, ServiceManager};
 use dkc_inventory::plan::{Cause, DriftRequest, FileDrift, deploy, drift, drift_text};

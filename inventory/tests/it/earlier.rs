@@ -1,7 +1,7 @@
 //! A cluster whose programs are of the first release, under this release's shell: whatever is written for
 //! them they can read, and what cannot be taken back is said before.
 
-use dkc_core::config::{NodeConfig, Vocabulary, layout};
+use dkc_cluster::config::{NodeConfig, Vocabulary, layout};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, Observed};
 use dkc_inventory::plan::{
@@ -147,7 +147,7 @@ fn request(to: UpgradeTo) -> UpgradeRequest {
 }
 
 fn to_this_release() -> UpgradeTo {
-    let versions = dkc_core::versions::ProgramVersions::own("0.2.0");
+    let versions = dkc_cluster::versions::ProgramVersions::own("0.2.0");
     UpgradeTo::Program { program: deploy_request().program, versions }
 }
 
@@ -159,7 +159,7 @@ fn what_cannot_be_taken_back_is_said_before_an_upgrade() {
     assert!(said.starts_with("none: when c0-0 has started, the state on disk has format"), "{said}");
     assert!(said.ends_with("first stop c0 and copy the directory of each server"), "{said}");
     // A program of the same formats.
-    let same = dkc_core::versions::ProgramVersions::own("0.1.9");
+    let same = dkc_cluster::versions::ProgramVersions::own("0.1.9");
     for host in ["10.77.0.11", "10.77.0.12", "10.77.0.13", "10.77.0.21"] {
         let facts = facts_mut(&mut observed, host);
         facts.program_versions.insert(OLD.into(), same.clone());

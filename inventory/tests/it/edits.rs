@@ -1,8 +1,8 @@
 //! The seed's sessions and every refusal of an edit. Each line of a script is what would be typed; the wanted
 //! side is what is told.
 
-use dkc_core::config::PasswordHash;
-use dkc_core::ids::{MemberNo, SlaveId};
+use dkc_base::ids::{MemberNo, SlaveId};
+use dkc_cluster::config::PasswordHash;
 use dkc_inventory::edit::{self, Change, EditError, Edited, ModifyCluster, ModifyHost, RegisterPair};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::problem::ProblemKind;

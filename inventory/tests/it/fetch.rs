@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::control::MetaView;
-use dkc_core::ids::{MemberNo, NodeId};
-use dkc_core::meta::{Founder, MetaCommand, MetaState, RemovedNode};
+use dkc_base::ids::{MemberNo, NodeId};
+use dkc_cluster::control::MetaView;
+use dkc_cluster::meta::{Founder, MetaCommand, MetaState, RemovedNode};
 use dkc_inventory::edit::{self, DEPLOYED_UNSEEN, EditError, Fetch};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, Observed};
@@ -23,7 +23,7 @@ fn deployed() -> (Inventory, Observed) {
 }
 
 fn request(inventory: &Inventory, observed: &Observed) -> Fetch {
-    let login = |host: &dkc_core::ids::HostAddress| (host.clone(), inventory.hosts[host].clone());
+    let login = |host: &dkc_base::ids::HostAddress| (host.clone(), inventory.hosts[host].clone());
     Fetch { hosts: observed.hosts.keys().map(login).collect(), observed: observed.clone() }
 }
 

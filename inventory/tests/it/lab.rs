@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::control::{MemberView, NodeStatus, RoleStatus, ServerStatus, SlaveStatus};
-use dkc_core::ids::{HostAddress, MemberNo, NodeId, RingVersion, SlaveId};
-use dkc_core::ring;
+use dkc_base::ids::{HostAddress, MemberNo, NodeId, RingVersion, SlaveId};
+use dkc_cluster::control::{MemberView, NodeStatus, RoleStatus, ServerStatus, SlaveStatus};
+use dkc_cluster::ring;
 use dkc_inventory::edit::{
     self, Change, EditError, Edited, ModifyCluster, RegisterCluster, RegisterHosts, RegisterPair,
     RegisterSlave,
@@ -141,7 +141,7 @@ pub fn operation(command: &str) -> Operation {
 }
 
 /// The authority of `c0` is there; `anchors` is what a symbolic deploy leaves of it on hosts.
-pub fn authorities() -> BTreeMap<dkc_core::ids::ClusterName, AuthorityView> {
+pub fn authorities() -> BTreeMap<dkc_base::ids::ClusterName, AuthorityView> {
     [("c0".parse().unwrap(), authority())].into()
 }
 

@@ -2,20 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::config::ServerEntry;
-use dkc_core::control::{MemberView, NodeStatus, RoleStatus};
-use dkc_core::ids::{HostAddress, NodeId, NodeUuid, SlaveId};
-use dkc_core::meta::{Founder, MetaCommand, MetaState, MetaView};
+use dkc_base::ids::{HostAddress, NodeId, NodeUuid, SlaveId};
+use dkc_cluster::config::ServerEntry;
+use dkc_cluster::control::{MemberView, NodeStatus, RoleStatus};
+use dkc_cluster::meta::{Founder, MetaCommand, MetaState, MetaView};
 use dkc_inventory::check::{self, Finding, Grade};
-use dkc_inventory::edit;
 use dkc_inventory::live::{Live, Look};
 use dkc_inventory::model::{Inventory, NodeName, Slave};
 use dkc_inventory::observed::{NodeView, Observed, RunState};
 use dkc_inventory::plan::{self, HostAction, Plan, RestartRequest};
-use dkc_inventory::render;
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::sides::{self, sides};
 use dkc_inventory::status::{ClusterReport, InstanceReport, SlaveReport, State};
+use dkc_inventory::{edit, render};
 
 use crate::lab;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 use dkc_inventory::edit::{self, Change, EditError, Edited, LaunchCluster, ModifyHost};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::Observed;

@@ -1,15 +1,14 @@
 //! Operations that others have left half-way: how they are named, who may go on with them, and how they are
 //! taken back.
 
-use dkc_core::config::layout;
-use dkc_core::ids::{ClusterName, MemberNo};
-use dkc_core::meta::{HOLDER_SILENT_MS, MemberChange};
-use dkc_inventory::edit;
+use dkc_base::ids::{ClusterName, MemberNo};
+use dkc_cluster::config::layout;
+use dkc_cluster::meta::{HOLDER_SILENT_MS, MemberChange};
 use dkc_inventory::model::{NodeName, Server};
 use dkc_inventory::observed::{NodeView, RunState};
 use dkc_inventory::plan::{self, RingWord, operation_words};
-use dkc_inventory::render;
 use dkc_inventory::ring_facts::RingFacts;
+use dkc_inventory::{edit, render};
 
 use crate::change_members::Stage;
 use crate::lab::{self, refused};

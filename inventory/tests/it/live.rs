@@ -1,7 +1,7 @@
 //! What `top` makes of two looks at a cluster.
 
-use dkc_core::control::{Health, Latency, RoleStatus, ServerStatus, TabletStatus};
-use dkc_core::ids::{NodeId, TabletId};
+use dkc_base::ids::{NodeId, TabletId};
+use dkc_cluster::control::{Health, Latency, RoleStatus, ServerStatus, TabletStatus};
 use dkc_inventory::live::{EVENTS_MAX, HISTORY_MAX, Live, Look};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{Observed, RunState};
@@ -10,7 +10,7 @@ use crate::lab;
 use crate::plans::running;
 
 fn node(number: u32) -> NodeName {
-    NodeName::Server("c0".parse().unwrap(), dkc_core::ids::MemberNo(number))
+    NodeName::Server("c0".parse().unwrap(), dkc_base::ids::MemberNo(number))
 }
 
 /// Changes what a server says of itself.

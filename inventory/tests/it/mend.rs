@@ -1,6 +1,6 @@
 //! What `check --fix` mends, and what it leaves alone.
 
-use dkc_core::config::layout;
+use dkc_cluster::config::layout;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{NodeView, Observed, RunState, ServiceManager};
 use dkc_inventory::plan::{Danger, MendRequest, Plan, deploy, mend};

@@ -1,6 +1,6 @@
 //! Plans as people read them. The wanted side is what stands on the screen.
 
-use dkc_core::ids::{MemberNo, SlaveId};
+use dkc_base::ids::{MemberNo, SlaveId};
 use dkc_inventory::edit;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{Observed, ServiceManager};
@@ -644,7 +644,7 @@ fn a_plan_is_bound_to_what_it_was_made_for() {
     assert!(plan.check_fresh(inventory.generation, ring).is_ok());
     let stale = plan.check_fresh(inventory.generation.next(), ring);
     assert_eq!(lab::refused(stale), "Stale: the inventory is at generation 7, the plan was made at 6");
-    let stale = plan.check_fresh(inventory.generation, Some(dkc_core::ids::RingVersion(9)));
+    let stale = plan.check_fresh(inventory.generation, Some(dkc_base::ids::RingVersion(9)));
     assert_eq!(lab::refused(stale), "Stale: the ring is at version 9, the plan was made at 7");
     let other = plan::stop(&inventory, &observed, &stop_request(servers(&[2]), "stop")).unwrap();
     assert_ne!(plan.digest(), other.digest());

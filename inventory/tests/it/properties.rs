@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::config::Protocol;
-use dkc_core::ids::{MemberNo, SlaveId};
+use dkc_base::ids::{MemberNo, SlaveId};
+use dkc_cluster::config::Protocol;
 use dkc_inventory::edit::{self, Change, EditError, Edited};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{

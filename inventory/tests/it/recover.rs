@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::ids::{ClusterName, MemberNo, NodeId, TabletId};
-use dkc_core::ring::SlotId;
-use dkc_core::salvage::{LogPosition, SalvagedReplica, SalvagedServer, SalvagedTablet, SlotRange};
+use dkc_base::ids::{ClusterName, MemberNo, NodeId, TabletId};
+use dkc_cluster::ring::SlotId;
+use dkc_cluster::salvage::{LogPosition, SalvagedReplica, SalvagedServer, SalvagedTablet, SlotRange};
 use dkc_inventory::edit::{self, EditError, RecoverCluster, record_founded};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, Observed, RunState};

@@ -1,7 +1,7 @@
 //! Every reason why a plan is not made, in the operator's words.
 
-use dkc_core::config::layout;
-use dkc_core::ids::{MemberNo, NodeUuid, SlaveId};
+use dkc_base::ids::{MemberNo, NodeUuid, SlaveId};
+use dkc_cluster::config::layout;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{Exposure, HostFacts, NodeView, Observed, RunState};
 use dkc_inventory::plan::{
@@ -297,7 +297,7 @@ fn only_a_directory_whose_own_marker_is_torn_is_mended() {
         change(&mut view);
         assert_eq!(view.is_torn_directory_of(uuid), want, "{view:?}");
     };
-    let other: dkc_core::ids::NodeUuid = "11111111-2222-4333-8444-555555555555".parse().unwrap();
+    let other: dkc_base::ids::NodeUuid = "11111111-2222-4333-8444-555555555555".parse().unwrap();
     check(&|_| {}, true);
     check(&|view| view.identity = Some(uuid), true);
     check(&|view| view.config_text = Some("\n".into()), true);

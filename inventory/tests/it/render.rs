@@ -1,7 +1,7 @@
 //! What is written on hosts: the daemon's own reader takes the configuration, and units say what they should.
 
-use dkc_core::config::{NodeConfig, Pair, Parameters, Protocol, Role, Setting, SlaveRole};
-use dkc_core::ids::SlaveId;
+use dkc_base::ids::SlaveId;
+use dkc_cluster::config::{NodeConfig, Pair, Parameters, Protocol, Role, Setting, SlaveRole};
 use dkc_inventory::model::NodeName;
 use dkc_inventory::observed::ServiceManager;
 use dkc_inventory::render;

@@ -1,7 +1,7 @@
 //! What a deploy mends runs afterwards, and what somebody stopped stays stopped.
 
-use dkc_core::config::layout;
-use dkc_core::ids::{MemberNo, SlaveId};
+use dkc_base::ids::{MemberNo, SlaveId};
+use dkc_cluster::config::layout;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, Observed, RunState};
 use dkc_inventory::plan::{DeployRequest, Plan, deploy, still_stopped};

@@ -1,9 +1,9 @@
 //! Certificates on demand: which node does what before which other, and who is refused.
 
-use dkc_core::config::{PasswordHash, Vocabulary};
-use dkc_core::control::CertificateStatus;
-use dkc_core::ids::{ClusterName, NodeUuid, SlaveId};
-use dkc_core::meta::MetaCommand;
+use dkc_base::ids::{ClusterName, NodeUuid, SlaveId};
+use dkc_cluster::config::{PasswordHash, Vocabulary};
+use dkc_cluster::control::CertificateStatus;
+use dkc_cluster::meta::MetaCommand;
 use dkc_inventory::certificates::{self, CertificateRow};
 use dkc_inventory::edit::{self, RegisterPair};
 use dkc_inventory::model::{Inventory, NodeName};

@@ -1,10 +1,9 @@
 //! Tokens, and the slaves that join with them: what is planned, and what is refused before anybody is asked.
 
-use dkc_core::config::{NodeConfig, Role};
-use dkc_core::ids::{ClusterName, NodeUuid, SlaveId};
-use dkc_core::meta::{ENROLLED_ID_FIRST, MetaCommand, NewToken};
-use dkc_core::token::{SecretHash, TokenId};
-use dkc_inventory::certificates;
+use dkc_base::ids::{ClusterName, NodeUuid, SlaveId};
+use dkc_cluster::config::{NodeConfig, Role};
+use dkc_cluster::meta::{ENROLLED_ID_FIRST, MetaCommand, NewToken};
+use dkc_cluster::token::{SecretHash, TokenId};
 use dkc_inventory::check::{self, Grade};
 use dkc_inventory::edit::{self, AdoptSlave};
 use dkc_inventory::enrolled::unknown_slaves;
@@ -15,8 +14,8 @@ use dkc_inventory::plan::{
     self, IssueTokenRequest, JoinRequest, NamedSlave, Plan, RevokeRequest, RevokeTokenRequest, UNREGISTERED,
     inventory_of,
 };
-use dkc_inventory::render;
 use dkc_inventory::status::joined_slaves;
+use dkc_inventory::{certificates, render};
 use uuid::Uuid;
 
 use crate::change_members::Stage;

@@ -1,9 +1,9 @@
 //! What is wrong, how bad it is, and what to type: by value, from what hosts and daemons answer.
 
-use dkc_core::config::{Setting, layout};
-use dkc_core::control::{Health, PeerHealth, RoleStatus, ServerLink, ServerStatus, SlaveStatus};
-use dkc_core::ids::{MemberNo, NodeId, SlaveId};
-use dkc_core::meta::{Founder, MetaCommand, MetaState, MetaView};
+use dkc_base::ids::{MemberNo, NodeId, SlaveId};
+use dkc_cluster::config::{Setting, layout};
+use dkc_cluster::control::{Health, PeerHealth, RoleStatus, ServerLink, ServerStatus, SlaveStatus};
+use dkc_cluster::meta::{Founder, MetaCommand, MetaState, MetaView};
 use dkc_inventory::check::{self, Grade};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, NodeView, Observed, RunState, Silence};

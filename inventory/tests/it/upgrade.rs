@@ -1,8 +1,8 @@
 //! Plans that bring nodes to another program and back: the order, what stands between two nodes, and what is
 //! refused.
 
-use dkc_core::control::RunningProgram;
-use dkc_core::versions::{DiskFormats, ProgramVersions, VersionRange};
+use dkc_cluster::control::RunningProgram;
+use dkc_cluster::versions::{DiskFormats, ProgramVersions, VersionRange};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, Observed, RunState};
 use dkc_inventory::plan::{self, Action, ClusterAction, Plan, Program, Refused, UpgradeRequest, UpgradeTo};
@@ -105,7 +105,7 @@ fn after(inventory: &Inventory, observed: &Observed, plan: &Plan, count: usize) 
 }
 
 /// What a node says that runs.
-fn node_status(node: &NodeName) -> Box<dkc_core::control::NodeStatus> {
+fn node_status(node: &NodeName) -> Box<dkc_cluster::control::NodeStatus> {
     let (_, observed) = running();
     observed.node(node).unwrap().status.clone().unwrap()
 }
@@ -332,7 +332,7 @@ fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
     for number in [0, 2] {
         let status = lab::server_status(&inventory, &inventory.node_names()[number], &[0, 2], 1);
         let program = Some(runs(PROGRAM, "0.1.0", true));
-        let status = dkc_core::control::NodeStatus { program, ..status };
+        let status = dkc_cluster::control::NodeStatus { program, ..status };
         view_mut(&inventory, &mut unknown, number).status = Some(Box::new(status));
     }
     let text = refused(plan::upgrade(&inventory, &unknown, &left_out));

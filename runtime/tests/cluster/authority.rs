@@ -4,10 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use dkc_core::certificate::{self, Holder, LEAF_DAYS};
-use dkc_core::config::layout;
-use dkc_core::ids::{ClusterId, Namespace, NodeUuid};
-use dkcd::net::NodeRole;
+use dkc_base::ids::{ClusterId, Namespace, NodeUuid};
+use dkc_cluster::certificate;
+use dkc_cluster::certificate::{Holder, LEAF_DAYS};
+use dkc_cluster::config::layout;
+use dkc_net::NodeRole;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType};
 use time::OffsetDateTime;
 use uuid::Uuid;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_core::control::{CertificateStatus, ControlReply, ControlRequest, RoleStatus, ServerLink};
-use dkc_core::ids::{GroupId, SlaveId};
-use dkc_core::kv::{Command, Read, Reply, Write};
-use dkc_core::meta::MemberChange;
-use dkc_core::wire::{Certified, Kind};
-use dkcd::net::{Client, Tls};
+use dkc_base::ids::{GroupId, SlaveId};
+use dkc_cluster::control::{CertificateStatus, ControlReply, ControlRequest, RoleStatus, ServerLink};
+use dkc_cluster::meta::MemberChange;
+use dkc_cluster::wire::{Certified, Kind};
+use dkc_kv::{Command, Read, Reply, Write};
+use dkc_net::{Client, Tls};
 use rcgen::{CertificateParams, KeyPair};
 
 use super::authority::Authority;
@@ -68,7 +68,7 @@ fn certificates_of_seconds_are_renewed_under_traffic_and_nobody_notices() {
     lab.servers[2].wait_until_it_answers();
     wait_until_all_are_up(&lab);
     application.check("get n\r\n", &format!("VALUE n 0 {}\r\n{count}\r\nEND\r\n", count.to_string().len()));
-    assert_eq!(certificate(&slave).namespaces, [dkc_core::ids::Namespace::default()]);
+    assert_eq!(certificate(&slave).namespaces, [dkc_base::ids::Namespace::default()]);
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn a_certificate_whose_access_was_taken_back_opens_nothing_and_cannot_be_renewed
     runtime.block_on(connect(server, &other));
 }
 
-fn read(namespace: &str, read: impl FnOnce(dkc_core::ids::Namespace) -> Read) -> Command {
+fn read(namespace: &str, read: impl FnOnce(dkc_base::ids::Namespace) -> Read) -> Command {
     Command::Read(read(namespace.parse().expect("a namespace")))
 }
 
@@ -261,12 +261,12 @@ fn a_slave_reaches_only_the_namespaces_of_its_certificate() {
             assert_eq!(answer.contains(wanted), is_refused, "{answer}");
         };
         for (namespace, is_refused) in [("default", false), ("sessions", true)] {
-            let key = |namespace| dkc_core::kv::Key { namespace, bytes: Bytes::from_static(b"k") };
+            let key = |namespace| dkc_kv::Key { namespace, bytes: Bytes::from_static(b"k") };
             check(read(namespace, |namespace| Read::Get { key: key(namespace) }), is_refused).await;
             check(read(namespace, |namespace| Read::Count { namespace }), is_refused).await;
             let scan = |namespace| Read::Scan { namespace, after: Bytes::new(), limit: 9 };
             check(read(namespace, scan), is_refused).await;
-            let namespace: dkc_core::ids::Namespace = namespace.parse().expect("a namespace");
+            let namespace: dkc_base::ids::Namespace = namespace.parse().expect("a namespace");
             let delete = Write::Delete { key: key(namespace.clone()), version: None };
             check(Command::Write(delete), is_refused).await;
             check(Command::Write(Write::Flush { namespace, after_ms: 0 }), is_refused).await;
@@ -297,9 +297,9 @@ fn a_signing_request_renews_the_same_identity_and_nothing_else() {
         let key = KeyPair::generate().expect("a key");
         let signed = certify(wanted.serialize_request(&key).expect("a request").der()).await;
         let Certified::Chain(chain) = signed else { panic!("{signed:?}") };
-        let chain: Vec<_> = dkcd::net::tls::certificates(chain.as_bytes()).expect("certificates");
+        let chain: Vec<_> = dkc_net::tls::certificates(chain.as_bytes()).expect("certificates");
         let own = tls.check_own(&chain).expect("good for the slave that asked");
-        assert_eq!(own.namespaces.as_deref(), Some(&[dkc_core::ids::Namespace::default()][..]));
+        assert_eq!(own.namespaces.as_deref(), Some(&[dkc_base::ids::Namespace::default()][..]));
         assert_eq!(own.issuer, Some(lab.servers[0].entry.node_uuid));
 
         let check = async |request: &[u8], want: &str| match certify(request).await {

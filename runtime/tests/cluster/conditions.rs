@@ -3,9 +3,9 @@
 use std::fs;
 use std::process::Command;
 
-use dkc_core::control::{ControlReply, ControlRequest};
-use dkc_core::ids::Namespace;
-use dkc_core::ring::{SLOTS, slot_of};
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::ring::{SLOTS, slot_of};
 
 use crate::lab::{Lab, Server, wait_for};
 

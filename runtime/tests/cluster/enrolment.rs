@@ -6,15 +6,15 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use dkc_core::config::layout;
-use dkc_core::control::{ControlReply, ControlRequest, TokensView};
-use dkc_core::ids::{Namespace, NodeAddress};
-use dkc_core::kv::{Command, Key, Read};
-use dkc_core::meta::{ENROLLED_ID_FIRST, NewToken, PAGE_SLAVES, TokenEnd, TokenView};
-use dkc_core::token::{JoinToken, Secret, SecretHash, TokenId};
-use dkcd::net::enrol::{EnrolError, Enrolled, enrol};
-use dkcd::net::tls::certificates;
-use dkcd::net::{Identity, NodeRole, Tls};
+use dkc_base::ids::{Namespace, NodeAddress};
+use dkc_cluster::config::layout;
+use dkc_cluster::control::{ControlReply, ControlRequest, TokensView};
+use dkc_cluster::meta::{ENROLLED_ID_FIRST, NewToken, PAGE_SLAVES, TokenEnd, TokenView};
+use dkc_cluster::token::{JoinToken, Secret, SecretHash, TokenId};
+use dkc_kv::{Command, Key, Read};
+use dkc_net::enrol::{EnrolError, Enrolled, enrol};
+use dkc_net::tls::certificates;
+use dkc_net::{Identity, NodeRole, Tls};
 use futures::StreamExt;
 use rcgen::{CertificateParams, KeyPair};
 use sha2::{Digest, Sha256};
@@ -325,7 +325,7 @@ fn a_machine_joins_once_serves_without_the_token_and_a_lost_answer_costs_no_seco
     assert!(until_s > now_s + 80 * 86_400, "servers know when its certificate ends: {until_s}");
 }
 
-fn key_of_only(lab: &Lab) -> dkc_core::ids::NodeUuid {
+fn key_of_only(lab: &Lab) -> dkc_base::ids::NodeUuid {
     let enrolled = view(lab).enrolled;
     assert_eq!(enrolled.len(), 1);
     *enrolled.keys().next().expect("one")
@@ -367,7 +367,7 @@ fn a_machine_whose_clock_is_years_off_is_told_so_and_shows_no_token() {
     let machine = Machine::with(&token.encode());
     let file = machine.folder.path().join("token");
     let mut command = machine.command(&["--only-join", "--join"]);
-    command.arg(file).env(dkcd::clock::TEST_CLOCK_AHEAD, &clock).stderr(std::process::Stdio::piped());
+    command.arg(file).env(dkc_platform::clock::TEST_CLOCK_AHEAD, &clock).stderr(std::process::Stdio::piped());
     let mut process = command.spawn().expect("dkcd starts");
     // It goes on trying while the clock may be set.
     fs::write(folder.path().join("new"), "0").expect("written");

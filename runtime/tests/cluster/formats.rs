@@ -10,13 +10,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use dkc_core::config::layout;
-use dkc_core::control::{Blob, ControlReply, ControlRequest, ExportedContent, ExportedRecord};
-use dkc_core::ids::{ClusterId, Namespace, NodeUuid, TabletId};
-use dkc_core::kv::Recache;
-use dkc_core::meta::{MemberChange, NewToken};
-use dkc_core::token::{SecretHash, TokenId};
-use dkc_core::versions::DiskFormats;
+use dkc_base::ids::{ClusterId, Namespace, NodeUuid, TabletId};
+use dkc_cluster::config::layout;
+use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedContent, ExportedRecord};
+use dkc_cluster::meta::{MemberChange, NewToken};
+use dkc_cluster::token::{SecretHash, TokenId};
+use dkc_cluster::versions::DiskFormats;
+use dkc_kv::Recache;
 use uuid::Uuid;
 
 use crate::lab::{Lab, Server, wait_for};
@@ -123,7 +123,7 @@ fn split(server: &Server) -> TabletId {
 
 /// The ring is large for the time of one merge, which is aborted.
 fn plan_a_merge(lab: &mut Lab) {
-    (0..dkcd::net::ALL_CONNECTED_MAX).for_each(|_| _ = lab.join(0));
+    (0..dkc_net::ALL_CONNECTED_MAX).for_each(|_| _ = lab.join(0));
     let [server, others @ ..] = &lab.servers[..] else { panic!("no server") };
     let change = |change| assert_eq!(server.change(change), ControlReply::Ok);
     wait_for("all are up", || server.status().members.iter().all(|member| member.is_up));

@@ -1,7 +1,7 @@
 //! Groups that nobody uses hibernate, and wake up for whoever uses them and for the death of their leader.
 
-use dkc_core::control::{ControlReply, ControlRequest};
-use dkc_core::meta::MemberChange;
+use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::meta::MemberChange;
 use nix::sys::signal::Signal;
 
 use crate::lab::{Lab, Server, wait_for};

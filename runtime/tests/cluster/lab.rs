@@ -7,18 +7,18 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dkc_core::config::{
+use dkc_base::ids::{ClusterId, MemberNo, Namespace, NodeAddress, NodeId, NodeUuid, SlaveId};
+use dkc_cluster::config::{
     NODE_CONFIG_VERSION, NodeConfig, Pair, PairCache, Parameters, Protocol, Role, ServerEntry, ServerRole,
     SlaveRole, layout,
 };
-use dkc_core::control::{
+use dkc_cluster::control::{
     ControlReply, ControlRequest, DataRequest, MetaView, NodeStatus, RoleStatus, ServerStatus,
 };
-use dkc_core::ids::{ClusterId, MemberNo, Namespace, NodeAddress, NodeId, NodeUuid, SlaveId};
-use dkc_core::kv::{self, Expiry, Key, Read, Reply, StoreMode, Write};
-use dkc_core::meta::MemberChange;
-use dkc_core::ring::{ActionProgress, MemberAction, Node};
-use dkcd::net::{Identity, NodeRole, Tls};
+use dkc_cluster::meta::MemberChange;
+use dkc_cluster::ring::{ActionProgress, MemberAction, Node};
+use dkc_kv::{Expiry, Key, Read, Reply, StoreMode, Write};
+use dkc_net::{Identity, NodeRole, Tls};
 use tempfile::TempDir;
 use uuid::Uuid;
 
@@ -294,7 +294,7 @@ impl Server {
         let process = Command::new(words[0])
             .args(&words[1..])
             .arg(&self.directory)
-            .env(dkcd::clock::TEST_CLOCK_AHEAD, self.clock())
+            .env(dkc_platform::clock::TEST_CLOCK_AHEAD, self.clock())
             .stdin(Stdio::null())
             .stderr(log)
             .spawn()
@@ -374,12 +374,12 @@ impl Server {
     }
 
     pub fn word(&self, word: &str) -> String {
-        dkcd::control::ask(&self.socket(), word, TIMEOUT).expect("an answer")
+        dkc_node::control::ask(&self.socket(), word, TIMEOUT).expect("an answer")
     }
 
     pub fn try_ask(&self, request: &ControlRequest) -> Option<ControlReply> {
         let line = serde_json::to_string(request).expect("a request is JSON");
-        let answer = dkcd::control::ask(&self.socket(), &line, TIMEOUT).ok()?;
+        let answer = dkc_node::control::ask(&self.socket(), &line, TIMEOUT).ok()?;
         serde_json::from_str(&answer).ok()
     }
 
@@ -474,20 +474,20 @@ fn named(key: &str) -> Key {
 }
 
 pub fn get(key: &str) -> DataRequest {
-    DataRequest::Command(kv::Command::Read(Read::Get { key: named(key) }))
+    DataRequest::Command(dkc_kv::Command::Read(Read::Get { key: named(key) }))
 }
 
 fn set(key: &str, value: &str) -> DataRequest {
     let (key, mode, expiry) = (named(key), StoreMode::Set, Expiry::Never);
     let write = Write::Store { key, mode, flags: 0, expiry, value: value.to_owned().into() };
-    DataRequest::Command(kv::Command::Write(write))
+    DataRequest::Command(dkc_kv::Command::Write(write))
 }
 
 /// Sets a key through a control socket; whether that was acknowledged.
 pub fn set_at(socket: &Path, key: &str, value: &str) -> bool {
     let request = ControlRequest::Data(set(key, value));
     let line = serde_json::to_string(&request).expect("a request is JSON");
-    let answer = dkcd::control::ask(socket, &line, TIMEOUT);
+    let answer = dkc_node::control::ask(socket, &line, TIMEOUT);
     let reply = answer.ok().and_then(|answer| serde_json::from_str(&answer).ok());
     matches!(reply, Some(ControlReply::Data(Reply::Stored { .. })))
 }

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use dkc_core::control::ControlReply;
+use dkc_cluster::control::ControlReply;
 
 use crate::lab::{Lab, Server};
 

@@ -5,11 +5,11 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dkc_core::config::layout;
-use dkc_core::control::ControlReply;
-use dkc_core::ids::NodeId;
-use dkc_core::kv::Reply;
-use dkc_core::meta::MemberChange;
+use dkc_base::ids::NodeId;
+use dkc_cluster::config::layout;
+use dkc_cluster::control::ControlReply;
+use dkc_cluster::meta::MemberChange;
+use dkc_kv::Reply;
 
 use crate::lab::{Lab, Server, wait_for};
 

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 
-use dkc_core::control::{ControlReply, ControlRequest};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 
 use crate::lab::{Lab, wait_for};
 use crate::shared::free_port;

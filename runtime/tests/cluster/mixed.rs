@@ -1,11 +1,11 @@
 //! A cluster in the middle of an upgrade: one server speaks an earlier wire version. Applications notice
 //! nothing, whoever leads.
 
-use dkc_core::config::PairCache;
-use dkc_core::control::{ControlReply, ControlRequest};
-use dkc_core::kv::Reply;
-use dkc_core::wire::{WIRE_VERSION, WIRE_VERSION_RECACHE};
-use dkcd::net::tls::TEST_WIRE_NEWEST;
+use dkc_cluster::config::PairCache;
+use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::wire::{WIRE_VERSION, WIRE_VERSION_RECACHE};
+use dkc_kv::Reply;
+use dkc_net::tls::TEST_WIRE_NEWEST;
 
 use super::lab::{Lab, Server, wait_for};
 use super::slave::{Application, metric};

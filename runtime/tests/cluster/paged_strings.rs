@@ -7,8 +7,8 @@
 //! KEEP=strings-9 cargo test -p dkcd --test cluster -- --ignored keeps_strings
 //! ```
 
-use dkc_core::control::{ControlReply, ControlRequest};
-use dkc_core::ids::{ClusterId, NodeUuid};
+use dkc_base::ids::{ClusterId, NodeUuid};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use uuid::Uuid;
 
 use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of};

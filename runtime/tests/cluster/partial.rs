@@ -6,8 +6,8 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 
-use dkc_core::control::{RoleStatus, ServerLink};
-use dkc_core::ids::NodeAddress;
+use dkc_base::ids::NodeAddress;
+use dkc_cluster::control::{RoleStatus, ServerLink};
 
 use super::lab::{Lab, Server, wait_for};
 use super::shared::free_port;

@@ -4,9 +4,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::ops::RangeInclusive;
 
-use dkc_core::config::{Parameters, Protocol, Role, Upstream, UpstreamWrites};
-use dkc_core::wire::WIRE_VERSION_RUNS;
-use dkcd::net::tls::TEST_WIRE_NEWEST;
+use dkc_cluster::config::{Parameters, Protocol, Role, Upstream, UpstreamWrites};
+use dkc_cluster::wire::WIRE_VERSION_RUNS;
+use dkc_net::tls::TEST_WIRE_NEWEST;
 
 use crate::lab::{Lab, Server, TIMEOUT, wait_for};
 use crate::slave::Application;

@@ -1,10 +1,10 @@
 //! In a large ring the meta group's leader computes the placement, unless a server could not read its entry.
 
-use dkc_core::control::ControlReply;
-use dkc_core::ids::NodeId;
-use dkc_core::wire::WIRE_VERSION_RING_DIFFERS;
-use dkcd::net::ALL_CONNECTED_MAX;
-use dkcd::net::tls::TEST_WIRE_NEWEST;
+use dkc_base::ids::NodeId;
+use dkc_cluster::control::ControlReply;
+use dkc_cluster::wire::WIRE_VERSION_RING_DIFFERS;
+use dkc_net::ALL_CONNECTED_MAX;
+use dkc_net::tls::TEST_WIRE_NEWEST;
 
 use crate::lab::{Lab, Server, wait_for};
 use crate::membership::{service_in, service_out};

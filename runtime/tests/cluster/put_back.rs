@@ -4,9 +4,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use dkc_core::config::layout;
-use dkc_core::control::ControlReply;
-use dkc_core::kv::Reply;
+use dkc_cluster::config::layout;
+use dkc_cluster::control::ControlReply;
+use dkc_kv::Reply;
 
 use crate::lab::{Lab, Server, wait_for};
 use crate::membership::{service_in, service_out};
@@ -103,10 +103,10 @@ fn a_server_with_an_older_copy_of_its_data_is_refused_and_replaced() {
     lab.servers[1].wait_until_it_answers();
     wait_for("both serve", || lab.servers[0].try_get("after") == Some("value".into()));
     let new = lab.join(0);
-    assert_eq!(lab.servers[0].change(dkc_core::meta::MemberChange::SuspendMerge), ControlReply::Ok);
+    assert_eq!(lab.servers[0].change(dkc_cluster::meta::MemberChange::SuspendMerge), ControlReply::Ok);
     service_in(&lab.servers[0], &lab.servers[new]);
     service_out(&lab.servers[0], &lab.servers[2]);
-    assert_eq!(lab.servers[0].change(dkc_core::meta::MemberChange::NoSuspendMerge), ControlReply::Ok);
+    assert_eq!(lab.servers[0].change(dkc_cluster::meta::MemberChange::NoSuspendMerge), ControlReply::Ok);
     lab.wait_until_merged(0);
     wait_for("one failure is tolerated", || lab.servers[0].status().tolerates == 1);
     assert_eq!(lab.servers[new].get("before"), Some("value".into()));

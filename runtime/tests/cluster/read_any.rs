@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use dkc_core::control::ControlReply;
-use dkc_core::ids::GroupId;
-use dkc_core::kv::{Command, Key, Read, Reply};
-use dkc_core::wire::{Answer, Kind, ReadAny, Request};
-use dkcd::net::Client;
+use dkc_base::ids::GroupId;
+use dkc_cluster::control::ControlReply;
+use dkc_cluster::wire::{Answer, Kind, ReadAny, Request};
+use dkc_kv::{Command, Key, Read, Reply};
+use dkc_net::Client;
 use nix::sys::signal::Signal;
 
 use super::lab::{Lab, TIMEOUT, wait_for};

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
-use dkc_core::config::Protocol;
+use dkc_cluster::config::Protocol;
 
 use crate::lab::{Lab, Server, TIMEOUT};
 

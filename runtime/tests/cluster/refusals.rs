@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use dkc_core::config::layout;
-use dkc_core::control::{ControlReply, ControlRequest, ROLL_CALL_MAX};
-use dkc_core::ids::NodeId;
+use dkc_base::ids::NodeId;
+use dkc_cluster::config::layout;
+use dkc_cluster::control::{ControlReply, ControlRequest, ROLL_CALL_MAX};
 
 use crate::lab::{Lab, Server};
 

@@ -3,10 +3,10 @@
 use std::io::Read;
 use std::net::TcpStream;
 
-use dkc_core::config::{LogFormat, NodeConfig, Parameters, ReadPolicy, Switch, layout};
-use dkc_core::control::{ControlReply, ControlRequest, DataRequest};
-use dkc_core::ids::Namespace;
-use dkc_core::kv::{Command, Expiry, Key, Read as KeyRead, Reply, StoreMode, Write};
+use dkc_base::ids::Namespace;
+use dkc_cluster::config::{LogFormat, NodeConfig, Parameters, ReadPolicy, Switch, layout};
+use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
+use dkc_kv::{Command, Expiry, Key, Read as KeyRead, Reply, StoreMode, Write};
 
 use crate::lab::{Lab, Server, TIMEOUT, wait_for};
 use crate::metrics::fetch;

@@ -7,8 +7,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 
-use dkc_core::control::{ControlReply, ControlRequest, ReplicaRequest};
-use dkcd::net::tls::TEST_WIRE_NEWEST;
+use dkc_cluster::control::{ControlReply, ControlRequest, ReplicaRequest};
+use dkc_net::tls::TEST_WIRE_NEWEST;
 
 use crate::formats::formats_of;
 use crate::lab::{Lab, Server, wait_for};

@@ -1,8 +1,8 @@
 //! Scripts that change nothing write no log entry, and a connection carries each source once.
 
-use dkc_core::config::Protocol;
-use dkc_core::wire::sources::{DICTIONARY_MAX_BYTES, WIRE_VERSION_SOURCES};
-use dkcd::net::tls::TEST_WIRE_NEWEST;
+use dkc_cluster::config::Protocol;
+use dkc_cluster::wire::sources::{DICTIONARY_MAX_BYTES, WIRE_VERSION_SOURCES};
+use dkc_net::tls::TEST_WIRE_NEWEST;
 
 use crate::lab::{Lab, wait_for};
 use crate::scripts::redis;

@@ -1,11 +1,11 @@
 //! Scripts, messages and streams on servers that are of two releases, or are given a script that does not
 //! end.
 
-use dkc_core::config::{Parameters, Protocol};
-use dkc_core::control::ControlRequest;
-use dkc_core::ring::{SLOTS, slot_of};
-use dkc_core::wire::{WIRE_VERSION_SCRIPTS, WIRE_VERSION_SETTINGS};
-use dkcd::net::tls::TEST_WIRE_NEWEST;
+use dkc_cluster::config::{Parameters, Protocol};
+use dkc_cluster::control::ControlRequest;
+use dkc_cluster::ring::{SLOTS, slot_of};
+use dkc_cluster::wire::{WIRE_VERSION_SCRIPTS, WIRE_VERSION_SETTINGS};
+use dkc_net::tls::TEST_WIRE_NEWEST;
 
 use crate::lab::{Lab, Server, wait_for};
 use crate::slave::Application;

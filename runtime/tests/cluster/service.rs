@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 
 use bytes::Bytes;
-use dkc_core::control::{ControlReply, ControlRequest, DataRequest};
-use dkc_core::kv::Reply;
+use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
+use dkc_kv::Reply;
 use nix::sys::signal::Signal;
 
 use crate::lab::{Lab, Server, get, wait_for};
@@ -176,7 +176,7 @@ fn a_rolling_restart_moves_leaders_first_each_time_and_spreads_them_again() {
 
 #[test]
 fn a_server_that_was_away_while_the_log_was_purged_gets_a_snapshot() {
-    let change = |parameters: &mut dkc_core::config::Parameters| {
+    let change = |parameters: &mut dkc_cluster::config::Parameters| {
         parameters.log_segment_bytes = 2 << 20;
         parameters.persist_interval_ms = 100;
     };

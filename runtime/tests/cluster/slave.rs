@@ -6,8 +6,8 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::Instant;
 
-use dkc_core::config::Parameters;
-use dkc_core::control::{ControlReply, ControlRequest};
+use dkc_cluster::config::Parameters;
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::lab::{Lab, Server, TIMEOUT, wait_for};

@@ -1,11 +1,11 @@
 //! Tablets are split while others write: nothing that was acknowledged is lost or counted twice, also after
 //! `kill -9` of all, and the new tablets move like any other.
 
-use dkc_core::control::{ControlReply, DataRequest};
-use dkc_core::ids::TabletId;
-use dkc_core::kv::Reply;
-use dkc_core::meta::MemberChange;
-use dkc_core::ring::TabletPlace;
+use dkc_base::ids::TabletId;
+use dkc_cluster::control::{ControlReply, DataRequest};
+use dkc_cluster::meta::MemberChange;
+use dkc_cluster::ring::TabletPlace;
+use dkc_kv::Reply;
 
 use crate::lab::{Lab, Server, wait_for};
 use crate::membership::{service_in, while_writing};

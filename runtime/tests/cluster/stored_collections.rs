@@ -13,8 +13,8 @@
 
 use std::fs;
 
-use dkc_core::control::{ControlReply, ControlRequest};
-use dkc_core::ids::{ClusterId, NodeUuid};
+use dkc_base::ids::{ClusterId, NodeUuid};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 

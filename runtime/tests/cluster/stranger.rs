@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use dkc_core::control::ControlReply;
-use dkc_core::ids::{GroupId, NodeAddress, NodeId, RingVersion, TabletId};
-use dkc_core::kv::{
+use dkc_base::ids::{GroupId, NodeAddress, NodeId, RingVersion, TabletId};
+use dkc_cluster::control::ControlReply;
+use dkc_cluster::wire::{Answer, FRAME_MAX_BYTES, Hello, Kind, Request};
+use dkc_kv::{
     Adjustment, Command, Delta, Expiry, Initial, KEY_MAX_BYTES, Key, Read, Reply, StoreMode,
     VALUE_MAX_BYTES_LIMIT, Write,
 };
-use dkc_core::wire::{Answer, FRAME_MAX_BYTES, Hello, Kind, Request};
-use dkcd::net::{Alpn, Client, NetError, Target, Tls};
+use dkc_net::{Alpn, Client, NetError, Target, Tls};
 use tokio::sync::Semaphore;
 
 use super::lab::{Lab, Server, wait_for};

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 
-use dkc_core::config::layout;
+use dkc_cluster::config::layout;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
 

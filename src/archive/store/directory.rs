@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Read, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use dkcd::durable_file;
+use dkc_platform::durable_file;
 
 use super::super::{ArchiveError, DIRECTORY_MODE, FILE_MODE};
 use super::{NewFile, Store, join_path};

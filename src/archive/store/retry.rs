@@ -129,7 +129,7 @@ impl Backoff {
     pub fn wait(&mut self, policy: RetryPolicy, mut failure: Failure) -> Result<(), Failure> {
         self.attempts += 1;
         let elapsed = self.first_failure.get_or_insert_with(Instant::now).elapsed();
-        let jitter = f64::from(dkcd::chance::unique_u64() as u8) / f64::from(u8::MAX);
+        let jitter = f64::from(dkc_platform::random::unique_u64() as u8) / f64::from(u8::MAX);
         let Some(pause) = policy.pause(&failure, self.attempts, elapsed, jitter) else {
             if self.attempts > 1 {
                 failure.message += &format!(", after {} attempts", self.attempts);

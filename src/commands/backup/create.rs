@@ -4,7 +4,7 @@ mod retry;
 
 use std::path::PathBuf;
 
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
 use dkc_inventory::plan::{self, BackupRequest, Target};
 use time::OffsetDateTime;
 use time::macros::format_description;

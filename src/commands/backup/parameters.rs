@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::config::{Parameter, Parameters, Setting};
-use dkc_core::ids::{ClusterName, Namespace};
-use dkc_core::kv::quota::Policy;
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::config::{Parameter, Parameters, Setting};
 use dkc_inventory::model::Overrides;
+use dkc_kv::quota::Policy;
 
 use crate::ui::numbers;
 

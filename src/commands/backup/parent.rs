@@ -1,6 +1,6 @@
 //! Chooses the parent of an incremental backup.
 
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
 
 use super::{archive_error, location};
 use crate::archive::{self, Backup, Manifest, Place};

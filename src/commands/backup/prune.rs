@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
 use serde::Serialize;
 
 use super::{Location, archive_error, location, time_of};

@@ -4,13 +4,12 @@
 
 mod units;
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command as Process;
+use std::{fs, io};
 
-use dkc_core::ids::ClusterName;
-use dkcd::durable_file;
+use dkc_base::ids::ClusterName;
+use dkc_platform::durable_file;
 use serde::Serialize;
 
 use self::units::{Schedule, UnitFiles};

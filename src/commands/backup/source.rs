@@ -1,7 +1,7 @@
 //! Opens and checks the backup from which `restore` and `launch` load records. The whole backup is read
 //! before anything changes.
 
-use dkc_core::ids::{ClusterName, Namespace};
+use dkc_base::ids::{ClusterName, Namespace};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Restoration;
 

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_core::config::{ServerEntry, layout};
-use dkc_core::ids::{ClusterId, ClusterName, NodeId, NodeUuid};
-use dkcd::net::{Alpn, Identity, NodeRole, Tls};
-use dkcd::router::{Router, RouterOptions};
+use dkc_base::ids::{ClusterId, ClusterName, NodeId, NodeUuid};
+use dkc_cluster::config::{ServerEntry, layout};
+use dkc_net::{Alpn, Identity, NodeRole, Tls};
+use dkc_router::{Router, RouterOptions};
 use futures::{StreamExt, TryStreamExt};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
@@ -34,7 +34,7 @@ pub(super) async fn start(
     let inventory = session.inventory()?;
     let cluster = inventory.clusters.get(name).map(|cluster| cluster.id).expect("it was looked up");
     let servers = inventory.server_entries(name);
-    let each = if dkcd::net::is_large(servers.len()) { 1 } else { servers.len() as u64 };
+    let each = if dkc_net::is_large(servers.len()) { 1 } else { servers.len() as u64 };
     allow_open_files(u64::from(count) * each + FILES_RESERVED)
         .map_err(|why| what().cause(why).next("raise `ulimit -Hn`, or share them among several runs"))?;
     let authority = Authority::open(&session.store.authority_dir(), name, cluster)

@@ -8,7 +8,9 @@ mod place;
 
 use std::time::Duration;
 
-use dkc_core::units::Unit;
+use dkc_base::units::Unit;
+use own_slave::OwnSlave;
+use place::{Place, run_on_host};
 use serde::Serialize;
 
 use crate::arguments::OfCluster;
@@ -16,8 +18,6 @@ use crate::bench::{self, Figures, Load, Protocol, Ran};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
-use own_slave::OwnSlave;
-use place::{Place, run_on_host};
 
 /// Measure a cluster's throughput and latency through a slave
 ///

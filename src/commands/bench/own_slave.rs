@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use dkc_core::config::{Pair, Protocol, layout};
-use dkc_core::control::{ControlReply, ControlRequest, RoleStatus};
-use dkc_core::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeUuid, SlaveId};
+use dkc_base::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeUuid, SlaveId};
+use dkc_cluster::config::{Pair, Protocol, layout};
+use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
 use dkc_inventory::model::{Inventory, NodeName, Slave};
 use dkc_inventory::render;
 use nix::sys::signal::{Signal, kill};
@@ -24,7 +24,8 @@ use super::failed;
 use crate::authority::{Authority, Subject};
 use crate::error::CommandError;
 use crate::session::Session;
-use crate::world::{Host, local::LocalHost};
+use crate::world::Host;
+use crate::world::local::LocalHost;
 
 /// Time allowed for the slave to connect to the servers. It listens immediately, and each connection takes
 /// less than a second.
@@ -108,14 +109,14 @@ impl OwnSlave {
     async fn unconnected(&self) -> Option<Vec<String>> {
         let servers = self.servers().await;
         let error =
-            |server: &dkc_core::control::ServerLink| server.error.clone().unwrap_or("connecting".into());
+            |server: &dkc_cluster::control::ServerLink| server.error.clone().unwrap_or("connecting".into());
         let lost = servers.iter().filter(|server| !server.is_connected);
         let lost =
             lost.map(|server| format!("server {} at {}: {}", server.number, server.address, error(server)));
         (!servers.is_empty()).then(|| lost.collect())
     }
 
-    async fn servers(&self) -> Vec<dkc_core::control::ServerLink> {
+    async fn servers(&self) -> Vec<dkc_cluster::control::ServerLink> {
         let host = Host::Local(std::sync::Arc::new(LocalHost::new(here())));
         let dir = self.dir.0.to_string_lossy().into_owned();
         let Ok(mut control) = host.control(&dir).await else { return Vec::new() };

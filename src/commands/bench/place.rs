@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use dkc_core::config::{Pair, Protocol as PairProtocol, layout};
-use dkc_core::ids::{ClusterName, HostAddress, SlaveId};
+use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
+use dkc_cluster::config::{Pair, Protocol as PairProtocol, layout};
 use dkc_inventory::model::{self, Inventory, NodeName};
 
 use super::{Args, failed};
@@ -25,10 +25,7 @@ const RUN: &str = r#"exec "$1" "$2" "$3""#;
 /// Where the load generator runs.
 pub(super) enum Place {
     /// On this machine, against an existing listener.
-    Here {
-        target: String,
-        protocol: Protocol,
-    },
+    Here { target: String, protocol: Protocol },
     /// On the first of these hosts that answers.
     Hosts(Vec<SlaveOnHost>),
     /// On this machine, against a temporary slave.

@@ -7,13 +7,12 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use dkc_core::kv::{Fault, Record, Value};
+use dkc_kv::{Fault, Record, Value};
 
-use super::companion;
 use super::sealed::{Decrypt, cipher_of};
 use super::server::{Server, fault};
 use super::values::{Style, document, shown};
-use super::{answer, quoted, texts, words};
+use super::{answer, companion, quoted, texts, words};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing, in_one_line};

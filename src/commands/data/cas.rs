@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_core::kv::Value;
+use dkc_kv::Value;
 
 use super::server::{Server, fault};
 use super::{print_number, quoted, words};
@@ -197,7 +197,7 @@ async fn replace(
 ) -> Result<u64, CommandError> {
     for _ in 0..ATTEMPTS_MAX {
         let Some((number, version)) = read(server, key, width).await? else {
-            return Err(fault(key, dkc_core::kv::Fault::NoSuchKey));
+            return Err(fault(key, dkc_kv::Fault::NoSuchKey));
         };
         let new = change(number)?;
         let store = words(&["SET", key, &new.to_string(), "KEEPTTL"]);

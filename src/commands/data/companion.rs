@@ -4,8 +4,8 @@
 //! keys share a companion.
 
 use bytes::Bytes;
-use dkc_core::control::DataRequest;
-use dkc_core::kv::{Command, Reply, Write};
+use dkc_cluster::control::DataRequest;
+use dkc_kv::{Command, Reply, Write};
 
 use super::server::Server;
 use super::{answer, words};
@@ -23,7 +23,7 @@ pub fn history(key: &str) -> Result<Bytes, CommandError> {
 }
 
 fn companion(key: &str, what: &str) -> Result<Bytes, CommandError> {
-    dkc_core::ring::companion(key.as_bytes(), what).ok_or_else(|| {
+    dkc_cluster::ring::companion(key.as_bytes(), what).ok_or_else(|| {
         let why = format!("\"{key}\" can have no {what}: it has a }} but no {{tag}}");
         CommandError::new(&codes::BAD_VALUE, why).now("nothing changed")
     })
@@ -52,8 +52,8 @@ pub fn whole(key: &str) -> Vec<Bytes> {
 mod tests {
     use std::collections::HashSet;
 
-    use dkc_core::ids::Namespace;
-    use dkc_core::ring::slot_of;
+    use dkc_base::ids::Namespace;
+    use dkc_cluster::ring::slot_of;
     use proptest::prelude::*;
 
     use super::*;

@@ -7,10 +7,10 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dkc_core::control::{BadBase64, Blob, ControlReply, ControlRequest, DataRequest, ExportedRecord};
-use dkc_core::ids::ClusterName;
-use dkc_core::kv::Reply;
-use dkcd::durable_file;
+use dkc_base::ids::ClusterName;
+use dkc_cluster::control::{BadBase64, Blob, ControlReply, ControlRequest, DataRequest, ExportedRecord};
+use dkc_kv::Reply;
+use dkc_platform::durable_file;
 
 use super::stream_export::{RedisCommands, STREAM_MAX_BYTES};
 use super::{Server, forms};

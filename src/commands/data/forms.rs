@@ -1,8 +1,7 @@
 //! Encodes exported records as commands that `redis-cli --pipe` or a memcached port can load.
 
-use dkc_core::control::{BadBase64, Blob, ExportedContent, ExportedRecord};
-use dkc_core::kv::operation::stream::StreamPart;
-use dkc_core::{memcache, resp};
+use dkc_cluster::control::{BadBase64, Blob, ExportedContent, ExportedRecord};
+use dkc_kv::operation::stream::StreamPart;
 
 /// Maximum number of elements in one command. Redis accepts more, but other programs may not.
 const ELEMENTS_MAX: usize = 1000;
@@ -18,7 +17,7 @@ pub fn redis(record: &ExportedRecord) -> Result<Vec<u8>, BadBase64> {
             let value = value.to_bytes()?;
             let mut words: Vec<&[u8]> = vec![b"SET", &key, &value];
             words.extend(expires_at.iter().flat_map(|at| [&b"PXAT"[..], at.as_bytes()]));
-            return Ok(resp::command(&words).to_vec());
+            return Ok(dkc_resp::command(&words).to_vec());
         }
         ExportedContent::Stream(_) => (b"", 1, Vec::new()),
         ExportedContent::List(elements) => (b"RPUSH", 1, all(elements)?),
@@ -40,12 +39,12 @@ pub fn redis(record: &ExportedRecord) -> Result<Vec<u8>, BadBase64> {
     };
     let mut out = Vec::new();
     if !record.continues {
-        out.extend(resp::command(&[b"DEL", &key]));
+        out.extend(dkc_resp::command(&[b"DEL", &key]));
     }
     for words in words.chunks(ELEMENTS_MAX * width) {
         let head: [&[u8]; 2] = [verb, &key];
         let line: Vec<&[u8]> = head.into_iter().chain(words.iter().map(Vec::as_slice)).collect();
-        out.extend(resp::command(&line));
+        out.extend(dkc_resp::command(&line));
     }
     if let ExportedContent::Stream(parts) = &record.content {
         for part in parts {
@@ -56,7 +55,7 @@ pub fn redis(record: &ExportedRecord) -> Result<Vec<u8>, BadBase64> {
         for (field, at_ms) in
             fields.iter().filter_map(|(field, _, at_ms)| Some((field, (*at_ms)?.to_string())))
         {
-            out.extend(resp::command(&[
+            out.extend(dkc_resp::command(&[
                 b"HPEXPIREAT",
                 &key,
                 at_ms.as_bytes(),
@@ -67,7 +66,7 @@ pub fn redis(record: &ExportedRecord) -> Result<Vec<u8>, BadBase64> {
         }
     }
     if let Some(at) = expires_at {
-        out.extend(resp::command(&[b"PEXPIREAT", &key, at.as_bytes()]));
+        out.extend(dkc_resp::command(&[b"PEXPIREAT", &key, at.as_bytes()]));
     }
     Ok(out)
 }
@@ -76,7 +75,7 @@ fn put_stream_part(key: &[u8], part: StreamPart<Vec<u8>>, out: &mut Vec<u8>) {
     let mut put = |names: &[&[u8]], rest: &str| {
         let words: Vec<&[u8]> =
             names.iter().copied().chain(rest.split_whitespace().map(str::as_bytes)).collect();
-        out.extend(resp::command(&words));
+        out.extend(dkc_resp::command(&words));
     };
     match part {
         StreamPart::Entry { id, fields } => {
@@ -119,7 +118,7 @@ pub fn memcached(record: &ExportedRecord) -> Result<Option<Vec<u8>>, BadBase64> 
     let key = record.key.to_bytes()?;
     let is_word = !key.is_empty() && key.iter().all(|byte| *byte > b' ' && *byte != 0x7f);
     let ExportedContent::String(value) = &record.content else { return Ok(None) };
-    if !is_word || key.len() > memcache::KEY_MAX_BYTES {
+    if !is_word || key.len() > dkc_memcache::KEY_MAX_BYTES {
         return Ok(None);
     }
     let value = value.to_bytes()?;
@@ -135,7 +134,7 @@ pub fn memcached(record: &ExportedRecord) -> Result<Option<Vec<u8>>, BadBase64> 
 
 #[cfg(test)]
 mod tests {
-    use dkc_core::kv::Recache;
+    use dkc_kv::Recache;
 
     use super::*;
 
@@ -159,7 +158,8 @@ mod tests {
         let check = |record: ExportedRecord, want: &[&[&str]]| {
             let mut wanted = Vec::new();
             for words in want {
-                wanted.extend(resp::command(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()));
+                wanted
+                    .extend(dkc_resp::command(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()));
             }
             assert_eq!(redis(&record).unwrap(), wanted, "{record:?}");
         };

@@ -19,15 +19,15 @@ mod step;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use dkc_core::control::{Blob, ControlReply, ControlRequest, ExportedRecord, IMPORT_RECORDS};
-use dkc_core::ids::{ClusterName, Namespace};
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord, IMPORT_RECORDS};
+use saved::ImportLimits;
+use source::{Files, Source};
 
 use super::{DEFAULT_NAMESPACE, Server};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::ui::numbers;
-use saved::ImportLimits;
-use source::{Files, Source};
 
 /// Time allowed for one batch, long enough for slow disks and a slow link.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);

@@ -4,8 +4,8 @@
 //! the key.
 
 use bytes::Bytes;
-use dkc_core::control::DataRequest;
-use dkc_core::kv::{Fault, Reply, Value};
+use dkc_cluster::control::DataRequest;
+use dkc_kv::{Fault, Reply, Value};
 
 use super::outcome::print_done;
 use super::server::{Server, fault};
@@ -38,7 +38,7 @@ pub async fn rename(
     keeps_existing: bool,
     parent: Option<&str>,
 ) -> Result<(), CommandError> {
-    let slot = |key: &str| dkc_core::ring::slot_of(&server.namespace, key.as_bytes());
+    let slot = |key: &str| dkc_cluster::ring::slot_of(&server.namespace, key.as_bytes());
     if slot(old) != slot(new) {
         return Err(fault(old, Fault::CrossSlot));
     }

@@ -1,7 +1,7 @@
 //! Prints the outcomes of single operations. The default form for people follows dkc's predecessors. With
 //! `--output`, they are printed as a listing.
 
-use dkc_core::kv::{Fault, Record, Reply};
+use dkc_kv::{Fault, Record, Reply};
 use serde::Serialize;
 
 use super::quoted;

@@ -4,9 +4,9 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use dkc_core::control::DataRequest;
-use dkc_core::ids::{ClusterName, Namespace};
-use dkc_core::kv::Reply;
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::control::DataRequest;
+use dkc_kv::Reply;
 
 use super::KEYS_PAGE;
 use super::server::Server;

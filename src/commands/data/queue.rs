@@ -4,7 +4,7 @@
 //! *Invariant:* a push, a pop and a removal are one log entry each.
 
 use bytes::Bytes;
-use dkc_core::kv::Value;
+use dkc_kv::Value;
 
 use super::sealed::{Decrypt, Encrypt};
 use super::server::{Server, fault};

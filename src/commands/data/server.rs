@@ -6,18 +6,17 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_core::control::{ControlReply, ControlRequest, DataRequest, VERSION_WORD};
-use dkc_core::ids::{ClusterName, Namespace};
-use dkc_core::kv::{Command, Fault, Key, Read, Record, Reply, Value};
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, VERSION_WORD};
 use dkc_inventory::model::{Inventory, node_dir};
 use dkc_inventory::plan::Target;
+use dkc_kv::{Command, Fault, Key, Read, Record, Reply, Value};
 
 use super::quoted;
 use crate::error::{CommandError, codes};
-use crate::observe;
-use crate::operation;
 use crate::session::Session;
 use crate::world::{ControlClient, WorldError};
+use crate::{observe, operation};
 
 /// Time to wait for a reply. It exceeds the server's request deadline, so that the server's own timeout error
 /// arrives first.
@@ -181,7 +180,7 @@ fn no_server(cluster: &ClusterName, failures: Vec<String>, is_stopped: bool) -> 
 async fn open(
     session: &Session,
     inventory: &Inventory,
-    address: &dkc_core::ids::HostAddress,
+    address: &dkc_base::ids::HostAddress,
     _name: &str,
     node: &dkc_inventory::model::NodeName,
 ) -> Result<ControlClient, WorldError> {

@@ -7,9 +7,8 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::control::{BadBase64, Blob, ExportedContent, ExportedRecord};
-use dkc_core::kv::operation::stream::{StreamId, StreamPart};
-use dkc_core::resp;
+use dkc_cluster::control::{BadBase64, Blob, ExportedContent, ExportedRecord};
+use dkc_kv::operation::stream::{StreamId, StreamPart};
 
 use super::{forms, quoted};
 use crate::ui::numbers;
@@ -113,10 +112,10 @@ impl Stream {
         let first = self.entries.first().copied();
         if self.missing.first().is_some_and(|id| first.is_none_or(|first| *id < first)) {
             let length = self.entries.len() + first.map_or(0, |first| self.missing.range(first..).count());
-            out.extend(resp::command(&[b"XTRIM", &self.key, b"MAXLEN", length.to_string().as_bytes()]));
+            out.extend(dkc_resp::command(&[b"XTRIM", &self.key, b"MAXLEN", length.to_string().as_bytes()]));
         }
         for id in first.into_iter().flat_map(|first| self.missing.range(first..)) {
-            out.extend(resp::command(&[b"XDEL", &self.key, id.to_string().as_bytes()]));
+            out.extend(dkc_resp::command(&[b"XDEL", &self.key, id.to_string().as_bytes()]));
         }
         Ok(out)
     }

@@ -9,7 +9,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use dkc_core::kv::{Fault, Value};
+use dkc_kv::{Fault, Value};
 
 use super::companion::{remove_key, sub_keys};
 use super::sealed::{Encrypt, Opener};
@@ -18,8 +18,7 @@ use super::values::{Given, Style, document, shown};
 use super::{answer, quoted, texts, words};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
-use crate::ui::numbers;
-use crate::ui::{Format, Listing, in_one_line};
+use crate::ui::{Format, Listing, in_one_line, numbers};
 
 /// Maximum number of keys that one recursive print or removal handles.
 pub const TREE_KEYS_MAX: usize = 10_000;
@@ -151,7 +150,7 @@ pub async fn run(session: &Session, server: &mut Server, command: SubCommand) ->
 async fn set(server: &mut Server, parent: &str, key: &str, value: Vec<u8>) -> Result<(), CommandError> {
     let add = vec![Bytes::from_static(b"SADD"), sub_keys(parent)?, Bytes::from(key.to_owned())];
     let store = vec![Bytes::from_static(b"SET"), Bytes::from(key.to_owned()), value.into()];
-    let slot = |key: &str| dkc_core::ring::slot_of(&server.namespace, key.as_bytes());
+    let slot = |key: &str| dkc_cluster::ring::slot_of(&server.namespace, key.as_bytes());
     if slot(parent) != slot(key) {
         server.run(add).await?;
         server.run(store).await.map_err(|error| {

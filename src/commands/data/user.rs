@@ -2,9 +2,9 @@
 //! command manages.
 
 use bytes::Bytes;
-use dkc_core::kv::Value;
-use dkc_core::resp::acl::{User, user_name};
-use dkc_core::resp::settings::USERS;
+use dkc_kv::Value;
+use dkc_resp::acl::{User, user_name};
+use dkc_resp::settings::USERS;
 use serde::Serialize;
 
 use super::server::Server;

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io::Read as _;
 use std::path::PathBuf;
 
-use dkc_core::control::Blob;
+use dkc_cluster::control::Blob;
 
 use super::quoted;
 use super::sealed::{Opener, is_sealed};

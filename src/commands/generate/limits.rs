@@ -3,8 +3,9 @@
 
 use std::fmt;
 
-use dkc_core::units::{format_size, parse_size};
-use dkc_core::{certificate, ids, kv, memcache, meta, resp, ring, tablet, token};
+use dkc_base::ids;
+use dkc_base::units::{format_size, parse_size};
+use dkc_cluster::{certificate, meta, ring, token};
 use dkc_inventory::{edit, plan};
 
 use crate::commands::{data, logs, report};
@@ -45,25 +46,28 @@ const fn count(what: &'static str, size: u64, unit: &'static str) -> Limit {
 const DAY_MS: u64 = 24 * 3_600_000;
 
 pub static LIMITS: &[Limit] = &[
-    bytes("Key over the memcached protocol", memcache::KEY_MAX_BYTES),
-    bytes("Key over RESP and in `data`", kv::KEY_MAX_BYTES),
-    bytes("Value, by default (`value_max_bytes`)", kv::VALUE_MAX_BYTES_DEFAULT),
-    bytes("Value, with the highest `value_max_bytes`", kv::VALUE_MAX_BYTES_LIMIT),
-    bytes("Line of a memcached command, except `get` of several keys", memcache::LINE_MAX_BYTES),
-    bytes("Line of a memcached `get` of several keys", memcache::MULTIGET_LINE_MAX_BYTES),
-    bytes("Login over the memcached protocol, on a pair with a password", memcache::LOGIN_MAX_BYTES),
-    bytes("Field of a hash, or member of a set or sorted set", kv::KEY_MAX_BYTES),
-    bytes("Name of a stream's group or consumer", kv::operation::stream::NAME_MAX_BYTES),
-    count("Arguments of one Redis command", resp::ARGUMENTS_MAX as u64, "arguments"),
-    bytes("One Redis command with all its arguments", resp::COMMAND_MAX_BYTES),
-    bytes("Payload of `RESTORE`, as sent and decompressed", kv::RESTORE_MAX_BYTES),
-    count("Strings and numbers in a payload of `RESTORE`", kv::rdb::RESTORE_ITEMS_MAX as u64, "items"),
-    count("Commands of one Redis transaction", kv::operation::OPERATIONS_MAX as u64, "commands"),
-    bytes("One Redis transaction, unless `value_max_bytes` is larger", kv::VALUE_MAX_BYTES_DEFAULT),
-    count("Elements that one Redis command reads or changes", tablet::ELEMENTS_MAX as u64, "elements"),
-    bytes("One Redis reply (for `KEYS`, only if it has more than 100,000 keys)", tablet::ANSWER_MAX_BYTES),
-    bytes("Data that one Redis command loads", tablet::WORK_MAX_BYTES),
-    bytes("Rows that one Redis command, transaction or script changes", tablet::WORK_MAX_BYTES),
+    bytes("Key over the memcached protocol", dkc_memcache::KEY_MAX_BYTES),
+    bytes("Key over RESP and in `data`", dkc_kv::KEY_MAX_BYTES),
+    bytes("Value, by default (`value_max_bytes`)", dkc_kv::VALUE_MAX_BYTES_DEFAULT),
+    bytes("Value, with the highest `value_max_bytes`", dkc_kv::VALUE_MAX_BYTES_LIMIT),
+    bytes("Line of a memcached command, except `get` of several keys", dkc_memcache::LINE_MAX_BYTES),
+    bytes("Line of a memcached `get` of several keys", dkc_memcache::MULTIGET_LINE_MAX_BYTES),
+    bytes("Login over the memcached protocol, on a pair with a password", dkc_memcache::LOGIN_MAX_BYTES),
+    bytes("Field of a hash, or member of a set or sorted set", dkc_kv::KEY_MAX_BYTES),
+    bytes("Name of a stream's group or consumer", dkc_kv::operation::stream::NAME_MAX_BYTES),
+    count("Arguments of one Redis command", dkc_resp::ARGUMENTS_MAX as u64, "arguments"),
+    bytes("One Redis command with all its arguments", dkc_resp::COMMAND_MAX_BYTES),
+    bytes("Payload of `RESTORE`, as sent and decompressed", dkc_kv::RESTORE_MAX_BYTES),
+    count("Strings and numbers in a payload of `RESTORE`", dkc_kv::rdb::RESTORE_ITEMS_MAX as u64, "items"),
+    count("Commands of one Redis transaction", dkc_kv::operation::OPERATIONS_MAX as u64, "commands"),
+    bytes("One Redis transaction, unless `value_max_bytes` is larger", dkc_kv::VALUE_MAX_BYTES_DEFAULT),
+    count("Elements that one Redis command reads or changes", dkc_tablet::ELEMENTS_MAX as u64, "elements"),
+    bytes(
+        "One Redis reply (for `KEYS`, only if it has more than 100,000 keys)",
+        dkc_tablet::ANSWER_MAX_BYTES,
+    ),
+    bytes("Data that one Redis command loads", dkc_tablet::WORK_MAX_BYTES),
+    bytes("Rows that one Redis command, transaction or script changes", dkc_tablet::WORK_MAX_BYTES),
     bytes("Name of a cluster or a namespace", ids::NAME_MAX_BYTES),
     bytes("Name of a host", ids::HOST_MAX_BYTES),
     count("Servers of a cluster", ring::SERVERS_MAX as u64, "servers"),
@@ -71,7 +75,7 @@ pub static LIMITS: &[Limit] = &[
     count("Tablets of a new cluster", edit::TABLETS_MAX as u64, "tablets"),
     count(
         "Slaves per tablet whose writes can be retried after a failure (further slaves write without retries)",
-        tablet::SESSIONS_MAX as u64,
+        dkc_tablet::SESSIONS_MAX as u64,
         "slaves",
     ),
     count("Slots of the key space", ring::SLOTS as u64, "slots"),

@@ -6,10 +6,10 @@
 use std::fmt::Write;
 
 use clap::{Arg, Command};
-use dkc_core::config::{PARAMETERS, Range};
-use dkc_core::metrics;
+use dkc_cluster::config::{PARAMETERS, Range};
+use dkc_cluster::metrics;
 use dkc_inventory::status::State;
-use dkcd::fatal;
+use dkc_platform::fatal;
 
 use super::limits::LIMITS;
 use crate::arguments::EVERYWHERE;

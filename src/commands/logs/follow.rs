@@ -3,19 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 use dkc_inventory::model::{Inventory, NodeName, node_dir, this_machine};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use serde::Serialize;
 
 use crate::error::{CommandError, Exit, codes};
-use crate::observe;
-use crate::operation;
 use crate::session::Session;
 use crate::ui::{Format, Ui};
 use crate::world::follow::FOLLOW_LIMIT;
 use crate::world::{Input, Script, WorldError};
+use crate::{observe, operation};
 
 /// Maximum number of nodes that can be followed at once.
 pub const FOLLOWED_MAX: usize = 64;

@@ -1,6 +1,6 @@
 //! `modify host` changes the login settings, address and other properties of registered hosts.
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 use dkc_inventory::edit::{self, ModifyHost};
 
 use super::change;

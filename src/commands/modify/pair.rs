@@ -1,7 +1,7 @@
 //! `modify pair` changes the settings of one of a slave's listeners.
 
-use dkc_core::config::{Protocol, UpstreamWrites};
-use dkc_core::ids::{Namespace, NodeAddress, SlaveId};
+use dkc_base::ids::{Namespace, NodeAddress, SlaveId};
+use dkc_cluster::config::{Protocol, UpstreamWrites};
 use dkc_inventory::edit::{self, ModifyPair};
 
 use super::change;

@@ -1,6 +1,6 @@
 //! `modify slave` changes a slave's host or cluster.
 
-use dkc_core::ids::{HostAddress, SlaveId};
+use dkc_base::ids::{HostAddress, SlaveId};
 use dkc_inventory::edit::{self, ModifySlave};
 
 use super::change;

@@ -12,7 +12,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use dkc_core::config::layout;
+use dkc_cluster::config::layout;
 use nix::fcntl::{Flock, FlockArg};
 
 /// The file that marks a directory as a playground. The shell that uses the playground holds a lock on it.

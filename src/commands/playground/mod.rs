@@ -7,13 +7,12 @@ mod redis_pair;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 
-use dkc_core::config::Protocol;
-use dkc_core::ids::{ClusterName, HostAddress, NodeAddress, SlaveId};
+use directory::PlaygroundDir;
+use dkc_base::ids::{ClusterName, HostAddress, NodeAddress, SlaveId};
+use dkc_cluster::config::Protocol;
 use dkc_inventory::edit::{self, RegisterCluster, RegisterHosts, RegisterPair, RegisterSlave};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{Selection, Target};
-
-use directory::PlaygroundDir;
 pub use redis_pair::RedisPair;
 
 use crate::error::{CommandError, Exit, codes};
@@ -122,7 +121,7 @@ async fn start(session: &Session, args: &Args) -> Result<(Session, PlaygroundDir
         }
         session.ui.say("playground: another program took one of its ports; trying other ports");
         // The offset is random, so that two playgrounds that collided do not collide again.
-        port_offset = (dkcd::chance::unique_u64() % u64::from(PORTS_TRIED_MAX)) as u16;
+        port_offset = (dkc_platform::random::unique_u64() % u64::from(PORTS_TRIED_MAX)) as u16;
         attempt += 1;
     }
 }

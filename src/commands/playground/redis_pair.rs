@@ -8,8 +8,8 @@
 
 use std::path::Path;
 
-use dkc_core::config::{Pair, Protocol};
-use dkc_core::ids::{Namespace, SlaveId};
+use dkc_base::ids::{Namespace, SlaveId};
+use dkc_cluster::config::{Pair, Protocol};
 use dkc_inventory::edit::{self, EditError, Edited, RegisterPair};
 use dkc_inventory::model::Inventory;
 
@@ -123,7 +123,7 @@ mod tests {
     fn a_pair_on_the_same_port_gives_the_same_inventory_as_without_the_built_in_pair() {
         let (pair, plain, with_pair) = playground();
         let public = RegisterPair {
-            password: Some(dkc_core::config::PasswordHash::of(b"secret")),
+            password: Some(dkc_cluster::config::PasswordHash::of(b"secret")),
             ..redis(0, "0.0.0.0:6379")
         };
         for request in [redis(0, REDIS), redis(1, REDIS), public] {

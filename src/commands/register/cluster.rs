@@ -1,6 +1,6 @@
 //! `register cluster` adds a cluster and its servers to the inventory.
 
-use dkc_core::ids::NodeAddress;
+use dkc_base::ids::NodeAddress;
 use dkc_inventory::edit::{self, RegisterCluster};
 use uuid::Uuid;
 

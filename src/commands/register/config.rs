@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::config::{Parameter, Parameters, Setting};
-use dkc_core::ids::ConfigName;
-use dkc_core::units::Unit;
+use dkc_base::ids::ConfigName;
+use dkc_base::units::Unit;
+use dkc_cluster::config::{Parameter, Parameters, Setting};
 use dkc_inventory::edit::{self, ModifyCluster, RegisterConfig};
 
 use crate::arguments::{ConfigTarget, NamedConfig};
@@ -63,7 +63,7 @@ pub fn parse_config(
     let usage = |what: String| CommandError::new(&codes::USAGE, what);
     let group = match groups.as_slice() {
         [] => None,
-        [one] => Some(one.parse().map_err(|error: dkc_core::ids::BadWord| usage(error.to_string()))?),
+        [one] => Some(one.parse().map_err(|error: dkc_base::ids::BadWord| usage(error.to_string()))?),
         [one, other, ..] => {
             let what = format!("a cluster has one configuration group, not {one} and {other}");
             return Err(usage(what).next("for a parameter: --config KEY=VALUE"));

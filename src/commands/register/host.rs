@@ -1,6 +1,6 @@
 //! `register host` adds hosts and their login settings to the inventory.
 
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
 use dkc_inventory::edit::{self, RegisterHosts};
 
 use crate::error::CommandError;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use dkc_core::config::{PairCache, PasswordHash, Protocol, UpstreamAccess, UpstreamWrites, password_text};
-use dkc_core::ids::{Namespace, NodeAddress, SlaveId};
+use dkc_base::ids::{Namespace, NodeAddress, SlaveId};
+use dkc_cluster::config::{PairCache, PasswordHash, Protocol, UpstreamAccess, UpstreamWrites, password_text};
 use dkc_inventory::edit::{self, Change, EditError, Edited, RegisterPair};
 use dkc_inventory::model::Inventory;
 use serde::Serialize;
@@ -169,7 +169,7 @@ pub fn upstream(word: &str) -> Result<NodeAddress, String> {
     if word.contains(',') {
         return Err("give one address here, and more Sentinels or cluster nodes with --upstream-seed".into());
     }
-    let address: NodeAddress = word.parse().map_err(|error: dkc_core::ids::BadWord| error.to_string())?;
+    let address: NodeAddress = word.parse().map_err(|error: dkc_base::ids::BadWord| error.to_string())?;
     if word.ends_with(&format!(":{}", address.port)) {
         Ok(address)
     } else {
@@ -237,7 +237,7 @@ pub fn one_slot(namespace: Namespace) -> Result<Namespace, CommandError> {
     }
     format!("{{{namespace}}}")
         .parse()
-        .map_err(|error: dkc_core::ids::BadWord| CommandError::new(&codes::USAGE, error.to_string()))
+        .map_err(|error: dkc_base::ids::BadWord| CommandError::new(&codes::USAGE, error.to_string()))
 }
 
 /// Explains the default to an operator who chose neither `--one-slot` nor `--spread`.
@@ -258,7 +258,7 @@ pub struct NewPassword(pub String);
 
 impl NewPassword {
     pub fn wanted(is_wanted: bool) -> Result<Option<NewPassword>, CommandError> {
-        let new = || dkcd::net::tls::new_secret().map(|secret| NewPassword(password_text(&secret)));
+        let new = || dkc_net::tls::new_secret().map(|secret| NewPassword(password_text(&secret)));
         is_wanted.then(new).transpose().map_err(CommandError::bug)
     }
 

@@ -1,6 +1,6 @@
 //! `register slave` adds a slave to the inventory.
 
-use dkc_core::ids::{HostAddress, SlaveId};
+use dkc_base::ids::{HostAddress, SlaveId};
 use dkc_inventory::edit::{self, RegisterSlave};
 use uuid::Uuid;
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dkc_core::control::{ControlReply, ReplicaRequest};
-use dkc_core::ids::{ClusterName, MemberNo, TabletId};
+use dkc_base::ids::{ClusterName, MemberNo, TabletId};
+use dkc_cluster::control::{ControlReply, ReplicaRequest};
 use dkc_inventory::replicas::{listed, number_of};
 
 use super::servers::Servers;

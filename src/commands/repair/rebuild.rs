@@ -1,7 +1,7 @@
 //! `repair rebuild` replaces the data of one replica with a copy from another replica.
 
-use dkc_core::control::ReplicaRequest;
-use dkc_core::ids::{MemberNo, TabletId};
+use dkc_base::ids::{MemberNo, TabletId};
+use dkc_cluster::control::ReplicaRequest;
 use dkc_inventory::ring_facts::amount;
 
 use super::compare;

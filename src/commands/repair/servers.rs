@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dkc_core::control::{ControlReply, ControlRequest, ReplicaRequest};
-use dkc_core::ids::{ClusterName, MemberNo, TabletId};
+use dkc_base::ids::{ClusterName, MemberNo, TabletId};
+use dkc_cluster::control::{ControlReply, ControlRequest, ReplicaRequest};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::Observed;
 use dkc_inventory::plan::Target;

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use dkc_core::control::{ControlReply, FailedEntry, ReplicaRequest};
-use dkc_core::ids::TabletId;
+use dkc_base::ids::TabletId;
+use dkc_cluster::control::{ControlReply, FailedEntry, ReplicaRequest};
 use dkc_inventory::replicas::listed;
 
 use super::servers::{Servers, end_dry_run};
@@ -102,5 +102,5 @@ fn save(path: &Path, entry: &FailedEntry) -> std::io::Result<()> {
         return Err(std::io::ErrorKind::AlreadyExists.into());
     }
     let text = serde_json::to_string_pretty(entry)? + "\n";
-    dkcd::durable_file::replace(path, text.as_bytes(), FILE_MODE)
+    dkc_platform::durable_file::replace(path, text.as_bytes(), FILE_MODE)
 }

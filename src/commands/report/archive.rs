@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use dkc_inventory::secrets;
-use dkcd::durable_file;
+use dkc_platform::durable_file;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 

@@ -9,15 +9,13 @@ mod archive;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use dkc_core::ids::HostAddress;
-use dkc_inventory::check;
+use archive::Archive;
+use dkc_base::ids::HostAddress;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, Observed};
 use dkc_inventory::secrets::MASK;
-use dkc_inventory::yaml;
+use dkc_inventory::{check, yaml};
 use serde::Serialize;
-
-use archive::Archive;
 
 use super::{logs, metrics};
 use crate::arguments::OnlyCluster;

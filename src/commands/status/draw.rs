@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::control::{NodeStatus, QuotaStatus};
-use dkc_core::ids::HostAddress;
+use dkc_base::ids::HostAddress;
+use dkc_cluster::control::{NodeStatus, QuotaStatus};
 use dkc_inventory::LISTED_MAX;
 use dkc_inventory::enrolled::UnknownSlave;
 use dkc_inventory::model::NodeName;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{Cause, DriftRequest, FileDrift, drift, drift_text};
 

@@ -9,13 +9,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dkc_core::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
+use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
+use dkc_inventory::enrolled::{UnknownSlave, unknown_slaves};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, Observed};
 use dkc_inventory::plan::Target;
 use dkc_inventory::ring_facts::RingFacts;
-
-use dkc_inventory::enrolled::{UnknownSlave, unknown_slaves};
 use dkc_inventory::status::{ClusterReport, JoinedSlave, SlaveReport, State, joined_slaves};
 
 use super::top;
@@ -277,7 +276,7 @@ fn wanted(inventory: &Inventory, args: &Args) -> Result<StatusScope, CommandErro
 }
 
 fn may_have_joined(inventory: &Inventory, id: SlaveId) -> bool {
-    id >= dkc_core::meta::ENROLLED_ID_FIRST && !inventory.slaves.contains_key(&id)
+    id >= dkc_cluster::meta::ENROLLED_ID_FIRST && !inventory.slaves.contains_key(&id)
 }
 
 /// Fails for names that are not registered, rather than letting the output be empty.

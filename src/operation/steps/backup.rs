@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use dkc_core::control::{
+use dkc_base::ids::{ClusterName, Namespace, NodeId, TabletId};
+use dkc_cluster::control::{
     ControlReply, ControlRequest, DataRequest, ExportedContent, ExportedRecord, NodeStatus, RoleStatus,
 };
-use dkc_core::ids::{ClusterName, Namespace, NodeId, TabletId};
-use dkc_core::kv::Reply;
-use dkc_core::kv::quota::Policy;
 use dkc_inventory::plan::{ClusterAction, Endpoint, Restoration};
+use dkc_kv::Reply;
+use dkc_kv::quota::Policy;
 
 use super::StepError;
 use super::servers::Servers;

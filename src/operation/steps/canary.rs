@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use dkc_core::control::{ControlReply, ControlRequest, DataRequest};
-use dkc_core::ids::Namespace;
-use dkc_core::kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
-use dkc_core::ring::{RingMap, slot_of};
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
+use dkc_cluster::ring::{RingMap, slot_of};
 use dkc_inventory::plan::Endpoint;
+use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
 
 use super::StepError;
 use super::servers::Servers;
@@ -121,15 +121,16 @@ fn keys(ring: &RingMap, namespace: &Namespace, operation: &str) -> Vec<Key> {
 mod tests {
     use std::sync::Arc;
 
+    use dkc_base::ids::{ClusterId, NodeId, RingVersion};
+    use dkc_cluster::config::layout;
+    use dkc_cluster::ring::{TabletPlace, tablet_ranges};
+    use dkc_inventory::model::{Host, Inventory};
+    use dkc_kv::{Recache, Record};
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+
     use super::*;
     use crate::interrupt::Interrupt;
     use crate::world::{NoAsker, World};
-    use dkc_core::config::layout;
-    use dkc_core::ids::{ClusterId, NodeId, RingVersion};
-    use dkc_core::kv::{Recache, Record};
-    use dkc_core::ring::{TabletPlace, tablet_ranges};
-    use dkc_inventory::model::{Host, Inventory};
-    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
     /// Asserts the result of a canary against a mock server that replies to data requests with `answer`.
     async fn check(answer: fn(&Command) -> ControlReply, want: Result<(), &str>) {
@@ -151,7 +152,7 @@ mod tests {
                 writer.write_all(text.as_bytes()).await.unwrap();
             }
         });
-        let address: dkc_core::ids::HostAddress = "127.0.0.1".parse().unwrap();
+        let address: dkc_base::ids::HostAddress = "127.0.0.1".parse().unwrap();
         let local = Host { local: true, ..Host::with_defaults() };
         let inventory = Inventory { hosts: [(address.clone(), local)].into(), ..Inventory::empty() };
         let endpoint = Endpoint { host: address, dir: dir.path().display().to_string() };

@@ -6,9 +6,9 @@
 
 use std::path::Path;
 
-use dkc_core::certificate::shown;
-use dkc_core::config::layout;
-use dkc_core::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeUuid};
+use dkc_base::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeUuid};
+use dkc_cluster::certificate::shown;
+use dkc_cluster::config::layout;
 use dkc_inventory::plan::AuthorityStep;
 
 use super::StepError;

@@ -7,10 +7,10 @@
 
 use std::time::Duration;
 
-use dkc_core::control::{ControlReply, ControlRequest, MetaView, NodeStatus};
-use dkc_core::ids::{NodeId, TabletId};
-use dkc_core::meta::{MemberChange, OperationId};
-use dkc_core::ring::{InRing, MemberAction};
+use dkc_base::ids::{NodeId, TabletId};
+use dkc_cluster::control::{ControlReply, ControlRequest, MetaView, NodeStatus};
+use dkc_cluster::meta::{MemberChange, OperationId};
+use dkc_cluster::ring::{InRing, MemberAction};
 use dkc_inventory::plan::ClusterAction;
 use dkc_inventory::ring_facts::RingFacts;
 

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use dkc_core::control::ControlRequest;
-use dkc_core::meta::{HOLDER_SPEAKS_MS, OperationId};
+use dkc_cluster::control::ControlRequest;
+use dkc_cluster::meta::{HOLDER_SPEAKS_MS, OperationId};
 use dkc_inventory::plan::{ClusterAction, HolderState};
 
 use super::cluster::ANSWER_LIMIT;

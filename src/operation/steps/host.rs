@@ -6,9 +6,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use dkc_core::config::layout;
-use dkc_core::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus};
-use dkc_core::ids::{HostAddress, NodeId, NodeUuid};
+use dkc_base::ids::{HostAddress, NodeId, NodeUuid};
+use dkc_cluster::config::layout;
+use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ServiceManager;
 use dkc_inventory::plan::{HostAction, Plan, Step};

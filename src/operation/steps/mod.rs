@@ -23,16 +23,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dkc_core::ids::HostAddress;
+pub use certificates::{STAGED_ANCHORS, STAGED_NODE};
+use dkc_base::ids::HostAddress;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{Action, Plan, Step};
 use futures::StreamExt;
-use parking_lot::Mutex;
-
-pub use certificates::{STAGED_ANCHORS, STAGED_NODE};
 pub use host::StepError;
-pub use service::log_anywhere as log;
-pub use service::stop as stop_service;
+use parking_lot::Mutex;
+pub use service::{log_anywhere as log, stop as stop_service};
 
 use super::journal::Journal;
 use crate::interrupt::Interrupt;
@@ -229,14 +227,16 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::world::NoAsker;
-    use dkc_core::ids::{MemberNo, NodeUuid};
+    use std::sync::Arc;
+
+    use dkc_base::ids::{MemberNo, NodeUuid};
     use dkc_inventory::generation::Generation;
     use dkc_inventory::model::{Host, NodeName};
     use dkc_inventory::observed::ServiceManager;
     use dkc_inventory::plan::{Danger, HostAction};
-    use std::sync::Arc;
+
+    use super::*;
+    use crate::world::NoAsker;
 
     #[derive(Default)]
     struct RecordedProgress(Mutex<Vec<String>>);

@@ -3,9 +3,9 @@
 //! *Invariant:* the step reads the same data from which the plan was made. It fails if a replica's log now
 //! ends at another position.
 
-use dkc_core::control::{ControlReply, ControlRequest, CutPart};
-use dkc_core::ids::{ClusterId, ClusterName, RingVersion};
-use dkc_core::salvage::SalvagePart;
+use dkc_base::ids::{ClusterId, ClusterName, RingVersion};
+use dkc_cluster::control::{ControlReply, ControlRequest, CutPart};
+use dkc_cluster::salvage::SalvagePart;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{ClusterAction, Endpoint, SalvageSource};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dkc_core::control::{ControlReply, ControlRequest};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Endpoint;
 

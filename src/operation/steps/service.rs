@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use dkc_core::config::layout;
+use dkc_cluster::config::layout;
 use dkc_inventory::observed::ServiceManager;
 
 use crate::world::digest::digest_of;

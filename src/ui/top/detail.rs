@@ -1,6 +1,6 @@
 //! Draws the full-screen details of one server, tablet or slave.
 
-use dkc_core::control::{Latency, NodeStatus, RoleStatus, ServerStatus, SlaveStatus};
+use dkc_cluster::control::{Latency, NodeStatus, RoleStatus, ServerStatus, SlaveStatus};
 use dkc_inventory::live::{Picture, ServerLine, SlaveLine, TabletLine};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout};
@@ -81,7 +81,7 @@ fn quantiles(of: &Latency) -> String {
 
 fn held(fields: &mut Fields, said: &ServerStatus, picture: &Picture) {
     fields.say("disk free", bytes(said.disk_free_bytes));
-    let sent = |transfer: &dkc_core::control::Transfer| {
+    let sent = |transfer: &dkc_cluster::control::Transfer| {
         let share = transfer.bytes_sent * 100 / transfer.bytes_total.max(1);
         format!(
             "tablet {} to node {}: {share} %, {}/s",

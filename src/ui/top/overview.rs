@@ -1,8 +1,8 @@
 //! Draws the overview of a cluster: its state, the ring, load graphs, running merges and splits, and one
 //! list.
 
-use dkc_core::ids::MemberNo;
-use dkc_core::ring::SLOTS;
+use dkc_base::ids::MemberNo;
+use dkc_cluster::ring::SLOTS;
 use dkc_inventory::live::{Event, Live, Picture, Rates, TabletLine};
 use dkc_inventory::status::State;
 use ratatui::Frame;
@@ -374,7 +374,7 @@ mod tests {
     #[test]
     fn the_tutorials_show_a_replica_on_its_way_as_it_is_drawn() {
         let tablet = |(id, learners): (u16, &[u32])| TabletLine {
-            tablet: dkc_core::ids::TabletId(id),
+            tablet: dkc_base::ids::TabletId(id),
             slots: (u32::from(id) * 5461, 5461),
             leader: Some(MemberNo(id.into())),
             voters: Vec::new(),

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_core::control::{Blob, ControlReply, ControlRequest, ExportedContent};
-use dkc_core::ids::Namespace;
-use dkc_core::kv::operation::stream::NAME_MAX_BYTES;
-use dkc_core::kv::{KEY_MAX_BYTES, VALUE_MAX_BYTES_DEFAULT};
-use dkc_core::ring::{SLOTS, slot_of};
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedContent};
+use dkc_cluster::ring::{SLOTS, slot_of};
+use dkc_kv::operation::stream::NAME_MAX_BYTES;
+use dkc_kv::{KEY_MAX_BYTES, VALUE_MAX_BYTES_DEFAULT};
 
 use super::client::{Answer, Client, Words, words};
 use crate::applications::{LIMIT, slaves};

@@ -1,6 +1,6 @@
 //! What a node remembers, at the prompt.
 
-use dkc_core::ring::slot_of;
+use dkc_cluster::ring::slot_of;
 use serde_json::Value;
 
 use crate::here::Here;

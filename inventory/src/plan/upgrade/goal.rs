@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use dkc_core::ids::{ClusterName, HostAddress};
-use dkc_core::versions::ProgramVersions;
+use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_cluster::versions::ProgramVersions;
 
 use super::UpgradeTo;
 use crate::observed::HostFacts;

@@ -1,9 +1,8 @@
 //! Collects the reasons to refuse an upgrade: an unhealthy cluster, or a program that cannot communicate with
 //! the running programs or read their data.
 
-use dkc_core::versions::ProgramVersions;
-
-use dkc_core::ids::{ClusterName, HostAddress};
+use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_cluster::versions::ProgramVersions;
 
 use super::{Turn, UpgradeRequest, UpgradeTo, of_node};
 use crate::model::{Inventory, NodeName, Server};

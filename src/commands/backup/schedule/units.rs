@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use dkc_core::ids::ClusterName;
+use dkc_base::ids::ClusterName;
 
 const BEGIN: &str = "dkc-backup-";
 const TIMER: &str = ".timer";

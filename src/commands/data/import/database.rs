@@ -7,21 +7,21 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dkc_core::ids::Namespace;
-use dkc_core::kv::codec::unpack;
-use dkc_core::kv::decimal::parse_float;
-use dkc_core::kv::operation::stream::StreamPage;
-use dkc_core::kv::operation::{
+use dkc_base::ids::Namespace;
+use dkc_cluster::ring::ALL_SLOTS;
+use dkc_kv::codec::unpack;
+use dkc_kv::decimal::parse_float;
+use dkc_kv::operation::stream::StreamPage;
+use dkc_kv::operation::{
     Act, AddHow, Content, End, FieldAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, Span, StreamAct,
     StringAct,
 };
-use dkc_core::kv::rdb::file::{FieldExpiries, Saved};
-use dkc_core::kv::{
+use dkc_kv::rdb::file::{FieldExpiries, Saved};
+use dkc_kv::{
     Expiry, Fault, Key, Operation, Operations, Read, Reply, Score, VALUE_MAX_BYTES_LIMIT, Value, Write,
 };
-use dkc_core::ring::ALL_SLOTS;
-use dkc_core::tablet::rows::write_changes;
-use dkc_core::tablet::{Batch, Item, Outcome, Tablet};
+use dkc_tablet::rows::write_changes;
+use dkc_tablet::{Batch, Item, Outcome, Tablet};
 
 /// The tag puts all keys into one slot, so that any keys can be used together.
 const NAMESPACE: &str = "{replay}";

@@ -6,7 +6,8 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read, Seek as _};
 use std::path::Path;
 
-use dkc_core::kv::rdb::file::{self, Purpose, SaveFile};
+use dkc_kv::rdb::file;
+use dkc_kv::rdb::file::{Purpose, SaveFile};
 
 use crate::error::{CommandError, codes};
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io::BufRead;
 
-use dkc_core::control::ExportedRecord;
-use dkc_core::ids::Namespace;
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::ExportedRecord;
 use serde::de::{Deserializer as _, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 

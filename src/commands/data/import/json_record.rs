@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::control::{Blob, ExportedContent, ExportedRecord};
-use dkc_core::kv::operation::stream::{StreamId, StreamPart};
+use dkc_cluster::control::{Blob, ExportedContent, ExportedRecord};
+use dkc_kv::operation::stream::{StreamId, StreamPart};
 use serde_json::Value;
 
 /// The earliest accepted expiry time (March 1973). A smaller number is probably in seconds, or a time to

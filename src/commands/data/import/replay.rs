@@ -13,9 +13,9 @@ use std::io::BufReader;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use dkc_core::kv::operation::{Act, GeoAct, HyperLogLogAct, KeyAct, SetAct, SortedSetAct, StringAct};
-use dkc_core::kv::rdb::file::{SaveFile, Saved};
-use dkc_core::kv::{Expiry, Operation};
+use dkc_kv::operation::{Act, GeoAct, HyperLogLogAct, KeyAct, SetAct, SortedSetAct, StringAct};
+use dkc_kv::rdb::file::{SaveFile, Saved};
+use dkc_kv::{Expiry, Operation};
 
 use super::aof::{Command, Commands};
 use super::database::Database;

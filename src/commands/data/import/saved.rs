@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
-use dkc_core::control::{Blob, ExportedContent, ExportedRecord};
-use dkc_core::kv::KEY_MAX_BYTES;
-use dkc_core::kv::operation::Content;
-use dkc_core::kv::operation::stream::{NAME_MAX_BYTES, StreamId, StreamPart};
-use dkc_core::kv::rdb::file::Saved;
+use dkc_cluster::control::{Blob, ExportedContent, ExportedRecord};
+use dkc_kv::KEY_MAX_BYTES;
+use dkc_kv::operation::Content;
+use dkc_kv::operation::stream::{NAME_MAX_BYTES, StreamId, StreamPart};
+use dkc_kv::rdb::file::Saved;
 
 use crate::commands::data::quoted;
 

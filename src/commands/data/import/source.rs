@@ -3,9 +3,9 @@
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 
-use dkc_core::control::ExportedRecord;
-use dkc_core::ids::Namespace;
-use dkc_core::kv::rdb::file::{Purpose, SaveFile};
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::ExportedRecord;
+use dkc_kv::rdb::file::{Purpose, SaveFile};
 
 use super::aof::Commands;
 use super::input::{Format, Input, invalid};

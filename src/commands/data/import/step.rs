@@ -4,10 +4,9 @@
 //! was met, and the replay can omit it.
 
 use bytes::Bytes;
-use dkc_core::kv::number::parse_exact;
-use dkc_core::kv::operation::{Act, Content, KeyAct};
-use dkc_core::kv::{Expiry, Operation, rdb};
-use dkc_core::resp;
+use dkc_kv::number::parse_exact;
+use dkc_kv::operation::{Act, Content, KeyAct};
+use dkc_kv::{Expiry, Operation, rdb};
 
 /// Maximum length of a command name that a message quotes.
 const NAME_MAX_BYTES: usize = 32;
@@ -144,7 +143,7 @@ fn number(word: &Bytes) -> Option<u64> {
 fn run(name: &str, arguments: &[&[Bytes]]) -> Option<Step> {
     let mut words = vec![Bytes::copy_from_slice(name.as_bytes())];
     words.extend(arguments.iter().copied().flatten().cloned());
-    resp::request(&words, 0).ok()?.operation().cloned().map(Step::Run)
+    dkc_resp::request(&words, 0).ok()?.operation().cloned().map(Step::Run)
 }
 
 /// Splits off `count` pairs.
