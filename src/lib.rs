@@ -52,7 +52,6 @@
 //! To add a verb, create its module in `commands` and add a variant to [`cli::Command`]. The compiler then
 //! requires you to decide in `dispatch` whether the verb is audited and whether it supports `--dry-run`.
 
-mod ancestors;
 pub mod archive;
 mod arguments;
 mod authority;
@@ -64,7 +63,7 @@ mod complete;
 mod dispatch;
 pub mod error;
 pub mod interrupt;
-mod meant;
+mod legacy_words;
 pub mod observe;
 pub mod operation;
 mod passphrase;
@@ -73,6 +72,7 @@ mod runner;
 mod saved_text;
 mod selector;
 pub mod session;
+mod shorthand;
 pub mod store;
 pub mod ui;
 mod web;
@@ -103,8 +103,8 @@ pub fn main() -> ExitCode {
         return status;
     }
     if let Some(rest) = daemon_arguments(&arguments) {
-        return match bench::elsewhere::asked(&rest) {
-            Some(load) => bench::elsewhere::main(load),
+        return match bench::subprocess::asked(&rest) {
+            Some(load) => bench::subprocess::main(load),
             None => dkcd::main_from(rest),
         };
     }
@@ -133,7 +133,7 @@ fn run(arguments: Vec<OsString>) -> Exit {
     let output = cli::asked_output(&words);
     let mut parsed = cli::parse_program(arguments);
     if parsed.is_err()
-        && let Some(meant) = meant::meant_after_options(&words, &names(&words))
+        && let Some(meant) = shorthand::meant_after_options(&words, &names(&words))
     {
         words = meant;
         parsed = cli::parse_program(program_arguments(&words));
@@ -157,11 +157,11 @@ fn program_arguments(words: &[String]) -> Vec<OsString> {
 }
 
 /// Returns the registered names in the inventory that these arguments select, for resolving shorthand.
-fn names(words: &[String]) -> meant::Names {
+fn names(words: &[String]) -> shorthand::Names {
     if let Some(dir) = cli::asked_inventory(words) {
         complete::use_directory(dir.into());
     }
-    complete::inventory().map(|inventory| meant::Names::of(&inventory)).unwrap_or_default()
+    complete::inventory().map(|inventory| shorthand::Names::of(&inventory)).unwrap_or_default()
 }
 
 fn start(program: CommandLine, line: String, ui: Ui, interrupt: Interrupt) -> Result<Exit, CommandError> {

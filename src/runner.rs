@@ -18,8 +18,8 @@ use crate::cli::Command;
 use crate::dispatch::{Effect, dispatch};
 use crate::error::{CommandError, Exit, codes};
 use crate::interrupt::Interrupt;
-use crate::meant::Names;
 use crate::session::Session;
+use crate::shorthand::Names;
 use crate::ui::{Format, Ui};
 use dkc_inventory::generation::Generation;
 
@@ -59,7 +59,7 @@ pub fn first_invalid<'w>(lines: impl Iterator<Item = &'w [String]>) -> Option<(u
     for (index, words) in lines.enumerate() {
         match grammar.try_get_matches_from_mut(words) {
             Ok(matches) if matches.subcommand_name() == Some("quit") => break,
-            Err(error) if error.use_stderr() && !crate::meant::may_mean_something(words) => {
+            Err(error) if error.use_stderr() && !crate::shorthand::may_mean_something(words) => {
                 return Some((index, usage_error(&error, words)));
             }
             _ => {}
@@ -71,7 +71,7 @@ pub fn first_invalid<'w>(lines: impl Iterator<Item = &'w [String]>) -> Option<(u
 /// Tries to rewrite a line that does not parse as shorthand. An interactive session shows the rewritten line.
 fn meant(session: &Session, words: &[String]) -> Option<Vec<String>> {
     let names = session.inventory().map(|inventory| Names::of(&inventory)).unwrap_or_default();
-    let meant = crate::meant::meant(words, &names)?;
+    let meant = crate::shorthand::meant(words, &names)?;
     if session.is_interactive {
         session.ui.say(&format!("= {}", redact::line(&meant)));
     }
@@ -179,7 +179,7 @@ pub fn report_parse(ui: &Ui, error: clap::Error, words: &[String], output: Optio
 
 /// Converts a clap error to the common error format, with a suggestion.
 fn usage_error(error: &clap::Error, words: &[String]) -> CommandError {
-    let instead = crate::ancestors::advice(words);
+    let instead = crate::legacy_words::advice(words);
     if error.kind() == ErrorKind::InvalidSubcommand
         && let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
     {

@@ -11,14 +11,14 @@ use crate::error::{CommandError, codes};
 
 /// The hosts and nodes that a list of selectors names. `nodes` does not include the nodes of a selected host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Selected {
+pub struct SelectorMatches {
     pub hosts: BTreeSet<HostAddress>,
     pub nodes: BTreeSet<NodeName>,
 }
 
-impl Selected {
-    pub fn parse(inventory: &Inventory, words: &[String]) -> Result<Selected, CommandError> {
-        let mut selected = Selected::default();
+impl SelectorMatches {
+    pub fn parse(inventory: &Inventory, words: &[String]) -> Result<SelectorMatches, CommandError> {
+        let mut selected = SelectorMatches::default();
         for word in words {
             selected.add(inventory, word)?;
         }

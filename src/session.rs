@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, ConfigName, Namespace};
-use dkc_inventory::edit::{EditError, Edited};
+use dkc_inventory::edit::{EditError, EditOutcome};
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{Detail, Plan, Screen, Target};
@@ -14,7 +14,7 @@ use dkc_inventory::plan::{Detail, Plan, Screen, Target};
 use crate::arguments::{ConfigTarget, NodeTarget, OfConfig, Settings};
 use crate::error::{CommandError, Exit, codes};
 use crate::interrupt::Interrupt;
-use crate::store::{Locked, Store};
+use crate::store::{InventoryGuard, Store};
 use crate::ui::{Answer, Format, Listing, Ui};
 use crate::world::World;
 
@@ -101,14 +101,14 @@ impl Session {
     }
 
     /// Locks the inventory for a change. Other operators can see who holds the lock.
-    pub fn lock(&self) -> Result<Locked, CommandError> {
+    pub fn lock(&self) -> Result<InventoryGuard, CommandError> {
         self.store.lock(&self.line)
     }
 
     /// Applies one edit to the inventory on this machine and reports the result.
     pub fn edit(
         &self,
-        edit: impl FnOnce(&Inventory) -> Result<Edited, EditError>,
+        edit: impl FnOnce(&Inventory) -> Result<EditOutcome, EditError>,
     ) -> Result<(), CommandError> {
         let locked = self.lock()?;
         let edited = edit(&locked.load()?)?;

@@ -4,10 +4,10 @@
 use dkc_base::ids::{ClusterName, NodeUuid};
 use serde::Serialize;
 
-use crate::certificate_end::days_left;
+use crate::certificate_expiry::days_left;
 use crate::enrolled::{UnknownSlave, unknown_slaves};
 use crate::model::{Inventory, NodeName};
-use crate::observed::{CertificateView, HostView, NodeView, Observed};
+use crate::observed::{CertificateView, HostView, NodeView, ObservedState};
 use crate::status::{JoinedSlave, joined_slaves};
 
 /// One certificate in the list. Optional fields are `None` if the certificate could not be read.
@@ -57,7 +57,7 @@ pub struct CertificateRow {
 /// 4. connected slaves that are neither registered nor enrolled with a token.
 pub fn rows(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
     authority: Option<&CertificateView>,
     now_s: i64,
@@ -111,7 +111,7 @@ fn joined_row(slave: JoinedSlave, cluster: &ClusterName, now_s: i64) -> Certific
     row
 }
 
-fn row(inventory: &Inventory, observed: &Observed, node: &NodeName, now_s: i64) -> CertificateRow {
+fn row(inventory: &Inventory, observed: &ObservedState, node: &NodeName, now_s: i64) -> CertificateRow {
     let mut row = empty(node.to_string(), if node.is_server() { "server" } else { "slave" });
     let host = inventory.host_of(node);
     row.host = host.as_ref().map(|host| host.to_string());

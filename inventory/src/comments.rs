@@ -13,9 +13,9 @@ struct Remarks {
 
 /// The path of a line in the YAML tree: the indentation and name of each enclosing field or list item.
 #[derive(Debug, Default)]
-struct Place(Vec<(usize, String)>);
+struct YamlPath(Vec<(usize, String)>);
 
-impl Place {
+impl YamlPath {
     /// Advances to `line`, whose comment must already be stripped, and returns its path as a map key.
     fn enter(&mut self, line: &str) -> String {
         let indent = line.len() - line.trim_start().len();
@@ -36,7 +36,7 @@ impl Place {
 /// is not copied.
 pub fn kept(old: &str, new: &str, head: &str) -> String {
     let mut remarks: BTreeMap<String, Remarks> = BTreeMap::new();
-    let (mut place, mut pending) = (Place::default(), Vec::new());
+    let (mut place, mut pending) = (YamlPath::default(), Vec::new());
     for line in old.lines().filter(|line| !line.trim().is_empty() && line.trim() != head.trim()) {
         let (text, comment) = split(line);
         if text.trim().is_empty() {
@@ -54,7 +54,7 @@ pub fn kept(old: &str, new: &str, head: &str) -> String {
         found.above.append(&mut pending);
         found.beside = comment.map(str::to_owned);
     }
-    let (mut place, mut out) = (Place::default(), String::with_capacity(new.len()));
+    let (mut place, mut out) = (YamlPath::default(), String::with_capacity(new.len()));
     for line in new.lines() {
         let found = if split(line).0.trim().is_empty() { None } else { remarks.remove(&place.enter(line)) };
         let indent = &line[..line.len() - line.trim_start().len()];

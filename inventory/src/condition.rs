@@ -5,9 +5,9 @@ use std::fmt;
 use dkc_cluster::control::{NodeStatus, RoleStatus};
 use serde::Serialize;
 
-use crate::certificate_end::certificate_words;
+use crate::certificate_expiry::certificate_words;
 use crate::model::{Inventory, NodeName};
-use crate::observed::{HostView, NodeView, Observed, RunState};
+use crate::observed::{HostView, NodeView, ObservedState, RunState};
 use crate::plan::CERTIFICATE_RENEW_DAYS;
 
 /// The state of a node or cluster. Variants are ordered by severity, so the maximum of several states is the
@@ -75,7 +75,7 @@ impl NodeCondition {
         NodeCondition { state, why, notice: None, said: None, restarts: 0 }
     }
 
-    pub(crate) fn of(inventory: &Inventory, observed: &Observed, node: &NodeName) -> NodeCondition {
+    pub(crate) fn of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> NodeCondition {
         let view = inventory.host_of(node).and_then(|host| observed.hosts.get(&host));
         match view {
             Some(HostView::Facts(facts)) => match facts.nodes.get(node) {

@@ -8,12 +8,12 @@ use dkc_cluster::control::RoleStatus;
 use serde::Serialize;
 
 use crate::model::{Inventory, NodeName};
-use crate::observed::{HostView, NodeView, Observed};
+use crate::observed::{HostView, NodeView, ObservedState};
 use crate::render;
 
 /// The action that brings a node to its wanted configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Way {
+pub enum ConfigAction {
     /// The node already has the wanted configuration.
     Nothing,
     /// Only the file must be written. The node is not running, or already uses the wanted values.
@@ -27,27 +27,27 @@ pub enum Way {
     NotInstalled,
 }
 
-impl Way {
+impl ConfigAction {
     /// Chooses the action from the node's configuration file and reported status. `view` must be up to date.
-    pub fn of(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Way {
-        let Some(wanted) = render::node_config(inventory, node) else { return Way::NotInstalled };
+    pub fn of(inventory: &Inventory, node: &NodeName, view: &NodeView) -> ConfigAction {
+        let Some(wanted) = render::node_config(inventory, node) else { return ConfigAction::NotInstalled };
         if view.identity.is_none() || !view.files.contains_key(layout::CONFIG) {
-            return Way::NotInstalled;
+            return ConfigAction::NotInstalled;
         }
         let is_written = render::is_written(&wanted, view);
         match (change_in_use(view, &wanted), view.is_running()) {
             (Some(change), true) => match (change.restart_needed.is_empty(), change.dynamic.is_empty()) {
-                (false, _) => Way::Restart(Some(change)),
-                (true, false) => Way::Reload(change),
-                (true, true) => Way::written(is_written),
+                (false, _) => ConfigAction::Restart(Some(change)),
+                (true, false) => ConfigAction::Reload(change),
+                (true, true) => ConfigAction::written(is_written),
             },
-            (None, true) if !is_written => Way::Restart(None),
-            _ => Way::written(is_written),
+            (None, true) if !is_written => ConfigAction::Restart(None),
+            _ => ConfigAction::written(is_written),
         }
     }
 
-    fn written(is_written: bool) -> Way {
-        if is_written { Way::Nothing } else { Way::Write }
+    fn written(is_written: bool) -> ConfigAction {
+        if is_written { ConfigAction::Nothing } else { ConfigAction::Write }
     }
 }
 
@@ -100,11 +100,11 @@ pub struct DiffRow {
 }
 
 /// Returns all differences on `nodes`, in the order given. A node that is up to date has no rows.
-pub fn rows(inventory: &Inventory, observed: &Observed, nodes: &[NodeName]) -> Vec<DiffRow> {
+pub fn rows(inventory: &Inventory, observed: &ObservedState, nodes: &[NodeName]) -> Vec<DiffRow> {
     nodes.iter().flat_map(|node| rows_of(inventory, observed, node)).collect()
 }
 
-fn rows_of(inventory: &Inventory, observed: &Observed, node: &NodeName) -> Vec<DiffRow> {
+fn rows_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> Vec<DiffRow> {
     let whole = |now: String, takes, is_silent| {
         vec![DiffRow {
             node: node.to_string(),
@@ -124,13 +124,15 @@ fn rows_of(inventory: &Inventory, observed: &Observed, node: &NodeName) -> Vec<D
         None => return whole("unknown: not queried".into(), "a host that answers", true),
     };
     let view = facts.node(node);
-    match Way::of(inventory, node, &view) {
-        Way::Nothing => Vec::new(),
-        Way::NotInstalled => whole("not installed".into(), "deploy", false),
-        Way::Restart(None) => whole("runs and does not report its configuration".into(), "restart", false),
-        Way::Reload(change) => changed(inventory, node, in_use(&view), &change),
-        Way::Restart(Some(change)) => changed(inventory, node, in_use(&view), &change),
-        Way::Write => {
+    match ConfigAction::of(inventory, node, &view) {
+        ConfigAction::Nothing => Vec::new(),
+        ConfigAction::NotInstalled => whole("not installed".into(), "deploy", false),
+        ConfigAction::Restart(None) => {
+            whole("runs and does not report its configuration".into(), "restart", false)
+        }
+        ConfigAction::Reload(change) => changed(inventory, node, in_use(&view), &change),
+        ConfigAction::Restart(Some(change)) => changed(inventory, node, in_use(&view), &change),
+        ConfigAction::Write => {
             let written = view.config_text.as_deref().and_then(|text| NodeConfig::parse(text, "").ok());
             let wanted = render::node_config(inventory, node);
             match (written, wanted) {
@@ -168,3 +170,7 @@ fn changed(
     let dynamic = change.dynamic.iter().map(|name| row(name, "reload"));
     dynamic.chain(change.restart_needed.iter().map(|name| row(name, "restart"))).collect()
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::ConfigAction as Way;

@@ -9,7 +9,7 @@ use dkc_cluster::meta::TokenView;
 use serde::Serialize;
 
 use crate::model::{Inventory, NodeName};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
 /// A slave that is connected with a valid certificate, but is neither in this inventory nor enrolled with a
@@ -41,7 +41,7 @@ impl UnknownSlave {
 /// Returns the cluster's unknown slaves that are not revoked, ordered by UUID.
 pub fn unknown_slaves(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
 ) -> Vec<UnknownSlave> {
     let Some(view) = tokens(inventory, observed, cluster) else { return Vec::new() };
@@ -64,14 +64,14 @@ pub fn unknown_slaves(
 }
 
 /// Merges the token reports of all servers that answered. Returns `None` if there is no report.
-pub fn tokens(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Option<TokensView> {
+pub fn tokens(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Option<TokensView> {
     views(inventory, observed, cluster).cloned().reduce(merged)
 }
 
 /// Returns the token report of each server that answered.
 pub(crate) fn views<'a>(
     inventory: &Inventory,
-    observed: &'a Observed,
+    observed: &'a ObservedState,
     cluster: &ClusterName,
 ) -> impl Iterator<Item = &'a TokensView> + use<'a> {
     inventory.servers_of(cluster).into_iter().filter_map(|node| observed.node(&node)?.tokens.as_deref())

@@ -49,25 +49,26 @@
 //! 6. [`troubles`] holds the rules that detect problems, each with advice for the operator.
 //!
 //! The tests in `inventory/tests/it` need no hosts. `symbolic.rs` there runs a plan against an
-//! [`observed::Observed`] value instead of real machines.
+//! [`observed::ObservedState`] value instead of real machines.
 
 #![warn(missing_docs)]
 
 pub mod autoscale;
-mod certificate_end;
+mod certificate_expiry;
 pub mod certificates;
 pub mod check;
 mod comments;
 mod condition;
 pub mod config_drift;
+pub mod cross_check;
 pub mod document;
 mod duration;
 pub mod edit;
 pub mod enrolled;
 pub mod generation;
-pub mod hearing;
 mod listeners;
 pub mod live;
+pub mod liveness;
 pub mod model;
 pub mod names;
 pub mod observed;
@@ -79,7 +80,6 @@ pub mod replicas;
 pub mod ring_facts;
 pub mod secrets;
 pub mod show;
-pub mod sides;
 pub mod status;
 pub mod system_user;
 pub mod troubles;
@@ -89,3 +89,7 @@ pub mod yaml;
 /// The longest list of hosts, servers or slaves that a terminal shows in full. For longer lists it shows the
 /// unusual entries and counts the rest.
 pub const LISTED_MAX: usize = 40;
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::{cross_check as sides, liveness as hearing};

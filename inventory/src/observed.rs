@@ -13,7 +13,7 @@ use crate::model::NodeName;
 
 /// The answers of all queried hosts. Any fact may be out of date when it is used, so plan steps check again.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Observed {
+pub struct ObservedState {
     /// The answer of each queried host. Hosts that were not queried have no entry.
     pub hosts: BTreeMap<HostAddress, HostView>,
 }
@@ -151,7 +151,7 @@ pub enum Obstacle {
     /// The login user cannot read the journal entries of its own services.
     JournalClosed,
     /// cron would not start the nodes after a reboot, for the given reason.
-    Cron(CronLack),
+    Cron(CronProblem),
     /// The node is running but has no crontab entry, because cron was unavailable when it was started.
     NotInCrontab(NodeName),
 }
@@ -167,7 +167,7 @@ pub enum Firewall {
 
 /// The reason why cron cannot start nodes after a reboot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum CronLack {
+pub enum CronProblem {
     /// The `crontab` program is not installed.
     Missing,
     /// The login user may not have a crontab.
@@ -369,7 +369,7 @@ impl HostView {
     }
 }
 
-impl Observed {
+impl ObservedState {
     /// Returns a host's facts, or `None` if the host did not answer or was not queried.
     pub fn facts(&self, host: &HostAddress) -> Option<&HostFacts> {
         self.hosts.get(host)?.facts()
@@ -459,3 +459,7 @@ impl NodeView {
         matches!(self.run, RunState::Running { .. })
     }
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::{CronProblem as CronLack, ObservedState as Observed};

@@ -31,7 +31,7 @@ impl std::fmt::Display for Origin {
 }
 
 /// A parameter with its effective value and the source of that value.
-pub struct Resolved {
+pub struct ResolvedParameter {
     /// The parameter's definition in the parameter table.
     pub parameter: &'static Parameter,
     /// The value that nodes receive.
@@ -62,7 +62,7 @@ impl Inventory {
     }
 
     /// Resolves every parameter for a cluster. The list is empty if the cluster is not registered.
-    pub fn resolved_of_cluster(&self, name: &ClusterName) -> Vec<Resolved> {
+    pub fn resolved_of_cluster(&self, name: &ClusterName) -> Vec<ResolvedParameter> {
         let Some(cluster) = self.clusters.get(name) else { return Vec::new() };
         let of_group = cluster.config.as_ref().and_then(|config| Some((config, self.configs.get(config)?)));
         let resolve = |parameter: &'static Parameter| {
@@ -75,7 +75,7 @@ impl Inventory {
     }
 
     /// Resolves every parameter for a configuration group. The list is empty if the group is not registered.
-    pub fn resolved_of_config(&self, name: &ConfigName) -> Vec<Resolved> {
+    pub fn resolved_of_config(&self, name: &ConfigName) -> Vec<ResolvedParameter> {
         let Some(set) = self.configs.get(name) else { return Vec::new() };
         resolved(|parameter| {
             from_group(parameter, name, set).unwrap_or_else(|| (parameter.default_value(), Origin::Default))
@@ -87,10 +87,14 @@ fn from_group(parameter: &Parameter, name: &ConfigName, set: &Overrides) -> Opti
     Some((set.get(parameter.name)?.clone(), Origin::Config(name.clone())))
 }
 
-fn resolved(resolve: impl Fn(&'static Parameter) -> (Setting, Origin)) -> Vec<Resolved> {
+fn resolved(resolve: impl Fn(&'static Parameter) -> (Setting, Origin)) -> Vec<ResolvedParameter> {
     let of = |parameter| {
         let (value, origin) = resolve(parameter);
-        Resolved { parameter, value, origin }
+        ResolvedParameter { parameter, value, origin }
     };
     PARAMETERS.iter().map(of).collect()
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::ResolvedParameter as Resolved;

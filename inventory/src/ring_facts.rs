@@ -7,14 +7,14 @@ use dkc_base::ids::{ClusterName, MemberNo, NodeId, TabletId};
 use dkc_cluster::control::{MetaView, NodeStatus, RoleStatus, ServerStatus};
 use dkc_cluster::meta::MoveState;
 use dkc_cluster::ring::{
-    Assignment, InRing, MemberAction, Node, PlaceNode, RingMap, members_after, placement_after,
+    Assignment, MemberAction, Node, PlaceNode, RingMap, ServiceState, members_after, placement_after,
 };
 use serde::Serialize;
 
 use crate::edit::plural;
-use crate::hearing::Hearing;
+use crate::liveness::ClusterLiveness;
 use crate::model::Inventory;
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 
 /// The combined answers of a cluster's reachable servers. The newest view of the ring wins.
 #[derive(Debug, Clone)]
@@ -26,14 +26,14 @@ pub struct RingFacts<'a> {
     /// The status of the server that supplied `view`, which also lists the voters of the meta group. If
     /// several servers have the newest view, a server that is in touch with its peers is preferred.
     pub speaker: &'a ServerStatus,
-    hearing: Hearing,
+    hearing: ClusterLiveness,
     /// The size of each tablet's largest replica, in bytes.
     bytes: BTreeMap<TabletId, u64>,
 }
 
 /// The predicted result and cost of a membership change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reshape {
+pub struct RebalanceEstimate {
     /// The placement after the change.
     pub target: Assignment,
     /// The number of members that hold replicas after the change.
@@ -78,7 +78,11 @@ pub struct MergeProgress {
 impl<'a> RingFacts<'a> {
     /// Combines the answers of a cluster's servers. Returns `None` if no server with a bootstrapped ring
     /// answered.
-    pub fn of(inventory: &Inventory, observed: &'a Observed, cluster: &ClusterName) -> Option<RingFacts<'a>> {
+    pub fn of(
+        inventory: &Inventory,
+        observed: &'a ObservedState,
+        cluster: &ClusterName,
+    ) -> Option<RingFacts<'a>> {
         let views = inventory.servers_of(cluster).into_iter().filter_map(|node| observed.node(&node));
         RingFacts::from_answers(
             views.filter_map(|view| Some((view.meta.as_deref(), view.status.as_deref()?))),
@@ -97,7 +101,7 @@ impl<'a> RingFacts<'a> {
         let answers: Vec<(Option<&MetaView>, &ServerStatus)> =
             answers.into_iter().filter_map(server).collect();
         let statuses: Vec<&ServerStatus> = answers.iter().map(|(_, server)| *server).collect();
-        let hearing = Hearing::of(&statuses);
+        let hearing = ClusterLiveness::of(&statuses);
         let rank = |(view, server): &(&MetaView, &ServerStatus)| {
             (view.ring.version, hearing.is_in_touch(server.node_id), !server.is_brief)
         };
@@ -120,26 +124,27 @@ impl<'a> RingFacts<'a> {
     /// Returns whether the member is SERVICE OUT with no pending action. Such a member holds no data that
     /// applications need.
     pub fn holds_nothing(&self, number: MemberNo) -> bool {
-        let is_idle = |node: &Node| node.in_ring == InRing::ServiceOut && node.action == MemberAction::None;
+        let is_idle =
+            |node: &Node| node.in_ring == ServiceState::ServiceOut && node.action == MemberAction::None;
         self.node(number).is_some_and(is_idle)
     }
 
-    /// See [`Hearing::is_up`].
+    /// See [`ClusterLiveness::is_up`].
     pub fn is_up(&self, node: NodeId) -> bool {
         self.hearing.is_up(node)
     }
 
-    /// See [`Hearing::silent_ms`].
+    /// See [`ClusterLiveness::silent_ms`].
     pub fn silent_ms(&self, node: NodeId) -> Option<u64> {
         self.hearing.silent_ms(node)
     }
 
-    /// See [`Hearing::unheard_ms`].
+    /// See [`ClusterLiveness::unheard_ms`].
     pub fn unheard_ms(&self, node: NodeId) -> Option<u64> {
         self.hearing.unheard_ms(node)
     }
 
-    /// See [`Hearing::takes_writes`].
+    /// See [`ClusterLiveness::takes_writes`].
     pub fn takes_writes(&self, node: NodeId) -> bool {
         self.hearing.takes_writes(node)
     }
@@ -147,7 +152,7 @@ impl<'a> RingFacts<'a> {
     /// Returns the number of SERVICE IN members that can accept writes, and the total number of SERVICE IN
     /// members.
     pub fn able(&self) -> (usize, usize) {
-        let in_service = self.view.ring.nodes.iter().filter(|node| node.in_ring == InRing::ServiceIn);
+        let in_service = self.view.ring.nodes.iter().filter(|node| node.in_ring == ServiceState::ServiceIn);
         let (able, hindered): (Vec<&Node>, Vec<&Node>) =
             in_service.partition(|node| self.takes_writes(node.node_id));
         (able.len(), able.len() + hindered.len())
@@ -161,7 +166,7 @@ impl<'a> RingFacts<'a> {
 
     /// Returns the SERVICE IN members that are down.
     pub fn down(&self) -> Vec<&'a Node> {
-        let is_down = |node: &&Node| node.in_ring == InRing::ServiceIn && !self.is_up(node.node_id);
+        let is_down = |node: &&Node| node.in_ring == ServiceState::ServiceIn && !self.is_up(node.node_id);
         self.view.ring.nodes.iter().filter(is_down).collect()
     }
 
@@ -190,7 +195,7 @@ impl<'a> RingFacts<'a> {
     /// Returns the number of replicas that each tablet should have: the configured number, capped at the
     /// number of SERVICE IN members.
     pub fn copies_wanted(&self) -> usize {
-        let in_service = self.view.ring.nodes.iter().filter(|node| node.in_ring == InRing::ServiceIn);
+        let in_service = self.view.ring.nodes.iter().filter(|node| node.in_ring == ServiceState::ServiceIn);
         (self.view.ring.replicas as usize).min(in_service.count())
     }
 
@@ -225,13 +230,13 @@ impl<'a> RingFacts<'a> {
         sizes: &BTreeMap<TabletId, u64>,
         come: &[PlaceNode],
         leave: &[NodeId],
-    ) -> Reshape {
+    ) -> RebalanceEstimate {
         let new: Vec<NodeId> = come.iter().map(|node| node.node_id).collect();
         let target = match &self.view.merge {
             Some(merge) => Assignment::clone(&merge.target),
             None => placement_after(ring, come, leave),
         };
-        let mut reshape = Reshape {
+        let mut reshape = RebalanceEstimate {
             tablets: 0,
             replicas: 0,
             bytes: 0,
@@ -324,3 +329,7 @@ pub fn leaderless(tablets: usize) -> String {
     let have = if tablets == 1 { "has" } else { "have" };
     format!("{tablets} {} {have} no leader", plural(tablets, "tablet"))
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::RebalanceEstimate as Reshape;

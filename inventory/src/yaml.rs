@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, SlaveId};
-use dkc_cluster::config::{Parameters, Retired};
+use dkc_cluster::config::{Parameters, RetiredParameter};
 
 use crate::comments;
 use crate::document::Document;
@@ -86,7 +86,7 @@ pub fn parse(text: &str, file_name: &str) -> Result<Inventory, YamlError> {
     // unreadable.
     let of_clusters = inventory.clusters.values_mut().map(|cluster| &mut cluster.parameters);
     for set in of_clusters.chain(inventory.configs.values_mut()) {
-        set.retain(|name, _| Retired::named(name).is_none());
+        set.retain(|name, _| RetiredParameter::named(name).is_none());
         Parameters::normalize(set);
     }
     match find_fault(&inventory) {

@@ -163,8 +163,8 @@ fn is_running(pid: &str) -> bool {
 }
 
 /// A guard that kills the command's process group when it is dropped.
-struct Group(Pid);
-impl Drop for Group {
+struct ProcessGroupGuard(Pid);
+impl Drop for ProcessGroupGuard {
     fn drop(&mut self) {
         // This usually fails, because the group is already empty.
         let _ = killpg(self.0, Signal::SIGKILL);
@@ -182,7 +182,7 @@ async fn run(directory: &Path, command: &str) -> Result<(), BeforeStartError> {
         .process_group(0)
         .spawn()
         .map_err(step("cannot run before_start_command"))?;
-    let _group = child.id().map(|pid| Group(Pid::from_raw(pid as i32)));
+    let _group = child.id().map(|pid| ProcessGroupGuard(Pid::from_raw(pid as i32)));
     let ended = timeout(COMMAND_MAX, child.wait()).await.map_err(|_| BeforeStartError::CommandTooLong)?;
     let status = ended.map_err(step("cannot wait for before_start_command"))?;
     if status.success() { Ok(()) } else { Err(BeforeStartError::CommandFailed(status)) }

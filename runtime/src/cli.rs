@@ -18,7 +18,7 @@ use dkc_node::config::ConfigError;
 #[cfg(not(feature = "simulation"))]
 use dkc_node::slave_error::SlaveError;
 use dkc_node::{config, control, logging, versions};
-use dkc_platform::background::{BackgroundError, Detached};
+use dkc_platform::background::{BackgroundError, DetachHandle};
 use dkc_platform::{background, confine, fatal, notify};
 use dkc_server::StartError;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -256,7 +256,7 @@ fn run_slave(arguments: SlaveArguments) -> Result<(), Failure> {
 }
 
 fn salvage(directory: &Path) -> Result<(), Failure> {
-    let detached = Detached::begin()?;
+    let detached = DetachHandle::begin()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime =
         runtime.map_err(|error| Failure { message: format!("cannot start threads: {error}"), status: 1 })?;

@@ -7,7 +7,7 @@
 //! line, for example to `pub use dkc_kv::NewName as OldName`. Do not add new items.
 
 pub mod background {
-    pub use dkc_platform::background::{BackgroundError, Detached, own_program, start, step};
+    pub use dkc_platform::background::{BackgroundError, DetachHandle as Detached, own_program, start, step};
 }
 
 pub mod certificates {
@@ -55,7 +55,7 @@ pub mod daemon {
     pub use dkc_node::directory_lock::{DirectoryLock, LockError};
     #[cfg(not(feature = "simulation"))]
     pub use dkc_server::check_formats;
-    pub use dkc_server::{Parts, Running, StartError};
+    pub use dkc_server::{Parts, RunningServer as Running, StartError};
 
     pub use crate::start::{initialise, run};
 
@@ -92,7 +92,9 @@ pub mod histogram {
 }
 
 pub mod log {
-    pub use dkc_log::{Done, GroupLog, GroupState, LogOptions, LogUsage, SharedLog, SyncTimes, SyncTook};
+    pub use dkc_log::{
+        Done, GroupLog, GroupState, LogOptions, LogUsage, SharedLog, SyncStats as SyncTook, SyncTimes,
+    };
     #[cfg(not(feature = "simulation"))]
     pub use dkc_log::{LogError, check_format};
     #[cfg(not(feature = "simulation"))]
@@ -113,25 +115,26 @@ pub mod names {
 
 pub mod net {
     pub use dkc_net::{
-        ALL_CONNECTED_MAX, Admit, Alpn, Client, ConnectedSlaves, Connection, Download, Eviction,
-        ExtensionLimits, FrameReader, HandshakePlace, Handshakes, Identity, IdentityError, Link, LinkState,
-        Listener, MemberSources, NetError, NodeRole, Peer, Peers, Reached, Receive, Sender, Target, Tls,
-        TlsError, TurnOfBulk, Unrequested, is_large, refusal_words, revocation,
+        ALL_CONNECTED_MAX, Admit, Alpn, BulkPermit as TurnOfBulk, Client, ConnectedSlaves, Connection,
+        Download, Eviction, ExtensionLimits, FrameReader, HandshakeSlot as HandshakePlace, Handshakes,
+        Identity, IdentityError, Link, LinkMeasurements as Reached, LinkState, Listener, MemberSources,
+        NetError, NodeRole, Peer, Peers, PushReceiver as Unrequested, Receive, Sender, Target, Tls, TlsError,
+        is_large, refusal_words, revocation,
     };
 
     pub mod client {
-        pub use dkc_net::client::{CONNECT_MAX, Client, PENDING_MAX, Receive, Unrequested};
+        pub use dkc_net::client::{CONNECT_MAX, Client, PENDING_MAX, PushReceiver as Unrequested, Receive};
     }
 
     pub mod connection {
         pub use dkc_net::connection::{
-            Connection, FrameReader, QUEUE_MAX_BYTES, QUEUE_SOFT_MAX_BYTES, Sender, TurnOfBulk,
+            BulkPermit as TurnOfBulk, Connection, FrameReader, QUEUE_MAX_BYTES, QUEUE_SOFT_MAX_BYTES, Sender,
         };
     }
 
     #[cfg(not(feature = "simulation"))]
     pub mod enrol {
-        pub use dkc_net::enrol::{EnrolError, Enrolled, enrol};
+        pub use dkc_net::enrol::{EnrolError, EnrolmentGrant as Enrolled, enrol};
     }
 
     pub mod identity {
@@ -147,7 +150,7 @@ pub mod net {
     }
 
     pub mod quality {
-        pub use dkc_net::quality::{Look, Packets, Quality, Reached};
+        pub use dkc_net::quality::{LinkMeasurements as Reached, Packets, Quality, QualitySampler as Look};
     }
 
     pub mod tls {
@@ -170,9 +173,9 @@ pub mod prometheus {
 
 pub mod raft {
     pub use dkc_raft::{
-        Circle, Group, GroupContext, GroupError, GroupProgress, Machine, Members, NotProposed, QueuedRead,
-        QueuedWrite, RepairError, ReplicaMessage, Respond, RingVersionSource, SkippedEntries, TabletBounds,
-        Transport, Tuning, patience,
+        Group, GroupContext, GroupError, GroupProgress, Machine, Members, PeerSet as Circle,
+        ProposeError as NotProposed, QueuedRead, QueuedWrite, RepairError, ReplicaMessage,
+        ReplySender as Respond, RingVersionSource, SkippedEntries, TabletBounds, Transport, Tuning, patience,
     };
 
     pub mod codec {
@@ -187,7 +190,9 @@ pub mod raft {
     }
 
     pub mod cut {
-        pub use dkc_raft::read::consistent_snapshot::{OpenCut, TabletCut};
+        pub use dkc_raft::read::consistent_snapshot::{
+            FrozenTablet as TabletCut, FrozenTabletReader as OpenCut,
+        };
     }
 
     pub mod group {
@@ -195,7 +200,7 @@ pub mod raft {
     }
 
     pub mod hibernate {
-        pub use dkc_raft::hibernate::{Hibernation, Keeper};
+        pub use dkc_raft::hibernate::{Hibernation, LeaderProcess as Keeper};
     }
 
     pub mod machine {
@@ -205,7 +210,7 @@ pub mod raft {
     }
 
     pub mod outbox {
-        pub use dkc_services::key_events::{Outbox, Waiting};
+        pub use dkc_services::key_events::{Outbox, PendingEvents as Waiting};
     }
 
     pub mod quotas {
@@ -217,15 +222,19 @@ pub mod raft {
     }
 
     pub mod receive {
-        pub use dkc_raft::inbound::messages::{Accepts, ReceiveError, answer, is_raft_message};
+        pub use dkc_raft::inbound::messages::{
+            AcceptPolicy as Accepts, ReceiveError, answer, is_raft_message,
+        };
     }
 
     pub mod respond {
-        pub use dkc_raft::respond::Respond;
+        pub use dkc_raft::respond::ReplySender as Respond;
     }
 
     pub mod salvage {
-        pub use dkc_raft::repair::salvage::{Found, SalvageError, replay_meta, replay_tablet};
+        pub use dkc_raft::repair::salvage::{
+            RecoveredTablet as Found, SalvageError, replay_meta, replay_tablet,
+        };
     }
 
     pub mod snapshot {
@@ -246,8 +255,8 @@ pub mod raft {
 
     pub mod types {
         pub use dkc_raft::types::{
-            Applied, Entry, LogId, Membership, Payload, Proposal, SnapshotMeta, StoredMembership, Types,
-            Vote, first_log_id, log_id,
+            ApplyOutcome as Applied, Entry, LogId, Membership, Payload, Proposal, SnapshotMeta,
+            StoredMembership, Types, Vote, first_log_id, log_id,
         };
     }
 
@@ -256,7 +265,7 @@ pub mod raft {
     }
 
     pub mod write_pause {
-        pub use dkc_raft::write::pause::{HOLD_MAX, Hold};
+        pub use dkc_raft::write::pause::{HOLD_MAX, WritePause as Hold};
     }
 }
 
@@ -275,7 +284,7 @@ pub mod simulation {
     };
 
     pub mod chance {
-        pub use dkc_platform::simulation::random::Chance;
+        pub use dkc_platform::simulation::random::SeededRng as Chance;
     }
 
     pub mod disk {
@@ -290,7 +299,7 @@ pub mod simulation {
     }
 
     pub mod observe {
-        pub use dkc_raft::observe::{Applied, applied, take_applied};
+        pub use dkc_raft::observe::{ObservedBatch as Applied, applied, take_applied};
     }
 
     pub mod process {
@@ -302,7 +311,9 @@ pub mod simulation {
     }
 
     pub mod task {
-        pub use dkc_platform::simulation::task::{OfProcess, of_this_node, spawn, spawn_blocking, spawn_in};
+        pub use dkc_platform::simulation::task::{
+            ProcessFuture as OfProcess, of_this_node, spawn, spawn_blocking, spawn_in,
+        };
     }
 }
 
@@ -317,8 +328,8 @@ pub mod storage {
     #[cfg(feature = "simulation")]
     pub use dkc_storage::has_position_of;
     pub use dkc_storage::{
-        Chunk, Install, NewTablet, ROW_MAX_BYTES, Reclaimed, SYSTEM_KIND, Storage, StorageError,
-        StorageOptions, TabletSnapshot, TabletStore, TimedRows, Usage, WhenLong,
+        Chunk, Install, LongWorkPolicy as WhenLong, NewTablet, ROW_MAX_BYTES, ReclaimOutcome as Reclaimed,
+        SYSTEM_KIND, Storage, StorageError, StorageOptions, TabletSnapshot, TabletStore, TimedRows, Usage,
     };
 
     pub mod catalog {

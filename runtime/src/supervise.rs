@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use dkc_cluster::config::layout;
 use dkc_node::directory_lock::{DirectoryLock, LockError};
-use dkc_platform::background::{BackgroundError, Detached, own_program};
+use dkc_platform::background::{BackgroundError, DetachHandle, own_program};
 use dkc_platform::{background, durable_file, fatal};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -75,7 +75,7 @@ pub fn start(directory: &Path) -> Result<(), SuperviseError> {
 /// Keeps the daemon running until a stop is requested. If [`start`] launched this process, it first moves to
 /// its own session.
 pub fn run(directory: &Path) -> Result<(), SuperviseError> {
-    let detached = Detached::begin()?;
+    let detached = DetachHandle::begin()?;
     let _lock = DirectoryLock::take(&directory.join(layout::PID_FILE))?;
     end_orphan(directory)?;
     let gave_up = directory.join(layout::GAVE_UP);
@@ -142,7 +142,7 @@ struct Supervisor<'a> {
 
 impl Supervisor<'_> {
     fn keep_running(&mut self, mut log: Log) -> Result<(), SuperviseError> {
-        let mut pauses = Pauses(PAUSE_MIN);
+        let mut pauses = RestartBackoff(PAUSE_MIN);
         loop {
             let began = Instant::now();
             let mut child = start_daemon(self.directory)?;
@@ -224,8 +224,8 @@ fn is_final(status: ExitStatus) -> bool {
 }
 
 /// The exponential backoff between restarts. It holds the next pause.
-struct Pauses(Duration);
-impl Pauses {
+struct RestartBackoff(Duration);
+impl RestartBackoff {
     fn after(&mut self, ran: Duration) -> Duration {
         let pause = if ran >= RAN_WELL { PAUSE_MIN } else { self.0 };
         self.0 = (pause * 2).min(PAUSE_MAX);
@@ -342,7 +342,7 @@ mod tests {
 
     #[test]
     fn pauses_grow_up_to_half_a_minute_and_begin_anew_after_a_good_start() {
-        let mut pauses = Pauses(PAUSE_MIN);
+        let mut pauses = RestartBackoff(PAUSE_MIN);
         let failed: Vec<u128> = (0..11).map(|_| pauses.after(Duration::ZERO).as_millis()).collect();
         assert_eq!(failed, [100, 200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 30_000, 30_000]);
         assert_eq!(pauses.after(RAN_WELL), PAUSE_MIN);

@@ -23,7 +23,7 @@ use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use sha2::{Digest as _, Sha256};
 
-use super::{ArchiveError, Counted, lines};
+use super::{ArchiveError, RecordCounts, lines};
 
 /// Minimum number of keys before a key's hash may end a block. For smaller blocks, the digests would cost
 /// more than they save.
@@ -89,7 +89,7 @@ impl BlocksKey {
 pub struct Block {
     /// The records as they appear in the chunk, one per line.
     pub text: String,
-    pub counted: Counted,
+    pub counted: RecordCounts,
     /// Whether the block has a part of a collection that spans several records. Such blocks are never reused,
     /// because the parts must be restored in order.
     pub is_part: bool,

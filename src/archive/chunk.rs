@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 
 use super::ArchiveError;
 use super::blocks::{Block, Blocks, Digest};
-use super::kept::{Kept, Runs};
 use super::lines::{self, LINE_MAX_BYTES, Lines};
-use super::pieces::{Compared, PieceRecorder, Pieces};
-use super::seal::{self, Identities, Opened, Sealed};
+use super::pieces::{PieceRecorder, Pieces, VerifyingReader};
+use super::reused_records::{ChunkReference, Runs};
+use super::seal::{self, EncryptingWriter, Identities, PlaintextReader};
 use super::store::{NewFile, Store};
 
 /// The default zstd level. It is faster than a disk and shrinks the data to about a third.
@@ -47,14 +47,14 @@ pub struct Chunk {
     pub sha256: String,
     /// Set if the file belongs to an earlier backup. It says which of the file's records this backup reuses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub kept: Option<Kept>,
+    pub kept: Option<ChunkReference>,
 }
 
 impl Chunk {
     /// Returns whether the file names follow dkc's pattern, so that they cannot point outside the backup's
     /// location.
     pub fn is_name_sound(&self) -> bool {
-        let is_kept_sound = |kept: &Kept| {
+        let is_kept_sound = |kept: &ChunkReference| {
             super::check_name(&kept.of).is_ok()
                 && kept.runs.as_ref().is_none_or(|runs| stem(&runs.file, &[KEPT_SUFFIX]).is_some())
         };
@@ -103,14 +103,14 @@ impl Total {
 
 /// A reader or writer that counts and hashes its bytes. The total is shared, so it stays accessible after a
 /// decoder has taken ownership of the stream.
-struct Sum<F> {
+struct HashingStream<F> {
     inner: F,
     total: Arc<Mutex<Total>>,
 }
 
-impl<F> Sum<F> {
-    fn new(inner: F) -> Sum<F> {
-        Sum { inner, total: Arc::default() }
+impl<F> HashingStream<F> {
+    fn new(inner: F) -> HashingStream<F> {
+        HashingStream { inner, total: Arc::default() }
     }
 
     fn took(&mut self, bytes: &[u8]) {
@@ -120,7 +120,7 @@ impl<F> Sum<F> {
     }
 }
 
-impl<F: Write> Write for Sum<F> {
+impl<F: Write> Write for HashingStream<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.inner.write(bytes)?;
         self.took(&bytes[..written]);
@@ -132,7 +132,7 @@ impl<F: Write> Write for Sum<F> {
     }
 }
 
-impl<F: Read> Read for Sum<F> {
+impl<F: Read> Read for HashingStream<F> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(into)?;
         self.took(&into[..read]);
@@ -142,7 +142,7 @@ impl<F: Read> Read for Sum<F> {
 
 pub struct ChunkWriter {
     path: PathBuf,
-    out: zstd::Encoder<'static, Sealed<Sum<Box<dyn NewFile>>>>,
+    out: zstd::Encoder<'static, EncryptingWriter<HashingStream<Box<dyn NewFile>>>>,
     chunk: Chunk,
     blocks: Blocks,
     /// Number of bytes written so far, before compression.
@@ -163,8 +163,8 @@ impl ChunkWriter {
         let name = stem_of(tablet, number) + suffix;
         let path = store.path(&name);
         let failed = || ArchiveError::file("create", &path);
-        let sum = Sum::new(store.create(&name)?);
-        let sealed = Sealed::to(recipients, sum).map_err(failed())?;
+        let sum = HashingStream::new(store.create(&name)?);
+        let sealed = EncryptingWriter::to(recipients, sum).map_err(failed())?;
         let out = zstd::Encoder::new(sealed, LEVEL).map_err(failed())?;
         let (namespace, file) = (namespace.clone(), name);
         let chunk = Chunk {
@@ -204,7 +204,7 @@ impl ChunkWriter {
     pub fn finish(mut self) -> Result<(Chunk, Blocks), ArchiveError> {
         self.lines(&lines::end_line(self.chunk.records))?;
         let failed = || ArchiveError::file("write", &self.path);
-        let sum = self.out.finish().and_then(Sealed::finish).map_err(failed())?;
+        let sum = self.out.finish().and_then(EncryptingWriter::finish).map_err(failed())?;
         let (bytes, sha256) = {
             let total = sum.total.lock();
             (total.bytes, total.digest())
@@ -218,7 +218,7 @@ impl ChunkWriter {
 /// records.
 pub fn check_sum(store: &dyn Store, chunk: &Chunk) -> Result<(), ArchiveError> {
     let (path, file) = file_of(store, chunk)?;
-    let mut sum = Sum::new(file);
+    let mut sum = HashingStream::new(file);
     io::copy(&mut sum, &mut io::sink()).map_err(ArchiveError::file("read", &path))?;
     is_as_said(chunk, &sum.total.lock()).map_err(|why| ArchiveError::Damaged { path, why })
 }
@@ -245,7 +245,7 @@ pub struct ChunkReader<'c> {
     path: PathBuf,
     chunk: &'c Chunk,
     cluster: &'c ClusterName,
-    from: BufReader<zstd::Decoder<'static, BufReader<Opened>>>,
+    from: BufReader<zstd::Decoder<'static, BufReader<PlaintextReader>>>,
     total: Arc<Mutex<Total>>,
     lines: Lines,
     number: u64,
@@ -266,9 +266,9 @@ impl<'c> ChunkReader<'c> {
     ) -> Result<Self, ArchiveError> {
         let (path, mut file) = file_of(store, chunk)?;
         if let Some(pieces) = pieces {
-            file = Box::new(Compared::new(file, pieces));
+            file = Box::new(VerifyingReader::new(file, pieces));
         }
-        let sum = Sum::new(file);
+        let sum = HashingStream::new(file);
         let total = sum.total.clone();
         let opened = seal::open(sum, identities)
             .map_err(|error| ArchiveError::Damaged { path: path.clone(), why: error.to_string() })?;
@@ -349,11 +349,11 @@ mod tests {
     use dkc_cluster::control::{Blob, ExportedContent};
     use dkc_kv::Recache;
 
-    use super::super::Place;
+    use super::super::BackupLocation;
     use super::*;
 
     fn store(directory: &Path) -> Box<dyn Store> {
-        Place::Directory(directory.into()).open().unwrap()
+        BackupLocation::Directory(directory.into()).open().unwrap()
     }
 
     fn record(number: u64) -> ExportedRecord {

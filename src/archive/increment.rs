@@ -9,18 +9,18 @@ use dkc_base::ids::TabletId;
 
 use super::blocks::Digest;
 use super::chunk::{Chunk, kept_file};
-use super::kept::{Kept, Runs};
+use super::reused_records::{ChunkReference, Runs};
 use super::store::Store;
-use super::{ArchiveError, Backup, Counted};
+use super::{ArchiveError, Backup, RecordCounts};
 
 /// The parent's chunks of one tablet, and the blocks in them that are still unchanged.
 pub struct Reuse {
-    chunks: Vec<Reused>,
+    chunks: Vec<ReusedChunk>,
     /// For each reusable block, the index of its chunk and of its first record.
     known: HashMap<Digest, (usize, u32)>,
 }
 
-struct Reused {
+struct ReusedChunk {
     /// The chunk's entry in the parent's manifest.
     chunk: Chunk,
     /// The name of the backup that holds the chunk's file.
@@ -28,7 +28,7 @@ struct Reused {
     /// Total number of records in the file.
     records: u64,
     ranges: Vec<(u32, u32)>,
-    counted: Counted,
+    counted: RecordCounts,
 }
 
 impl Reuse {
@@ -50,19 +50,19 @@ impl Reuse {
             let number = reuse.chunks.len();
             let known = blocks.known().filter(|(_, first, count)| has(*first, *count));
             reuse.known.extend(known.map(|(digest, first, _)| (digest, (number, first as u32))));
-            reuse.chunks.push(Reused {
+            reuse.chunks.push(ReusedChunk {
                 chunk: chunk.clone(),
                 of: chunk.kept.as_ref().map_or_else(|| parent.manifest.name.clone(), |kept| kept.of.clone()),
                 records,
                 ranges: Vec::new(),
-                counted: Counted::default(),
+                counted: RecordCounts::default(),
             });
         }
         Ok(reuse)
     }
 
     /// Returns whether the parent has a block with this digest, and marks it as reused if so.
-    pub fn take(&mut self, digest: &Digest, block: Counted) -> bool {
+    pub fn take(&mut self, digest: &Digest, block: RecordCounts) -> bool {
         // A digest matches at most once, because two equal blocks would contain the same keys.
         let Some((number, first)) = self.known.remove(digest) else { return false };
         let reused = &mut self.chunks[number];
@@ -75,14 +75,14 @@ impl Reuse {
     /// unused file number of this tablet.
     pub fn finish(self, store: &dyn Store, number: usize) -> Result<Vec<Chunk>, ArchiveError> {
         let kept = self.chunks.into_iter().filter(|reused| !reused.ranges.is_empty());
-        let chunk = |(reused, number): (Reused, usize)| {
-            let Counted { records, keys, expiring, .. } = reused.counted;
+        let chunk = |(reused, number): (ReusedChunk, usize)| {
+            let RecordCounts { records, keys, expiring, .. } = reused.counted;
             let runs = if records == reused.records {
                 None
             } else {
                 Some(Runs::of(reused.ranges).write(store, kept_file(reused.chunk.tablet, number))?)
             };
-            let kept = Some(Kept { of: reused.of, runs });
+            let kept = Some(ChunkReference { of: reused.of, runs });
             Ok(Chunk { records, keys, expiring, kept, ..reused.chunk })
         };
         kept.zip(number..).map(chunk).collect()

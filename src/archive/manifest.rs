@@ -205,7 +205,7 @@ mod tests {
     fn a_manifest_reads_back_as_written_and_a_changed_one_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(MANIFEST);
-        let store = super::super::Place::Directory(directory.path().into()).open().unwrap();
+        let store = super::super::BackupLocation::Directory(directory.path().into()).open().unwrap();
         assert!(matches!(Manifest::read(&*store), Err(ArchiveError::NoBackup { .. })));
         let written = manifest();
         written.write(&*store).unwrap();

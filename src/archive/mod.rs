@@ -9,18 +9,18 @@
 
 mod blocks;
 mod chunk;
+mod finished;
 mod increment;
-mod kept;
 pub mod lines;
 mod manifest;
 mod pieces;
 pub mod retention;
+mod reused_records;
 pub mod seal;
 mod selection;
 pub mod store;
 mod tablet;
 mod unfinished;
-mod whole;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,13 +28,13 @@ use std::path::{Path, PathBuf};
 pub use blocks::BlocksKey;
 pub use chunk::Chunk;
 use chunk::ChunkWriter;
+pub use finished::Backup;
 pub use manifest::Manifest;
 pub use pieces::Pieces;
-pub use selection::{Counted, Selection};
-pub use store::Place;
-pub use tablet::{Form, TabletWriter};
-pub use unfinished::{Progress, Unfinished, is_taken, list_unfinished, remove_unfinished};
-pub use whole::Backup;
+pub use selection::{RecordCounts, Selection};
+pub use store::BackupLocation;
+pub use tablet::{ChunkOptions, TabletWriter};
+pub use unfinished::{BackupProgress, UnfinishedBackup, is_taken, list_unfinished, remove_unfinished};
 
 /// File name of a backup's manifest.
 const MANIFEST: &str = "manifest.json";
@@ -92,17 +92,17 @@ pub fn check_name(name: &str) -> Result<String, String> {
 }
 
 /// A backup's name, and its manifest or the error from reading it.
-pub type Found = (String, Result<Manifest, ArchiveError>);
+pub type BackupEntry = (String, Result<Manifest, ArchiveError>);
 
 /// Lists the backups in a location by name, including unreadable ones. A missing directory has no backups.
-pub fn list(place: &Place) -> Result<Vec<Found>, ArchiveError> {
+pub fn list(place: &BackupLocation) -> Result<Vec<BackupEntry>, ArchiveError> {
     let store = place.open()?;
     let mut found = Vec::new();
     for name in store::folders(&*store)?.into_iter().filter(|name| check_name(name).is_ok()) {
         match Manifest::read_in(&*store, &format!("{name}/")) {
             Err(ArchiveError::NoBackup { .. }) => {}
             // An I/O error from a remote location means that the location itself has failed.
-            Err(error @ ArchiveError::File { .. }) if !matches!(place, Place::Directory(_)) => {
+            Err(error @ ArchiveError::File { .. }) if !matches!(place, BackupLocation::Directory(_)) => {
                 return Err(error);
             }
             read => found.push((name, read)),
@@ -112,7 +112,7 @@ pub fn list(place: &Place) -> Result<Vec<Found>, ArchiveError> {
 }
 
 /// Returns the backups in `place` that depend on the backup `name`, including unfinished ones.
-pub fn dependants(place: &Place, name: &str) -> Result<Vec<String>, ArchiveError> {
+pub fn dependants(place: &BackupLocation, name: &str) -> Result<Vec<String>, ArchiveError> {
     let whole = list(place)?.into_iter().filter_map(|(other, read)| Some((other, read.ok()?)));
     let begun = list_unfinished(place)?.into_iter();
     let is_begun_on = |manifest: &Manifest| manifest.parent.as_deref() == Some(name);
@@ -124,19 +124,28 @@ pub fn dependants(place: &Place, name: &str) -> Result<Vec<String>, ArchiveError
 
 /// Removes a finished backup. The manifest goes first, so an interrupted removal does not leave a damaged
 /// backup.
-pub fn remove(place: &Place) -> Result<(), ArchiveError> {
+pub fn remove(place: &BackupLocation) -> Result<(), ArchiveError> {
     let store = place.open()?;
     store.remove(MANIFEST)?;
     match place {
-        Place::Directory(path) => fs::remove_dir_all(path).map_err(ArchiveError::file("remove", path)),
+        BackupLocation::Directory(path) => {
+            fs::remove_dir_all(path).map_err(ArchiveError::file("remove", path))
+        }
         // Keep files that do not belong to the backup.
-        Place::Bucket { .. } | Place::Host { .. } => store
+        BackupLocation::Bucket { .. } | BackupLocation::Host { .. } => store
             .names()?
             .iter()
             .filter(|name| unfinished::is_ours(name))
             .try_for_each(|name| store.remove(name)),
     }
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::{
+    BackupEntry as Found, BackupLocation as Place, BackupProgress as Progress, ChunkOptions as Form,
+    RecordCounts as Counted, UnfinishedBackup as Unfinished,
+};
 
 #[cfg(test)]
 mod tests {

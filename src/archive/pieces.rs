@@ -59,7 +59,7 @@ impl PieceRecorder {
 }
 
 /// A reader for the second read. It fails at the first piece that differs from its recorded digest.
-pub struct Compared<F> {
+pub struct VerifyingReader<F> {
     inner: F,
     wanted: std::vec::IntoIter<[u8; 32]>,
     hash: Sha256,
@@ -68,10 +68,10 @@ pub struct Compared<F> {
     given: usize,
 }
 
-impl<F: Read> Compared<F> {
-    pub fn new(inner: F, wanted: Pieces) -> Compared<F> {
+impl<F: Read> VerifyingReader<F> {
+    pub fn new(inner: F, wanted: Pieces) -> VerifyingReader<F> {
         let (wanted, piece) = (wanted.0.into_iter(), Vec::new());
-        Compared { inner, wanted, hash: Sha256::new(), piece, given: 0 }
+        VerifyingReader { inner, wanted, hash: Sha256::new(), piece, given: 0 }
     }
 
     /// Reads the next piece, and fails if it has changed.
@@ -94,7 +94,7 @@ impl<F: Read> Compared<F> {
     }
 }
 
-impl<F: Read> Read for Compared<F> {
+impl<F: Read> Read for VerifyingReader<F> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if self.given == self.piece.len() {
             self.next_piece()?;
@@ -119,7 +119,7 @@ mod tests {
     /// Returns the number of bytes that could be read, and whether the read succeeded.
     fn read(bytes: &[u8], wanted: &Pieces) -> (usize, bool) {
         let (mut given, mut into) = (0, vec![0; 70_000]);
-        let mut compared = Compared::new(bytes, wanted.clone());
+        let mut compared = VerifyingReader::new(bytes, wanted.clone());
         loop {
             match compared.read(&mut into) {
                 Ok(0) => return (given, true),

@@ -124,60 +124,67 @@ pub fn make_identity(path: &Path) -> Result<String, ArchiveError> {
 }
 
 /// A writer that either encrypts its input or passes it through.
-pub enum Sealed<W: Write> {
+pub enum EncryptingWriter<W: Write> {
     Plain(W),
     Age(age::stream::StreamWriter<W>),
 }
 
-impl<W: Write> Sealed<W> {
+impl<W: Write> EncryptingWriter<W> {
     /// Wraps `out` to encrypt to these recipients. With an empty list, nothing is encrypted.
-    pub fn to(recipients: &[String], out: W) -> io::Result<Sealed<W>> {
+    pub fn to(recipients: &[String], out: W) -> io::Result<EncryptingWriter<W>> {
         if recipients.is_empty() {
-            return Ok(Sealed::Plain(out));
+            return Ok(EncryptingWriter::Plain(out));
         }
         let parsed = recipients.iter().map(|word| word.parse::<Recipient>().map_err(io::Error::other));
         let parsed: Vec<Recipient> = parsed.collect::<Result<_, _>>()?;
         let each = parsed.iter().map(|recipient| recipient as &dyn age::Recipient);
         let encryptor = Encryptor::with_recipients(each).map_err(io::Error::other)?;
-        Ok(Sealed::Age(encryptor.wrap_output(out)?))
+        Ok(EncryptingWriter::Age(encryptor.wrap_output(out)?))
     }
 
     pub fn finish(self) -> io::Result<W> {
         match self {
-            Sealed::Plain(out) => Ok(out),
-            Sealed::Age(out) => out.finish(),
+            EncryptingWriter::Plain(out) => Ok(out),
+            EncryptingWriter::Age(out) => out.finish(),
         }
     }
 }
 
-impl<W: Write> Write for Sealed<W> {
+impl<W: Write> Write for EncryptingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
-            Sealed::Plain(out) => out.write(bytes),
-            Sealed::Age(out) => out.write(bytes),
+            EncryptingWriter::Plain(out) => out.write(bytes),
+            EncryptingWriter::Age(out) => out.write(bytes),
         }
     }
 
     fn flush(&mut self) -> io::Result<()> {
         match self {
-            Sealed::Plain(out) => out.flush(),
-            Sealed::Age(out) => out.flush(),
+            EncryptingWriter::Plain(out) => out.flush(),
+            EncryptingWriter::Age(out) => out.flush(),
         }
     }
 }
 
 /// A reader of an encrypted or a plain chunk.
-pub type Opened = Box<dyn Read + Send>;
+pub type PlaintextReader = Box<dyn Read + Send>;
 
 /// Opens a chunk, decrypting it if identities are given. Returns `None` if none of them matches.
-pub fn open(from: impl Read + Send + 'static, identities: Option<&Identities>) -> io::Result<Option<Opened>> {
+pub fn open(
+    from: impl Read + Send + 'static,
+    identities: Option<&Identities>,
+) -> io::Result<Option<PlaintextReader>> {
     let Some(identities) = identities else { return Ok(Some(Box::new(from))) };
     match identities.open(BufReader::new(from)) {
-        Ok(reader) => Ok(reader.map(|reader| Box::new(reader) as Opened)),
+        Ok(reader) => Ok(reader.map(|reader| Box::new(reader) as PlaintextReader)),
         Err(DecryptError::Io(error)) => Err(error),
         Err(error) => Err(io::Error::other(error.to_string())),
     }
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::{EncryptingWriter as Sealed, PlaintextReader as Opened};
 
 #[cfg(test)]
 mod tests {
@@ -189,7 +196,7 @@ mod tests {
     fn who_is_named_reads_and_nobody_else_and_no_changed_byte_passes() {
         let (one, other) = (Identity::generate(), Identity::generate());
         let recipients = [one.to_public().to_string()];
-        let mut out = Sealed::to(&recipients, Vec::new()).unwrap();
+        let mut out = EncryptingWriter::to(&recipients, Vec::new()).unwrap();
         out.write_all(b"what nobody else may read").unwrap();
         let sealed = out.finish().unwrap();
         assert!(!sealed.windows(6).any(|part| part == b"nobody"));

@@ -31,7 +31,7 @@ impl Selection<'_> {
 
 /// Statistics about a set of records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Counted {
+pub struct RecordCounts {
     /// Number of records, which is one per line. A large collection takes several.
     pub records: u64,
     pub keys: u64,
@@ -40,7 +40,7 @@ pub struct Counted {
     pub largest_value_bytes: usize,
 }
 
-impl Counted {
+impl RecordCounts {
     pub fn take(&mut self, record: &ExportedRecord) {
         self.records += 1;
         self.largest_value_bytes = self.largest_value_bytes.max(record.content.largest_value_bytes());
@@ -51,8 +51,8 @@ impl Counted {
     }
 }
 
-impl AddAssign for Counted {
-    fn add_assign(&mut self, more: Counted) {
+impl AddAssign for RecordCounts {
+    fn add_assign(&mut self, more: RecordCounts) {
         self.records += more.records;
         self.keys += more.keys;
         self.largest_value_bytes = self.largest_value_bytes.max(more.largest_value_bytes);
@@ -73,7 +73,7 @@ mod tests {
             let text = || Blob::Text("x".into());
             let content =
                 ExportedContent::ExpiringHash(times.iter().map(|at| (text(), text(), *at)).collect());
-            let (mut counted, recache) = (Counted::default(), Recache::default());
+            let (mut counted, recache) = (RecordCounts::default(), Recache::default());
             let key = text();
             counted.take(&ExportedRecord {
                 key,

@@ -1,7 +1,7 @@
 //! Writes the records of one tablet into chunks as they arrive.
 
 use dkc_base::ids::{ClusterName, Namespace, TabletId};
-use dkc_cluster::control::CutPage;
+use dkc_cluster::control::SnapshotPage;
 
 use super::blocks::{Block, BlocksKey, NEVER};
 use super::increment::Reuse;
@@ -13,7 +13,7 @@ const CHUNK_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The options for writing the records of a backup.
 #[derive(Clone, Copy)]
-pub struct Form<'f> {
+pub struct ChunkOptions<'f> {
     pub cluster: &'f ClusterName,
     /// The public keys to encrypt to. If the list is empty, nothing is encrypted.
     pub recipients: &'f [String],
@@ -26,7 +26,7 @@ pub struct Form<'f> {
 pub struct TabletWriter<'a> {
     store: &'a dyn Store,
     tablet: TabletId,
-    form: Form<'a>,
+    form: ChunkOptions<'a>,
     reuse: Option<Reuse>,
     namespace: Namespace,
     block: Block,
@@ -35,14 +35,18 @@ pub struct TabletWriter<'a> {
 }
 
 impl<'a> TabletWriter<'a> {
-    pub fn begin(store: &'a dyn Store, tablet: TabletId, form: Form<'a>) -> Result<Self, ArchiveError> {
+    pub fn begin(
+        store: &'a dyn Store,
+        tablet: TabletId,
+        form: ChunkOptions<'a>,
+    ) -> Result<Self, ArchiveError> {
         let reuse = form.parent.map(|parent| Reuse::of(parent, tablet)).transpose()?;
         let namespace = Namespace::default();
         let (block, writer, chunks) = (Block::default(), None, Vec::new());
         Ok(TabletWriter { store, tablet, form, reuse, namespace, block, writer, chunks })
     }
 
-    pub fn take(&mut self, page: &CutPage) -> Result<(), ArchiveError> {
+    pub fn take(&mut self, page: &SnapshotPage) -> Result<(), ArchiveError> {
         for record in &page.records {
             if self.namespace != page.namespace || self.block.is_full(record) {
                 self.end_block()?;
@@ -70,7 +74,7 @@ impl<'a> TabletWriter<'a> {
         let writer = match &mut self.writer {
             Some(writer) => writer,
             None => {
-                let Form { cluster, recipients, .. } = self.form;
+                let ChunkOptions { cluster, recipients, .. } = self.form;
                 let number = self.chunks.len();
                 let new = ChunkWriter::create(
                     self.store,

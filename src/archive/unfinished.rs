@@ -12,22 +12,22 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use dkc_base::ids::TabletId;
-use dkc_cluster::control::CutPart;
+use dkc_cluster::control::SnapshotPart;
 use dkc_platform::durable_file;
 use serde::{Deserialize, Serialize};
 
 use super::store::{self, Store};
-use super::{ArchiveError, DIRECTORY_MODE, MANIFEST, Manifest, PART, Place};
+use super::{ArchiveError, BackupLocation, DIRECTORY_MODE, MANIFEST, Manifest, PART};
 
 const PROGRESS: &str = "progress.json";
 /// Maximum size of `progress.json`. It contains a manifest, so it has the same limit.
 const PROGRESS_MAX_BYTES: u64 = 256 * 1024 * 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
+pub struct BackupProgress {
     /// The id of the consistent snapshot that the servers keep for this backup.
     pub cut: u64,
-    pub parts: Vec<CutPart>,
+    pub parts: Vec<SnapshotPart>,
     /// The tablets whose chunks have all been written.
     pub done: Vec<TabletId>,
     /// The manifest so far, with the chunks of the tablets in `done`.
@@ -41,38 +41,40 @@ pub fn is_ours(name: &str) -> bool {
 }
 
 /// A backup that is being written.
-pub struct Unfinished {
+pub struct UnfinishedBackup {
     /// The location of the finished backup.
-    whole: Place,
-    part: Place,
+    whole: BackupLocation,
+    part: BackupLocation,
     /// The opened `part`, where the files are written.
     store: Box<dyn Store>,
 }
 
 /// Returns whether the backup's name is already in use.
-pub fn is_taken(whole: &Place) -> Result<bool, ArchiveError> {
+pub fn is_taken(whole: &BackupLocation) -> Result<bool, ArchiveError> {
     match whole {
-        Place::Directory(path) => Ok(path.symlink_metadata().is_ok()),
-        Place::Bucket { .. } | Place::Host { .. } => match Manifest::read(&*whole.open()?) {
-            Err(ArchiveError::NoBackup { .. }) => Ok(false),
-            Err(error @ (ArchiveError::File { .. } | ArchiveError::NoAccess { .. })) => Err(error),
-            _ => Ok(true),
-        },
+        BackupLocation::Directory(path) => Ok(path.symlink_metadata().is_ok()),
+        BackupLocation::Bucket { .. } | BackupLocation::Host { .. } => {
+            match Manifest::read(&*whole.open()?) {
+                Err(ArchiveError::NoBackup { .. }) => Ok(false),
+                Err(error @ (ArchiveError::File { .. } | ArchiveError::NoAccess { .. })) => Err(error),
+                _ => Ok(true),
+            }
+        }
     }
 }
 
 /// Lists the unfinished backups in a location, each with its manifest so far.
-pub fn list_unfinished(place: &Place) -> Result<Vec<(String, Manifest)>, ArchiveError> {
+pub fn list_unfinished(place: &BackupLocation) -> Result<Vec<(String, Manifest)>, ArchiveError> {
     let store = place.open()?;
     let mut found = Vec::new();
     for folder in store::folders(&*store)? {
         let name = match place {
-            Place::Directory(_) => folder.strip_suffix(PART),
-            Place::Bucket { .. } | Place::Host { .. } => Some(folder.as_str()),
+            BackupLocation::Directory(_) => folder.strip_suffix(PART),
+            BackupLocation::Bucket { .. } | BackupLocation::Host { .. } => Some(folder.as_str()),
         };
         let Some(name) = name.filter(|name| super::check_name(name).is_ok()) else { continue };
         let is_whole = || Ok(store.read(&format!("{folder}/{MANIFEST}"))?.is_some());
-        if !matches!(place, Place::Directory(_)) && is_whole()? {
+        if !matches!(place, BackupLocation::Directory(_)) && is_whole()? {
             continue;
         }
         if let Some(progress) = read_progress(&*store, &format!("{folder}/"))? {
@@ -83,29 +85,29 @@ pub fn list_unfinished(place: &Place) -> Result<Vec<(String, Manifest)>, Archive
 }
 
 /// Removes an unfinished backup. Files that do not belong to a backup are kept.
-pub fn remove_unfinished(whole: &Place) -> Result<(), ArchiveError> {
+pub fn remove_unfinished(whole: &BackupLocation) -> Result<(), ArchiveError> {
     let part = part_of(whole);
     let store = part.open()?;
     store.names()?.iter().filter(|name| is_ours(name)).try_for_each(|name| store.remove(name))?;
     match &part {
-        Place::Directory(path) => fs::remove_dir(path).map_err(ArchiveError::file("remove", path)),
-        Place::Bucket { .. } | Place::Host { .. } => Ok(()),
+        BackupLocation::Directory(path) => fs::remove_dir(path).map_err(ArchiveError::file("remove", path)),
+        BackupLocation::Bucket { .. } | BackupLocation::Host { .. } => Ok(()),
     }
 }
 
-fn part_of(whole: &Place) -> Place {
+fn part_of(whole: &BackupLocation) -> BackupLocation {
     match whole {
-        Place::Directory(path) => {
+        BackupLocation::Directory(path) => {
             let mut part = path.as_os_str().to_owned();
             part.push(PART);
-            Place::Directory(part.into())
+            BackupLocation::Directory(part.into())
         }
-        Place::Bucket { .. } | Place::Host { .. } => whole.clone(),
+        BackupLocation::Bucket { .. } | BackupLocation::Host { .. } => whole.clone(),
     }
 }
 
 /// Reads `progress.json` in a folder. An invalid file is treated as missing.
-fn read_progress(store: &dyn Store, folder: &str) -> Result<Option<Progress>, ArchiveError> {
+fn read_progress(store: &dyn Store, folder: &str) -> Result<Option<BackupProgress>, ArchiveError> {
     let bytes = match store::read_small(store, &format!("{folder}{PROGRESS}"), PROGRESS_MAX_BYTES) {
         Err(ArchiveError::Damaged { .. }) => None,
         read => read?,
@@ -113,9 +115,9 @@ fn read_progress(store: &dyn Store, folder: &str) -> Result<Option<Progress>, Ar
     Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
 }
 
-impl Unfinished {
+impl UnfinishedBackup {
     /// Starts or resumes a backup. Returns `None` if this operation has already finished it.
-    pub fn open(whole: &Place, operation: &str) -> Result<Option<Unfinished>, ArchiveError> {
+    pub fn open(whole: &BackupLocation, operation: &str) -> Result<Option<UnfinishedBackup>, ArchiveError> {
         if is_taken(whole)? {
             return match Manifest::read(&*whole.open()?) {
                 Ok(manifest) if manifest.operation == operation => Ok(None),
@@ -123,7 +125,7 @@ impl Unfinished {
             };
         }
         let part = part_of(whole);
-        let unfinished = Unfinished { whole: whole.clone(), store: part.open()?, part };
+        let unfinished = UnfinishedBackup { whole: whole.clone(), store: part.open()?, part };
         if unfinished.progress()?.is_none_or(|progress| progress.manifest.operation != operation) {
             unfinished.begin_again()?;
         }
@@ -135,12 +137,12 @@ impl Unfinished {
     }
 
     /// Reads the saved progress. An invalid file is treated as missing.
-    pub fn progress(&self) -> Result<Option<Progress>, ArchiveError> {
+    pub fn progress(&self) -> Result<Option<BackupProgress>, ArchiveError> {
         read_progress(self.store(), "")
     }
 
     /// Saves the progress, after making the chunks that it names durable.
-    pub fn save(&self, progress: &Progress) -> Result<(), ArchiveError> {
+    pub fn save(&self, progress: &BackupProgress) -> Result<(), ArchiveError> {
         if progress.manifest.chunks.is_empty() {
             // The first save happens before any chunk is written.
             self.make_directory()?
@@ -153,7 +155,7 @@ impl Unfinished {
     /// Creates the directory with access for this user only. An existing empty directory is replaced, because
     /// another user may have created it and would keep access to it.
     fn make_directory(&self) -> Result<(), ArchiveError> {
-        let Place::Directory(path) = &self.part else { return Ok(()) };
+        let BackupLocation::Directory(path) = &self.part else { return Ok(()) };
         if self.progress()?.is_some() {
             return Ok(());
         }
@@ -186,7 +188,7 @@ impl Unfinished {
         self.store.remove(PROGRESS)?;
         self.store.sync()?;
         match (&self.part, &self.whole) {
-            (Place::Directory(part), Place::Directory(whole)) => rename(part, whole),
+            (BackupLocation::Directory(part), BackupLocation::Directory(whole)) => rename(part, whole),
             _ => Ok(()),
         }
     }
@@ -207,7 +209,7 @@ mod tests {
 
     use super::*;
 
-    fn progress(operation: &str) -> Progress {
+    fn progress(operation: &str) -> BackupProgress {
         let manifest = Manifest {
             format: 1,
             name: "n".into(),
@@ -225,14 +227,14 @@ mod tests {
             parameters: None,
             chunks: Vec::new(),
         };
-        Progress { cut: 7, parts: Vec::new(), done: vec![TabletId(2)], manifest }
+        BackupProgress { cut: 7, parts: Vec::new(), done: vec![TabletId(2)], manifest }
     }
 
     #[test]
     fn an_operation_goes_on_with_its_own_work_and_touches_nothing_else() {
         let directory = tempfile::tempdir().unwrap();
-        let whole = Place::Directory(directory.path().join("n"));
-        let open = |operation: &str| Unfinished::open(&whole, operation);
+        let whole = BackupLocation::Directory(directory.path().join("n"));
+        let open = |operation: &str| UnfinishedBackup::open(&whole, operation);
         let unfinished = open("op-00000001").unwrap().unwrap();
         unfinished.save(&progress("op-00000001")).unwrap();
         assert_eq!(open("op-00000001").unwrap().unwrap().progress().unwrap(), Some(progress("op-00000001")));
@@ -245,14 +247,15 @@ mod tests {
         let part = directory.path().join("m.part");
         fs::create_dir(&part).unwrap();
         fs::write(part.join("thesis.txt"), "years of work").unwrap();
-        let place = Place::Directory(directory.path().into());
+        let place = BackupLocation::Directory(directory.path().into());
         assert_eq!(list_unfinished(&place).unwrap(), []);
-        let begun = Unfinished::open(&place.join("k"), "op-00000001").unwrap().unwrap();
+        let begun = UnfinishedBackup::open(&place.join("k"), "op-00000001").unwrap().unwrap();
         begun.save(&progress("op-00000001")).unwrap();
         assert_eq!(list_unfinished(&place).unwrap(), [("k".to_owned(), progress("op-00000001").manifest)]);
         remove_unfinished(&place.join("k")).unwrap();
         assert!(!directory.path().join("k.part").exists());
-        let refused = Unfinished::open(&Place::Directory(directory.path().join("m")), "op-00000001");
+        let refused =
+            UnfinishedBackup::open(&BackupLocation::Directory(directory.path().join("m")), "op-00000001");
         assert!(matches!(refused, Err(ArchiveError::Exists { .. })));
         assert!(part.join("thesis.txt").exists());
     }
@@ -264,8 +267,8 @@ mod tests {
         let part = directory.path().join("n.part");
         fs::create_dir(&part).unwrap();
         fs::set_permissions(&part, fs::Permissions::from_mode(0o777)).unwrap();
-        let whole = Place::Directory(directory.path().join("n"));
-        let unfinished = Unfinished::open(&whole, "op-00000001").unwrap().unwrap();
+        let whole = BackupLocation::Directory(directory.path().join("n"));
+        let unfinished = UnfinishedBackup::open(&whole, "op-00000001").unwrap().unwrap();
         unfinished.save(&progress("op-00000001")).unwrap();
         assert_eq!(fs::metadata(&part).unwrap().permissions().mode() & 0o777, DIRECTORY_MODE);
         unfinished.save(&progress("op-00000001")).unwrap();
@@ -274,8 +277,8 @@ mod tests {
         let elsewhere = directory.path().join("elsewhere");
         fs::create_dir(&elsewhere).unwrap();
         std::os::unix::fs::symlink(&elsewhere, directory.path().join("m.part")).unwrap();
-        let whole = Place::Directory(directory.path().join("m"));
-        let unfinished = Unfinished::open(&whole, "op-00000001").unwrap().unwrap();
+        let whole = BackupLocation::Directory(directory.path().join("m"));
+        let unfinished = UnfinishedBackup::open(&whole, "op-00000001").unwrap().unwrap();
         assert!(matches!(unfinished.save(&progress("op-00000001")), Err(ArchiveError::File { .. })));
         assert_eq!(fs::read_dir(&elsewhere).unwrap().count(), 0);
     }

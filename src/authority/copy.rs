@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 
 use super::rotation::{self, Rotation};
 use super::{Authority, AuthorityError, CERTIFICATE, KEY, NAME, make_directory, read, write};
-use crate::archive::seal::{Identities, Sealed};
+use crate::archive::seal::{EncryptingWriter, Identities};
 
 const CLUSTER: &str = "cluster: ";
 const KEY_BEGINS: &str = "-----BEGIN PRIVATE KEY-----";
@@ -86,7 +86,7 @@ impl AuthorityCopy {
             Zeroizing::new(format!("{CLUSTER}{}\n{}{}", self.cluster, self.certificate_pem, &*self.key_pem));
         match readers {
             Readers::Recipients(recipients) => {
-                let mut out = Sealed::to(recipients, Vec::new())?;
+                let mut out = EncryptingWriter::to(recipients, Vec::new())?;
                 out.write_all(text.as_bytes())?;
                 out.finish()
             }

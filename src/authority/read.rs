@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use dkc_cluster::certificate;
-use dkc_cluster::certificate::Holder;
+use dkc_cluster::certificate::CertificateRole;
 use dkc_inventory::observed::CertificateView;
 use dkc_net::identity::{addresses, uris};
 use sha2::{Digest, Sha256};
@@ -15,21 +15,21 @@ use x509_parser::prelude::X509Certificate;
 use super::AuthorityError;
 
 /// The relevant fields of an authority's own certificate.
-pub(super) struct Found {
+pub(super) struct AuthorityFields {
     pub name: String,
     pub key_id: String,
     pub until_s: i64,
     pub is_delegating: bool,
 }
 
-pub(super) fn authority(path: &Path, pem: &str) -> Result<Found, AuthorityError> {
+pub(super) fn authority(path: &Path, pem: &str) -> Result<AuthorityFields, AuthorityError> {
     let unreadable = |reason: String| AuthorityError::Unreadable { path: path.to_owned(), reason };
     let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).map_err(|e| unreadable(e.to_string()))?;
     let certificate = pem.parse_x509().map_err(|e| unreadable(e.to_string()))?;
     let name = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
     let constraints = certificate.basic_constraints().ok().flatten();
     let depth = constraints.and_then(|constraints| constraints.value.path_len_constraint);
-    Ok(Found {
+    Ok(AuthorityFields {
         name: name.map(str::to_owned).ok_or_else(|| unreadable("it has no name".into()))?,
         key_id: own_key_id(&certificate),
         until_s: certificate.validity().not_after.timestamp(),
@@ -56,7 +56,7 @@ pub fn view(chain_pem: &str) -> Option<CertificateView> {
     let (leaf, top) = (first.parse_x509().ok()?, last.parse_x509().ok()?);
     let issuer =
         uris(&top).filter_map(certificate::holder_of_uri).find_map(|(_, holder, node)| match holder {
-            Holder::Issuer => Some(node),
+            CertificateRole::Issuer => Some(node),
             _ => None,
         });
     let namespaces = certificate::namespaces_of_uris(uris(&leaf)).ok()?;

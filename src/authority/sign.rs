@@ -2,7 +2,7 @@
 
 use dkc_base::ids::{ClusterId, HostAddress, Namespace, NodeUuid};
 use dkc_cluster::certificate;
-use dkc_cluster::certificate::{Holder, ISSUER_DAYS, LEAF_DAYS, Validity};
+use dkc_cluster::certificate::{CertificateRole, ISSUER_DAYS, LEAF_DAYS, Validity};
 use dkc_net::certificates::params::{add_uris, leaf_params, params};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
@@ -35,16 +35,16 @@ pub struct Subject {
 }
 
 impl Subject {
-    fn uri(&self, holder: Holder) -> String {
+    fn uri(&self, holder: CertificateRole) -> String {
         certificate::holder_uri(self.cluster_id, holder, self.node)
     }
 
     fn uris(&self) -> Vec<String> {
         if self.is_server {
-            vec![self.uri(Holder::Server)]
+            vec![self.uri(CertificateRole::Server)]
         } else {
             let access = certificate::access_uri(NodeUuid(Uuid::new_v4()));
-            let identity = vec![self.uri(Holder::Slave), access];
+            let identity = vec![self.uri(CertificateRole::Slave), access];
             [identity, certificate::namespace_uris(&self.namespaces)].concat()
         }
     }
@@ -53,7 +53,8 @@ impl Subject {
 impl Authority {
     /// Creates keys and certificates for the subject.
     pub fn issue(&self, subject: &Subject) -> Result<NodeFiles, AuthorityError> {
-        let wrong = |source| AuthorityError::Certificate { what: subject.uri(Holder::Server), source };
+        let wrong =
+            |source| AuthorityError::Certificate { what: subject.uri(CertificateRole::Server), source };
         let issuer_pem = if subject.is_server && self.is_delegating {
             Some(self.issuer(subject).map_err(wrong)?)
         } else {
@@ -74,7 +75,7 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         params.distinguished_name.push(DnType::CommonName, format!("dkc issuer {}", subject.node));
-        add_uris(&mut params, &[subject.uri(Holder::Issuer)])?;
+        add_uris(&mut params, &[subject.uri(CertificateRole::Issuer)])?;
         params.use_authority_key_identifier_extension = true;
         self.signed(params)
     }

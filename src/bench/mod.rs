@@ -3,9 +3,9 @@
 //! Redis.
 
 mod cleanup;
-pub mod elsewhere;
 mod histogram;
 mod protocol;
+pub mod subprocess;
 mod workload;
 
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use cleanup::WrittenKeys;
-pub use elsewhere::Ran;
 pub use histogram::Histogram;
 pub use protocol::Protocol;
-use protocol::{Seen, next_answer, write_get, write_set};
+use protocol::{ReplyStatus, next_answer, write_get, write_set};
+pub use subprocess::LoadResult;
 use workload::{Generator, Values};
 
 /// Maximum number of connections in one run.
@@ -86,12 +86,12 @@ struct Tally {
 
 /// Tracks the time of the latest reply to any client and the longest gap between replies, in microseconds.
 #[derive(Default)]
-struct Silence {
+struct ReplyGaps {
     last_us: AtomicU64,
     longest_us: AtomicU64,
 }
 
-impl Silence {
+impl ReplyGaps {
     fn answered(&self, now_us: u64) {
         let before = self.last_us.fetch_max(now_us, Ordering::Relaxed);
         self.longest_us.fetch_max(now_us.saturating_sub(before), Ordering::Relaxed);
@@ -99,14 +99,14 @@ impl Silence {
 }
 
 /// Runs the load and returns its figures, with the first error if there were any.
-pub async fn run(load: &Load) -> std::io::Result<Ran> {
+pub async fn run(load: &Load) -> std::io::Result<LoadResult> {
     // Connect once first, so that a wrong address fails at once instead of producing a run full of errors.
     TcpStream::connect(&load.target).await?;
     let written = Arc::new(WrittenKeys::below(if load.removes { load.keys } else { 0 }));
     let values = if load.has_random_values { Values::random } else { Values::repeated };
     let values = Arc::new(values(load.value_bytes));
     let begun = Instant::now();
-    let silence = Arc::new(Silence::default());
+    let silence = Arc::new(ReplyGaps::default());
     let clients: Vec<_> = (0..load.clients)
         .map(|n| {
             let keys = Keys::new(load, n, written.clone(), values.clone());
@@ -141,10 +141,10 @@ pub async fn run(load: &Load) -> std::io::Result<Ran> {
         max_us: sum.latencies.max_us(),
         longest_silence_ms: silence.longest_us.load(Ordering::Relaxed) / 1000,
     };
-    Ok(Ran { figures, first_error: sum.first_error })
+    Ok(LoadResult { figures, first_error: sum.first_error })
 }
 
-async fn client(load: Load, mut keys: Keys, begun: Instant, silence: Arc<Silence>) -> Tally {
+async fn client(load: Load, mut keys: Keys, begun: Instant, silence: Arc<ReplyGaps>) -> Tally {
     let mut tally = Tally::default();
 
     while keys.are_left(begun) {
@@ -162,7 +162,7 @@ async fn connection(
     begun: Instant,
     keys: &mut Keys,
     tally: &mut Tally,
-    silence: &Silence,
+    silence: &ReplyGaps,
 ) -> std::io::Result<()> {
     let mut stream = TcpStream::connect(&load.target).await?;
     stream.set_nodelay(true)?;
@@ -259,12 +259,12 @@ fn take_answers(load: &Load, input: &mut Vec<u8>, open: &mut u32, tally: &mut Ta
     while let Some(answer) = next_answer(load.protocol, &input[used..]) {
         let asked = if answer.is_read { u64::from(load.keys_per_read) } else { 1 };
         match answer.seen {
-            Seen::Error => {
+            ReplyStatus::Error => {
                 tally.errors += 1;
                 let text = String::from_utf8_lossy(&input[used..used + answer.length]).trim().to_owned();
                 tally.first_error.get_or_insert(text);
             }
-            Seen::Answered => {
+            ReplyStatus::Answered => {
                 tally.misses += if answer.is_read { asked.saturating_sub(answer.values) } else { 0 };
                 answered += asked;
             }

@@ -17,7 +17,7 @@ pub enum Protocol {
 
 /// Whether a reply reports success or an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Seen {
+pub enum ReplyStatus {
     Answered,
     Error,
 }
@@ -25,7 +25,7 @@ pub enum Seen {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplyKind {
     pub length: usize,
-    pub seen: Seen,
+    pub seen: ReplyStatus,
     /// Whether this is the reply to a read. If so, `values` counts the hits, and the other keys were misses.
     pub is_read: bool,
     pub values: u64,
@@ -96,9 +96,9 @@ fn next_of_memcache(bytes: &[u8]) -> Option<ReplyKind> {
             continue;
         }
         let (seen, is_read) = match first {
-            b"END" => (Seen::Answered, true),
-            b"STORED" => (Seen::Answered, false),
-            _ => (Seen::Error, false),
+            b"END" => (ReplyStatus::Answered, true),
+            b"STORED" => (ReplyStatus::Answered, false),
+            _ => (ReplyStatus::Error, false),
         };
         return Some(ReplyKind { length, seen, is_read, values });
     }
@@ -108,10 +108,10 @@ fn next_of_redis(bytes: &[u8]) -> Option<ReplyKind> {
     let length = line(bytes)?;
     let first = &bytes[..length - 2];
     match first.first()? {
-        b'+' => Some(ReplyKind { length, seen: Seen::Answered, is_read: false, values: 0 }),
+        b'+' => Some(ReplyKind { length, seen: ReplyStatus::Answered, is_read: false, values: 0 }),
         b'$' => {
             let (length, values) = bulk(bytes)?;
-            Some(ReplyKind { length, seen: Seen::Answered, is_read: true, values })
+            Some(ReplyKind { length, seen: ReplyStatus::Answered, is_read: true, values })
         }
         b'*' => {
             let (mut length, mut values) = (length, 0);
@@ -120,9 +120,9 @@ fn next_of_redis(bytes: &[u8]) -> Option<ReplyKind> {
                 length += bytes;
                 values += value;
             }
-            Some(ReplyKind { length, seen: Seen::Answered, is_read: true, values })
+            Some(ReplyKind { length, seen: ReplyStatus::Answered, is_read: true, values })
         }
-        _ => Some(ReplyKind { length, seen: Seen::Error, is_read: false, values: 0 }),
+        _ => Some(ReplyKind { length, seen: ReplyStatus::Error, is_read: false, values: 0 }),
     }
 }
 
@@ -136,7 +136,7 @@ fn next_of_durable(bytes: &[u8]) -> Option<ReplyKind> {
     for _ in 0..if is_synced { 3 } else { 1 } {
         reply.length += line(&bytes[reply.length..])?;
     }
-    Some(ReplyKind { seen: if is_synced { reply.seen } else { Seen::Error }, ..reply })
+    Some(ReplyKind { seen: if is_synced { reply.seen } else { ReplyStatus::Error }, ..reply })
 }
 
 /// Parses a RESP bulk string. Returns its length including framing, and 1 for a value or 0 for nil.
@@ -169,8 +169,8 @@ mod tests {
     fn a_durable_write_is_answered_with_its_second_reply() {
         let seen = |bytes: &[u8]| next_of_durable(bytes).map(|reply| (reply.length, reply.seen));
         assert_eq!(seen(b"+OK\r\n*2\r\n:1\r\n"), None);
-        assert_eq!(seen(b"+OK\r\n*2\r\n:1\r\n:2\r\n+"), Some((17, Seen::Answered)));
-        assert_eq!(seen(b"+OK\r\n-ERR\r\n"), Some((11, Seen::Error)));
+        assert_eq!(seen(b"+OK\r\n*2\r\n:1\r\n:2\r\n+"), Some((17, ReplyStatus::Answered)));
+        assert_eq!(seen(b"+OK\r\n-ERR\r\n"), Some((11, ReplyStatus::Error)));
     }
 
     #[test]
@@ -178,7 +178,7 @@ mod tests {
         // Length, whether it is an error, and the values of a read.
         let check = |protocol, bytes: &str, want: Option<(usize, bool, Option<u64>)>| {
             let found = next_answer(protocol, bytes.as_bytes()).map(|found| {
-                (found.length, found.seen == Seen::Error, found.is_read.then_some(found.values))
+                (found.length, found.seen == ReplyStatus::Error, found.is_read.then_some(found.values))
             });
             assert_eq!(found, want, "{bytes:?}");
         };

@@ -7,10 +7,10 @@ use dkc_base::ids::{HostAddress, NodeUuid, SlaveId};
 use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_inventory::edit::{self, AdoptSlave};
 use dkc_inventory::model::{Inventory, NodeName, Slave, this_machine};
-use dkc_inventory::observed::{HostView, NodeView, Observed};
+use dkc_inventory::observed::{HostView, NodeView, ObservedState};
 use dkc_inventory::plan::Target;
 
-use super::joined;
+use super::joined_slave;
 use super::token::tokens_of;
 use crate::arguments::OfCluster;
 use crate::error::{CommandError, codes};
@@ -57,7 +57,9 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let node_uuid = identity(&asked, &observed, &node)?;
     if let Some(facts) = observed.facts(&place).filter(|facts| !facts.node(&node).exists) {
         let there = observe::open(&session.world, &asked, &place).await.map_err(operation::world_error)?;
-        if let Some(joined::Process { dir, .. }) = joined::process(&there, &node, node_uuid).await? {
+        if let Some(joined_slave::Process { dir, .. }) =
+            joined_slave::process(&there, &node, node_uuid).await?
+        {
             return Err(refused(format!("slave {id} runs in {dir}, which is not below {}", facts.root))
                 .next(format!("stop slave --id {id}, then adopt it with --dir {dir}")));
         }
@@ -70,7 +72,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
                 return Ok(());
             }
             session.confirm("Apply?")?;
-            joined::move_to_root(&there, &node, node_uuid, &dir, &facts.root).await?;
+            joined_slave::move_to_root(&there, &node, node_uuid, &dir, &facts.root).await?;
             observed = observe::observe(&session.world, &asked, &scope).await;
         }
     }
@@ -102,7 +104,11 @@ fn refused(what: String) -> CommandError {
 }
 
 /// Returns the UUID that the cluster enrolled under the slave's id.
-fn identity(inventory: &Inventory, observed: &Observed, node: &NodeName) -> Result<NodeUuid, CommandError> {
+fn identity(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    node: &NodeName,
+) -> Result<NodeUuid, CommandError> {
     let (cluster, NodeName::Slave(_, id)) = (node.cluster(), node) else {
         return Err(CommandError::bug("a server is not adopted"));
     };
@@ -115,7 +121,7 @@ fn identity(inventory: &Inventory, observed: &Observed, node: &NodeName) -> Resu
 }
 
 fn view_of<'a>(
-    observed: &'a Observed,
+    observed: &'a ObservedState,
     place: &HostAddress,
     node: &NodeName,
 ) -> Result<&'a NodeView, CommandError> {

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress, NodeAddress};
-use dkc_inventory::autoscale::{self, Decision, Look, Rules, Scaler};
+use dkc_inventory::autoscale::{self, Decision, Rules, Scaler, UsageSample};
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::observed::Observed;
+use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan, Target};
 use serde::Serialize;
 
@@ -20,8 +20,8 @@ use super::change_members::{self, MemberChanges};
 use crate::arguments::{OfCluster, parse_duration};
 use crate::error::{CommandError, Exit, codes};
 use crate::observe::Scope;
-use crate::operation::{self, Recorded};
-use crate::selector::Selected;
+use crate::operation::{self, JournalContent};
+use crate::selector::SelectorMatches;
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
@@ -95,7 +95,7 @@ pub struct Args {
 
 /// The machine-readable result of one check.
 #[derive(Serialize)]
-struct Shown {
+struct DecisionOutput {
     cluster: String,
     servers: usize,
     spares: Vec<String>,
@@ -109,11 +109,18 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let inventory = session.inventory()?;
     let target = Target::Servers { cluster: name.clone(), numbers: Vec::new() };
     target.nodes(&inventory).map_err(operation::refused("autoscale"))?;
-    Selected::parse(&inventory, &args.spares)?;
+    SelectorMatches::parse(&inventory, &args.spares)?;
     check_consent(session)?;
     let cut_off = if session.settings.dry_run { None } else { own_cut_off(session, &name, &inventory) };
-    let mut loops =
-        Loop { args, rules, name, scaler: Scaler::default(), began: Instant::now(), last: None, cut_off };
+    let mut loops = AutoscaleLoop {
+        args,
+        rules,
+        name,
+        scaler: Scaler::default(),
+        began: Instant::now(),
+        last: None,
+        cut_off,
+    };
     loops.run(session).await
 }
 
@@ -121,7 +128,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 /// have been changed since.
 fn own_cut_off(session: &Session, name: &ClusterName, inventory: &Inventory) -> Option<String> {
     let dir = session.store.journal_dir();
-    let newest = Recorded::newest_if_open(&dir, inventory.generation, |plan| changes_members(plan, name))?;
+    let newest =
+        JournalContent::newest_if_open(&dir, inventory.generation, |plan| changes_members(plan, name))?;
     newest.command.ends_with(MARK).then_some(newest.operation)
 }
 
@@ -177,19 +185,19 @@ fn check_consent(session: &Session) -> Result<(), CommandError> {
 }
 
 /// The state that `autoscale` keeps between checks.
-struct Loop {
+struct AutoscaleLoop {
     args: Args,
     rules: Rules,
     name: ClusterName,
     scaler: Scaler,
     began: Instant,
     /// The previous observation and its time in milliseconds since `began`, used to compute rates.
-    last: Option<(Observed, u64)>,
+    last: Option<(ObservedState, u64)>,
     /// The id of an operation that failed partway. It is resumed before any new step starts.
     cut_off: Option<String>,
 }
 
-impl Loop {
+impl AutoscaleLoop {
     async fn run(&mut self, session: &mut Session) -> Result<(), CommandError> {
         let (mut failures, mut said) = (0, String::new());
         let mut unfit = BTreeSet::new();
@@ -242,7 +250,7 @@ impl Loop {
         &mut self,
         session: &mut Session,
         unfit: &BTreeSet<HostAddress>,
-    ) -> Result<(Option<Look>, Vec<NodeAddress>), CommandError> {
+    ) -> Result<(Option<UsageSample>, Vec<NodeAddress>), CommandError> {
         let inventory = session.inventory()?;
         let nodes = inventory.servers_of(&self.name);
         let hosts = nodes.iter().filter_map(|node| inventory.host_of(node));
@@ -260,7 +268,7 @@ impl Loop {
     async fn decide(
         &mut self,
         session: &mut Session,
-        look: &Look,
+        look: &UsageSample,
         spares: &mut Vec<NodeAddress>,
     ) -> Result<Decision, CommandError> {
         let before = self.scaler.clone();
@@ -291,7 +299,7 @@ impl Loop {
         inventory: &Inventory,
         unfit: &BTreeSet<HostAddress>,
     ) -> Result<Vec<NodeAddress>, CommandError> {
-        let hosts = Selected::parse(inventory, &self.args.spares)?.all_hosts(inventory);
+        let hosts = SelectorMatches::parse(inventory, &self.args.spares)?.all_hosts(inventory);
         let fit: BTreeSet<HostAddress> = hosts.into_iter().filter(|host| !unfit.contains(host)).collect();
         let spares = edit::spare_hosts(inventory, &self.name, &fit);
         Ok(spares.into_iter().map(|host| NodeAddress { host, port: self.args.port }).collect())
@@ -302,7 +310,7 @@ impl Loop {
     fn tell(
         &self,
         session: &Session,
-        look: Option<&Look>,
+        look: Option<&UsageSample>,
         spares: &[NodeAddress],
         decision: &Decision,
         said: &mut String,
@@ -321,7 +329,7 @@ impl Loop {
         if !is_json {
             return session.ui.say(&line);
         }
-        let shown = Shown {
+        let shown = DecisionOutput {
             cluster: self.name.to_string(),
             servers,
             spares: spares.iter().map(ToString::to_string).collect(),
@@ -356,7 +364,7 @@ impl Loop {
         if !session.settings.dry_run {
             let after = session.inventory().map_or(before, |inventory| inventory.generation);
             session.record(&format!("{line}{MARK}"), &done, (before, after));
-            self.cut_off = Recorded::cut_off(&session.store.journal_dir(), after, &done);
+            self.cut_off = JournalContent::cut_off(&session.store.journal_dir(), after, &done);
         }
         done
     }

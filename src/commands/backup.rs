@@ -20,8 +20,8 @@ use self::create::CreateArgs;
 use self::key::KeyArgs;
 use self::prune::PruneArgs;
 use self::schedule::ScheduleArgs;
-pub use self::source::{Checked, Source};
-use crate::archive::{self, ArchiveError, Backup, Counted, Manifest, Place, Selection};
+pub use self::source::{CheckedBackup, Source};
+use crate::archive::{self, ArchiveError, Backup, BackupLocation, Manifest, RecordCounts, Selection};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
@@ -47,7 +47,7 @@ pub enum Args {
         at: Location,
     },
     /// Show the details of a backup
-    Show(Existing),
+    Show(ExistingBackupArgs),
     /// Read a whole backup, and check its checksums and that every record can be restored
     #[command(
         after_help = "Without --identity, the files of an encrypted backup are compared with their checksums, but their records are not read.\n\n\
@@ -55,7 +55,7 @@ pub enum Args {
     )]
     Verify(VerifyArgs),
     /// Delete a backup
-    Delete(Existing),
+    Delete(ExistingBackupArgs),
     /// Delete the backups that no --keep option retains
     Prune(PruneArgs),
     /// Make backups regularly, and delete old ones: a systemd timer on this machine
@@ -68,12 +68,12 @@ pub enum Args {
 pub struct Location {
     /// Where backups are: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
     /// inventory)
-    #[arg(long, value_name = "PLACE", value_parser = Place::parse)]
-    pub from: Option<Place>,
+    #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse)]
+    pub from: Option<BackupLocation>,
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Existing {
+pub struct ExistingBackupArgs {
     /// The backup's name
     #[arg(value_name = "BACKUP", value_parser = archive::check_name)]
     pub backup: String,
@@ -84,14 +84,14 @@ pub struct Existing {
 #[derive(Debug, clap::Args)]
 pub struct VerifyArgs {
     #[command(flatten)]
-    pub existing: Existing,
+    pub existing: ExistingBackupArgs,
     #[command(flatten)]
-    pub key: Unlock,
+    pub key: IdentityArgs,
 }
 
 // The option of commands that read the records of an encrypted backup.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Unlock {
+pub struct IdentityArgs {
     /// File with the age identity that an encrypted backup is encrypted to, as age-keygen or backup key wrote
     /// it
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
@@ -125,21 +125,21 @@ const DEFAULT_DIRECTORY: &str = "backups";
 
 /// Returns the given backup location or the default one. A local path is made absolute, because an operation
 /// may be resumed from another working directory.
-pub fn location(session: &Session, given: Option<&Place>) -> Result<Place, CommandError> {
+pub fn location(session: &Session, given: Option<&BackupLocation>) -> Result<BackupLocation, CommandError> {
     let path = match given {
-        Some(far @ (Place::Bucket { .. } | Place::Host { .. })) => return Ok(far.clone()),
-        Some(Place::Directory(path)) => path.clone(),
+        Some(far @ (BackupLocation::Bucket { .. } | BackupLocation::Host { .. })) => return Ok(far.clone()),
+        Some(BackupLocation::Directory(path)) => path.clone(),
         None => session.store.dir().join(DEFAULT_DIRECTORY),
     };
     match std::path::absolute(&path) {
-        Ok(path) => Ok(Place::Directory(path)),
+        Ok(path) => Ok(BackupLocation::Directory(path)),
         Err(source) => Err(archive_error(ArchiveError::File { what: "find", path, source })),
     }
 }
 
 /// Returns the ` --from PLACE` option to append to a suggested command, or an empty string for the default
 /// location.
-pub fn from_words(session: &Session, given: Option<&Place>) -> Result<String, CommandError> {
+pub fn from_words(session: &Session, given: Option<&BackupLocation>) -> Result<String, CommandError> {
     match given {
         Some(_) => Ok(format!(" --from {}", location(session, given)?)),
         None => Ok(String::new()),
@@ -157,7 +157,7 @@ fn absolute_text(path: &Path) -> Result<String, CommandError> {
     text_of(&std::path::absolute(path).map_err(|error| CommandError::bug(error.to_string()))?)
 }
 
-pub fn place_text(place: &Place) -> Result<String, CommandError> {
+pub fn place_text(place: &BackupLocation) -> Result<String, CommandError> {
     text_of(&place.shown())
 }
 
@@ -185,7 +185,7 @@ pub fn time_of(ms: u64) -> String {
 
 /// One line of `backup list`.
 #[derive(Serialize)]
-struct Listed<'a> {
+struct BackupRow<'a> {
     backup: &'a str,
     cluster: String,
     time: String,
@@ -202,7 +202,7 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
         Listing::new(&["backup", "cluster", "time", "records", "bytes", "description", "trouble"]);
     for (name, read) in archive::list(&location).map_err(archive_error)? {
         let listed = match &read {
-            Ok(manifest) => Listed {
+            Ok(manifest) => BackupRow {
                 backup: &name,
                 cluster: manifest.cluster.to_string(),
                 time: time_of(manifest.taken_at_ms),
@@ -211,7 +211,7 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
                 description: &manifest.description,
                 trouble: None,
             },
-            Err(error) => Listed {
+            Err(error) => BackupRow {
                 backup: &name,
                 cluster: String::new(),
                 time: String::new(),
@@ -237,7 +237,7 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn show(session: &Session, existing: &Existing) -> Result<(), CommandError> {
+fn show(session: &Session, existing: &ExistingBackupArgs) -> Result<(), CommandError> {
     let backup = open(session, &existing.backup, existing.at.from.as_ref())?;
     let manifest = &backup.manifest;
     let mut listing =
@@ -269,7 +269,7 @@ fn verify(session: &Session, args: &VerifyArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn delete(session: &Session, existing: &Existing) -> Result<(), CommandError> {
+fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), CommandError> {
     let location = location(session, existing.at.from.as_ref())?;
     let place = location.join(&existing.backup);
     let store = place.open().map_err(archive_error)?;
@@ -296,12 +296,12 @@ fn delete(session: &Session, existing: &Existing) -> Result<(), CommandError> {
 }
 
 /// Opens the backup `name`. Only its manifest is read.
-pub fn open(session: &Session, name: &str, from: Option<&Place>) -> Result<Backup, CommandError> {
+pub fn open(session: &Session, name: &str, from: Option<&BackupLocation>) -> Result<Backup, CommandError> {
     Backup::open(&location(session, from)?.join(name)).map_err(archive_error)
 }
 
 /// Unlocks the backup with the `--identity` file, if one was given.
-pub fn unlock(backup: &mut Backup, key: &Unlock) -> Result<(), CommandError> {
+pub fn unlock(backup: &mut Backup, key: &IdentityArgs) -> Result<(), CommandError> {
     let unlocked = key.identity.as_ref().map_or(Ok(()), |file| backup.unlock(file));
     unlocked.map_err(archive_error)
 }
@@ -311,12 +311,12 @@ pub fn check_whole(
     session: &Session,
     backup: &Backup,
     selection: Selection<'_>,
-) -> Result<Counted, CommandError> {
+) -> Result<RecordCounts, CommandError> {
     let manifest = &backup.manifest;
     let progress = session.ui.progress(session.settings.output);
     let task = format!("check of {}", manifest.name);
     progress.begin(&task, manifest.chunks.len() as u64);
-    let mut counted = Counted::default();
+    let mut counted = RecordCounts::default();
     let checked = manifest.chunks.iter().zip(0..).try_for_each(|(chunk, number)| {
         progress.advance(&task, number, &chunk.file);
         counted += backup.check(chunk, selection)?;

@@ -4,11 +4,11 @@
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
 use dkc_cluster::meta::OperationId;
-use dkc_inventory::edit::{self, Edited};
+use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::observed::Observed;
+use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, Lock, MembersRequest, Plan, Target};
-use dkc_inventory::ring_facts::Reshape;
+use dkc_inventory::ring_facts::RebalanceEstimate;
 use uuid::Uuid;
 
 use super::{deploy, status};
@@ -30,14 +30,14 @@ pub struct MemberChanges {
 }
 
 /// A plan and its inputs.
-pub struct Prepared {
+pub struct PreparedChange {
     pub plan: Plan,
     /// The ring before and after the change.
-    pub reshape: Reshape,
+    pub reshape: RebalanceEstimate,
     pub inventory: Inventory,
-    pub observed: Observed,
+    pub observed: ObservedState,
     /// The inventory edit that is saved before the first step.
-    edited: Edited,
+    edited: EditOutcome,
 }
 
 /// Flags of `grow`, `shrink` and `replace`.
@@ -70,11 +70,11 @@ pub async fn prepare(
     session: &mut Session,
     verb: &str,
     wanted: &MemberChanges,
-) -> Result<Prepared, CommandError> {
+) -> Result<PreparedChange, CommandError> {
     let name = &wanted.cluster;
     let before = session.inventory()?;
     let edited = if wanted.come.is_empty() {
-        Edited::nothing(&before)
+        EditOutcome::nothing(&before)
     } else {
         edit::add_members(&before, name, &wanted.come, &mut Uuid::new_v4)?
     };
@@ -98,7 +98,7 @@ pub async fn prepare(
     let (mut plan, reshape) =
         plan::change_members(&inventory, &observed, &request).map_err(operation::refused(verb))?;
     plan.impact.extend(edited.lines.iter().cloned());
-    Ok(Prepared { plan, reshape, inventory, observed, edited })
+    Ok(PreparedChange { plan, reshape, inventory, observed, edited })
 }
 
 /// Observes the hosts of a cluster, including its new members.
@@ -108,10 +108,10 @@ pub async fn prepare(
 pub async fn observe_with(
     session: &mut Session,
     verb: &str,
-    edited: Edited,
+    edited: EditOutcome,
     cluster: &ClusterName,
     come: &[NodeAddress],
-) -> Result<(Edited, Observed), CommandError> {
+) -> Result<(EditOutcome, ObservedState), CommandError> {
     let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
     let hosts = everyone.hosts(&edited.inventory).map_err(operation::refused(verb))?;
     let timeout = session.timeout();
@@ -124,7 +124,7 @@ pub async fn observe_with(
     let begun =
         plan::as_begun(&edited.before, &edited.inventory, &observed, cluster, come, &mut Uuid::new_v4);
     let Some(inventory) = begun else { return Ok((edited, observed)) };
-    let begun = Edited { inventory, is_changed: true, ..edited };
+    let begun = EditOutcome { inventory, is_changed: true, ..edited };
     operation::observe_planned(session, verb, begun, scope()).await
 }
 
@@ -144,9 +144,9 @@ fn still_there(inventory: &Inventory, wanted: &MemberChanges) -> Vec<MemberNo> {
 pub async fn carry_out(
     session: &mut Session,
     cluster: &ClusterName,
-    prepared: Prepared,
+    prepared: PreparedChange,
 ) -> Result<(), CommandError> {
-    let Prepared { plan, edited, .. } = prepared;
+    let PreparedChange { plan, edited, .. } = prepared;
     let is_done_for_real = !plan.is_empty() && !session.settings.dry_run;
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await?;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::certificate::ISSUER_RENEW_DAYS;
 use dkc_inventory::check::{self, Finding, Grade};
+use dkc_inventory::cross_check::{self, ServerCrossCheck};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::plan::{self, MendRequest};
-use dkc_inventory::sides::{self, Side};
+use dkc_inventory::plan::{self, RepairRequest};
 
 use super::{deploy, repair};
 use crate::arguments::{Noun, OnlyCluster};
@@ -15,7 +15,7 @@ use crate::authority;
 use crate::error::{CommandError, Exit, codes};
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
-use crate::selector::Selected;
+use crate::selector::SelectorMatches;
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
 
@@ -77,8 +77,10 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let clusters = clusters(&inventory, &hosts, &args);
     let now_s = time::OffsetDateTime::now_utc().unix_timestamp();
     findings.extend(clusters.iter().flat_map(|name| check::joined(&inventory, &observed, name, now_s)));
-    let sides: Vec<(ClusterName, Vec<Side>)> =
-        clusters.into_iter().map(|name| (name.clone(), sides::sides(&inventory, &observed, &name))).collect();
+    let sides: Vec<(ClusterName, Vec<ServerCrossCheck>)> = clusters
+        .into_iter()
+        .map(|name| (name.clone(), cross_check::sides(&inventory, &observed, &name)))
+        .collect();
     show(session, &findings, &sides);
     warn_of_authorities(session)?;
     let is_seen_well = sides.iter().flat_map(|(_, sides)| sides).all(|side| side.is_good);
@@ -127,7 +129,7 @@ async fn fix(session: &mut Session, hosts: &BTreeSet<HostAddress>) -> Result<(),
     let scope = Scope::of(hosts.clone(), session.timeout());
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
     let nodes: Vec<NodeName> = hosts.iter().flat_map(|host| inventory.nodes_on(host)).collect();
-    let request = MendRequest {
+    let request = RepairRequest {
         operation: operation::begin(session),
         program: deploy::own_program()?,
         authorities: deploy::authorities_of(session, &inventory, nodes.iter().map(NodeName::cluster))?,
@@ -156,7 +158,7 @@ fn hosts(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAddress>, Co
     let mut words = args.selectors.clone();
     words.extend(args.group.iter().map(|group| format!("@{group}")));
     words.extend(args.of.name.iter().map(|name| name.to_string()));
-    let selected = Selected::parse(inventory, &words)?;
+    let selected = SelectorMatches::parse(inventory, &words)?;
     let is_meant = |node: &NodeName| match args.noun {
         Some(Noun::Cluster) => node.is_server(),
         Some(Noun::Slave) => !node.is_server(),
@@ -185,15 +187,15 @@ fn clusters(inventory: &Inventory, hosts: &BTreeSet<HostAddress>, args: &Args) -
     }
 }
 
-fn show(session: &Session, findings: &[Finding], sides: &[(ClusterName, Vec<Side>)]) {
+fn show(session: &Session, findings: &[Finding], sides: &[(ClusterName, Vec<ServerCrossCheck>)]) {
     if session.settings.output.is_none() {
         let is_brief = session.ui.columns().is_some() && !session.settings.long;
         session.ui.data(&if is_brief { check::brief_text(findings) } else { check::text(findings) });
         for (name, sides) in sides.iter().filter(|(_, sides)| !sides.is_empty()) {
             session.ui.data(&if is_brief {
-                sides::brief_text(name, sides)
+                cross_check::brief_text(name, sides)
             } else {
-                sides::text(name, sides)
+                cross_check::text(name, sides)
             });
         }
         return;

@@ -5,7 +5,7 @@ mod attributes;
 mod cas;
 mod companion;
 mod export;
-mod forms;
+mod export_formats;
 mod import;
 mod keys;
 mod outcome;
@@ -27,10 +27,10 @@ use dkc_cluster::control::DataRequest;
 use dkc_kv::{Command, Expiry, Key, StoreMode, Value, Write};
 use outcome::{print, print_done, print_number, print_outcome};
 pub use prompt::keys_with_prefix;
-use sealed::{Decrypt, Encrypt};
+use sealed::{DecryptArgs, EncryptArgs};
 use server::Server;
 pub use sub::TREE_KEYS_MAX;
-use values::{Given, Style};
+use values::{Style, ValueArgs};
 
 use crate::arguments::{CLUSTER, OfCluster};
 use crate::error::CommandError;
@@ -71,7 +71,7 @@ pub enum DataCommand {
         #[arg(add = crate::complete::keys())]
         key: String,
         #[command(flatten)]
-        given: Given,
+        given: ValueArgs,
         /// Time to live, such as 60s
         #[arg(long, value_name = "TIME", value_parser = crate::arguments::parse_time_to_live)]
         expires: Option<std::time::Duration>,
@@ -92,7 +92,7 @@ pub enum DataCommand {
             value_parser = clap::value_parser!(u64).range(1..=attributes::HISTORY_MAX))]
         history: Option<u64>,
         #[command(flatten)]
-        encrypt: Encrypt,
+        encrypt: EncryptArgs,
     },
     /// Print a key's value
     #[command(
@@ -112,7 +112,7 @@ pub enum DataCommand {
         #[command(flatten)]
         style: Style,
         #[command(flatten)]
-        decrypt: Decrypt,
+        decrypt: DecryptArgs,
     },
     /// Remove keys
     Rm {
@@ -153,7 +153,7 @@ pub enum DataCommand {
         #[command(flatten)]
         style: Style,
         #[command(flatten)]
-        decrypt: Decrypt,
+        decrypt: DecryptArgs,
     },
     #[command(subcommand)]
     Sub(sub::SubCommand),

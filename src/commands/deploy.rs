@@ -12,7 +12,7 @@ use crate::authority;
 use crate::error::CommandError;
 use crate::observe::{DOWN_TIMEOUT, Scope};
 use crate::operation::{self, InventoryChanges};
-use crate::selector::Selected;
+use crate::selector::SelectorMatches;
 use crate::session::Session;
 use crate::world::{builds, program};
 
@@ -98,7 +98,7 @@ pub async fn run_selection(
 }
 
 fn selection(inventory: &Inventory, args: &Args) -> Result<Selection, CommandError> {
-    let selected = Selected::parse(inventory, &args.hosts)?;
+    let selected = SelectorMatches::parse(inventory, &args.hosts)?;
     Ok(Selection {
         clusters: args.of.name.iter().cloned().collect(),
         groups: args.group.clone(),

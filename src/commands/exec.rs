@@ -31,7 +31,7 @@ pub struct Args {
 }
 
 #[derive(Serialize)]
-struct Ended {
+struct ExecResult {
     host: String,
     status: Option<i32>,
     stdout: String,
@@ -68,8 +68,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     answers.ended("exec", &codes::EXEC_FAILED)
 }
 
-fn ended(host: &HostAddress, output: Output) -> Ended {
-    Ended {
+fn ended(host: &HostAddress, output: Output) -> ExecResult {
+    ExecResult {
         host: host.to_string(),
         status: Some(output.status),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
@@ -78,7 +78,7 @@ fn ended(host: &HostAddress, output: Output) -> Ended {
 }
 
 /// Prints the output with the host before each line, so that lines can be attributed and sorted.
-fn print_lines(session: &Session, ended: &Ended) {
+fn print_lines(session: &Session, ended: &ExecResult) {
     ended.stdout.lines().for_each(|line| session.ui.data_line(&format!("{}: {line}", ended.host)));
     ended.stderr.lines().for_each(|line| session.ui.say(&format!("{}: {line}", ended.host)));
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::HostAddress;
-use dkc_inventory::edit::{self, Edited, Fetch, RegisterHosts};
+use dkc_inventory::edit::{self, EditOutcome, Fetch, RegisterHosts};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::observed::{HostView, Observed};
+use dkc_inventory::observed::{HostView, ObservedState};
 
 use crate::error::{CommandError, codes};
 use crate::observe::Scope;
@@ -71,12 +71,12 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// The facts collected in one round, and the inventory that would result from them.
-struct Looked {
+struct FetchRound {
     fetch: Fetch,
-    edited: Edited,
+    edited: EditOutcome,
 }
 
-impl Looked {
+impl FetchRound {
     /// Returns the hosts in the resulting inventory that have not been queried yet.
     fn further_hosts(&self, asked: &BTreeSet<HostAddress>) -> BTreeSet<HostAddress> {
         let nodes = self.edited.inventory.node_names();
@@ -89,7 +89,7 @@ async fn look(
     session: &mut Session,
     args: &Args,
     hosts: &BTreeSet<HostAddress>,
-) -> Result<Looked, CommandError> {
+) -> Result<FetchRound, CommandError> {
     let before = session.inventory()?;
     let provisional = with_hosts(&before, args, hosts)?;
     let scope = Scope { wants_unregistered: true, ..Scope::of(hosts.iter().cloned(), session.timeout()) };
@@ -98,7 +98,7 @@ async fn look(
     let asked = hosts.iter().filter_map(|host| Some((host.clone(), planned.host(host)?.into_owned())));
     let fetch = Fetch { hosts: asked.collect(), observed };
     let edited = edit::fetch(&session.inventory()?, &fetch)?;
-    Ok(Looked { fetch, edited })
+    Ok(FetchRound { fetch, edited })
 }
 
 /// Returns a copy of the inventory with these hosts registered. Hosts that are already registered keep their
@@ -125,7 +125,7 @@ fn with_hosts(
 }
 
 /// Fails if any host did not answer, so that the inventory is not rebuilt from incomplete facts.
-fn silence(observed: &Observed) -> Result<(), CommandError> {
+fn silence(observed: &ObservedState) -> Result<(), CommandError> {
     let silent = observed.hosts.iter().filter_map(|(host, view)| match view {
         HostView::Silent { message, .. } => Some(format!("{host}: {message}")),
         HostView::Facts(_) => None,
@@ -151,7 +151,7 @@ struct Row {
     status: &'static str,
 }
 
-fn show(session: &Session, observed: &Observed) {
+fn show(session: &Session, observed: &ObservedState) {
     let mut listing = Listing::new(&["node", "host", "uuid", "status"]);
     for (host, view) in &observed.hosts {
         let HostView::Facts(facts) = view else { continue };

@@ -126,8 +126,9 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
                 let parameter =
                     Parameter::named(&word.to_lowercase()).filter(|_| at == 0).map(about_parameter);
                 told = parameter.or_else(|| about_value(&args.topic[..at], &page, word));
-                told = told
-                    .or_else(|| crate::ancestors::advice(&args.topic).map(|here| format!("here: {here}\n")));
+                told = told.or_else(|| {
+                    crate::legacy_words::advice(&args.topic).map(|here| format!("here: {here}\n"))
+                });
                 told.is_some().then_some(()).ok_or_else(|| unknown_topic(word, &page))?;
                 break;
             }

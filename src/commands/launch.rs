@@ -5,20 +5,20 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use dkc_base::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress, Namespace};
 use dkc_cluster::config::Protocol;
-use dkc_inventory::edit::{self, Edited, LaunchCluster, RegisterPair};
+use dkc_inventory::edit::{self, EditOutcome, LaunchCluster, RegisterPair};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, LaunchRequest, Target};
 use uuid::Uuid;
 
-use super::backup::{Checked, Source, Unlock};
+use super::backup::{CheckedBackup, IdentityArgs, Source};
 use super::register::{one_slot, parse_config};
 use super::{deploy, status};
-use crate::archive::{self, Place, Selection};
+use crate::archive::{self, BackupLocation, Selection};
 use crate::arguments::{NewCluster, NewShape};
 use crate::error::CommandError;
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
-use crate::selector::Selected;
+use crate::selector::SelectorMatches;
 use crate::session::Session;
 
 /// Launch a new cluster on free hosts
@@ -64,10 +64,10 @@ pub struct ClusterArgs {
     pub backup: Option<String>,
     /// Location of the backup: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
     /// inventory)
-    #[arg(long, value_name = "PLACE", value_parser = Place::parse, requires = "backup")]
-    pub backup_from: Option<Place>,
+    #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse, requires = "backup")]
+    pub backup_from: Option<BackupLocation>,
     #[command(flatten)]
-    pub key: Unlock,
+    pub key: IdentityArgs,
     #[command(flatten)]
     pub shape: NewShape,
 }
@@ -89,7 +89,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     carry_out(session, "launch", &args.of.name, edited, records).await
 }
 
-fn edited(session: &Session, args: &ClusterArgs) -> Result<Edited, CommandError> {
+fn edited(session: &Session, args: &ClusterArgs) -> Result<EditOutcome, CommandError> {
     let inventory = session.inventory()?;
     let request = wanted(&inventory, args)?;
     let launched = edit::launch_cluster(&inventory, &request, &mut Uuid::new_v4)?;
@@ -101,10 +101,10 @@ fn edited(session: &Session, args: &ClusterArgs) -> Result<Edited, CommandError>
 
 /// Adds a one-slot Redis pair to the launched slave of each host, in the same generation.
 fn with_redis_pairs(
-    mut edited: Edited,
+    mut edited: EditOutcome,
     request: &LaunchCluster,
     listen: &str,
-) -> Result<Edited, CommandError> {
+) -> Result<EditOutcome, CommandError> {
     let namespace = one_slot(Namespace::default())?;
     for host in &request.slaves {
         let mut slaves = edited.inventory.slaves.iter();
@@ -119,7 +119,7 @@ fn with_redis_pairs(
             ..RegisterPair::default()
         };
         // The launch deploys the pair itself, so the edit's advice to run deploy does not apply.
-        let added = Edited { lines: Vec::new(), ..edit::register_pair(&edited.inventory, &pair)? };
+        let added = EditOutcome { lines: Vec::new(), ..edit::register_pair(&edited.inventory, &pair)? };
         edited = edited.and(added);
     }
     edited.lines.push(format!("Redis clients connect to {listen} (one-slot namespace {namespace})"));
@@ -147,8 +147,8 @@ pub async fn carry_out(
     session: &mut Session,
     verb: &str,
     name: &ClusterName,
-    edited: Edited,
-    restore: Option<Checked>,
+    edited: EditOutcome,
+    restore: Option<CheckedBackup>,
 ) -> Result<(), CommandError> {
     let target = Target::Servers { cluster: name.clone(), numbers: Vec::new() };
     let hosts = target.hosts(&edited.inventory).map_err(operation::refused(verb))?;
@@ -195,5 +195,5 @@ fn wanted(inventory: &Inventory, args: &ClusterArgs) -> Result<LaunchCluster, Co
 }
 
 fn hosts(inventory: &Inventory, words: &[String]) -> Result<BTreeSet<HostAddress>, CommandError> {
-    Ok(Selected::parse(inventory, words)?.all_hosts(inventory))
+    Ok(SelectorMatches::parse(inventory, words)?.all_hosts(inventory))
 }

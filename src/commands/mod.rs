@@ -28,7 +28,7 @@ pub mod grow;
 pub mod help;
 pub mod history;
 pub mod join;
-mod joined;
+mod joined_slave;
 pub mod launch;
 pub mod list;
 pub mod lock;

@@ -5,11 +5,11 @@ use dkc_cluster::ring::Assignment;
 use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 
-use super::change_members::{self, MemberChanges, Prepared};
+use super::change_members::{self, MemberChanges, PreparedChange};
 use crate::arguments::{CLUSTER, OfCluster};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
-use crate::store::Staged;
+use crate::store::StagedChange;
 use crate::ui::{Format, Listing, numbers};
 
 /// Show, apply or discard membership changes staged with --stage
@@ -75,7 +75,7 @@ fn cluster(session: &Session, target: &TargetArgs) -> Result<ClusterName, Comman
     session.cluster_name(target.of.name.as_ref())
 }
 
-fn all_staged(session: &Session) -> Result<Vec<(ClusterName, Staged)>, CommandError> {
+fn all_staged(session: &Session) -> Result<Vec<(ClusterName, StagedChange)>, CommandError> {
     let mut all = Vec::new();
     for cluster in session.inventory()?.clusters.keys() {
         if let Some(staged) = session.store.staged(cluster)?.filter(|staged| !staged.is_empty()) {
@@ -85,7 +85,7 @@ fn all_staged(session: &Session) -> Result<Vec<(ClusterName, Staged)>, CommandEr
     Ok(all)
 }
 
-fn staged(session: &Session, target: &TargetArgs) -> Result<(ClusterName, Staged), CommandError> {
+fn staged(session: &Session, target: &TargetArgs) -> Result<(ClusterName, StagedChange), CommandError> {
     let cluster = cluster(session, target)?;
     let staged = session.store.staged(&cluster)?.filter(|staged| !staged.is_empty());
     let staged = staged.ok_or_else(|| {
@@ -96,7 +96,7 @@ fn staged(session: &Session, target: &TargetArgs) -> Result<(ClusterName, Staged
     Ok((cluster, staged))
 }
 
-fn wanted(cluster: &ClusterName, staged: &Staged, allow_no_tolerance: bool) -> MemberChanges {
+fn wanted(cluster: &ClusterName, staged: &StagedChange, allow_no_tolerance: bool) -> MemberChanges {
     MemberChanges {
         cluster: cluster.clone(),
         come: staged.come.clone(),
@@ -150,7 +150,7 @@ fn discard(session: &mut Session, target: &TargetArgs) -> Result<(), CommandErro
 }
 
 #[derive(Serialize)]
-struct Listed {
+struct StagedChangeRow {
     cluster: String,
     version: u64,
     change: String,
@@ -162,7 +162,7 @@ fn list(session: &Session) -> Result<(), CommandError> {
         let (name, version, change) = (cluster.to_string(), staged.version, staged.words());
         listing.push(
             vec![name.clone(), version.to_string(), change.clone()],
-            Listed { cluster: name, version, change },
+            StagedChangeRow { cluster: name, version, change },
         );
     }
     session.show(Format::Table, &listing);
@@ -182,7 +182,7 @@ struct Share {
 }
 
 /// Lists each member's replicas and leaderships before and after the change.
-fn rings(prepared: &Prepared, cluster: &ClusterName, staged: &Staged) -> Option<Listing> {
+fn rings(prepared: &PreparedChange, cluster: &ClusterName, staged: &StagedChange) -> Option<Listing> {
     let facts = RingFacts::of(&prepared.inventory, &prepared.observed, cluster)?;
     let servers = &prepared.inventory.clusters.get(cluster)?.servers;
     let then = &prepared.reshape.target;

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::Serialize;
 
 use crate::error::{CommandError, codes};
-use crate::operation::{self, Answers};
+use crate::operation::{self, HostResults};
 use crate::session::Session;
 use crate::ui::{Format, Listing, Transfers};
 use crate::world::copy::LocalFile;
@@ -63,21 +63,25 @@ fn read(file: &str) -> Result<LocalFile, CommandError> {
 }
 
 #[derive(Serialize)]
-struct Copied {
+struct CopyRow {
     host: String,
     path: String,
     bytes: u64,
 }
 
 /// Prints the destination of each copy, and returns an error if any host failed.
-pub fn report(session: &Session, verb: &str, mut copied: Answers<(String, u64)>) -> Result<(), CommandError> {
+pub fn report(
+    session: &Session,
+    verb: &str,
+    mut copied: HostResults<(String, u64)>,
+) -> Result<(), CommandError> {
     let mut listing = Listing::new(&["host", "path", "bytes"]);
     for (host, (path, bytes)) in std::mem::take(&mut copied.said) {
         if session.settings.output.is_none() {
             let would = if session.settings.dry_run { "would write " } else { "" };
             session.ui.data_line(&format!("{host}: {would}{path}"));
         }
-        let row = Copied { host: host.to_string(), path, bytes };
+        let row = CopyRow { host: host.to_string(), path, bytes };
         listing.push(vec![row.host.clone(), row.path.clone(), bytes.to_string()], row);
     }
     if session.settings.output.is_some() {

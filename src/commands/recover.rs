@@ -7,12 +7,12 @@ use dkc_base::ids::{MemberNo, NodeAddress};
 use dkc_cluster::salvage::SalvagedServer;
 use dkc_inventory::edit::{self, RecoverCluster};
 use dkc_inventory::model::{Cluster, Inventory};
-use dkc_inventory::observed::{HostView, Observed};
-use dkc_inventory::plan::{self, Endpoint, Found, RecoverRequest, Survivors, Target};
+use dkc_inventory::observed::{HostView, ObservedState};
+use dkc_inventory::plan::{self, Endpoint, RecoverRequest, SalvageFindings, Survivors, Target};
 use uuid::Uuid;
 
 use super::{backup, deploy, status};
-use crate::archive::{self, Place};
+use crate::archive::{self, BackupLocation};
 use crate::arguments::NamedCluster;
 use crate::error::{CommandError, Exit};
 use crate::observe::{self, Scope};
@@ -58,8 +58,8 @@ pub struct Args {
     pub backup: Option<String>,
     /// Where the backup goes: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
     /// inventory)
-    #[arg(long, value_name = "PLACE", value_parser = Place::parse)]
-    pub to: Option<Place>,
+    #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse)]
+    pub to: Option<BackupLocation>,
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
@@ -69,7 +69,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let hosts = everyone.hosts(&session.inventory()?).map_err(&refused)?;
     let (inventory, mut observed) = operation::observe(session, hosts.clone()).await?;
     let lost = given_up(session, &args, &inventory, &observed);
-    let left = |observed: &Observed| {
+    let left = |observed: &ObservedState| {
         plan::survivors(&inventory, observed, &name, &lost, args.allow_serving).map_err(&refused)
     };
     let mut survivors = left(&observed)?;
@@ -100,7 +100,7 @@ fn given_up(
     session: &Session,
     args: &Args,
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
 ) -> BTreeSet<MemberNo> {
     let mut lost: BTreeSet<MemberNo> = args.lost.iter().copied().collect();
     let silent = plan::silent_servers(inventory, observed, &args.of.name, &lost);
@@ -124,7 +124,7 @@ async fn stop(
     session: &mut Session,
     args: &Args,
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     survivors: &Survivors,
 ) -> Result<(), CommandError> {
     let name = &args.of.name;
@@ -144,7 +144,7 @@ async fn begin(
     session: &mut Session,
     args: &Args,
     inventory: &Inventory,
-    observed: Observed,
+    observed: ObservedState,
     survivors: Survivors,
 ) -> Result<(), CommandError> {
     let refused = operation::refused("recover");
@@ -167,7 +167,7 @@ async fn recover(
     session: &mut Session,
     args: &Args,
     before: &Inventory,
-    first: Observed,
+    first: ObservedState,
     mut request: RecoverRequest,
 ) -> Result<(), CommandError> {
     let name = request.cluster.clone();
@@ -213,7 +213,7 @@ fn request(
     args: &Args,
     inventory: &Inventory,
     old: Cluster,
-    found: Found,
+    found: SalvageFindings,
 ) -> Result<RecoverRequest, CommandError> {
     let cluster = args.of.name.clone();
     let name = match &args.backup {
@@ -241,7 +241,7 @@ async fn read(
     inventory: &Inventory,
     old: &Cluster,
     stopped: BTreeMap<MemberNo, Endpoint>,
-) -> Found {
+) -> SalvageFindings {
     let each = stopped.into_iter().map(|(number, endpoint)| async move {
         let found = look(session, inventory, &endpoint).await.and_then(|found| {
             let server = old.servers.iter().find(|server| server.number == number);
@@ -260,7 +260,7 @@ async fn read(
             Err(why) => drop(damaged.insert(number, why)),
         }
     }
-    Found { read, damaged }
+    SalvageFindings { read, damaged }
 }
 
 async fn look(

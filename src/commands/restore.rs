@@ -6,10 +6,10 @@ use dkc_inventory::edit::{self, RegisterCluster};
 use dkc_inventory::plan::{self, RestoreRequest, Target};
 use uuid::Uuid;
 
-use super::backup::{Checked, Source, Unlock};
+use super::backup::{CheckedBackup, IdentityArgs, Source};
 use super::launch;
 use super::register::parse_config;
-use crate::archive::{self, Place, Selection};
+use crate::archive::{self, BackupLocation, Selection};
 use crate::arguments::{NamedCluster, NewShape};
 use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
@@ -48,8 +48,8 @@ pub struct Args {
     pub backup: String,
     /// Where backups are: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
     /// inventory)
-    #[arg(long, value_name = "PLACE", value_parser = Place::parse)]
-    pub from: Option<Place>,
+    #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse)]
+    pub from: Option<BackupLocation>,
     /// Only this namespace, with its users and functions
     #[arg(long, value_name = "NS")]
     pub namespace: Option<Namespace>,
@@ -57,7 +57,7 @@ pub struct Args {
     #[arg(long, value_name = "TEXT")]
     pub prefix: Vec<String>,
     #[command(flatten)]
-    pub key: Unlock,
+    pub key: IdentityArgs,
     #[command(flatten)]
     pub shape: NewShape,
 }
@@ -81,7 +81,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
     let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
     let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("restore"))?;
-    let Checked { records, notes } = source.check(session, &session.inventory()?, &cluster)?;
+    let CheckedBackup { records, notes } = source.check(session, &session.inventory()?, &cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let past = operation::past(&session.store.journal_dir());
     let request = RestoreRequest { operation: operation::begin(session), cluster, records, past };

@@ -2,7 +2,7 @@
 
 use crate::error::{CommandError, codes};
 use crate::operation;
-use crate::operation::Recorded;
+use crate::operation::JournalContent;
 use crate::session::Session;
 
 /// Continue an operation that was interrupted
@@ -17,7 +17,7 @@ pub struct Args {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let operation = match args.operation {
         Some(operation) => operation,
-        None => Recorded::last_open(&session.store.journal_dir(), session.inventory()?.generation)
+        None => JournalContent::last_open(&session.store.journal_dir(), session.inventory()?.generation)
             .ok_or_else(|| {
                 CommandError::new(&codes::UNKNOWN_OPERATION, "no unfinished operation").now("nothing changed")
             })?,

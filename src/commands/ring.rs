@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, MemberNo, TabletId};
 use dkc_cluster::control::{ControlReply, ControlRequest};
-use dkc_inventory::edit::{self, Edited};
+use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::{Inventory, NodeName, node_dir};
-use dkc_inventory::observed::Observed;
-use dkc_inventory::plan::{self, Doing, RingRequest, RingWord, Target};
+use dkc_inventory::observed::ObservedState;
+use dkc_inventory::plan::{self, MembershipChange, RingRequest, RingSubcommand, Target};
 use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 use uuid::Uuid;
@@ -107,16 +107,16 @@ impl Word {
     }
 
     /// Returns the change that this word requests, or `None` for a query.
-    fn change(self, tablet: Option<TabletId>) -> Option<RingWord> {
+    fn change(self, tablet: Option<TabletId>) -> Option<RingSubcommand> {
         Some(match self {
-            Word::Servicein => RingWord::ServiceIn,
-            Word::Serviceout => RingWord::ServiceOut,
-            Word::Merge => RingWord::Merge,
-            Word::Compmerge => RingWord::CompleteMerge,
-            Word::Abortmerge => RingWord::AbortMerge,
-            Word::Suspendmerge => RingWord::SuspendMerge,
-            Word::Nosuspendmerge => RingWord::NoSuspendMerge,
-            Word::Split => RingWord::Split(tablet),
+            Word::Servicein => RingSubcommand::ServiceIn,
+            Word::Serviceout => RingSubcommand::ServiceOut,
+            Word::Merge => RingSubcommand::Merge,
+            Word::Compmerge => RingSubcommand::CompleteMerge,
+            Word::Abortmerge => RingSubcommand::AbortMerge,
+            Word::Suspendmerge => RingSubcommand::SuspendMerge,
+            Word::Nosuspendmerge => RingSubcommand::NoSuspendMerge,
+            Word::Split => RingSubcommand::Split(tablet),
             Word::Version | Word::Selfstatus | Word::Allstatus | Word::Dump | Word::Updatestatus => {
                 return None;
             }
@@ -142,7 +142,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
 }
 
-async fn change(session: &mut Session, word: RingWord, args: Args) -> Result<(), CommandError> {
+async fn change(session: &mut Session, word: RingSubcommand, args: Args) -> Result<(), CommandError> {
     let line = args.word.line().to_lowercase();
     let usage =
         |what: String| CommandError::new(&codes::USAGE, what).next(format!("help ring     (ring {line})"));
@@ -155,7 +155,7 @@ async fn change(session: &mut Session, word: RingWord, args: Args) -> Result<(),
     if args.tablet.is_some() && args.word != Word::Split {
         return Err(usage("--tablet requires split".into()));
     }
-    if args.take_over && word != RingWord::AbortMerge {
+    if args.take_over && word != RingSubcommand::AbortMerge {
         return Err(usage("--take-over requires abortmerge".into()));
     }
     let cluster = session.cluster_name(args.of.name.as_ref())?;
@@ -164,7 +164,7 @@ async fn change(session: &mut Session, word: RingWord, args: Args) -> Result<(),
     let (mut inventory, mut observed) = operation::observe(session, hosts).await?;
     let mut base = inventory.generation;
     let mut begun = None;
-    if word == RingWord::AbortMerge
+    if word == RingSubcommand::AbortMerge
         && let Some((edited, seen)) = begun_elsewhere(session, &cluster, &inventory, &observed).await?
     {
         (inventory, observed, base) = (edited.inventory.clone(), seen, edited.before.generation);
@@ -191,11 +191,11 @@ async fn begun_elsewhere(
     session: &mut Session,
     cluster: &ClusterName,
     inventory: &Inventory,
-    observed: &Observed,
-) -> Result<Option<(Edited, Observed)>, CommandError> {
+    observed: &ObservedState,
+) -> Result<Option<(EditOutcome, ObservedState)>, CommandError> {
     let running = RingFacts::of(inventory, observed, cluster).and_then(|ring| ring.view.operation.clone());
     let Some(running) = running else { return Ok(None) };
-    let come = Doing::parse(&running.what).come;
+    let come = MembershipChange::parse(&running.what).come;
     let edited = edit::add_members(inventory, cluster, &come, &mut Uuid::new_v4)?;
     if !edited.is_changed {
         return Ok(None);

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, HostAddress, Namespace, SlaveId};
 use dkc_cluster::config::{Parameter, Setting};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::parameters::{Origin, Resolved};
+use dkc_inventory::parameters::{Origin, ResolvedParameter};
 use dkc_inventory::show::{self, ClusterFilter, HostFilter, PairFilter, SlaveFilter};
 use dkc_inventory::status::InstanceReport;
 
@@ -14,7 +14,7 @@ use crate::arguments::{CLUSTER, ConfigTarget, OfConfig, OnlyCluster};
 use crate::error::CommandError;
 use crate::observe::Scope;
 use crate::operation;
-use crate::selector::Selected;
+use crate::selector::SelectorMatches;
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
@@ -190,7 +190,7 @@ impl PairWords {
 
 /// Returns the selected nodes, servers first within each cluster.
 pub fn nodes(inventory: &Inventory, words: &InstanceWords) -> Result<Vec<NodeName>, CommandError> {
-    let selected = Selected::parse(inventory, &words.selectors)?;
+    let selected = SelectorMatches::parse(inventory, &words.selectors)?;
     let filter = ClusterFilter { name: words.of.name.clone(), host: None };
     show::list_clusters(inventory, &filter)?;
     let is_meant = |node: &NodeName| {
@@ -237,7 +237,7 @@ fn parameters(inventory: &Inventory, target: &ConfigTarget) -> Result<Listing, C
         }
     };
     let mut listing = Listing::new(&["parameter", "value", "origin", "unit", "allowed", "change", "meaning"]);
-    for Resolved { parameter, value, origin } in resolved {
+    for ResolvedParameter { parameter, value, origin } in resolved {
         let row = vec![
             parameter.name.to_owned(),
             value.to_string(),

@@ -40,9 +40,9 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         }
         Args::Slave(target) => {
             if let [id] = target.id[..]
-                && let Some((node, slave)) = super::joined::find(session, id).await?
+                && let Some((node, slave)) = super::joined_slave::find(session, id).await?
             {
-                return super::joined::stop(session, &node, &slave).await;
+                return super::joined_slave::stop(session, &node, &slave).await;
             }
             (Target::Slaves { ids: target.id }, false, false)
         }

@@ -170,7 +170,7 @@ mod tests {
 
         let loader = Loader::new(&own).unwrap();
         let found = symbolized(&bare, |_| true, |address| frames(&loader, address)).unwrap();
-        assert!(found.contains("dkcd::crash::report at"), "{found}");
+        assert!(found.contains("dkc_platform::crash::report at"), "{found}");
         assert!(found.contains("src/commands/symbolize.rs:"), "{found}");
     }
 }

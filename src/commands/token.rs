@@ -15,7 +15,7 @@ use dkc_cluster::ring::Node;
 use dkc_cluster::token::{JoinToken, SecretHash, TOKEN_SERVERS_MAX, TokenId};
 use dkc_inventory::enrolled;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::observed::Observed;
+use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, IssueTokenRequest, RevokeTokenRequest, Target};
 use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
@@ -129,7 +129,7 @@ pub async fn observed(
     session: &mut Session,
     of: &OfCluster,
     verb: &'static str,
-) -> Result<(ClusterName, Inventory, Observed), CommandError> {
+) -> Result<(ClusterName, Inventory, ObservedState), CommandError> {
     let cluster = session.cluster_name(of.name.as_ref())?;
     let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
     let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused(verb))?;
@@ -176,7 +176,7 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
 fn new_token(
     session: &Session,
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
 ) -> Result<JoinToken, CommandError> {
     let nodes = RingFacts::of(inventory, observed, cluster).map(|facts| facts.view.ring.nodes.as_slice());
@@ -216,7 +216,7 @@ pub fn anchors_pem(
 /// Prints a new token. This is the only place where this command outputs the token's text.
 fn print(session: &Session, token: &JoinToken, new: &NewToken) {
     #[derive(Serialize)]
-    struct Issued<'a> {
+    struct IssuedTokenOutput<'a> {
         token: &'a str,
         id: TokenId,
         namespaces: &'a [Namespace],
@@ -230,7 +230,7 @@ fn print(session: &Session, token: &JoinToken, new: &NewToken) {
     }
     let mut listing = Listing::new(&["id", "token"]);
     let NewToken { id, namespaces, uses, ttl_ms, label, .. } = new;
-    let issued = Issued { token: &text, id: *id, namespaces, uses: *uses, ttl_ms: *ttl_ms, label };
+    let issued = IssuedTokenOutput { token: &text, id: *id, namespaces, uses: *uses, ttl_ms: *ttl_ms, label };
     listing.push(vec![id.to_string(), text.clone()], issued);
     session.show(Format::Table, &listing);
 }
@@ -238,7 +238,7 @@ fn print(session: &Session, token: &JoinToken, new: &NewToken) {
 /// Returns the cluster's tokens and enrolled slaves, as reported by the servers that answered.
 pub fn tokens_of(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
 ) -> Result<TokensView, CommandError> {
     enrolled::tokens(inventory, observed, cluster).ok_or_else(|| {
@@ -249,7 +249,7 @@ pub fn tokens_of(
 
 async fn list(session: &mut Session, of: &OfCluster) -> Result<(), CommandError> {
     #[derive(Serialize)]
-    struct Shown<'a> {
+    struct TokenRow<'a> {
         state: String,
         slaves: Vec<String>,
         #[serde(flatten)]
@@ -275,7 +275,7 @@ async fn list(session: &mut Session, of: &OfCluster) -> Result<(), CommandError>
             token.label.clone(),
             token.by.clone(),
         ];
-        listing.push(row, Shown { state, slaves, token });
+        listing.push(row, TokenRow { state, slaves, token });
     }
     session.show(Format::Table, &listing);
     Ok(())

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::ClusterName;
-use dkc_inventory::live::{Live, Look, Picture};
+use dkc_inventory::live::{ClusterMonitor, ClusterSample, Dashboard};
 use dkc_inventory::plan::Target;
 use serde::Serialize;
 
@@ -40,16 +40,16 @@ pub struct Args {
 }
 
 /// The cluster being watched, and the time at which watching began.
-struct Place {
+struct WatchedCluster {
     name: ClusterName,
     began: Instant,
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let place = Place { name: session.cluster_name(args.of.name.as_ref())?, began: Instant::now() };
+    let place = WatchedCluster { name: session.cluster_name(args.of.name.as_ref())?, began: Instant::now() };
     let servers = Target::Servers { cluster: place.name.clone(), numbers: Vec::new() };
     servers.nodes(&session.inventory()?).map_err(operation::refused("top"))?;
-    let mut live = Live::default();
+    let mut live = ClusterMonitor::default();
     // Observe once before taking over the screen, because this may prompt for a password or a host key.
     live.take(place.look(session).await?);
     let count = args.count.unwrap_or(u64::MAX);
@@ -70,15 +70,15 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
 }
 
-impl Place {
-    async fn look(&self, session: &mut Session) -> Result<Look, CommandError> {
+impl WatchedCluster {
+    async fn look(&self, session: &mut Session) -> Result<ClusterSample, CommandError> {
         let inventory = session.inventory()?;
         let hosts = inventory.nodes_of(&self.name).into_iter().filter_map(|node| inventory.host_of(&node));
         let down_limit = Some(DOWN_TIMEOUT.min(session.timeout()));
         let scope = Scope { down_limit, may_call_roll: true, ..Scope::of(hosts, session.timeout()) };
         let (inventory, observed) = operation::observe_scope(session, scope).await?;
         let at_ms = self.began.elapsed().as_millis() as u64;
-        Look::of(&inventory, &observed, &self.name, at_ms).ok_or_else(|| {
+        ClusterSample::of(&inventory, &observed, &self.name, at_ms).ok_or_else(|| {
             let words = format!("top: cluster {} is not registered any more", self.name);
             CommandError::new(&codes::UNKNOWN_CLUSTER, words)
         })
@@ -88,8 +88,8 @@ impl Place {
 /// Runs the full-screen view until the operator quits or `count` refreshes are done.
 async fn watch(
     session: &mut Session,
-    place: &Place,
-    mut live: Live,
+    place: &WatchedCluster,
+    mut live: ClusterMonitor,
     mut view: View,
     count: u64,
 ) -> Result<(), CommandError> {
@@ -144,8 +144,8 @@ async fn watch(
 /// Prints one line for each refresh and each event, for use without a terminal.
 async fn list(
     session: &mut Session,
-    place: &Place,
-    mut live: Live,
+    place: &WatchedCluster,
+    mut live: ClusterMonitor,
     interval: Duration,
     count: u64,
 ) -> Result<(), CommandError> {
@@ -165,7 +165,7 @@ async fn list(
 
 /// The machine-readable result of one refresh.
 #[derive(Serialize)]
-struct Shown {
+struct RefreshOutput {
     cluster: String,
     status: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -184,10 +184,10 @@ struct Shown {
     trouble: Option<String>,
 }
 
-fn show(session: &Session, picture: &Picture) {
+fn show(session: &Session, picture: &Dashboard) {
     let rates = picture.rates.as_ref();
     let quantile = |per_mille| rates.and_then(|rates| rates.write_latency.per_mille_us(per_mille));
-    let shown = Shown {
+    let shown = RefreshOutput {
         cluster: picture.name.clone(),
         status: picture.state.to_string(),
         ring_version: picture.ring_version,

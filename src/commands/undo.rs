@@ -58,7 +58,7 @@ fn newest_kept(session: &Session, is_meant: impl Fn(Generation) -> bool) -> Resu
 
 fn replace_broken(
     session: &Session,
-    locked: &crate::store::Locked,
+    locked: &crate::store::InventoryGuard,
     to: Option<Generation>,
 ) -> Result<(), CommandError> {
     if session.inventory().is_ok() {

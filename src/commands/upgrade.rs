@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use dkc_cluster::versions::ProgramVersions;
-use dkc_inventory::plan::{self, Target, UpgradeRequest, UpgradeTo};
+use dkc_inventory::plan::{self, Target, UpgradeRequest, UpgradeTarget};
 
 use super::apply;
 use super::deploy::own_program;
@@ -50,7 +50,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let refused = operation::refused("upgrade");
     let target = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
     target.nodes(&session.inventory()?).map_err(&refused)?;
-    let to = if args.rollback { UpgradeTo::Before } else { program(args.to.as_deref())? };
+    let to = if args.rollback { UpgradeTarget::Before } else { program(args.to.as_deref())? };
     let hosts = apply::hosts(&session.inventory()?, std::slice::from_ref(&cluster));
     let scope = Scope { wants_programs: true, ..Scope::of(hosts, session.timeout()) };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
@@ -67,20 +67,20 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 
 /// Resolves `--to`, which defaults to this executable. An existing file takes precedence over a digest with
 /// the same name.
-fn program(to: Option<&str>) -> Result<UpgradeTo, CommandError> {
+fn program(to: Option<&str>) -> Result<UpgradeTarget, CommandError> {
     let Some(word) = to else {
         let own = Program::own().map_err(operation::world_error)?;
         let versions = told(&own.bytes, "this program")?;
-        return Ok(UpgradeTo::Program { program: own_program()?, versions });
+        return Ok(UpgradeTarget::Program { program: own_program()?, versions });
     };
     let is_digest = word.len() == SHORT_DIGEST && word.bytes().all(|byte| byte.is_ascii_hexdigit());
     if is_digest && !Path::new(word).exists() {
-        return Ok(UpgradeTo::Kept { digest: word.to_ascii_lowercase() });
+        return Ok(UpgradeTarget::Kept { digest: word.to_ascii_lowercase() });
     }
     of_file(Path::new(word))
 }
 
-fn of_file(path: &Path) -> Result<UpgradeTo, CommandError> {
+fn of_file(path: &Path) -> Result<UpgradeTarget, CommandError> {
     let shown = path.display();
     let unreadable = |error: std::io::Error| no_program(format!("cannot read {shown}: {error}"));
     // A resumed operation may run in another directory.
@@ -90,7 +90,7 @@ fn of_file(path: &Path) -> Result<UpgradeTo, CommandError> {
     let versions = told(&read.bytes, &shown.to_string())?;
     let program =
         plan::Program { others: builds::beside(&whole, &read), ..builds::planned(&read, Some(&whole)) };
-    Ok(UpgradeTo::Program { program, versions })
+    Ok(UpgradeTarget::Program { program, versions })
 }
 
 fn told(bytes: &[u8], what: &str) -> Result<ProgramVersions, CommandError> {

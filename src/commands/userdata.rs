@@ -17,7 +17,7 @@ use dkc_base::ids::{ClusterName, NodeAddress};
 use dkc_cluster::control::{ControlReply, ControlRequest, ProgramView};
 use dkc_cluster::token::JoinToken;
 use dkc_inventory::model::{Inventory, NodeName, node_dir};
-use dkc_inventory::observed::Observed;
+use dkc_inventory::observed::ObservedState;
 use dkcd::join::{JoinError, read_token};
 
 use super::join::PairArguments;
@@ -92,7 +92,7 @@ fn refused(what: String) -> CommandError {
 /// Fails if no machine could join with this token and these pair options.
 fn check_token(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
     token: &JoinToken,
     pair: &PairArguments,
@@ -141,7 +141,7 @@ fn authority_of(
 async fn program_of(
     session: &Session,
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
     architecture: Option<&str>,
 ) -> Result<(ProgramView, Vec<NodeAddress>), CommandError> {
@@ -168,7 +168,7 @@ fn address_of(inventory: &Inventory, node: &NodeName) -> Option<NodeAddress> {
 async fn ask_program(
     session: &Session,
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     node: &NodeName,
 ) -> Option<ProgramView> {
     let address = inventory.host_of(node)?;

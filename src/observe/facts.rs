@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use dkc_inventory::model::NodeName;
 use dkc_inventory::observed::{
-    CronLack, Exposure, Firewall, HostFacts, KEEPS_CRASHING, NodeView, Obstacle, RunState, ServiceManager,
+    CronProblem, Exposure, Firewall, HostFacts, KEEPS_CRASHING, NodeView, Obstacle, RunState, ServiceManager,
 };
 
 use crate::authority;
@@ -295,11 +295,11 @@ fn obstacle(word: &str, value: &str) -> Option<Obstacle> {
         ("firewall", "firewalld") => Obstacle::Firewall(Firewall::Firewalld),
         ("firewall", "ufw") => Obstacle::Firewall(Firewall::Ufw),
         ("journal_closed", _) => Obstacle::JournalClosed,
-        ("cron", "missing") => Obstacle::Cron(CronLack::Missing),
-        ("cron", "refused") => Obstacle::Cron(CronLack::Refused),
-        ("cron", "stopped") => Obstacle::Cron(CronLack::Stopped),
-        ("cron", "stopped_openrc") => Obstacle::Cron(CronLack::StoppedUnderOpenrc),
-        ("cron", "in_no_runlevel") => Obstacle::Cron(CronLack::InNoRunlevel),
+        ("cron", "missing") => Obstacle::Cron(CronProblem::Missing),
+        ("cron", "refused") => Obstacle::Cron(CronProblem::Refused),
+        ("cron", "stopped") => Obstacle::Cron(CronProblem::Stopped),
+        ("cron", "stopped_openrc") => Obstacle::Cron(CronProblem::StoppedUnderOpenrc),
+        ("cron", "in_no_runlevel") => Obstacle::Cron(CronProblem::InNoRunlevel),
         ("not_in_crontab", _) => Obstacle::NotInCrontab(value.parse().ok()?),
         _ => return None,
     })

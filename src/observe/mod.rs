@@ -1,14 +1,14 @@
-//! Queries hosts and daemons and collects the results in [`Observed`]. It changes nothing on the hosts.
+//! Queries hosts and daemons and collects the results in [`ObservedState`]. It changes nothing on the hosts.
 //!
 //! Hosts are queried concurrently. A host that does not answer costs one timeout and is reported as silent.
 //! It does not make the observation fail.
 
 mod clock;
 mod daemons;
+mod down_hosts;
 mod facts;
 mod home;
-mod lost;
-mod roll;
+mod roll_call;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,11 +21,11 @@ use dkc_cluster::config::Vocabulary;
 use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::check::wanted_reaches;
 use dkc_inventory::model::{Host as HostEntry, Inventory, NodeName};
-use dkc_inventory::observed::{HostFacts, HostView, NodeView, Observed, Silence};
+use dkc_inventory::observed::{HostFacts, HostView, NodeView, ObservedState, Silence};
+use down_hosts::DownHostDetector;
 use futures::StreamExt;
 pub use home::{home_of, open, root_of};
-use lost::Lost;
-use roll::{Heard, Roll};
+use roll_call::{RollCallViews, RollCaller};
 
 use crate::world::{Host, Input, Script, World, WorldError};
 
@@ -101,21 +101,21 @@ impl Scope {
 }
 
 /// Observes every host of the scope. The result has exactly those hosts.
-pub async fn observe(world: &World, inventory: &Inventory, scope: &Scope) -> Observed {
+pub async fn observe(world: &World, inventory: &Inventory, scope: &Scope) -> ObservedState {
     let known: Vec<_> = scope.hosts.iter().filter_map(|a| Some((a, inventory.hosts.get(a)?))).collect();
     world.expect(known.iter().copied());
     world.meet(known.into_iter()).await;
     let reaches = if scope.wants_reaches { ports_to_reach(inventory) } else { BTreeMap::new() };
     let reaches = Arc::new(reaches);
-    let lost = &scope.down_limit.map(Lost::new);
+    let lost = &scope.down_limit.map(DownHostDetector::new);
     let daemons = &Daemons::new(scope.limit, !scope.wants_all_members);
-    let roll = Roll { world, inventory, limit: scope.limit };
+    let roll = RollCaller { world, inventory, limit: scope.limit };
     let mut heard =
         roll.call(|server| scope.may_call_roll && scope.hosts.contains(&server.address.host)).await;
     let questions = scope.hosts.iter().map(|address| {
         let reaches = reaches.clone();
         let on_host = inventory.nodes_on(address);
-        let heard: Heard = on_host.iter().filter_map(|node| heard.remove_entry(node)).collect();
+        let heard: RollCallViews = on_host.iter().filter_map(|node| heard.remove_entry(node)).collect();
         async move {
             let asking = ask_host(world, inventory, scope, address, &reaches, daemons, heard);
             let view = match lost {
@@ -140,7 +140,7 @@ pub async fn observe(world: &World, inventory: &Inventory, scope: &Scope) -> Obs
         }
     });
     let hosts = futures::stream::iter(questions).buffer_unordered(WIDTH).collect::<Vec<_>>().await;
-    Observed { hosts: hosts.into_iter().collect() }
+    ObservedState { hosts: hosts.into_iter().collect() }
 }
 
 /// Returns, for each host, the server addresses that it must be able to reach.
@@ -159,7 +159,7 @@ async fn ask_host(
     address: &HostAddress,
     reaches: &BTreeMap<HostAddress, BTreeSet<String>>,
     daemons: &Daemons,
-    heard: Heard,
+    heard: RollCallViews,
 ) -> HostView {
     let mut nodes = inventory.nodes_on(address);
     nodes.retain(|node| !heard.contains_key(node));

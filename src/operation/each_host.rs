@@ -7,19 +7,19 @@ use futures::StreamExt;
 use super::pin_learned;
 use crate::error::{Code, CommandError, Exit};
 use crate::observe::{self, WIDTH};
-use crate::selector::Selected;
+use crate::selector::SelectorMatches;
 use crate::session::Session;
 use crate::world::{Host, WorldError};
 
 /// The results of the hosts that succeeded, and the error messages of the others.
-pub struct Answers<T> {
+pub struct HostResults<T> {
     pub said: Vec<(HostAddress, T)>,
     pub failures: Vec<String>,
     is_unreachable: bool,
     hosts: usize,
 }
 
-impl<T> Answers<T> {
+impl<T> HostResults<T> {
     /// Returns an error that lists every failure, or `Ok` if all hosts succeeded.
     pub fn ended(self, verb: &str, code: &'static Code) -> Result<(), CommandError> {
         if self.failures.is_empty() {
@@ -37,8 +37,8 @@ pub async fn on_each_host<T>(
     inventory: &Inventory,
     selectors: &[String],
     act: impl AsyncFn(Host) -> Result<T, WorldError>,
-) -> Result<Answers<T>, CommandError> {
-    let hosts = Selected::parse(inventory, selectors)?.all_hosts(inventory);
+) -> Result<HostResults<T>, CommandError> {
+    let hosts = SelectorMatches::parse(inventory, selectors)?.all_hosts(inventory);
     let meant = || inventory.hosts.iter().filter(|(address, _)| hosts.contains(*address));
     session.world.expect(meant());
     session.world.meet(meant()).await;
@@ -50,7 +50,7 @@ pub async fn on_each_host<T>(
     let answers = futures::stream::iter(asked).buffered(WIDTH).collect::<Vec<_>>().await;
     pin_learned(session)?;
     let mut all =
-        Answers { said: Vec::new(), failures: Vec::new(), is_unreachable: false, hosts: hosts.len() };
+        HostResults { said: Vec::new(), failures: Vec::new(), is_unreachable: false, hosts: hosts.len() };
     for (host, answer) in hosts.iter().zip(answers) {
         match answer {
             Ok(answer) => all.said.push((host.clone(), answer)),

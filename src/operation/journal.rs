@@ -46,7 +46,7 @@ pub struct Journal {
 
 /// The content of a journal.
 #[derive(Debug)]
-pub struct Recorded {
+pub struct JournalContent {
     pub plan: Plan,
     pub done: BTreeSet<u32>,
     pub is_complete: bool,
@@ -72,7 +72,7 @@ impl Journal {
     }
 
     /// Reopens the journal of an unfinished operation to append to it.
-    pub fn reopen(dir: &Path, operation: &str) -> Result<(Self, Recorded), JournalError> {
+    pub fn reopen(dir: &Path, operation: &str) -> Result<(Self, JournalContent), JournalError> {
         let recorded = read(dir, operation)?;
         let path = path_of(dir, operation)?;
         let failed = |source| JournalError::File { what: "open", path: path.clone(), source };
@@ -105,13 +105,14 @@ impl Journal {
 }
 
 /// Reads the journal of an operation.
-pub fn read(dir: &Path, operation: &str) -> Result<Recorded, JournalError> {
+pub fn read(dir: &Path, operation: &str) -> Result<JournalContent, JournalError> {
     let path = path_of(dir, operation)?;
     let text = std::fs::read_to_string(&path);
     let text = text.map_err(|source| JournalError::File { what: "read", path: path.clone(), source })?;
     let mut lines = text.lines().filter_map(|line| serde_json::from_str::<Line>(line).ok());
     let Some(Line::Plan(plan)) = lines.next() else { return Err(JournalError::NoPlan { path }) };
-    let mut recorded = Recorded { plan: *plan, done: BTreeSet::new(), is_complete: false, has_ended: false };
+    let mut recorded =
+        JournalContent { plan: *plan, done: BTreeSet::new(), is_complete: false, has_ended: false };
     for line in lines {
         match line {
             Line::Step { number, error: None } => drop(recorded.done.insert(number)),
@@ -125,10 +126,10 @@ pub fn read(dir: &Path, operation: &str) -> Result<Recorded, JournalError> {
 /// Returns the operations of all readable journals, newest first.
 pub fn past(dir: &Path) -> Vec<PastPlan> {
     let read = newest_first(dir).into_iter().filter_map(|name| read(dir, &name).ok());
-    read.map(|Recorded { plan, done, .. }| PastPlan { plan, done }).collect()
+    read.map(|JournalContent { plan, done, .. }| PastPlan { plan, done }).collect()
 }
 
-impl Recorded {
+impl JournalContent {
     /// Returns the id of the newest unfinished operation that can be resumed. That requires an unchanged
     /// inventory. An operation that ended without completing any step does not count.
     pub fn last_open(dir: &Path, now: Generation) -> Option<String> {
@@ -154,7 +155,7 @@ impl Recorded {
     /// Returns the id of the operation to resume, if `result` says that a command was only partly applied.
     pub fn cut_off(dir: &Path, now: Generation, result: &Result<(), CommandError>) -> Option<String> {
         let is_partly = result.as_ref().is_err_and(|error| error.exit == Exit::PartlyApplied);
-        is_partly.then(|| Recorded::last_open(dir, now)).flatten()
+        is_partly.then(|| JournalContent::last_open(dir, now)).flatten()
     }
 }
 
@@ -234,29 +235,34 @@ mod tests {
         std::fs::write(&path, torn).unwrap();
         let (journal, recorded) = Journal::reopen(dir.path(), "op-00000001").unwrap();
         assert_eq!((recorded.done, recorded.is_complete), (BTreeSet::from([1]), false));
-        assert_eq!(Recorded::last_open(dir.path(), Generation::new(1)).as_deref(), Some("op-00000001"));
-        assert_eq!(Recorded::last_open(dir.path(), Generation::new(3)), None, "the inventory has gone on");
+        assert_eq!(JournalContent::last_open(dir.path(), Generation::new(1)).as_deref(), Some("op-00000001"));
+        assert_eq!(
+            JournalContent::last_open(dir.path(), Generation::new(3)),
+            None,
+            "the inventory has gone on"
+        );
         Journal::create(dir.path(), &plan("op-00000002")).unwrap().end(false);
         assert_eq!(
-            Recorded::last_open(dir.path(), Generation::new(1)).as_deref(),
+            JournalContent::last_open(dir.path(), Generation::new(1)).as_deref(),
             Some("op-00000001"),
             "2 was refused"
         );
         let newest = |operation: &'static str| {
             let is_about = move |plan: &Plan| operation.is_empty() || plan.operation == operation;
-            Recorded::newest_if_open(dir.path(), Generation::new(1), is_about).map(|plan| plan.operation)
+            JournalContent::newest_if_open(dir.path(), Generation::new(1), is_about)
+                .map(|plan| plan.operation)
         };
         assert_eq!(newest("").as_deref(), Some("op-00000001"));
         assert_eq!(newest("op-00000002"), None);
         let failed = |exit| Err(CommandError::silent(exit));
-        let cut_off = |result| Recorded::cut_off(dir.path(), Generation::new(1), &result);
+        let cut_off = |result| JournalContent::cut_off(dir.path(), Generation::new(1), &result);
         assert_eq!(cut_off(failed(Exit::PartlyApplied)).as_deref(), Some("op-00000001"));
         assert_eq!((cut_off(failed(Exit::Refused)), cut_off(Ok(()))), (None, None));
         journal.step(2, None).unwrap();
         journal.end(true);
         let recorded = read(dir.path(), "op-00000001").unwrap();
         assert_eq!((recorded.done, recorded.is_complete), (BTreeSet::from([1, 2]), true));
-        assert_eq!(Recorded::last_open(dir.path(), Generation::new(1)), None);
+        assert_eq!(JournalContent::last_open(dir.path(), Generation::new(1)), None);
     }
 
     #[test]

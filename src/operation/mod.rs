@@ -23,8 +23,8 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{Operation, Refused};
 
 pub use carry_out::{carry_out, resume};
-pub use each_host::{Answers, on_each_host};
-pub use journal::{Recorded, past};
+pub use each_host::{HostResults, on_each_host};
+pub use journal::{JournalContent, past};
 pub use observe::{observe, observe_planned, observe_provisional, observe_scope, pin_learned};
 pub use recall::recall;
 pub use record::InventoryChanges;
@@ -97,3 +97,7 @@ fn unreachable_error(kind: dkc_inventory::observed::Silence, message: String) ->
 pub fn refused(verb: &str) -> impl Fn(Refused) -> CommandError + '_ {
     move |refused| refused.problem(verb).into()
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::{HostResults as Answers, JournalContent as Recorded};

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use dkc_base::ids::{ClusterName, HostAddress, RingVersion};
 use dkc_cluster::control::{ControlReply, ControlRequest};
-use dkc_inventory::edit::{self, Edited};
+use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::observed::Observed;
+use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, Endpoint, Plan};
 use dkc_inventory::ring_facts::RingFacts;
 
@@ -28,14 +28,14 @@ const RING_VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn observe(
     session: &mut Session,
     hosts: impl IntoIterator<Item = HostAddress>,
-) -> Result<(Inventory, Observed), CommandError> {
+) -> Result<(Inventory, ObservedState), CommandError> {
     observe_scope(session, Scope::of(hosts, session.timeout())).await
 }
 
 pub async fn observe_scope(
     session: &mut Session,
     scope: Scope,
-) -> Result<(Inventory, Observed), CommandError> {
+) -> Result<(Inventory, ObservedState), CommandError> {
     let inventory = session.inventory()?;
     let observed = look(session, &inventory, &supervised(session, scope)).await;
     Ok((pin_learned(session)?, observed))
@@ -43,7 +43,7 @@ pub async fn observe_scope(
 
 /// Observes the hosts, and retries briefly if a tablet has no leader. An election in progress is no reason to
 /// report a failure or to refuse a change.
-async fn look(session: &Session, inventory: &Inventory, scope: &Scope) -> Observed {
+async fn look(session: &Session, inventory: &Inventory, scope: &Scope) -> ObservedState {
     let until = Instant::now() + LEADER_TIMEOUT;
     loop {
         let observed = observe::observe(&session.world, inventory, scope).await;
@@ -65,13 +65,13 @@ async fn look(session: &Session, inventory: &Inventory, scope: &Scope) -> Observ
 pub async fn observe_planned(
     session: &mut Session,
     verb: &str,
-    edited: Edited,
+    edited: EditOutcome,
     scope: Scope,
-) -> Result<(Edited, Observed), CommandError> {
+) -> Result<(EditOutcome, ObservedState), CommandError> {
     let (now, mut inventory, observed) = observe_provisional(session, &edited.inventory, scope).await?;
     plan::check_unchanged(&edited.before, &now).map_err(super::refused(verb))?;
     inventory.generation = now.generation.next_if(edited.is_changed);
-    Ok((Edited { before: now, inventory, ..edited }, observed))
+    Ok((EditOutcome { before: now, inventory, ..edited }, observed))
 }
 
 /// Observes the hosts for an inventory that has not been saved. Returns the inventory on disk, `planned` with
@@ -80,7 +80,7 @@ pub async fn observe_provisional(
     session: &mut Session,
     planned: &Inventory,
     scope: Scope,
-) -> Result<(Inventory, Inventory, Observed), CommandError> {
+) -> Result<(Inventory, Inventory, ObservedState), CommandError> {
     let observed = look(session, planned, &supervised(session, scope)).await;
     let before = session.inventory()?;
     let learned = session.world.take_learned_keys();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dkc_base::ids::ClusterName;
 use dkc_cluster::control::{ControlReply, ControlRequest, PastEvent};
-use dkc_inventory::live::Past;
+use dkc_inventory::live::ClusterHistory;
 use dkc_inventory::model::{Inventory, NodeName};
 use futures::StreamExt;
 use time::OffsetDateTime;
@@ -21,9 +21,9 @@ pub async fn recall(
     (name, nodes): (&ClusterName, &[NodeName]),
     since: Duration,
     steps: u64,
-) -> Past {
+) -> ClusterHistory {
     let now_s = OffsetDateTime::now_utc().unix_timestamp().unsigned_abs();
-    let mut past = Past::new(name.to_string(), now_s, since.as_secs(), steps);
+    let mut past = ClusterHistory::new(name.to_string(), now_s, since.as_secs(), steps);
     match session.store.audit() {
         Ok(log) => {
             let events = log.entries.iter().filter_map(|entry| event(entry, inventory, name));

@@ -1,12 +1,12 @@
 //! Records the result of a plan in the inventory. This is the fourth stage of an operation.
 
 use dkc_base::ids::ClusterName;
-use dkc_inventory::edit::{self, Edited};
+use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::plan::{self, Plan, Record};
+use dkc_inventory::plan::{self, Plan, RecordedFact};
 
 use crate::error::CommandError;
-use crate::store::Locked;
+use crate::store::InventoryGuard;
 
 /// The changes to write into the inventory after a plan has been carried out.
 #[derive(Debug, Clone, Default)]
@@ -18,7 +18,7 @@ pub struct InventoryChanges {
     pub left: Vec<NodeName>,
     /// An edit to save before the first step. The inventory must know a new member before the ring does, or a
     /// retry would create the member twice.
-    pub first: Option<Edited>,
+    pub first: Option<EditOutcome>,
 }
 
 impl InventoryChanges {
@@ -26,16 +26,21 @@ impl InventoryChanges {
     pub fn of_plan(plan: &Plan) -> InventoryChanges {
         InventoryChanges {
             left: plan.leaves.clone(),
-            deployed: plan.recorded(Record::Deployed),
-            forgotten: plan.recorded(Record::Removed),
-            founded: plan.recorded(Record::Founded).iter().map(|node| node.cluster().clone()).collect(),
+            deployed: plan.recorded(RecordedFact::Deployed),
+            forgotten: plan.recorded(RecordedFact::Removed),
+            founded: plan.recorded(RecordedFact::Founded).iter().map(|node| node.cluster().clone()).collect(),
             ..InventoryChanges::default()
         }
     }
 
     /// Saves the edit in `first`, if there is one, and returns the inventory that the steps use. Refuses if
     /// `now` is not the inventory from which the plan was made.
-    pub fn begin(&self, locked: &Locked, plan: &Plan, now: Inventory) -> Result<Inventory, CommandError> {
+    pub fn begin(
+        &self,
+        locked: &InventoryGuard,
+        plan: &Plan,
+        now: Inventory,
+    ) -> Result<Inventory, CommandError> {
         let refused = super::refused(&plan.command);
         let Some(first) = self.first.as_ref().filter(|first| first.is_changed) else {
             plan.check_content(&now).map_err(refused)?;
@@ -50,7 +55,7 @@ impl InventoryChanges {
     ///
     /// The lock excludes other shells, but not an editor or `git pull`. Changes that these have made in the
     /// meantime are preserved.
-    pub fn end(&self, locked: &Locked, planned: &Inventory) -> Result<(), CommandError> {
+    pub fn end(&self, locked: &InventoryGuard, planned: &Inventory) -> Result<(), CommandError> {
         let (recorded, now) = (self.apply(planned), locked.load()?);
         if recorded.generation == planned.generation {
             return Ok(());
@@ -83,7 +88,7 @@ impl InventoryChanges {
 }
 
 /// Writes the inventory unless it is unchanged.
-pub fn save(locked: &Locked, inventory: &Inventory) -> Result<(), CommandError> {
+pub fn save(locked: &InventoryGuard, inventory: &Inventory) -> Result<(), CommandError> {
     if locked.load()?.generation == inventory.generation {
         return Ok(());
     }

@@ -5,13 +5,13 @@ use crate::error::{CommandError, codes};
 
 /// A line whose abbreviated verbs and nouns have been written out.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Expanded {
+pub struct ExpandedLine {
     pub words: Vec<String>,
     pub is_changed: bool,
 }
 
 /// Expands the verb and the nouns after it. Unknown words are left to the parser, which reports them.
-pub fn expand(mut words: Vec<String>) -> Result<Expanded, CommandError> {
+pub fn expand(mut words: Vec<String>) -> Result<ExpandedLine, CommandError> {
     let mut command = crate::cli::line();
     let mut is_changed = false;
     for word in &mut words {
@@ -25,7 +25,7 @@ pub fn expand(mut words: Vec<String>) -> Result<Expanded, CommandError> {
             None => break,
         }
     }
-    Ok(Expanded { words, is_changed })
+    Ok(ExpandedLine { words, is_changed })
 }
 
 /// Returns the subcommand that the word names or uniquely abbreviates. An ambiguous prefix is an error.

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use dkc_base::ids::Namespace;
 use output::OutputFile;
-use reader::{KeysWanted, Reader, Typed};
+use reader::{KeysWanted, PromptInput, Reader};
 
 use crate::batch::{Statement, statements};
 use crate::commands::data;
@@ -58,7 +58,7 @@ pub async fn interact(session: &mut Session) -> Exit {
             }
         };
         match typed {
-            Typed::Line(text) => {
+            PromptInput::Line(text) => {
                 bad_lines = 0;
                 if let (Some(history), Some(line)) = (&mut history, kept(session, &text)) {
                     history.keep(&line);
@@ -67,17 +67,17 @@ pub async fn interact(session: &mut Session) -> Exit {
                     return Exit::Done;
                 }
             }
-            Typed::Interrupted => bad_lines = 0,
-            Typed::Unreadable(cause) if bad_lines < BAD_LINES_MAX => {
+            PromptInput::Interrupted => bad_lines = 0,
+            PromptInput::Unreadable(cause) if bad_lines < BAD_LINES_MAX => {
                 bad_lines += 1;
                 let error = CommandError::new(&codes::BAD_LINE, "cannot read the line").cause(cause);
                 session.report(&error.now("the line was not executed"));
             }
-            Typed::Unreadable(cause) => {
+            PromptInput::Unreadable(cause) => {
                 session.report(&CommandError::new(&codes::BAD_LINE, "cannot read the terminal").cause(cause));
                 return Exit::Failed;
             }
-            Typed::End => return Exit::Done,
+            PromptInput::End => return Exit::Done,
         }
     }
 }
@@ -155,7 +155,7 @@ fn completed(session: &Session, mut words: Vec<String>) -> Vec<String> {
 
 /// Expands the abbreviations in a line. In a data prompt a leading `data` is ignored, because examples and
 /// suggestions begin with it.
-fn expanded(session: &Session, mut words: Vec<String>) -> Result<expand::Expanded, CommandError> {
+fn expanded(session: &Session, mut words: Vec<String>) -> Result<expand::ExpandedLine, CommandError> {
     let before = words_before(session);
     operations::drop_prefix(&mut words, &before);
     let is_own = matches!(words.first().map(String::as_str), None | Some("quit" | "exit" | "help"));
@@ -217,7 +217,7 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
 fn checked(
     session: &Session,
     found: Vec<Statement>,
-) -> Result<Vec<(expand::Expanded, Option<OutputFile>)>, CommandError> {
+) -> Result<Vec<(expand::ExpandedLine, Option<OutputFile>)>, CommandError> {
     let mut commands = Vec::new();
     for mut statement in found {
         let file = OutputFile::take(&mut statement);
@@ -236,7 +236,7 @@ fn checked(
 /// Returns the form of a typed text to store in the history file, if any.
 fn kept(session: &Session, text: &str) -> Option<String> {
     let mut commands = Vec::new();
-    for (expand::Expanded { words, .. }, _) in checked(session, statements(text.as_bytes(), true)).ok()? {
+    for (expand::ExpandedLine { words, .. }, _) in checked(session, statements(text.as_bytes(), true)).ok()? {
         let shown = shown(session, &words);
         commands.push((completed(session, words), shown));
     }

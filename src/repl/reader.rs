@@ -25,7 +25,7 @@ const CANDIDATES_MAX: usize = 60;
 const KEYS_WAIT: Duration = Duration::from_secs(2);
 
 /// The result of asking for a line.
-pub enum Typed {
+pub enum PromptInput {
     /// A line, or several when they were continued or pasted.
     Line(String),
     /// Ctrl-C: the line was discarded.
@@ -45,7 +45,7 @@ struct Request {
     prompt: String,
     /// Implicit words that precede the typed line, such as `data` in a data prompt.
     before: Vec<String>,
-    answer: oneshot::Sender<Typed>,
+    answer: oneshot::Sender<PromptInput>,
 }
 
 /// A handle for requesting lines from the editor's thread. Dropping it ends the thread.
@@ -110,12 +110,12 @@ impl Reader {
     }
 
     /// Asks for one line.
-    pub async fn read(&self, prompt: String, before: Vec<String>) -> Typed {
+    pub async fn read(&self, prompt: String, before: Vec<String>) -> PromptInput {
         let (answer, typed) = oneshot::channel();
         if self.requests.send(Request { prompt, before, answer }).is_err() {
-            return Typed::End;
+            return PromptInput::End;
         }
-        typed.await.unwrap_or(Typed::End)
+        typed.await.unwrap_or(PromptInput::End)
     }
 }
 
@@ -129,21 +129,21 @@ fn config() -> rustyline::Result<Config> {
         .build())
 }
 
-fn read(editor: &mut Editor<LineHelper, FileHistory>, prompt: &str) -> Typed {
+fn read(editor: &mut Editor<LineHelper, FileHistory>, prompt: &str) -> PromptInput {
     match editor.readline(prompt) {
         Ok(line) => {
             // A token is a secret, so a line that contains one stays out of the history.
             if !line.trim().is_empty() && !line.contains(dkc_cluster::token::PREFIX) {
                 let _ = editor.add_history_entry(&line);
             }
-            Typed::Line(line)
+            PromptInput::Line(line)
         }
-        Err(ReadlineError::Interrupted) => Typed::Interrupted,
-        Err(ReadlineError::Eof) => Typed::End,
+        Err(ReadlineError::Interrupted) => PromptInput::Interrupted,
+        Err(ReadlineError::Eof) => PromptInput::End,
         Err(ReadlineError::Io(e)) if e.kind() == std::io::ErrorKind::InvalidData => {
-            Typed::Unreadable(e.to_string())
+            PromptInput::Unreadable(e.to_string())
         }
         // The terminal is gone; the error cannot be shown.
-        Err(_) => Typed::End,
+        Err(_) => PromptInput::End,
     }
 }

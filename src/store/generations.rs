@@ -13,25 +13,25 @@ pub const GENERATIONS_MAX: usize = 50;
 
 /// An earlier generation and the file that holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
+pub struct GenerationFile {
     pub generation: Generation,
     pub file: PathBuf,
 }
 
 impl Store {
     /// Lists the kept generations, oldest first.
-    pub fn generations(&self) -> Result<Vec<Kept>, CommandError> {
+    pub fn generations(&self) -> Result<Vec<GenerationFile>, CommandError> {
         let dir = self.generations_dir();
         let entries = match std::fs::read_dir(&dir) {
             Ok(entries) => entries,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
             Err(e) => return Err(files::cannot(&codes::INVENTORY_UNREADABLE, "read", &dir, &e)),
         };
-        let mut kept: Vec<Kept> = entries
+        let mut kept: Vec<GenerationFile> = entries
             .filter_map(|entry| {
                 let file = entry.ok()?.path();
                 let generation = file.file_name()?.to_str()?.strip_suffix(".yaml")?.parse().ok()?;
-                Some(Kept { generation, file })
+                Some(GenerationFile { generation, file })
             })
             .collect();
         kept.sort_by_key(|k| k.generation);

@@ -43,13 +43,13 @@ impl std::fmt::Display for Owner {
 }
 
 /// Exclusive access to the inventory. Dropping it releases the lock.
-pub struct Locked {
+pub struct InventoryGuard {
     store: Store,
     file: Flock<File>,
 }
 
-impl Locked {
-    pub(super) fn take(store: Store, what: &str) -> Result<Locked, CommandError> {
+impl InventoryGuard {
+    pub(super) fn take(store: Store, what: &str) -> Result<InventoryGuard, CommandError> {
         let path = lock_path(&store);
         let file = files::open_private(&path)
             .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "open", &path, &e))?;
@@ -62,7 +62,7 @@ impl Locked {
         };
         write_owner(&mut file, what)
             .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "write", &path, &e))?;
-        let locked = Locked { store, file };
+        let locked = InventoryGuard { store, file };
         // Another operator may have broken the lock since the file was opened.
         locked.still_held()?;
         Ok(locked)
@@ -117,7 +117,7 @@ impl Locked {
     }
 }
 
-impl Drop for Locked {
+impl Drop for InventoryGuard {
     fn drop(&mut self) {
         // Clear the description of the holder. The kernel releases the lock itself.
         let _ = self.file.set_len(0);

@@ -21,8 +21,8 @@ use dkc_inventory::yaml;
 use crate::error::{CommandError, codes};
 
 pub use generations::GENERATIONS_MAX;
-pub use lock::{Locked, check_readable};
-pub use staged::Staged;
+pub use lock::{InventoryGuard, check_readable};
+pub use staged::StagedChange;
 pub use state::{history_file, holder, now_text};
 
 /// Name of the file that marks a playground's inventory, whose nodes do not use systemd.
@@ -93,9 +93,9 @@ impl Store {
 
     /// Takes the lock, or fails with an error that names the current holder. `what` is the redacted command
     /// line.
-    pub fn lock(&self, what: &str) -> Result<Locked, CommandError> {
+    pub fn lock(&self, what: &str) -> Result<InventoryGuard, CommandError> {
         files::make_private_dir(&self.dir)?;
-        Locked::take(self.clone(), what)
+        InventoryGuard::take(self.clone(), what)
     }
 
     /// Adds advice to the error for a broken inventory, naming the generation that can be restored.
@@ -118,3 +118,7 @@ impl Store {
 fn parse(text: &str, file: &Path) -> Result<Inventory, CommandError> {
     Ok(yaml::parse(text, &file.display().to_string())?)
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::{InventoryGuard as Locked, StagedChange as Staged};

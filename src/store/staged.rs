@@ -6,7 +6,7 @@
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
 use serde::{Deserialize, Serialize};
 
-use super::{Locked, Store, files};
+use super::{InventoryGuard, Store, files};
 use crate::error::{CommandError, codes};
 
 const STAGED_DIR: &str = "staged";
@@ -14,7 +14,7 @@ const STAGED_DIR: &str = "staged";
 /// A staged membership change: the servers to add (`come`) and the members to remove (`leave`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Staged {
+pub struct StagedChange {
     pub version: u64,
     #[serde(default)]
     pub come: Vec<NodeAddress>,
@@ -22,7 +22,7 @@ pub struct Staged {
     pub leave: Vec<MemberNo>,
 }
 
-impl Staged {
+impl StagedChange {
     pub fn is_empty(&self) -> bool {
         self.come.is_empty() && self.leave.is_empty()
     }
@@ -44,7 +44,7 @@ impl Store {
         self.dir().join(STAGED_DIR).join(format!("{cluster}.yaml"))
     }
 
-    pub fn staged(&self, cluster: &ClusterName) -> Result<Option<Staged>, CommandError> {
+    pub fn staged(&self, cluster: &ClusterName) -> Result<Option<StagedChange>, CommandError> {
         let path = self.staged_file(cluster);
         let Some(text) = files::read(&path)? else { return Ok(None) };
         serde_yaml::from_str(&text).map(Some).map_err(|error| {
@@ -55,16 +55,16 @@ impl Store {
     }
 }
 
-impl Locked {
+impl InventoryGuard {
     /// Adds to the staged change and returns the result, which has a new version.
     pub fn stage(
         &self,
         cluster: &ClusterName,
         come: &[NodeAddress],
         leave: &[MemberNo],
-    ) -> Result<Staged, CommandError> {
+    ) -> Result<StagedChange, CommandError> {
         let present = self.store().staged(cluster)?;
-        let mut staged = present.unwrap_or(Staged { version: 0, come: Vec::new(), leave: Vec::new() });
+        let mut staged = present.unwrap_or(StagedChange { version: 0, come: Vec::new(), leave: Vec::new() });
         staged.version += 1;
         staged.come.extend(come.iter().filter(|new| !staged.come.contains(new)).cloned().collect::<Vec<_>>());
         staged
@@ -85,11 +85,11 @@ impl Locked {
             // Discarding must also work for an unreadable file.
             Err(_) => 0,
         };
-        write(&path, &Staged { version, come: Vec::new(), leave: Vec::new() })
+        write(&path, &StagedChange { version, come: Vec::new(), leave: Vec::new() })
     }
 }
 
-fn write(path: &std::path::Path, staged: &Staged) -> Result<(), CommandError> {
+fn write(path: &std::path::Path, staged: &StagedChange) -> Result<(), CommandError> {
     let text = serde_yaml::to_string(staged).map_err(|error| CommandError::bug(error.to_string()))?;
     files::replace(path, &text)
 }

@@ -3,7 +3,7 @@
 
 use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width};
 use dkc_inventory::document::Document;
-use dkc_inventory::show::Shown;
+use dkc_inventory::show::ShowOutput;
 use serde::Serialize;
 
 /// Total padding of a column, left and right together.
@@ -107,8 +107,8 @@ fn keep_words_whole(table: &mut Table, longest_words: &[u16]) {
 }
 
 /// Converts the result of `show`.
-impl From<Shown> for Listing {
-    fn from(shown: Shown) -> Listing {
+impl From<ShowOutput> for Listing {
+    fn from(shown: ShowOutput) -> Listing {
         let columns = shown.header.iter().map(|name| name.to_string()).collect();
         Listing { columns, rows: shown.rows, documents: shown.documents }
     }

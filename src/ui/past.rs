@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use dkc_cluster::control::{HEAT_RANGES, Sample};
 use dkc_cluster::ring::SLOTS;
-use dkc_inventory::live::Past;
+use dkc_inventory::live::ClusterHistory;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
@@ -52,7 +52,7 @@ fn row(name: &str, signs: impl Iterator<Item = char>, end: &str) -> String {
     format!("  {name:<16} |{}| {end}", String::from_iter(signs)).trim_end().to_owned()
 }
 
-pub fn lines(past: &Past) -> Vec<String> {
+pub fn lines(past: &ClusterHistory) -> Vec<String> {
     let mut lines = vec![format!(
         "{} since {} UTC, {} a column; on the right the highest",
         past.cluster,
@@ -72,7 +72,7 @@ pub fn lines(past: &Past) -> Vec<String> {
 }
 
 /// Draws one metric for all nodes on the same scale. Returns no lines if the metric was always 0.
-fn curves(past: &Past, (title, value, unit): &Figure) -> Vec<String> {
+fn curves(past: &ClusterHistory, (title, value, unit): &Figure) -> Vec<String> {
     let highest = |samples: &[Option<Sample>]| samples.iter().flatten().map(value).max().unwrap_or(0);
     let Some(most @ 1..) = past.nodes.iter().map(|node| highest(&node.samples)).max() else {
         return Vec::new();
@@ -85,7 +85,7 @@ fn curves(past: &Past, (title, value, unit): &Figure) -> Vec<String> {
     std::iter::once(title.to_string()).chain(rows).collect()
 }
 
-fn reasons(past: &Past) -> BTreeMap<&str, u64> {
+fn reasons(past: &ClusterHistory) -> BTreeMap<&str, u64> {
     let mut sums = BTreeMap::new();
     for (reason, times) in
         past.nodes.iter().flat_map(|node| node.samples.iter().flatten()).flat_map(|it| &it.refusals)
@@ -95,7 +95,7 @@ fn reasons(past: &Past) -> BTreeMap<&str, u64> {
     sums
 }
 
-fn heat(past: &Past) -> Vec<String> {
+fn heat(past: &ClusterHistory) -> Vec<String> {
     let Some(hottest) = past.hottest else { return Vec::new() };
     let most = past.heat.iter().flatten().copied().max().unwrap_or(0);
     let (ranges, slots) = (HEAT_RANGES / HEAT_ROWS, SLOTS as usize / HEAT_ROWS);
@@ -110,7 +110,7 @@ fn heat(past: &Past) -> Vec<String> {
     std::iter::once(title).chain(rows).collect()
 }
 
-fn events(past: &Past) -> Vec<String> {
+fn events(past: &ClusterHistory) -> Vec<String> {
     let mut marks = vec![' '; past.heat.len()];
     past.events.iter().filter_map(|event| past.step_of(event.at_s)).for_each(|step| marks[step] = '^');
     let mut lines = vec!["events".to_owned(), row("", marks.into_iter(), "")];
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn a_gap_differs_from_no_load_and_a_wrong_clock_is_off_the_axis() {
         let minute = |at_s, operations| Sample { at_s, covered_ms: 60_000, operations, ..Sample::default() };
-        let mut past = Past::new("c0".into(), 810, 180, STEPS);
+        let mut past = ClusterHistory::new("c0".into(), 810, 180, STEPS);
         past.add(
             "c0-0".into(),
             vec![minute(0, 9), minute(600, 0), minute(720, 300), minute(780, 600), minute(u64::MAX, 9)],

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::control::{RoleStatus, ServerStatus};
-use dkc_inventory::live::{Live, Look, ServerLine, SlaveLine, TabletLine};
+use dkc_inventory::live::{ClusterMonitor, ClusterSample, ServerLine, SlaveLine, TabletLine};
 use dkc_inventory::model::{Host, Inventory, NodeName};
-use dkc_inventory::observed::{HostView, Observed, Silence};
+use dkc_inventory::observed::{HostView, ObservedState, Silence};
 use dkc_inventory::status::{JoinedSlave, joined_slaves};
-use dkc_inventory::troubles::{Trouble, troubles_of};
+use dkc_inventory::troubles::{HealthProblem, troubles_of};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -32,7 +32,7 @@ pub struct Clusters(Mutex<BTreeMap<ClusterName, Arc<tokio::sync::Mutex<Watch>>>>
 
 #[derive(Default)]
 struct Watch {
-    live: Live,
+    live: ClusterMonitor,
     began: Option<Instant>,
     last: Option<(Instant, Value)>,
     refused: RefusedHosts,
@@ -52,7 +52,7 @@ impl RefusedHosts {
     }
 
     /// Records new refusals, and adds the remembered refusals to `observed`.
-    fn complete(&mut self, inventory: &Inventory, observed: &mut Observed) {
+    fn complete(&mut self, inventory: &Inventory, observed: &mut ObservedState) {
         use Silence::{HostKeyChanged, HostKeyUnknown, Login};
         for (address, view) in &observed.hosts {
             if matches!(view, HostView::Silent { kind: Login | HostKeyUnknown | HostKeyChanged, .. })
@@ -92,7 +92,7 @@ impl Watch {
         let mut observed = observe(&session.world, inventory, &scope).await;
         self.refused.complete(inventory, &mut observed);
         let at_ms = self.began.get_or_insert_with(Instant::now).elapsed().as_millis() as u64;
-        let look = Look::of(inventory, &observed, name, at_ms)?;
+        let look = ClusterSample::of(inventory, &observed, name, at_ms)?;
         let (verdict, tolerates) = (look.cluster.verdict(), look.cluster.tolerates);
         self.live.take(look);
         let picture = self.live.picture.as_ref()?;
@@ -116,7 +116,7 @@ impl Watch {
     }
 }
 
-fn server(line: &ServerLine, trouble: Option<&Trouble>) -> Value {
+fn server(line: &ServerLine, trouble: Option<&HealthProblem>) -> Value {
     let said: Option<&ServerStatus> = line.said.as_ref().and_then(|said| match &said.role {
         RoleStatus::Server(said) => Some(said),
         RoleStatus::Slave(_) => None,

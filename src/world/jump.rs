@@ -22,7 +22,7 @@ pub const KEY_WORD: &str = "jump-key";
 
 /// The operator's ssh configuration for one destination, as `ssh -G` prints it.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct OwnConfiguration {
+pub struct SshConfig {
     hostname: String,
     port: u16,
     proxy_jump: Option<String>,
@@ -43,20 +43,20 @@ pub struct Hop {
     user: Option<String>,
     host: String,
     port: Option<u16>,
-    pub own: OwnConfiguration,
+    pub own: SshConfig,
 }
 
-impl OwnConfiguration {
+impl SshConfig {
     /// Reads the configuration for `host`, which may be an alias.
-    pub async fn of(host: &str, user: Option<&str>, port: Option<u16>) -> OwnConfiguration {
+    pub async fn of(host: &str, user: Option<&str>, port: Option<u16>) -> SshConfig {
         let mut command = tokio::process::Command::new("ssh");
         command.arg("-G").args(destination(user, port)).arg("--").arg(host);
         command.stdin(std::process::Stdio::null()).kill_on_drop(true);
         let Ok(Ok(output)) = tokio::time::timeout(MASTER_LIMIT, command.output()).await else {
-            return OwnConfiguration::default();
+            return SshConfig::default();
         };
-        let own = OwnConfiguration::parse(&String::from_utf8_lossy(&output.stdout));
-        OwnConfiguration { revoked: own.known_keys(true).await, ..own }
+        let own = SshConfig::parse(&String::from_utf8_lossy(&output.stdout));
+        SshConfig { revoked: own.known_keys(true).await, ..own }
     }
 
     /// Returns this host's fingerprints from the operator's known_hosts files. `are_revoked` selects the
@@ -96,8 +96,8 @@ impl OwnConfiguration {
         (!wanted.is_empty()).then(|| format!("HostKeyAlgorithms={}", wanted.join(",")))
     }
 
-    pub(super) fn parse(configuration: &str) -> OwnConfiguration {
-        let mut own = OwnConfiguration { port: DEFAULT_SSH_PORT, ..OwnConfiguration::default() };
+    pub(super) fn parse(configuration: &str) -> SshConfig {
+        let mut own = SshConfig { port: DEFAULT_SSH_PORT, ..SshConfig::default() };
         for (name, value) in configuration.lines().filter_map(|line| line.split_once(' ')) {
             match name {
                 "hostname" => own.hostname = value.to_owned(),
@@ -128,7 +128,7 @@ fn destination(user: Option<&str>, port: Option<u16>) -> Vec<String> {
 
 /// Returns the jump hosts of this configuration, in connection order. As in ssh, only the first jump host may
 /// have jump hosts of its own.
-pub async fn way_to(own: &OwnConfiguration) -> Vec<Hop> {
+pub async fn way_to(own: &SshConfig) -> Vec<Hop> {
     let mut hops: Vec<Hop> = Vec::new();
     let mut before = own.proxy_jump.clone();
     while let Some(jump) = before.take() {
@@ -149,7 +149,7 @@ impl Hop {
     /// Parses `[USER@]HOST[:PORT]`, optionally prefixed with `ssh://`, and reads that host's configuration.
     async fn parse(word: &str) -> Hop {
         let (user, host, port) = parts(word);
-        let own = OwnConfiguration::of(&host, user.as_deref(), port).await;
+        let own = SshConfig::of(&host, user.as_deref(), port).await;
         Hop { user, host, port, own }
     }
 
@@ -239,14 +239,14 @@ mod tests {
 
     #[test]
     fn what_ssh_says_of_its_configuration_is_understood() {
-        let own = OwnConfiguration::parse(
+        let own = SshConfig::parse(
             "host gate\nhostname 10.0.0.1\nport 2222\nproxyjump a@b\nuserknownhostsfile /a /b\nproxycommand none\n",
         );
         assert_eq!(own.hostname, "10.0.0.1");
         assert_eq!((own.port, own.proxy_jump.as_deref()), (2222, Some("a@b")));
         assert!(own.has_jump_host() && !own.has_proxy_command && !own.knows_gssapi_key_exchange);
         assert_eq!(own.known_hosts_files, ["/a", "/b"]);
-        let own = OwnConfiguration::parse("proxycommand nc %h %p\ngssapikeyexchange no\nproxyjump none\n");
+        let own = SshConfig::parse("proxycommand nc %h %p\ngssapikeyexchange no\nproxyjump none\n");
         assert!(own.has_proxy_command && own.knows_gssapi_key_exchange && own.proxy_jump.is_none());
     }
 
@@ -256,7 +256,7 @@ mod tests {
             user: Some("ops".into()),
             host: host.into(),
             port: None,
-            own: OwnConfiguration { hostname: host.into(), port: 22, ..OwnConfiguration::default() },
+            own: SshConfig { hostname: host.into(), port: 22, ..SshConfig::default() },
         };
         let program = Path::new("/a b/dkc%1");
         let first = hop("one").arguments(program, 0, ("two", "22"), true).join(" ");

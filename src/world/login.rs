@@ -69,11 +69,11 @@ pub struct LoginPrompts {
     asker: Arc<dyn Asker>,
     /// Held from the time a question is asked until its answer has been accepted or refused.
     asking: Arc<tokio::sync::Mutex<()>>,
-    known: Mutex<Known>,
+    known: Mutex<LoginCache>,
 }
 
 #[derive(Default)]
-struct Known {
+struct LoginCache {
     /// The login password that each host has accepted.
     by_host: BTreeMap<HostAddress, Secret>,
     /// Passwords that the operator agreed to reuse on every host with the same user.
@@ -182,7 +182,7 @@ impl LoginPrompts {
         known.learned_keys.insert(address.clone(), fingerprint.into());
     }
 
-    fn known(&self) -> parking_lot::MutexGuard<'_, Known> {
+    fn known(&self) -> parking_lot::MutexGuard<'_, LoginCache> {
         self.known.lock()
     }
 
@@ -240,7 +240,7 @@ pub struct Login {
 
 /// How far a login attempt got: no host key was presented (`Nobody`), or one was (`Host`, `OtherKey`).
 #[derive(Default)]
-pub enum Met {
+pub enum LoginStage {
     #[default]
     Nobody,
     Host,
@@ -250,7 +250,7 @@ pub enum Met {
 
 #[derive(Default)]
 struct State {
-    met: Met,
+    met: LoginStage,
     /// The key types for which a presented key did not match the pins, by jump host index. `None` is the
     /// destination.
     other_keys: BTreeMap<Option<usize>, BTreeSet<String>>,
@@ -260,7 +260,7 @@ struct State {
     verdict: Option<KeyVerdict>,
     /// The jump host whose key was refused, and why.
     jump_verdict: Option<(String, KeyVerdict)>,
-    password: Option<Given>,
+    password: Option<SentPassword>,
     is_asked_again: bool,
     prompt_guard: Option<OwnedMutexGuard<()>>,
     /// Passwords sent to jump hosts in this attempt. If the same prompt comes again, the password was
@@ -268,7 +268,7 @@ struct State {
     given_to_jump_hosts: BTreeMap<String, Secret>,
 }
 
-struct Given {
+struct SentPassword {
     secret: Secret,
     /// Whether the operator typed the password for this login, as opposed to a cached one.
     is_fresh: bool,
@@ -361,7 +361,7 @@ impl Login {
         self.state.lock()
     }
 
-    pub fn end_attempt(&self) -> Met {
+    pub fn end_attempt(&self) -> LoginStage {
         let mut state = self.state();
         state.given_to_jump_hosts.clear();
         std::mem::take(&mut state.met)
@@ -381,7 +381,7 @@ impl Login {
         let state = &mut *self.state();
         let kinds = state.other_keys.entry(jump).or_default();
         if kinds.insert(kind.into()) {
-            state.met = Met::OtherKey;
+            state.met = LoginStage::OtherKey;
         }
         kinds.len() == 1
     }
@@ -390,8 +390,8 @@ impl Login {
     /// overrides any pin.
     fn meets_revoked(&self, hop: Option<&Hop>, fingerprint: &str) -> bool {
         let mut state = self.state();
-        if matches!(state.met, Met::Nobody) {
-            state.met = Met::Host;
+        if matches!(state.met, LoginStage::Nobody) {
+            state.met = LoginStage::Host;
         }
         if hop.map_or(&state.revoked, |hop| &hop.own.revoked).iter().any(|key| key == fingerprint) {
             let name = hop.map_or(self.address.to_string(), Hop::name);
@@ -587,7 +587,7 @@ impl Login {
         // Block other prompts until a newly typed password is accepted, because other hosts may then reuse
         // it.
         state.prompt_guard = is_fresh.then_some(guard);
-        state.password = Some(Given { secret, is_fresh });
+        state.password = Some(SentPassword { secret, is_fresh });
         Some(text)
     }
 
@@ -616,7 +616,7 @@ impl Login {
             known.refused.remove(&self.address);
             known.expected.values().filter(|user| **user == self.user).count()
         };
-        let Some(Given { secret, is_fresh: true }) = password else { return };
+        let Some(SentPassword { secret, is_fresh: true }) = password else { return };
         self.prompts.known().by_host.insert(self.address.clone(), secret.clone());
         if others > 0 {
             let hosts = if others == 1 { "host" } else { "hosts" };
@@ -656,6 +656,10 @@ fn is_our_password_prompt(prompt: &str) -> bool {
     let prompt = prompt.trim().to_ascii_lowercase();
     prompt.ends_with("password:")
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::LoginStage as Met;
 
 #[cfg(test)]
 mod tests {

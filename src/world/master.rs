@@ -17,8 +17,8 @@ use tokio::net::UnixListener;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::jump::{self, OwnConfiguration};
-use super::login::{KeyVerdict, Login, Met};
+use super::jump::{self, SshConfig};
+use super::login::{KeyVerdict, Login, LoginStage};
 use super::ssh_options::{MASTER_LIMIT, options_of_every_connection};
 use super::{WorldError, askpass};
 
@@ -72,7 +72,7 @@ pub async fn look_at_key(
 /// - The host refused a password.
 /// - A busy sshd dropped the connection (`MaxStartups`).
 pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), WorldError> {
-    let own = OwnConfiguration::of(login.address.as_str(), Some(&login.user), other_port(port)).await;
+    let own = SshConfig::of(login.address.as_str(), Some(&login.user), other_port(port)).await;
     login.set_way(jump::way_to(&own).await, own.revoked.clone());
     let _turn = if own.has_jump_host() { JUMPING.acquire().await.ok() } else { None };
     let mut passwords = 1..PASSWORDS_MAX;
@@ -83,15 +83,15 @@ pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u1
         let is_dropped = began.elapsed() < DROPPED_WITHIN
             && ["closed", "reset"].iter().any(|word| error.to_string().contains(word));
         match login.end_attempt() {
-            Met::OtherKey => {}
-            Met::Host
+            LoginStage::OtherKey => {}
+            LoginStage::Host
                 if login.gave_password()
                     && matches!(error, WorldError::Silent { kind: Silence::Login, .. }) =>
             {
                 passwords.next().ok_or(error)?;
                 login.forget_refused_password();
             }
-            Met::Nobody if is_dropped => {
+            LoginStage::Nobody if is_dropped => {
                 tokio::time::sleep(Duration::from_millis(pauses_ms.next().ok_or(error)?)).await
             }
             _ => return Err(error),
@@ -103,7 +103,7 @@ async fn attempt(
     place: &ConnectionFiles,
     login: &Arc<Login>,
     port: u16,
-    own: &OwnConfiguration,
+    own: &SshConfig,
 ) -> Result<(), WorldError> {
     let here = |source| WorldError::Here { what: "start ssh".into(), source };
     let ask = place.path(".ask");
@@ -177,7 +177,7 @@ fn master_command(
     ask: &Path,
     login: &Login,
     port: u16,
-    own: &OwnConfiguration,
+    own: &SshConfig,
 ) -> std::io::Result<tokio::process::Command> {
     let program = askpass::own_program()?;
     let mut command = tokio::process::Command::new("ssh");
@@ -375,7 +375,7 @@ mod tests {
     #[test]
     fn a_jump_host_is_seen_in_the_operators_configuration() {
         let check = |configuration: &str, want: bool| {
-            assert_eq!(OwnConfiguration::parse(configuration).has_jump_host(), want)
+            assert_eq!(SshConfig::parse(configuration).has_jump_host(), want)
         };
         check("user dkc\nproxyjump dkc@10.0.0.1\nport 22\n", true);
         check("proxycommand nc -X connect %h %p\n", true);
@@ -386,7 +386,7 @@ mod tests {
     #[test]
     fn an_option_that_this_ssh_does_not_know_is_left_out() {
         let check = |configuration: &str, want: bool| {
-            assert_eq!(OwnConfiguration::parse(configuration).knows_gssapi_key_exchange, want)
+            assert_eq!(SshConfig::parse(configuration).knows_gssapi_key_exchange, want)
         };
         check("user dkc\ngssapikeyexchange yes\n", true);
         check("user dkc\ngssapiauthentication yes\n", false);
@@ -435,7 +435,7 @@ mod tests {
             Path::new("/run/d/0.ask"),
             &login,
             2222,
-            &OwnConfiguration::default(),
+            &SshConfig::default(),
         )
         .unwrap();
         let command = command.as_std();

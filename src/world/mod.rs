@@ -13,12 +13,12 @@ mod control_line;
 pub mod copy;
 pub mod digest;
 pub mod files;
+mod first_contact;
 pub mod follow;
 mod jump;
 pub mod local;
 pub mod login;
 pub mod master;
-mod meet;
 mod owner;
 pub mod program;
 mod root_access;
@@ -203,7 +203,7 @@ impl Host {
 
 /// The result of probing a host's SSH port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Door {
+pub enum SshPortState {
     /// The port accepts no connection. A host behind a jump host always appears this way.
     Shut,
     /// The port accepts the connection, but sshd sends nothing.
@@ -214,18 +214,18 @@ pub enum Door {
 
 /// Probes a host's SSH port. Connecting and waiting for the banner may each take `limit`. The result `Shut`
 /// is always returned only after the full `limit`.
-pub async fn knock(address: &HostAddress, port: u16, limit: Duration) -> Door {
+pub async fn knock(address: &HostAddress, port: u16, limit: Duration) -> SshPortState {
     let until = tokio::time::Instant::now() + limit;
     let connecting = dkc_platform::names::connect(address.as_str(), port);
     let Ok(Ok(mut taken)) = tokio::time::timeout_at(until, connecting).await else {
         tokio::time::sleep_until(until).await;
-        return Door::Shut;
+        return SshPortState::Shut;
     };
     let mut greeting = [0; 1];
     match tokio::time::timeout(limit, taken.read(&mut greeting)).await {
-        Err(_) => Door::Silent,
+        Err(_) => SshPortState::Silent,
         // A host that closes the connection is also responsive.
-        Ok(_) => Door::Speaks,
+        Ok(_) => SshPortState::Speaks,
     }
 }
 
@@ -372,6 +372,10 @@ impl Drop for World {
         }
     }
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::SshPortState as Door;
 
 #[cfg(test)]
 mod tests {

@@ -8,14 +8,14 @@
 //! `autoscale` runs in the operator's shell and uses the same plans, locks and refusals as the manual
 //! commands. Servers do not add servers themselves, because they would need SSH logins to the spare hosts.
 
-mod look;
 mod rules;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 use dkc_base::ids::MemberNo;
-pub use look::{Look, ServerLook, look};
 pub use rules::{BadRules, PERCENT_MAX, Rules};
+pub use usage::{ServerUsage, UsageSample, look};
 
 use crate::edit::plural;
 
@@ -58,7 +58,7 @@ pub struct Scaler {
 
 impl Scaler {
     /// Decides what to do about a sample, given the number of spare hosts. Sample times must not decrease.
-    pub fn decide(&mut self, rules: &Rules, look: &Look, spares: usize) -> Decision {
+    pub fn decide(&mut self, rules: &Rules, look: &UsageSample, spares: usize) -> Decision {
         let high = look.high(rules);
         remember(&mut self.high_since_ms, high.is_some(), look.at_ms);
         remember(&mut self.low_since_ms, high.is_none() && look.is_low(rules), look.at_ms);
@@ -69,11 +69,11 @@ impl Scaler {
         decision
     }
 
-    fn judge(&self, rules: &Rules, look: &Look, spares: usize, high: Option<String>) -> Decision {
+    fn judge(&self, rules: &Rules, look: &UsageSample, spares: usize, high: Option<String>) -> Decision {
         if let Some(why) = &look.busy {
             return Decision::Wait(why.clone());
         }
-        let silent: Vec<&ServerLook> = look.servers.iter().filter(|server| !server.is_up).collect();
+        let silent: Vec<&ServerUsage> = look.servers.iter().filter(|server| !server.is_up).collect();
         if let [dead] = silent.as_slice() {
             return self.about_dead(rules, dead, spares);
         }
@@ -95,7 +95,7 @@ impl Scaler {
         self.about_low(rules, look)
     }
 
-    fn about_dead(&self, rules: &Rules, dead: &ServerLook, spares: usize) -> Decision {
+    fn about_dead(&self, rules: &Rules, dead: &ServerUsage, spares: usize) -> Decision {
         let silent_s = dead.silent_ms.unwrap_or(0) / 1000;
         if dead.silent_ms.is_none_or(|silent| silent < rules.serviceout_after_ms) {
             return Decision::Wait(format!(
@@ -116,7 +116,7 @@ impl Scaler {
         }
     }
 
-    fn about_high(&self, rules: &Rules, look: &Look, spares: usize, why: String) -> Decision {
+    fn about_high(&self, rules: &Rules, look: &UsageSample, spares: usize, why: String) -> Decision {
         if let Some(rest_ms) = rest_ms(self.high_since_ms, look.at_ms, rules.for_ms) {
             return Decision::Wait(format!("{why}; growing if this lasts another {} s", rest_ms / 1000));
         }
@@ -127,7 +127,7 @@ impl Scaler {
         }
     }
 
-    fn about_low(&self, rules: &Rules, look: &Look) -> Decision {
+    fn about_low(&self, rules: &Rules, look: &UsageSample) -> Decision {
         let count = look.servers.len();
         if self.low_since_ms.is_none() {
             return Decision::Wait("no change needed".into());
@@ -174,3 +174,7 @@ fn rest_ms(since_ms: Option<u64>, now_ms: u64, whole_ms: u64) -> Option<u64> {
     let passed = now_ms.saturating_sub(since_ms.unwrap_or(now_ms));
     whole_ms.checked_sub(passed).filter(|rest| *rest > 0)
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::{ServerUsage as ServerLook, UsageSample as Look, usage as look};

@@ -46,7 +46,7 @@ impl Model {
     fn step(&mut self, operations: u64, data_percent: u64) -> Decision {
         self.now_ms += STEP_MS;
         let up = self.servers.iter().filter(|(_, dead)| dead.is_none()).count().max(1) as u64;
-        let server = |(number, dead): &(MemberNo, Option<u64>)| ServerLook {
+        let server = |(number, dead): &(MemberNo, Option<u64>)| ServerUsage {
             number: *number,
             is_up: dead.is_none(),
             silent_ms: dead.map(|since| self.now_ms - since),
@@ -55,7 +55,8 @@ impl Model {
             operations_per_s: dead.is_none().then_some(operations / up),
         };
         let busy = (self.now_ms < self.merging_until_ms).then(|| "data moves".to_owned());
-        let look = Look { at_ms: self.now_ms, servers: self.servers.iter().map(server).collect(), busy };
+        let look =
+            UsageSample { at_ms: self.now_ms, servers: self.servers.iter().map(server).collect(), busy };
         let decision = self.scaler.decide(&self.rules, &look, self.spares);
         self.carry_out(&decision);
         decision
@@ -250,7 +251,7 @@ fn the_bounds_hold_whatever_the_load() {
 #[test]
 fn what_is_not_known_is_no_reason_to_shrink() {
     let mut scaler = Scaler::default();
-    let server = |number| ServerLook {
+    let server = |number| ServerUsage {
         number: MemberNo(number),
         is_up: true,
         silent_ms: None,
@@ -259,7 +260,7 @@ fn what_is_not_known_is_no_reason_to_shrink() {
         operations_per_s: None,
     };
     for at_ms in (0..DAY_MS).step_by(STEP_MS as usize) {
-        let look = Look { at_ms, servers: (0..5).map(server).collect(), busy: None };
+        let look = UsageSample { at_ms, servers: (0..5).map(server).collect(), busy: None };
         let decision = scaler.decide(&by_load(3, 9), &look, 3);
         assert_eq!(decision, Decision::Wait("no change needed".into()));
     }

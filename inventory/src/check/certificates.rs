@@ -4,10 +4,10 @@ use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::certificate::ISSUER_RENEW_DAYS;
 
 use super::{Finding, Grade, finding};
-use crate::certificate_end::{certificate_words, days_left};
+use crate::certificate_expiry::{certificate_words, days_left};
 use crate::edit::counted;
 use crate::model::{Inventory, NodeName};
-use crate::observed::{HostFacts, NodeView, Observed};
+use crate::observed::{HostFacts, NodeView, ObservedState};
 use crate::plan::CERTIFICATE_RENEW_DAYS;
 use crate::status::{JoinedSlave, joined_slaves};
 use crate::troubles::renew_command;
@@ -42,7 +42,12 @@ pub(super) fn certificates(inventory: &Inventory, address: &HostAddress, facts: 
 
 /// Reports the certificate expiry of slaves that joined with a token and have not been adopted. Each finding
 /// is attributed to the address from which the slave is connected.
-pub fn joined(inventory: &Inventory, observed: &Observed, cluster: &ClusterName, now_s: i64) -> Vec<Finding> {
+pub fn joined(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+    now_s: i64,
+) -> Vec<Finding> {
     let found = |slave: JoinedSlave| {
         let address = slave.address.as_deref()?.parse().ok()?;
         let days = Some(days_left(slave.certificate_until_s?, now_s));

@@ -6,7 +6,7 @@ use dkc_base::ids::HostAddress;
 
 use super::{Finding, Grade, finding};
 use crate::model::{Host, Inventory, NodeName, node_dir};
-use crate::observed::{CronLack, HostFacts, Observed, Obstacle, ServiceManager};
+use crate::observed::{CronProblem, HostFacts, ObservedState, Obstacle, ServiceManager};
 use crate::plan::{CLOCK_OFFSET_MAX_MS, Program, Refusal, exposures, missing_tools, restart_command};
 use crate::render;
 use crate::system_user::runs_as;
@@ -204,13 +204,15 @@ pub(super) fn service(address: &HostAddress, facts: &HostFacts) -> Finding {
     }
 }
 
-fn way_to_cron(lack: CronLack, user: &str) -> String {
+fn way_to_cron(lack: CronProblem, user: &str) -> String {
     match lack {
-        CronLack::Missing => "install cron".into(),
-        CronLack::Refused => format!("allow {user} a crontab (cron.allow; on Alpine: apk add busybox-suid)"),
-        CronLack::Stopped => "start cron and enable it at boot".into(),
-        CronLack::StoppedUnderOpenrc => "as root: rc-update add crond && rc-service crond start".into(),
-        CronLack::InNoRunlevel => "enable cron at boot, as root: rc-update add crond".into(),
+        CronProblem::Missing => "install cron".into(),
+        CronProblem::Refused => {
+            format!("allow {user} a crontab (cron.allow; on Alpine: apk add busybox-suid)")
+        }
+        CronProblem::Stopped => "start cron and enable it at boot".into(),
+        CronProblem::StoppedUnderOpenrc => "as root: rc-update add crond && rc-service crond start".into(),
+        CronProblem::InNoRunlevel => "enable cron at boot, as root: rc-update add crond".into(),
     }
 }
 
@@ -262,7 +264,11 @@ pub(super) fn obstacles(address: &HostAddress, facts: &HostFacts) -> Vec<Finding
 }
 
 /// Warns if two host addresses belong to one machine. They look like independent hosts but fail together.
-pub(super) fn same_machine(observed: &Observed, address: &HostAddress, facts: &HostFacts) -> Option<Finding> {
+pub(super) fn same_machine(
+    observed: &ObservedState,
+    address: &HostAddress,
+    facts: &HostFacts,
+) -> Option<Finding> {
     let id = facts.machine_id.as_ref().filter(|id| !id.is_empty())?;
     let is_same = |other: &&HostAddress| {
         *other != address && observed.facts(other).is_some_and(|facts| facts.machine_id.as_ref() == Some(id))

@@ -3,20 +3,20 @@
 
 mod certificates;
 mod host;
+mod network;
 mod nodes;
 mod text;
-mod ways;
 
 use std::collections::BTreeSet;
 
 pub use certificates::joined;
 use dkc_base::ids::HostAddress;
+pub use network::wanted_reaches;
 use serde::Serialize;
 pub use text::{brief_text, documents, table, text};
-pub use ways::wanted_reaches;
 
 use crate::model::Inventory;
-use crate::observed::{HostView, Observed, Silence};
+use crate::observed::{HostView, ObservedState, Silence};
 use crate::plan::{Program, Refusal};
 use crate::troubles::silent_advice;
 
@@ -70,7 +70,7 @@ impl Finding {
 /// Returns all findings for `hosts`, grouped by host. `program` is the executable that would be deployed.
 pub fn check(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     hosts: &BTreeSet<HostAddress>,
     program: &Program,
 ) -> Vec<Finding> {
@@ -92,9 +92,9 @@ pub fn check(
                 findings.push(host::tools(address, facts).unwrap_or_else(|| host::disk(address, facts)));
                 findings.push(host::service(address, facts));
                 findings.extend(host::obstacles(address, facts));
-                findings.extend(ways::ports(inventory, address, facts));
+                findings.extend(network::ports(inventory, address, facts));
                 findings.extend(certificates::certificates(inventory, address, facts));
-                findings.extend(ways::mesh(inventory, observed, address, facts));
+                findings.extend(network::mesh(inventory, observed, address, facts));
                 let known: Vec<String> = findings[begun..].iter().map(|found| found.what.clone()).collect();
                 let is_new = |found: &&Finding| !known.iter().any(|what| found.what.ends_with(what.as_str()));
                 let here = of_nodes.iter().filter(|found| found.host == *address);

@@ -6,14 +6,14 @@ use dkc_base::ids::{ClusterName, HostAddress};
 
 use super::{Finding, Grade, finding};
 use crate::model::{Inventory, NodeName};
-use crate::observed::{Observed, RunState};
-use crate::troubles::{Severity, Trouble, troubles_of};
+use crate::observed::{ObservedState, RunState};
+use crate::troubles::{HealthProblem, Severity, troubles_of};
 
 /// Returns the findings for all bootstrapped clusters that have nodes on `hosts`. Hosts that did not answer
 /// are skipped, because the login check already reports them.
 pub(super) fn nodes(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     hosts: &BTreeSet<HostAddress>,
 ) -> Vec<Finding> {
     let nodes = hosts.iter().flat_map(|host| inventory.nodes_on(host));
@@ -30,10 +30,10 @@ pub(super) fn nodes(
 
 fn found(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     hosts: &BTreeSet<HostAddress>,
     name: &ClusterName,
-    trouble: Trouble,
+    trouble: HealthProblem,
 ) -> Option<Finding> {
     let node = trouble.node(name);
     let nodes = match &node {

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use dkc_base::ids::HostAddress;
 
 use super::unknown::unknown_host;
-use super::{EditError, Edited};
+use super::{EditError, EditOutcome};
 use crate::model::{Inventory, Slave};
 
 /// Gives each of `hosts` the address at the same index in `addresses`. All changes apply at once, so two
@@ -16,7 +16,7 @@ pub fn change_addresses(
     inventory: &Inventory,
     hosts: &[HostAddress],
     addresses: &[HostAddress],
-) -> Result<Edited, EditError> {
+) -> Result<EditOutcome, EditError> {
     let mut changes: BTreeMap<_, _> = hosts.iter().zip(addresses).collect();
     if hosts.len() != addresses.len() || changes.len() != hosts.len() {
         return Err(EditError::BadValue {
@@ -65,7 +65,7 @@ pub fn change_addresses(
             format!("to send the new addresses to the nodes: deploy -n {} --config-only", node.cluster())
         })
         .collect();
-    Ok(Edited::from(inventory, after, lines.into_iter().collect()))
+    Ok(EditOutcome::from(inventory, after, lines.into_iter().collect()))
 }
 
 fn taken(address: &HostAddress, by: &str) -> EditError {

@@ -6,7 +6,7 @@ use dkc_cluster::config::Pair;
 
 use super::pair::check_free;
 use super::slave::{check_cluster_and_host, check_same};
-use super::{EditError, Edited, RegisterSlave};
+use super::{EditError, EditOutcome, RegisterSlave};
 use crate::model::{Inventory, Slave};
 
 /// The request of `adopt slave`, including the facts read from the slave's host.
@@ -27,7 +27,7 @@ pub struct AdoptSlave {
 }
 
 /// Registers the slave with its current configuration. Repeating the request changes nothing.
-pub fn adopt_slave(inventory: &Inventory, request: &AdoptSlave) -> Result<Edited, EditError> {
+pub fn adopt_slave(inventory: &Inventory, request: &AdoptSlave) -> Result<EditOutcome, EditError> {
     let AdoptSlave { cluster, id, host, node_uuid, pairs, deployed } = request;
     check_cluster_and_host(inventory, cluster, host.as_ref())?;
     if let Some(present) = inventory.slaves.get(id) {
@@ -41,7 +41,7 @@ pub fn adopt_slave(inventory: &Inventory, request: &AdoptSlave) -> Result<Edited
             });
         }
         let lines = vec![format!("slave {id}: already registered")];
-        return Ok(Edited::from(inventory, inventory.clone(), lines));
+        return Ok(EditOutcome::from(inventory, inventory.clone(), lines));
     }
     let mut after = inventory.clone();
     let slave = Slave {
@@ -56,5 +56,5 @@ pub fn adopt_slave(inventory: &Inventory, request: &AdoptSlave) -> Result<Edited
         check_free(&after, *id, &pair.listen)?;
     }
     let place = host.as_ref().map_or("this machine".into(), |host| format!("host {host}"));
-    Ok(Edited::from(inventory, after, vec![format!("slave {id}: adopted on {place}")]))
+    Ok(EditOutcome::from(inventory, after, vec![format!("slave {id}: adopted on {place}")]))
 }

@@ -8,7 +8,7 @@ use dkc_cluster::ring::{SERVERS_MAX, tablets_wanted};
 use super::error::plural;
 use super::parameters::{apply_words, change, check_cluster, check_new};
 use super::unknown::{unknown_cluster, unknown_config};
-use super::{Change, EditError, Edited, Fresh};
+use super::{Change, EditError, EditOutcome, UuidSource};
 use crate::model::{Cluster, Host, Inventory, Overrides, Server};
 
 /// The default number of replicas, which tolerates the failure of one server.
@@ -81,15 +81,15 @@ pub struct UnregisterCluster {
 pub fn register_cluster(
     inventory: &Inventory,
     request: &RegisterCluster,
-    fresh: Fresh<'_>,
-) -> Result<Edited, EditError> {
+    fresh: UuidSource<'_>,
+) -> Result<EditOutcome, EditError> {
     let mut lines = Vec::new();
     let addresses = once_each(&request.servers, &mut lines)?;
     check_config_known(inventory, request.config.as_ref())?;
     if let Some(present) = inventory.clusters.get(&request.name) {
         check_same(present, &addresses, request)?;
         lines.push(format!("cluster {}: already registered", request.name));
-        return Ok(Edited::from(inventory, inventory.clone(), lines));
+        return Ok(EditOutcome::from(inventory, inventory.clone(), lines));
     }
     check_size(addresses.len())?;
     check_addresses_free(inventory, &addresses, None)?;
@@ -115,10 +115,10 @@ pub fn register_cluster(
     check_new(&request.parameters)?;
     register_unknown_hosts(&mut after, &request.name, &addresses, &mut lines);
     warn_of_weakness(replicas, &addresses, &mut lines);
-    Ok(Edited::from(inventory, after, lines))
+    Ok(EditOutcome::from(inventory, after, lines))
 }
 
-fn founders(addresses: &[NodeAddress], fresh: Fresh<'_>) -> Vec<Server> {
+fn founders(addresses: &[NodeAddress], fresh: UuidSource<'_>) -> Vec<Server> {
     let founder = |(index, address): (usize, &NodeAddress)| Server {
         number: MemberNo(index as u32),
         node_id: NodeId(index as u64 + 1),
@@ -298,7 +298,7 @@ fn check_same(
 
 /// Changes a cluster's parameters or configuration group. The replicas, the tablets and `value_max_bytes` can
 /// change only before bootstrap. Nodes receive the change with the next `deploy` or `apply config`.
-pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<Edited, EditError> {
+pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<EditOutcome, EditError> {
     let mut after = inventory.clone();
     let Some(cluster) = after.clusters.get_mut(&request.name) else {
         return Err(unknown_cluster(inventory, &request.name));
@@ -328,11 +328,14 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
     } else {
         apply_words(&after, &request.name).into_iter().collect()
     };
-    Ok(Edited::from(inventory, after, lines))
+    Ok(EditOutcome::from(inventory, after, lines))
 }
 
 /// Removes a cluster from the inventory. Refused while slaves use it or it is installed.
-pub fn unregister_cluster(inventory: &Inventory, request: &UnregisterCluster) -> Result<Edited, EditError> {
+pub fn unregister_cluster(
+    inventory: &Inventory,
+    request: &UnregisterCluster,
+) -> Result<EditOutcome, EditError> {
     let Some(cluster) = inventory.clusters.get(&request.name) else {
         return Err(unknown_cluster(inventory, &request.name));
     };
@@ -355,5 +358,5 @@ pub fn unregister_cluster(inventory: &Inventory, request: &UnregisterCluster) ->
     for host in after.hosts.values_mut() {
         host.group.retain(|group| group != request.name.as_str());
     }
-    Ok(Edited::from(inventory, after, Vec::new()))
+    Ok(EditOutcome::from(inventory, after, Vec::new()))
 }

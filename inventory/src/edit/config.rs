@@ -8,7 +8,7 @@ use dkc_base::ids::ConfigName;
 
 use super::parameters::{apply_words, change, check_cluster, check_new, check_parameters};
 use super::unknown::unknown_config;
-use super::{EditError, Edited};
+use super::{EditError, EditOutcome};
 use crate::model::{Inventory, Overrides};
 
 /// `register config -n NAME [KEY=VALUE]…`
@@ -33,7 +33,7 @@ pub struct ModifyConfig {
 
 /// Adds a group. Repeating the request changes nothing. A request for an existing group with different values
 /// is refused.
-pub fn register_config(inventory: &Inventory, request: &RegisterConfig) -> Result<Edited, EditError> {
+pub fn register_config(inventory: &Inventory, request: &RegisterConfig) -> Result<EditOutcome, EditError> {
     let RegisterConfig { name, set } = request;
     if inventory.clusters.keys().any(|cluster| cluster.as_str() == name.as_str()) {
         let rule = format!("a cluster has this name; its own parameters: modify config -c {name} KEY=VALUE");
@@ -50,7 +50,7 @@ pub fn register_config(inventory: &Inventory, request: &RegisterConfig) -> Resul
         }
         None => drop(after.configs.insert(name.clone(), set.clone())),
     }
-    Ok(Edited::from(inventory, after, lines))
+    Ok(EditOutcome::from(inventory, after, lines))
 }
 
 fn check_same(name: &ConfigName, present: &Overrides, set: &Overrides) -> Result<(), EditError> {
@@ -68,7 +68,7 @@ fn check_same(name: &ConfigName, present: &Overrides, set: &Overrides) -> Result
 }
 
 /// Changes a group's parameters, and validates the result for every attached cluster.
-pub fn modify_config(inventory: &Inventory, request: &ModifyConfig) -> Result<Edited, EditError> {
+pub fn modify_config(inventory: &Inventory, request: &ModifyConfig) -> Result<EditOutcome, EditError> {
     let mut after = inventory.clone();
     let Some(config) = after.configs.get_mut(&request.name) else {
         return Err(unknown_config(inventory, &request.name));
@@ -83,11 +83,11 @@ pub fn modify_config(inventory: &Inventory, request: &ModifyConfig) -> Result<Ed
     if *inventory != after {
         lines.extend(attached.into_iter().filter_map(|cluster| apply_words(&after, cluster)));
     }
-    Ok(Edited::from(inventory, after, lines))
+    Ok(EditOutcome::from(inventory, after, lines))
 }
 
 /// Removes a group. Refused while clusters are attached.
-pub fn unregister_config(inventory: &Inventory, name: &ConfigName) -> Result<Edited, EditError> {
+pub fn unregister_config(inventory: &Inventory, name: &ConfigName) -> Result<EditOutcome, EditError> {
     if !inventory.configs.contains_key(name) {
         return Err(unknown_config(inventory, name));
     }
@@ -101,5 +101,5 @@ pub fn unregister_config(inventory: &Inventory, name: &ConfigName) -> Result<Edi
     }
     let mut after = inventory.clone();
     after.configs.remove(name);
-    Ok(Edited::from(inventory, after, Vec::new()))
+    Ok(EditOutcome::from(inventory, after, Vec::new()))
 }

@@ -10,9 +10,9 @@ use dkc_base::ids::{ClusterName, HostAddress, NodeId, NodeUuid};
 use dkc_cluster::config::{NodeConfig, PARAMETERS, Parameters, Role, ServerEntry, ServerRole, layout};
 use dkc_cluster::control::{MetaView, RoleStatus};
 
-use super::{EditError, Edited, plural};
+use super::{EditError, EditOutcome, plural};
 use crate::model::{CONTACTS_MAX, Cluster, Host, Inventory, NodeName, Overrides, Server, Slave};
-use crate::observed::{HostView, NodeView, Observed};
+use crate::observed::{HostView, NodeView, ObservedState};
 
 /// The placeholder for the configuration digest of a server that is deployed on a host that was not queried.
 pub const DEPLOYED_UNSEEN: &str = "unseen";
@@ -23,17 +23,17 @@ pub struct Fetch {
     /// The queried hosts, with their login settings.
     pub hosts: BTreeMap<HostAddress, Host>,
     /// The answers of those hosts.
-    pub observed: Observed,
+    pub observed: ObservedState,
 }
 
 /// A node found on a host, with its parsed configuration.
-struct Found<'a> {
+struct FetchedNode<'a> {
     host: &'a HostAddress,
     config: NodeConfig,
     view: &'a NodeView,
 }
 
-impl Found<'_> {
+impl FetchedNode<'_> {
     fn digest(&self) -> Option<String> {
         self.view.files.get(layout::CONFIG).cloned()
     }
@@ -47,10 +47,10 @@ impl Found<'_> {
 }
 
 /// Adds the clusters, servers and slaves that are installed on the queried hosts.
-pub fn fetch(inventory: &Inventory, request: &Fetch) -> Result<Edited, EditError> {
+pub fn fetch(inventory: &Inventory, request: &Fetch) -> Result<EditOutcome, EditError> {
     let mut lines = Vec::new();
     let found = found(&request.observed, &mut lines);
-    let mut by_cluster: BTreeMap<&ClusterName, Vec<&Found<'_>>> = BTreeMap::new();
+    let mut by_cluster: BTreeMap<&ClusterName, Vec<&FetchedNode<'_>>> = BTreeMap::new();
     for node in &found {
         by_cluster.entry(&node.config.cluster).or_default().push(node);
     }
@@ -71,18 +71,18 @@ pub fn fetch(inventory: &Inventory, request: &Fetch) -> Result<Edited, EditError
              authority import --from FILE"
         )
     }));
-    Ok(Edited::from(inventory, after, lines))
+    Ok(EditOutcome::from(inventory, after, lines))
 }
 
 /// Returns the nodes whose configuration is readable and matches their directory name and marker. Adds a
 /// message to `lines` for every other node.
-fn found<'a>(observed: &'a Observed, lines: &mut Vec<String>) -> Vec<Found<'a>> {
+fn found<'a>(observed: &'a ObservedState, lines: &mut Vec<String>) -> Vec<FetchedNode<'a>> {
     let mut found = Vec::new();
     for (host, view) in &observed.hosts {
         let HostView::Facts(facts) = view else { continue };
         for (name, view) in facts.nodes.iter().filter(|(_, view)| view.exists) {
             match read(name, view) {
-                Ok(config) => found.push(Found { host, config, view }),
+                Ok(config) => found.push(FetchedNode { host, config, view }),
                 Err(why) => lines.push(format!("{host}: {name} is left out: {why}")),
             }
         }
@@ -112,10 +112,14 @@ fn read(name: &NodeName, view: &NodeView) -> Result<NodeConfig, String> {
 
 /// Checks that all nodes have the same cluster id, and that it matches the inventory if the cluster is
 /// registered.
-fn check_one_id(inventory: &Inventory, name: &ClusterName, nodes: &[&Found<'_>]) -> Result<(), EditError> {
+fn check_one_id(
+    inventory: &Inventory,
+    name: &ClusterName,
+    nodes: &[&FetchedNode<'_>],
+) -> Result<(), EditError> {
     let known = inventory.clusters.get(name).map(|cluster| cluster.id);
     let id = known.unwrap_or(nodes[0].config.cluster_id);
-    let differs = |node: &&&Found<'_>| node.config.cluster_id != id;
+    let differs = |node: &&&FetchedNode<'_>| node.config.cluster_id != id;
     let differences: Vec<String> = nodes
         .iter()
         .filter(differs)
@@ -133,12 +137,12 @@ fn check_one_id(inventory: &Inventory, name: &ClusterName, nodes: &[&Found<'_>])
 }
 
 /// Returns the newest view of the ring that any of the servers reported.
-fn newest_ring<'a>(nodes: &[&'a Found<'_>]) -> Option<&'a MetaView> {
+fn newest_ring<'a>(nodes: &[&'a FetchedNode<'_>]) -> Option<&'a MetaView> {
     let views = nodes.iter().filter_map(|node| node.view.meta.as_deref());
     views.max_by_key(|view| view.ring.version)
 }
 
-fn fetched_cluster(nodes: &[&Found<'_>]) -> Option<Cluster> {
+fn fetched_cluster(nodes: &[&FetchedNode<'_>]) -> Option<Cluster> {
     let ring = newest_ring(nodes);
     let founders: BTreeSet<NodeId> = nodes
         .iter()
@@ -190,7 +194,7 @@ fn by_number(mut servers: Vec<Server>) -> Vec<Server> {
 
 /// Returns whether the node shows any sign that the ring was bootstrapped. A false positive is harmless, but
 /// a false negative would lead to a second certificate authority.
-fn has_served(node: &Found<'_>) -> bool {
+fn has_served(node: &FetchedNode<'_>) -> bool {
     let says_so = node
         .view
         .status
@@ -213,7 +217,7 @@ fn unseen(entry: &ServerEntry, founders: &BTreeSet<NodeId>) -> Server {
     }
 }
 
-fn seen(node: &Found<'_>, role: &ServerRole) -> Server {
+fn seen(node: &FetchedNode<'_>, role: &ServerRole) -> Server {
     let joins = if role.is_founder {
         Vec::new()
     } else {
@@ -233,7 +237,7 @@ fn seen(node: &Found<'_>, role: &ServerRole) -> Server {
 
 /// Returns the removed members, according to the ring and to the members' own directories.
 fn gone(
-    nodes: &[&Found<'_>],
+    nodes: &[&FetchedNode<'_>],
     ring: Option<&MetaView>,
     founders: &BTreeSet<NodeId>,
 ) -> BTreeMap<NodeUuid, Server> {
@@ -304,7 +308,7 @@ fn complete(present: &mut Cluster, name: &ClusterName, fetched: Cluster, lines: 
 fn add_slaves(
     after: &mut Inventory,
     name: &ClusterName,
-    nodes: &[&Found<'_>],
+    nodes: &[&FetchedNode<'_>],
     lines: &mut Vec<String>,
 ) -> Result<(), EditError> {
     for node in nodes {
@@ -338,7 +342,7 @@ fn add_slaves(
 
 /// Registers the hosts of all nodes. A server's host is registered under the address that other servers use,
 /// with the login settings that reached it.
-fn add_hosts(after: &mut Inventory, request: &Fetch, found: &[Found<'_>], lines: &mut Vec<String>) {
+fn add_hosts(after: &mut Inventory, request: &Fetch, found: &[FetchedNode<'_>], lines: &mut Vec<String>) {
     for node in found {
         let Some(login) = request.hosts.get(node.host) else { continue };
         let (address, zone) = match node.server() {

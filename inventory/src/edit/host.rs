@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::HostAddress;
 
 use super::unknown::unknown_host;
-use super::{Change, EditError, Edited, check_data_dir, check_group, check_pin, check_user};
+use super::{Change, EditError, EditOutcome, check_data_dir, check_group, check_pin, check_user};
 use crate::model::{DEFAULT_SSH_PORT, DEFAULT_USER, Host, Inventory, NodeName};
 
 /// `register host [-u USER] [-p PORT] [-g GROUP]… HOST…`. `None` means the default.
@@ -61,7 +61,7 @@ pub struct ModifyHost {
 
 /// Adds hosts. Repeating the request changes nothing. A request for an existing host with different values is
 /// refused.
-pub fn register_hosts(inventory: &Inventory, request: &RegisterHosts) -> Result<Edited, EditError> {
+pub fn register_hosts(inventory: &Inventory, request: &RegisterHosts) -> Result<EditOutcome, EditError> {
     if request.hosts.is_empty() {
         return Err(EditError::Nothing { noun: "host" });
     }
@@ -79,7 +79,7 @@ pub fn register_hosts(inventory: &Inventory, request: &RegisterHosts) -> Result<
             }
         }
     }
-    Ok(Edited::from(inventory, after, lines))
+    Ok(EditOutcome::from(inventory, after, lines))
 }
 
 fn wanted_host(request: &RegisterHosts) -> Result<Host, EditError> {
@@ -101,7 +101,7 @@ fn wanted_host(request: &RegisterHosts) -> Result<Host, EditError> {
     Ok(host)
 }
 
-/// Sorts `words` and removes duplicates. The order of groups and keys has no meaning.
+/// Sorts `validation` and removes duplicates. The order of groups and keys has no meaning.
 fn ordered(words: &[String]) -> Vec<String> {
     words.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
@@ -156,7 +156,7 @@ fn check_same(address: &HostAddress, present: &Host, request: &RegisterHosts) ->
 }
 
 /// Changes the given hosts. If any change is invalid, no host is changed.
-pub fn modify_host(inventory: &Inventory, request: &ModifyHost) -> Result<Edited, EditError> {
+pub fn modify_host(inventory: &Inventory, request: &ModifyHost) -> Result<EditOutcome, EditError> {
     if request.hosts.is_empty() {
         return Err(EditError::Nothing { noun: "host" });
     }
@@ -181,7 +181,7 @@ pub fn modify_host(inventory: &Inventory, request: &ModifyHost) -> Result<Edited
             ));
         }
     }
-    Ok(Edited::from(inventory, after, lines))
+    Ok(EditOutcome::from(inventory, after, lines))
 }
 
 fn apply(host: &mut Host, request: &ModifyHost) {
@@ -199,7 +199,7 @@ fn apply(host: &mut Host, request: &ModifyHost) {
 }
 
 /// Removes hosts. Refused while a server or a slave is registered on one.
-pub fn unregister_hosts(inventory: &Inventory, hosts: &[HostAddress]) -> Result<Edited, EditError> {
+pub fn unregister_hosts(inventory: &Inventory, hosts: &[HostAddress]) -> Result<EditOutcome, EditError> {
     if hosts.is_empty() {
         return Err(EditError::Nothing { noun: "host" });
     }
@@ -218,11 +218,15 @@ pub fn unregister_hosts(inventory: &Inventory, hosts: &[HostAddress]) -> Result<
         }
         after.hosts.remove(address);
     }
-    Ok(Edited::from(inventory, after, Vec::new()))
+    Ok(EditOutcome::from(inventory, after, Vec::new()))
 }
 
 /// Replaces a host's pinned keys by newly accepted ones.
-pub fn set_pins(inventory: &Inventory, address: &HostAddress, pins: &[String]) -> Result<Edited, EditError> {
+pub fn set_pins(
+    inventory: &Inventory,
+    address: &HostAddress,
+    pins: &[String],
+) -> Result<EditOutcome, EditError> {
     let change = ModifyHost {
         hosts: vec![address.clone()],
         host_key: Change::Set(pins.to_vec()),
@@ -232,11 +236,11 @@ pub fn set_pins(inventory: &Inventory, address: &HostAddress, pins: &[String]) -
 }
 
 /// Pins the keys of a jump host that is not registered.
-pub fn set_jump_pins(inventory: &Inventory, name: &str, pins: &[String]) -> Result<Edited, EditError> {
+pub fn set_jump_pins(inventory: &Inventory, name: &str, pins: &[String]) -> Result<EditOutcome, EditError> {
     pins.iter().try_for_each(|pin| check_pin(pin))?;
     let mut after = inventory.clone();
     after.jump_hosts.insert(name.to_owned(), ordered(pins));
-    Ok(Edited::from(inventory, after, Vec::new()))
+    Ok(EditOutcome::from(inventory, after, Vec::new()))
 }
 
 /// Returns the command that unregisters a node.

@@ -11,7 +11,7 @@ use dkc_base::ids::{ClusterName, ConfigName, HostAddress, NodeAddress, SlaveId};
 use super::cluster::{RegisterCluster, register_cluster};
 use super::pair::{RegisterPair, register_pair};
 use super::slave::{RegisterSlave, register_slave};
-use super::{EditError, Edited, Fresh};
+use super::{EditError, EditOutcome, UuidSource};
 use crate::model::{Inventory, Overrides};
 
 /// `launch cluster -n NAME --servers COUNT --from HOST|@GROUP … [--slaves HOST|@GROUP …]`
@@ -41,8 +41,8 @@ pub struct LaunchCluster {
 pub fn launch_cluster(
     inventory: &Inventory,
     request: &LaunchCluster,
-    fresh: Fresh<'_>,
-) -> Result<Edited, EditError> {
+    fresh: UuidSource<'_>,
+) -> Result<EditOutcome, EditError> {
     let servers = match inventory.clusters.get(&request.name) {
         Some(present) if present.servers.len() == request.servers => {
             present.servers.iter().map(|server| server.address.clone()).collect()
@@ -69,7 +69,7 @@ pub fn launch_cluster(
     for host in &request.slaves {
         after = with_slave(&after, &request.name, host, fresh, &mut lines)?;
     }
-    Ok(Edited::from(inventory, after, lines))
+    Ok(EditOutcome::from(inventory, after, lines))
 }
 
 /// Chooses free hosts for the servers, round-robin across zones.
@@ -132,7 +132,7 @@ fn with_slave(
     inventory: &Inventory,
     cluster: &ClusterName,
     host: &HostAddress,
-    fresh: Fresh<'_>,
+    fresh: UuidSource<'_>,
     lines: &mut Vec<String>,
 ) -> Result<Inventory, EditError> {
     let is_there = |id: &SlaveId| inventory.slaves.get(id).is_some_and(|s| s.host.as_ref() == Some(host));

@@ -18,7 +18,7 @@ mod recover;
 mod server;
 mod slave;
 mod unknown;
-mod words;
+mod validation;
 
 use uuid::Uuid;
 
@@ -48,16 +48,16 @@ pub use slave::{
     ModifySlave, RegisterSlave, UnregisterSlave, modify_slave, register_slave, unregister_slave,
 };
 pub(crate) use unknown::{unknown_cluster, unknown_config, unknown_host, unknown_slave};
-pub(crate) use words::{check_data_dir, check_group, check_listen, check_pin, check_user};
+pub(crate) use validation::{check_data_dir, check_group, check_listen, check_pin, check_user};
 
 use crate::model::Inventory;
 
 /// The source of new UUIDs, passed in to keep this crate pure.
-pub type Fresh<'a> = &'a mut dyn FnMut() -> Uuid;
+pub type UuidSource<'a> = &'a mut dyn FnMut() -> Uuid;
 
 /// The result of a successful edit.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Edited {
+pub struct EditOutcome {
     /// The inventory before the edit. The command that saves the result checks that the file still has this
     /// content.
     pub before: Inventory,
@@ -69,25 +69,25 @@ pub struct Edited {
     pub lines: Vec<String>,
 }
 
-impl Edited {
+impl EditOutcome {
     /// Increments the generation if something changed. Every edit returns through this function.
-    fn from(before: &Inventory, mut after: Inventory, lines: Vec<String>) -> Edited {
+    fn from(before: &Inventory, mut after: Inventory, lines: Vec<String>) -> EditOutcome {
         let is_changed = *before != after;
         if is_changed {
             after.generation = before.generation.next();
         }
-        Edited { before: before.clone(), inventory: after, is_changed, lines }
+        EditOutcome { before: before.clone(), inventory: after, is_changed, lines }
     }
 
     /// Combines this edit with `next`, which was applied to its result. Together they count as one
     /// generation.
-    pub fn and(self, next: Edited) -> Edited {
-        Edited::from(&self.before, next.inventory, [self.lines, next.lines].concat())
+    pub fn and(self, next: EditOutcome) -> EditOutcome {
+        EditOutcome::from(&self.before, next.inventory, [self.lines, next.lines].concat())
     }
 
     /// Returns an edit that changes nothing.
-    pub fn nothing(inventory: &Inventory) -> Edited {
-        Edited::from(inventory, inventory.clone(), Vec::new())
+    pub fn nothing(inventory: &Inventory) -> EditOutcome {
+        EditOutcome::from(inventory, inventory.clone(), Vec::new())
     }
 }
 
@@ -126,3 +126,7 @@ impl<T: Clone> Change<T> {
         }
     }
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::{EditOutcome as Edited, UuidSource as Fresh};

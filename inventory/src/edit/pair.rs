@@ -9,7 +9,7 @@ use dkc_cluster::config::{
 };
 
 use super::unknown::unknown_slave;
-use super::{Change, EditError, Edited, check_listen};
+use super::{Change, EditError, EditOutcome, check_listen};
 use crate::model::{Inventory, Slave};
 
 /// `register pair --id N [--listen ADDRESS:PORT] [--password] [--protocol memcache|redis] [--namespace NS]
@@ -75,7 +75,7 @@ pub struct UnregisterPair {
 }
 
 /// Adds a pair. It is refused if another pair on the same host listens on an overlapping address.
-pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Edited, EditError> {
+pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<EditOutcome, EditError> {
     let slave = slave(inventory, request.id)?;
     let protocol = request.protocol.unwrap_or(Protocol::Memcache);
     let listen = request.listen.clone().unwrap_or_else(|| protocol.default_listen().into());
@@ -98,7 +98,7 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
     pairs.push(pair);
     check_own(&after.slaves[&request.id], request.id)?;
     let lines = deploy_note(slave, request.id);
-    Ok(Edited::from(inventory, after, lines))
+    Ok(EditOutcome::from(inventory, after, lines))
 }
 
 /// Builds a pair's upstream setting. A write mode without an upstream address is refused.
@@ -128,10 +128,10 @@ fn same_or_different(
     id: SlaveId,
     present: &Pair,
     wanted: &Pair,
-) -> Result<Edited, EditError> {
+) -> Result<EditOutcome, EditError> {
     if present == wanted {
         let lines = vec![format!("pair {} of slave {id}: already registered", wanted.listen)];
-        return Ok(Edited::from(inventory, inventory.clone(), lines));
+        return Ok(EditOutcome::from(inventory, inventory.clone(), lines));
     }
     let mut differences = Vec::new();
     if present.protocol != wanted.protocol {
@@ -181,7 +181,7 @@ pub(crate) fn near_words(pair: &Pair) -> Vec<String> {
 }
 
 /// Changes the pair that has the given listen address.
-pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<Edited, EditError> {
+pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<EditOutcome, EditError> {
     let present = slave(inventory, request.id)?;
     let index = find(present, request.id, request.listen.as_deref())?;
     let mut after = inventory.clone();
@@ -209,16 +209,16 @@ pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<Edited
     changed.pairs[index] = pair;
     check_own(changed, request.id)?;
     check_free(&after, request.id, &listen)?;
-    Ok(Edited::from(inventory, after, deploy_note(present, request.id)))
+    Ok(EditOutcome::from(inventory, after, deploy_note(present, request.id)))
 }
 
 /// Removes a pair. The slave keeps listening on it until the next deploy.
-pub fn unregister_pair(inventory: &Inventory, request: &UnregisterPair) -> Result<Edited, EditError> {
+pub fn unregister_pair(inventory: &Inventory, request: &UnregisterPair) -> Result<EditOutcome, EditError> {
     let present = slave(inventory, request.id)?;
     let index = find(present, request.id, request.listen.as_deref())?;
     let mut after = inventory.clone();
     after.slaves.get_mut(&request.id).expect("looked up above").pairs.remove(index);
-    Ok(Edited::from(inventory, after, deploy_note(present, request.id)))
+    Ok(EditOutcome::from(inventory, after, deploy_note(present, request.id)))
 }
 
 fn slave(inventory: &Inventory, id: SlaveId) -> Result<&Slave, EditError> {

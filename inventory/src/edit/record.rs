@@ -3,23 +3,23 @@
 
 use dkc_base::ids::ClusterName;
 
-use super::Edited;
+use super::EditOutcome;
 use crate::model::{Inventory, NodeName};
 use crate::render;
 
 /// Records that the configurations of these nodes, rendered from this inventory, are deployed.
-pub fn record_deployed(inventory: &Inventory, nodes: &[NodeName]) -> Edited {
+pub fn record_deployed(inventory: &Inventory, nodes: &[NodeName]) -> EditOutcome {
     let mut after = inventory.clone();
     for node in nodes {
         let digest = render::node_config(inventory, node).map(|config| render::config_digest(&config));
         set_deployed(&mut after, node, digest);
     }
-    Edited::from(inventory, after, Vec::new())
+    EditOutcome::from(inventory, after, Vec::new())
 }
 
 /// Records that these nodes were removed from their hosts. A cluster with no deployed server left must be
 /// bootstrapped again.
-pub fn forget_deployed(inventory: &Inventory, nodes: &[NodeName]) -> Edited {
+pub fn forget_deployed(inventory: &Inventory, nodes: &[NodeName]) -> EditOutcome {
     let mut after = inventory.clone();
     nodes.iter().for_each(|node| set_deployed(&mut after, node, None));
     for node in nodes.iter().filter(|node| node.is_server()) {
@@ -27,16 +27,16 @@ pub fn forget_deployed(inventory: &Inventory, nodes: &[NodeName]) -> Edited {
             cluster.founded &= cluster.servers.iter().any(|server| server.deployed.is_some());
         }
     }
-    Edited::from(inventory, after, Vec::new())
+    EditOutcome::from(inventory, after, Vec::new())
 }
 
 /// Records that this cluster's ring has been bootstrapped.
-pub fn record_founded(inventory: &Inventory, cluster: &ClusterName) -> Edited {
+pub fn record_founded(inventory: &Inventory, cluster: &ClusterName) -> EditOutcome {
     let mut after = inventory.clone();
     if let Some(cluster) = after.clusters.get_mut(cluster) {
         cluster.founded = true;
     }
-    Edited::from(inventory, after, Vec::new())
+    EditOutcome::from(inventory, after, Vec::new())
 }
 
 /// Prepares an earlier inventory to replace the current one in an undo. The operator's settings come from

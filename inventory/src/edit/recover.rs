@@ -6,7 +6,7 @@ use dkc_base::ids::{ClusterId, ClusterName, NodeAddress, NodeId, NodeUuid};
 
 use super::cluster::once_each;
 use super::unknown::unknown_cluster;
-use super::{EditError, Edited, Fresh};
+use super::{EditError, EditOutcome, UuidSource};
 use crate::model::{Inventory, Server};
 
 /// `recover -n NAME [HOST:PORT…]`
@@ -22,8 +22,8 @@ pub struct RecoverCluster {
 pub fn recover_cluster(
     inventory: &Inventory,
     request: &RecoverCluster,
-    fresh: Fresh<'_>,
-) -> Result<Edited, EditError> {
+    fresh: UuidSource<'_>,
+) -> Result<EditOutcome, EditError> {
     let mut lines = Vec::new();
     let addresses = once_each(&request.servers, &mut lines)?;
     super::cluster::check_size(addresses.len())?;
@@ -55,5 +55,5 @@ pub fn recover_cluster(
         });
     }
     cluster.next_node_id = NodeId(cluster.next_node_id.0 + cluster.servers.len() as u64);
-    Ok(Edited::from(inventory, after, lines))
+    Ok(EditOutcome::from(inventory, after, lines))
 }

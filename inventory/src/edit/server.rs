@@ -10,7 +10,7 @@ use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId, NodeUuid};
 
 use super::cluster::{check_addresses_free, once_each, register_unknown_hosts};
 use super::unknown::unknown_cluster;
-use super::{EditError, Edited, Fresh};
+use super::{EditError, EditOutcome, UuidSource};
 use crate::model::{CONTACTS_MAX, Cluster, Inventory, Server};
 
 /// Adds a server for each new address, and registers unknown hosts with default settings. Existing members
@@ -19,8 +19,8 @@ pub fn add_members(
     inventory: &Inventory,
     name: &ClusterName,
     typed: &[NodeAddress],
-    fresh: Fresh<'_>,
-) -> Result<Edited, EditError> {
+    fresh: UuidSource<'_>,
+) -> Result<EditOutcome, EditError> {
     let mut lines = Vec::new();
     let addresses = once_each(typed, &mut lines)?;
     let Some(present) = inventory.clusters.get(name) else { return Err(unknown_cluster(inventory, name)) };
@@ -39,10 +39,10 @@ pub fn add_members(
         }
     }
     register_unknown_hosts(&mut after, name, &new, &mut lines);
-    Ok(Edited::from(inventory, after, lines))
+    Ok(EditOutcome::from(inventory, after, lines))
 }
 
-fn newcomer(cluster: &Cluster, address: &NodeAddress, joins: Vec<NodeId>, fresh: Fresh<'_>) -> Server {
+fn newcomer(cluster: &Cluster, address: &NodeAddress, joins: Vec<NodeId>, fresh: UuidSource<'_>) -> Server {
     Server {
         number: cluster.next_number(),
         node_id: cluster.next_node_id,
@@ -56,7 +56,7 @@ fn newcomer(cluster: &Cluster, address: &NodeAddress, joins: Vec<NodeId>, fresh:
 }
 
 /// Records that these members have left the ring. Numbers that are unknown or already removed are ignored.
-pub fn remove_members(inventory: &Inventory, name: &ClusterName, numbers: &[MemberNo]) -> Edited {
+pub fn remove_members(inventory: &Inventory, name: &ClusterName, numbers: &[MemberNo]) -> EditOutcome {
     let mut after = inventory.clone();
     let mut hosts = BTreeSet::new();
     if let Some(cluster) = after.clusters.get_mut(name) {
@@ -72,5 +72,5 @@ pub fn remove_members(inventory: &Inventory, name: &ClusterName, numbers: &[Memb
             host.group.retain(|group| group != name.as_str());
         }
     }
-    Edited::from(inventory, after, Vec::new())
+    EditOutcome::from(inventory, after, Vec::new())
 }

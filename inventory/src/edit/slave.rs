@@ -3,7 +3,7 @@
 use dkc_base::ids::{ClusterName, HostAddress, NodeUuid, SlaveId};
 
 use super::unknown::{unknown_cluster, unknown_host, unknown_slave};
-use super::{Change, EditError, Edited, Fresh};
+use super::{Change, EditError, EditOutcome, UuidSource};
 use crate::model::{Inventory, Slave};
 
 /// `register slave --cluster NAME [--id N] [--host HOST]`.
@@ -41,14 +41,14 @@ pub struct UnregisterSlave {
 pub fn register_slave(
     inventory: &Inventory,
     request: &RegisterSlave,
-    fresh: Fresh<'_>,
-) -> Result<Edited, EditError> {
+    fresh: UuidSource<'_>,
+) -> Result<EditOutcome, EditError> {
     check_cluster_and_host(inventory, &request.cluster, request.host.as_ref())?;
     let id = request.id.unwrap_or_else(|| smallest_free(inventory));
     if let Some(present) = inventory.slaves.get(&id) {
         check_same(id, present, request)?;
         let lines = vec![format!("slave {id}: already registered")];
-        return Ok(Edited::from(inventory, inventory.clone(), lines));
+        return Ok(EditOutcome::from(inventory, inventory.clone(), lines));
     }
     let mut after = inventory.clone();
     let slave = Slave {
@@ -60,7 +60,7 @@ pub fn register_slave(
     };
     after.slaves.insert(id, slave);
     let place = request.host.as_ref().map_or("this machine".into(), |host| format!("host {host}"));
-    Ok(Edited::from(inventory, after, vec![format!("slave {id}: registered on {place}")]))
+    Ok(EditOutcome::from(inventory, after, vec![format!("slave {id}: registered on {place}")]))
 }
 
 pub(super) fn check_cluster_and_host(
@@ -103,7 +103,7 @@ pub(super) fn check_same(id: SlaveId, present: &Slave, request: &RegisterSlave) 
 }
 
 /// Moves a slave that is not installed to another cluster or host.
-pub fn modify_slave(inventory: &Inventory, request: &ModifySlave) -> Result<Edited, EditError> {
+pub fn modify_slave(inventory: &Inventory, request: &ModifySlave) -> Result<EditOutcome, EditError> {
     let Some(present) = inventory.slaves.get(&request.id) else {
         return Err(unknown_slave(inventory, request.id));
     };
@@ -126,11 +126,11 @@ pub fn modify_slave(inventory: &Inventory, request: &ModifySlave) -> Result<Edit
     for pair in &slave.pairs {
         super::pair::check_free(&after, request.id, &pair.listen)?;
     }
-    Ok(Edited::from(inventory, after, Vec::new()))
+    Ok(EditOutcome::from(inventory, after, Vec::new()))
 }
 
 /// Removes a slave and its pairs. Refused while it is installed.
-pub fn unregister_slave(inventory: &Inventory, request: &UnregisterSlave) -> Result<Edited, EditError> {
+pub fn unregister_slave(inventory: &Inventory, request: &UnregisterSlave) -> Result<EditOutcome, EditError> {
     let Some(slave) = inventory.slaves.get(&request.id) else {
         return Err(unknown_slave(inventory, request.id));
     };
@@ -142,5 +142,5 @@ pub fn unregister_slave(inventory: &Inventory, request: &UnregisterSlave) -> Res
     }
     let mut after = inventory.clone();
     after.slaves.remove(&request.id);
-    Ok(Edited::from(inventory, after, Vec::new()))
+    Ok(EditOutcome::from(inventory, after, Vec::new()))
 }

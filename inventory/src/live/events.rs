@@ -5,7 +5,7 @@ use std::fmt;
 
 use dkc_base::ids::{MemberNo, SlaveId};
 
-use super::look::Look;
+use super::sample::ClusterSample;
 use crate::edit::counted;
 use crate::status::{RingReport, ServerReport, SlaveReport, State};
 
@@ -48,7 +48,7 @@ fn is_bad(state: State) -> bool {
     !matches!(state, State::Running | State::Merging)
 }
 
-pub(super) fn between(before: &Look, now: &Look) -> Vec<Event> {
+pub(super) fn between(before: &ClusterSample, now: &ClusterSample) -> Vec<Event> {
     let mut events = Events { at_ms: now.at_ms, all: Vec::new() };
     cluster(&mut events, before, now);
     servers(&mut events, before, now);
@@ -60,7 +60,7 @@ pub(super) fn between(before: &Look, now: &Look) -> Vec<Event> {
     events.all
 }
 
-fn cluster(events: &mut Events, before: &Look, now: &Look) {
+fn cluster(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
     let (then, cluster) = (&before.cluster, &now.cluster);
     events.state(format_args!("cluster {}", cluster.name), then.status, cluster.status, cluster.why.as_ref());
     if let (Some(then), Some(tolerates)) = (then.tolerates, cluster.tolerates)
@@ -70,7 +70,7 @@ fn cluster(events: &mut Events, before: &Look, now: &Look) {
     }
 }
 
-fn servers(events: &mut Events, before: &Look, now: &Look) {
+fn servers(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
     let known: BTreeMap<MemberNo, &ServerReport> =
         before.cluster.server.iter().map(|server| (server.number, server)).collect();
     for server in &now.cluster.server {
@@ -89,7 +89,7 @@ fn servers(events: &mut Events, before: &Look, now: &Look) {
     }
 }
 
-fn leaders(events: &mut Events, before: &Look, now: &Look) {
+fn leaders(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
     let (then, leaders) = (before.leaders(), now.leaders());
     for (tablet, leader) in &leaders {
         match then.get(tablet) {
@@ -104,7 +104,7 @@ fn leaders(events: &mut Events, before: &Look, now: &Look) {
     }
 }
 
-fn slaves(events: &mut Events, before: &Look, now: &Look) {
+fn slaves(events: &mut Events, before: &ClusterSample, now: &ClusterSample) {
     let known: BTreeMap<SlaveId, &SlaveReport> =
         before.slaves.iter().map(|slave| (slave.id, slave)).collect();
     for slave in &now.slaves {

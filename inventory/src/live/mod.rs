@@ -4,17 +4,17 @@
 //! *Invariant:* memory use is bounded. Each graph keeps at most [`HISTORY_MAX`] values, and at most
 //! [`EVENTS_MAX`] events are kept.
 
+mod dashboard;
 mod events;
-mod look;
-mod past;
-mod picture;
+mod history;
+mod sample;
 
 use std::collections::VecDeque;
 
+pub use dashboard::{Dashboard, Rates, ServerLine, SlaveLine, TabletLine};
 pub use events::Event;
-pub use look::Look;
-pub use past::{NodePast, Past};
-pub use picture::{Picture, Rates, ServerLine, SlaveLine, TabletLine};
+pub use history::{ClusterHistory, NodeHistory};
+pub use sample::ClusterSample;
 
 /// The number of values kept for each graph. It exceeds the number of columns of a wide terminal.
 pub const HISTORY_MAX: usize = 240;
@@ -23,12 +23,12 @@ pub const EVENTS_MAX: usize = 200;
 
 /// The state that `top` accumulates about a cluster over time.
 #[derive(Debug, Default)]
-pub struct Live {
-    last: Option<Look>,
+pub struct ClusterMonitor {
+    last: Option<ClusterSample>,
     /// The display data for the latest sample.
-    pub picture: Option<Picture>,
+    pub picture: Option<Dashboard>,
     /// The history recorded by the nodes, once it has been requested.
-    pub past: Option<Past>,
+    pub past: Option<ClusterHistory>,
     /// The total operations per second of all servers, oldest first.
     pub operations: VecDeque<u64>,
     /// The 99th percentile of write latency in microseconds, oldest first.
@@ -37,15 +37,15 @@ pub struct Live {
     pub events: VecDeque<Event>,
 }
 
-impl Live {
+impl ClusterMonitor {
     /// Returns the time of the latest sample.
     pub fn now_ms(&self) -> Option<u64> {
         self.last.as_ref().map(|look| look.at_ms)
     }
 
     /// Adds the next sample. The first sample yields no rates.
-    pub fn take(&mut self, look: Look) {
-        let picture = Picture::of(self.last.as_ref(), &look);
+    pub fn take(&mut self, look: ClusterSample) {
+        let picture = Dashboard::of(self.last.as_ref(), &look);
         if let Some(rates) = &picture.rates {
             keep(&mut self.operations, rates.reads_per_s + rates.writes_per_s, HISTORY_MAX);
             let p99_us = rates.write_latency.per_mille_us(990).unwrap_or(0);
@@ -66,3 +66,10 @@ fn keep<T>(kept: &mut VecDeque<T>, one: T, most: usize) {
     }
     kept.push_back(one);
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::{
+    ClusterHistory as Past, ClusterMonitor as Live, ClusterSample as Look, Dashboard as Picture,
+    NodeHistory as NodePast,
+};

@@ -11,8 +11,8 @@ use dkc_cluster::salvage::SalvagePart;
 use dkc_cluster::token::TokenId;
 use serde::{Deserialize, Serialize};
 
+use super::cluster_state::failures;
 use super::restoration::Restoration;
-use super::standing::failures;
 use crate::edit::counted;
 use crate::observed::ServiceManager;
 
@@ -311,7 +311,7 @@ pub enum ClusterAction {
         id: OperationId,
         /// The holder, shown to other operators.
         holder: String,
-        /// A description of the change, shown to other operators. See [`super::Doing::words`].
+        /// A description of the change, shown to other operators. See [`super::MembershipChange::words`].
         what: String,
     },
     /// Releases the lock of an abandoned operation. Fails if the holder has resumed sending heartbeats.

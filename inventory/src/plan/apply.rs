@@ -17,10 +17,10 @@ use super::restart::{meta_leader_last, restart_steps, rolling_refusal};
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
 use super::timeouts::timeouts_refusal;
 use super::{Danger, HostAction, Operation, Plan, Refusal, Refused};
-use crate::config_drift::{Way, closed_by_reload, in_use};
+use crate::config_drift::{ConfigAction, closed_by_reload, in_use};
 use crate::edit::record_deployed;
 use crate::model::{Inventory, NodeName};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::render;
 
 /// The arguments of `apply config`.
@@ -39,7 +39,11 @@ pub struct ApplyRequest {
 }
 
 /// Plans the reloads and restarts. The plan is empty if every node already uses the wanted configuration.
-pub fn apply(inventory: &Inventory, observed: &Observed, request: &ApplyRequest) -> Result<Plan, Refused> {
+pub fn apply(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &ApplyRequest,
+) -> Result<Plan, Refused> {
     let nodes: Vec<NodeName> = request.clusters.iter().flat_map(|name| inventory.nodes_of(name)).collect();
     let mut refusals = parameter_refusals(inventory, &nodes);
     let places = places(inventory, observed, &nodes, &mut refusals);
@@ -48,14 +52,15 @@ pub fn apply(inventory: &Inventory, observed: &Observed, request: &ApplyRequest)
         plan.impact = leave_out_silent(&mut refusals);
     }
     let authorities = Authorities::of(inventory, &request.authorities, &places);
-    let mut by_cluster: BTreeMap<&ClusterName, Vec<(ObservedNode<'_>, Way)>> = BTreeMap::new();
+    let mut by_cluster: BTreeMap<&ClusterName, Vec<(ObservedNode<'_>, ConfigAction)>> = BTreeMap::new();
     for place in places {
-        let way = Way::of(inventory, &place.node, &place.facts.node(&place.node));
+        let way = ConfigAction::of(inventory, &place.node, &place.facts.node(&place.node));
         refusals.extend(unreadable(inventory, &place));
         let name = request.clusters.iter().find(|name| *name == place.node.cluster());
         by_cluster.entry(name.expect("nodes of these clusters")).or_default().push((place, way));
     }
-    let mut rolling = Rolling { inventory, observed, request, authorities, steps: Steps::default(), turn: 0 };
+    let mut rolling =
+        RollingApply { inventory, observed, request, authorities, steps: Steps::default(), turn: 0 };
     for (name, nodes) in by_cluster {
         refusals.extend(rolling.cluster(name, nodes, &mut plan));
     }
@@ -64,45 +69,47 @@ pub fn apply(inventory: &Inventory, observed: &Observed, request: &ApplyRequest)
     plan.steps = rolling.steps.numbered();
     // Even a plan without restarts depends on the ring, because its health checks query these servers.
     plan.ring_version = ring_version(observed, &nodes);
-    plan.target = record_deployed(inventory, &plan.recorded(super::Record::Deployed)).inventory.generation;
+    plan.target =
+        record_deployed(inventory, &plan.recorded(super::RecordedFact::Deployed)).inventory.generation;
     plan.undo = "undo the inventory change, then apply config again".into();
     Ok(plan)
 }
 
 /// Builds the steps of a rolling configuration change. `turn` numbers the next free phase.
-struct Rolling<'a> {
+struct RollingApply<'a> {
     inventory: &'a Inventory,
-    observed: &'a Observed,
+    observed: &'a ObservedState,
     request: &'a ApplyRequest,
     authorities: Authorities<'a>,
     steps: Steps,
     turn: usize,
 }
 
-impl Rolling<'_> {
+impl RollingApply<'_> {
     /// Adds the steps for one cluster and returns the reasons to refuse them. Servers come before slaves. The
     /// meta group's leader is the last server, so that its leadership changes only once.
     fn cluster(
         &mut self,
         name: &ClusterName,
-        nodes: Vec<(ObservedNode<'_>, Way)>,
+        nodes: Vec<(ObservedNode<'_>, ConfigAction)>,
         plan: &mut Plan,
     ) -> Vec<Refusal> {
-        if nodes.iter().all(|(_, way)| *way == Way::NotInstalled) {
-            let refusal =
-                |(place, _): (ObservedNode<'_>, Way)| Refusal::not_installed(&place.host, &place.node);
+        if nodes.iter().all(|(_, way)| *way == ConfigAction::NotInstalled) {
+            let refusal = |(place, _): (ObservedNode<'_>, ConfigAction)| {
+                Refusal::not_installed(&place.host, &place.node)
+            };
             return nodes.into_iter().map(refusal).collect();
         }
         plan.impact.extend(words(&nodes));
-        let reloaded = nodes.iter().filter(|(_, way)| matches!(way, Way::Reload(_)));
+        let reloaded = nodes.iter().filter(|(_, way)| matches!(way, ConfigAction::Reload(_)));
         plan.impact.extend(reloaded.filter_map(|(place, _)| {
             closed_by_reload(self.inventory, &place.node, &place.facts.node(&place.node))
         }));
         let mut refusals = Vec::new();
-        let restarts = |(place, way): &&(ObservedNode<'_>, Way)| {
-            matches!(way, Way::Restart(_)) && place.node.is_server()
+        let restarts = |(place, way): &&(ObservedNode<'_>, ConfigAction)| {
+            matches!(way, ConfigAction::Restart(_)) && place.node.is_server()
         };
-        if nodes.iter().any(|(_, way)| matches!(way, Way::Restart(_))) {
+        if nodes.iter().any(|(_, way)| matches!(way, ConfigAction::Restart(_))) {
             plan.danger = Danger::Disruptive;
         }
         if nodes.iter().filter(restarts).count() > 0 {
@@ -120,23 +127,23 @@ impl Rolling<'_> {
         refusals
     }
 
-    fn timeouts(&self, name: &ClusterName, nodes: &[(ObservedNode<'_>, Way)]) -> Option<Refusal> {
+    fn timeouts(&self, name: &ClusterName, nodes: &[(ObservedNode<'_>, ConfigAction)]) -> Option<Refusal> {
         let servers = nodes.iter().filter(|(place, _)| place.node.is_server());
-        let parameters = |(place, _): &(ObservedNode<'_>, Way)| -> Option<(Parameters, Parameters)> {
+        let parameters = |(place, _): &(ObservedNode<'_>, ConfigAction)| -> Option<(Parameters, Parameters)> {
             let wanted = render::node_config(self.inventory, &place.node)?.parameters;
             Some((in_use(&place.facts.node(&place.node))?.parameters, wanted))
         };
         timeouts_refusal(name, servers.filter_map(parameters), false)
     }
 
-    fn node(&mut self, place: &ObservedNode<'_>, way: &Way, gate: Option<&Gate>) {
+    fn node(&mut self, place: &ObservedNode<'_>, way: &ConfigAction, gate: Option<&Gate>) {
         let view = place.facts.node(&place.node);
         let Some(config) = render::node_config(self.inventory, &place.node) else { return };
         let phase = match way {
-            Way::Nothing | Way::NotInstalled => return,
+            ConfigAction::Nothing | ConfigAction::NotInstalled => return,
             // Stopped nodes get their files before any running node is touched.
-            Way::Write => Phase::InstallNodes,
-            Way::Reload(_) | Way::Restart(_) => Phase::Turn(self.turn),
+            ConfigAction::Write => Phase::InstallNodes,
+            ConfigAction::Reload(_) | ConfigAction::Restart(_) => Phase::Turn(self.turn),
         };
         // Install the unit before the configuration file. Once the file is written, a stopped node looks up
         // to date, so a second run would miss an outdated unit.
@@ -151,8 +158,10 @@ impl Rolling<'_> {
             self.steps.node(phase, place, HostAction::CheckConfiguration { dir: place.dir() });
         }
         match way {
-            Way::Reload(_) => self.steps.node(phase, place, HostAction::ReloadNode { dir: place.dir() }),
-            Way::Restart(_) => restart_steps(&mut self.steps, phase, place),
+            ConfigAction::Reload(_) => {
+                self.steps.node(phase, place, HostAction::ReloadNode { dir: place.dir() })
+            }
+            ConfigAction::Restart(_) => restart_steps(&mut self.steps, phase, place),
             _ => return,
         }
         self.turn += 1;
@@ -174,16 +183,16 @@ impl Rolling<'_> {
 }
 
 /// Returns impact lines that say which nodes reload, restart or only get their file.
-fn words(nodes: &[(ObservedNode<'_>, Way)]) -> Vec<String> {
+fn words(nodes: &[(ObservedNode<'_>, ConfigAction)]) -> Vec<String> {
     let mut by_words: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (place, way) in nodes {
         let words = match way {
-            Way::Nothing => continue,
-            Way::NotInstalled => "not installed, left out (deploy)".into(),
-            Way::Write => "configuration written only".into(),
-            Way::Reload(change) => format!("reload, no restart: {}", change.dynamic.join(", ")),
-            Way::Restart(Some(change)) => format!("restart: {}", change.restart_needed.join(", ")),
-            Way::Restart(None) => "restart: it does not report its configuration".into(),
+            ConfigAction::Nothing => continue,
+            ConfigAction::NotInstalled => "not installed, left out (deploy)".into(),
+            ConfigAction::Write => "configuration written only".into(),
+            ConfigAction::Reload(change) => format!("reload, no restart: {}", change.dynamic.join(", ")),
+            ConfigAction::Restart(Some(change)) => format!("restart: {}", change.restart_needed.join(", ")),
+            ConfigAction::Restart(None) => "restart: it does not report its configuration".into(),
         };
         by_words.entry(words).or_default().push(place.node.to_string());
     }

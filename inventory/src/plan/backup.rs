@@ -6,7 +6,7 @@ use super::header::endpoints;
 use super::steps::{Phase, Steps};
 use super::{ClusterAction, Danger, Operation, Plan, Refusal, Refused, Target};
 use crate::model::Inventory;
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::{RingFacts, amount};
 
 /// The arguments of `backup create`.
@@ -31,7 +31,11 @@ pub struct BackupRequest {
 }
 
 /// Plans a backup. Refuses if some records cannot be read.
-pub fn backup(inventory: &Inventory, observed: &Observed, request: &BackupRequest) -> Result<Plan, Refused> {
+pub fn backup(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &BackupRequest,
+) -> Result<Plan, Refused> {
     let BackupRequest { operation, cluster, name, description, directory, encrypt_to, parent, blocks_key } =
         request;
     let facts = serving(inventory, observed, cluster)?;
@@ -66,7 +70,7 @@ pub fn backup(inventory: &Inventory, observed: &Observed, request: &BackupReques
 /// Returns the observed ring. Refuses if no server answers or a tablet has no leader.
 pub(super) fn serving<'a>(
     inventory: &Inventory,
-    observed: &'a Observed,
+    observed: &'a ObservedState,
     cluster: &ClusterName,
 ) -> Result<RingFacts<'a>, Refused> {
     Target::Servers { cluster: cluster.clone(), numbers: Vec::new() }.nodes(inventory)?;
@@ -85,7 +89,7 @@ pub(super) fn serving<'a>(
 pub(super) fn one_step(
     plan: &mut Plan,
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
     action: ClusterAction,
 ) {

@@ -13,22 +13,22 @@ use dkc_cluster::ring;
 use dkc_cluster::ring::{ActionProgress, PlaceNode, members_after, tablets_wanted};
 
 use super::authority::AuthorityView;
+use super::cluster_state::{failures, tolerated};
 use super::deploy::config_step;
-use super::doing::{Doing, left_words};
 use super::header::endpoints_among;
-use super::splitting::Splitting;
-use super::standing::{failures, tolerated};
+use super::membership_lock::{MembershipChange, left_words};
+use super::splitting::SplitPlan;
 use super::steps::{ObservedNode, Phase, Steps};
-use super::take_over::{self, GoesOn};
+use super::take_over::{self, Continuation};
 use super::{
     ClusterAction, Danger, Endpoint, HostAction, Operation, Plan, Program, Refusal, Refused, Target,
 };
 use crate::edit::{plural, remove_members};
 use crate::generation::Generation;
 use crate::model::{Inventory, NodeName, Server};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::render;
-use crate::ring_facts::{Reshape, RingFacts, amount};
+use crate::ring_facts::{RebalanceEstimate, RingFacts, amount};
 
 /// The id and holder with which a plan acquires the ring's lock for membership operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,9 +69,9 @@ pub struct MembersRequest {
 /// cluster could lose data or availability.
 pub fn change_members(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &MembersRequest,
-) -> Result<(Plan, Reshape), Refused> {
+) -> Result<(Plan, RebalanceEstimate), Refused> {
     let planning = Membership::new(inventory, observed, request)?;
     let mut refusals = planning.refusals();
     let new = planning.new_places(&mut refusals);
@@ -101,20 +101,20 @@ pub fn change_members(
 }
 
 fn records(step: &super::Step) -> bool {
-    step.records() == Some(super::Record::Deployed)
+    step.records() == Some(super::RecordedFact::Deployed)
 }
 
 /// The state of the planner for one membership change. The methods for joining members are in `grow.rs`, and
 /// the methods for leaving members are in `shrink.rs`.
 pub(super) struct Membership<'a> {
     pub(super) inventory: &'a Inventory,
-    pub(super) observed: &'a Observed,
+    pub(super) observed: &'a ObservedState,
     pub(super) request: &'a MembersRequest,
     pub(super) facts: RingFacts<'a>,
     pub(super) coming: Vec<&'a Server>,
     pub(super) leaving: Vec<&'a Server>,
-    pub(super) splitting: Splitting,
-    pub(super) reshape: Reshape,
+    pub(super) splitting: SplitPlan,
+    pub(super) reshape: RebalanceEstimate,
     /// The id of the running operation if the same operator continues it, and otherwise the new id.
     pub(super) operation: OperationId,
     pub(super) is_continued: bool,
@@ -126,7 +126,7 @@ pub(super) struct Membership<'a> {
 impl<'a> Membership<'a> {
     fn new(
         inventory: &'a Inventory,
-        observed: &'a Observed,
+        observed: &'a ObservedState,
         request: &'a MembersRequest,
     ) -> Result<Membership<'a>, Refused> {
         let name = &request.cluster;
@@ -146,7 +146,7 @@ impl<'a> Membership<'a> {
         // Split tablets only when the cluster grows and no merge is running.
         let grows = coming.len() > leaving.len() && facts.view.merge.is_none();
         let wanted = if grows { tablets_wanted(servers_after) } else { 0 };
-        let splitting = Splitting::to(&facts, wanted);
+        let splitting = SplitPlan::to(&facts, wanted);
         let mut planning = Membership {
             reshape: facts.reshape(&splitting.ring, &splitting.bytes, &places, &leave),
             splitting,
@@ -164,8 +164,8 @@ impl<'a> Membership<'a> {
             && running.what == planning.what()
         {
             match take_over::goes_on(&planning.facts, running, &request.lock.holder) {
-                Some(GoesOn::Own(id)) => (planning.operation, planning.is_continued) = (id, true),
-                Some(GoesOn::Left { for_ms }) => {
+                Some(Continuation::Own(id)) => (planning.operation, planning.is_continued) = (id, true),
+                Some(Continuation::Left { for_ms }) => {
                     (planning.taken_over, planning.is_continued) = (Some((running, for_ms)), true);
                 }
                 None => {}
@@ -181,7 +181,7 @@ impl<'a> Membership<'a> {
     /// Returns the description that the ring's lock stores. Other operators see it, and it identifies the
     /// same change when the command is repeated.
     fn what(&self) -> String {
-        let doing = Doing {
+        let doing = MembershipChange {
             come: self.coming.iter().map(|server| server.address.clone()).collect(),
             leave: self.leaving.iter().map(|server| server.number).collect(),
             is_detached: self.request.is_detached,
@@ -425,7 +425,7 @@ impl<'a> Membership<'a> {
     }
 
     fn moved_words(&self) -> String {
-        let Reshape { tablets, replicas, bytes, .. } = self.reshape;
+        let RebalanceEstimate { tablets, replicas, bytes, .. } = self.reshape;
         let all = self.splitting.ring.tablets.len();
         if replicas == 0 {
             return format!("{tablets} of {all} {} change, nothing to copy", plural(all, "tablet"));

@@ -24,12 +24,12 @@ use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{Danger, HostAction, Operation, Plan, Program, Refused};
 use crate::edit::record_deployed;
 use crate::model::{Inventory, NodeName};
-use crate::observed::{EXPOSED_BY_MODE, NodeView, Observed};
+use crate::observed::{EXPOSED_BY_MODE, NodeView, ObservedState};
 use crate::render;
 
 /// The arguments of `check --fix`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MendRequest {
+pub struct RepairRequest {
     /// The operation's id and command line.
     pub operation: Operation,
     /// The nodes to repair. Nodes that are not installed are skipped.
@@ -43,7 +43,11 @@ pub struct MendRequest {
 }
 
 /// Plans the safe repairs. The plan is empty if there are none.
-pub fn mend(inventory: &Inventory, observed: &Observed, request: &MendRequest) -> Result<Plan, Refused> {
+pub fn mend(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &RepairRequest,
+) -> Result<Plan, Refused> {
     // Unreachable hosts are skipped. `check` reports them.
     let all = places(inventory, observed, &request.nodes, &mut Vec::new());
     let places: Vec<ObservedNode<'_>> =
@@ -64,7 +68,8 @@ pub fn mend(inventory: &Inventory, observed: &Observed, request: &MendRequest) -
     let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
     plan.ring_version = ring_version(observed, &nodes);
     plan.steps = steps.numbered();
-    plan.target = record_deployed(inventory, &plan.recorded(super::Record::Deployed)).inventory.generation;
+    plan.target =
+        record_deployed(inventory, &plan.recorded(super::RecordedFact::Deployed)).inventory.generation;
     plan.impact = impact(inventory, &plan, &places);
     plan.undo = "not needed: it only makes the nodes match the inventory".into();
     Ok(plan)
@@ -80,7 +85,7 @@ fn is_mendable(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
 
 /// Removes leftovers from the root directories and fixes unsafe permissions. A directory that is unsafe
 /// because another user owns it is left unchanged.
-fn mend_roots(steps: &mut Steps, observed: &Observed, request: &MendRequest) {
+fn mend_roots(steps: &mut Steps, observed: &ObservedState, request: &RepairRequest) {
     for host in &request.hosts {
         let Some(facts) = observed.facts(host).filter(|facts| facts.root_has_marker) else { continue };
         for path in &facts.leftovers {
@@ -101,7 +106,7 @@ fn lacks_program(place: &ObservedNode<'_>, view: &NodeView) -> bool {
     view.program.as_ref().is_none_or(|digest| !place.facts.programs.contains_key(digest))
 }
 
-fn bring_programs(steps: &mut Steps, request: &MendRequest, places: &[ObservedNode<'_>]) {
+fn bring_programs(steps: &mut Steps, request: &RepairRequest, places: &[ObservedNode<'_>]) {
     let lacking = places.iter().filter(|place| lacks_program(place, &place.facts.node(&place.node)));
     let wanted = lacking.filter(|place| !request.program.is_on(place.facts));
     let hosts: BTreeMap<_, _> = wanted.map(|place| (&place.host, place.facts)).collect();
@@ -113,7 +118,7 @@ fn bring_programs(steps: &mut Steps, request: &MendRequest, places: &[ObservedNo
 fn node_steps(
     steps: &mut Steps,
     inventory: &Inventory,
-    request: &MendRequest,
+    request: &RepairRequest,
     authorities: &Authorities<'_>,
     place: &ObservedNode<'_>,
 ) {

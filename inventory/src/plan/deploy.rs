@@ -14,14 +14,14 @@ use super::header::ring_version;
 use super::ownership::has_held_data;
 pub(super) use super::ownership::ownership_refusal;
 use super::revive::{listens_elsewhere, move_steps, revive_steps};
+use super::revoke_access::{owed_steps, take_back_steps};
 use super::steps::{ObservedNode, Phase, Steps, places};
-use super::take_back::{owed_steps, take_back_steps};
 use super::timeouts::timeouts_refusal;
 use super::{Danger, HostAction, Operation, PastPlan, Plan, Program, Refusal, Refused, Selection, unified};
 use crate::config_drift::{change_in_use, closed_by_reload, in_use};
 use crate::edit::record_deployed;
 use crate::model::{Inventory, NodeName};
-use crate::observed::{HostFacts, NodeView, Observed, ServiceManager, UNIT_FILE};
+use crate::observed::{HostFacts, NodeView, ObservedState, ServiceManager, UNIT_FILE};
 use crate::{render, system_user};
 
 /// The largest allowed offset of a host's clock, in milliseconds. A larger offset would make new certificates
@@ -57,7 +57,11 @@ pub struct DeployRequest {
 }
 
 /// Plans the steps that make the hosts match the inventory. The plan is empty if they already match.
-pub fn deploy(inventory: &Inventory, observed: &Observed, request: &DeployRequest) -> Result<Plan, Refused> {
+pub fn deploy(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &DeployRequest,
+) -> Result<Plan, Refused> {
     let nodes = request.selection.nodes(inventory)?;
     let mut refusals = parameter_refusals(inventory, &nodes);
     let places = places(inventory, observed, &nodes, &mut refusals);

@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
 
+use super::cluster_state::is_up;
 use super::deploy::ownership_refusal;
 use super::header::ring_version;
-use super::standing::is_up;
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{Danger, HostAction, Operation, Plan, Refusal, Refused};
 use crate::edit::forget_deployed;
 use crate::model::{Inventory, NodeName};
-use crate::observed::{HostFacts, Observed};
+use crate::observed::{HostFacts, ObservedState};
 
 /// The cluster or slave that `destroy` removes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl DestroyTarget {
 /// Returns the cluster's removed members that still have a directory on a reachable host.
 fn left_behind<'a>(
     inventory: &Inventory,
-    observed: &'a Observed,
+    observed: &'a ObservedState,
     target: &DestroyTarget,
 ) -> Vec<ObservedNode<'a>> {
     let DestroyTarget::Cluster { name, .. } = target else { return Vec::new() };
@@ -104,7 +104,7 @@ fn installed_slaves(inventory: &Inventory, cluster: &ClusterName) -> Vec<String>
 /// would install it again without data.
 pub fn destroy(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &DestroyRequest,
 ) -> Result<Plan, Refused> {
     let nodes = request.target.nodes(inventory)?;

@@ -9,7 +9,7 @@ use super::header::endpoints_among;
 use super::steps::{ObservedNode, Phase, Steps};
 use super::{ClusterAction, Endpoint};
 use crate::model::Inventory;
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
 /// The most endpoints listed in a canary step. The canary uses only the first, and listing all servers after
@@ -30,7 +30,7 @@ pub(super) struct Gate {
 
 impl Gate {
     /// Returns `None` if no server of a bootstrapped ring answers, because such a cluster cannot be checked.
-    pub fn of(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Option<Gate> {
+    pub fn of(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Option<Gate> {
         let facts = RingFacts::of(inventory, observed, cluster)?;
         let endpoints =
             endpoints_among(inventory, observed, inventory.servers_of(cluster).iter(), WATCHED_BRIEF_MAX);

@@ -5,7 +5,7 @@
 
 use dkc_cluster::meta::MemberChange;
 use dkc_cluster::ring;
-use dkc_cluster::ring::InRing;
+use dkc_cluster::ring::ServiceState;
 
 use super::authority::Authorities;
 use super::change_members::Membership;
@@ -28,7 +28,7 @@ impl<'a> Membership<'a> {
     pub(super) fn to_bring_in(&self) -> Vec<&'a Server> {
         let is_in = |server: &&&Server| {
             !self.facts.view.ring.node(server.node_id).is_some_and(|node| {
-                node.in_ring == InRing::ServiceIn && node.action == ring::MemberAction::None
+                node.in_ring == ServiceState::ServiceIn && node.action == ring::MemberAction::None
             })
         };
         self.coming.iter().filter(is_in).copied().collect()

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, RingVersion};
 use serde::{Deserialize, Serialize};
 
-use super::{Action, Content, Danger, Endpoint, Plan};
+use super::{Action, Danger, Endpoint, InventoryDigest, Plan};
 use crate::model::{Inventory, NodeName, node_dir};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 
 /// The id and command line of an operation. Every planner's request carries one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ impl Plan {
             base: inventory.generation,
             running: inventory.generation,
             target: inventory.generation,
-            content: Some(Content::of(inventory)),
+            content: Some(InventoryDigest::of(inventory)),
             ring_version: None,
             confirm: None,
             impact: Vec::new(),
@@ -61,7 +61,7 @@ impl Plan {
     }
 
     /// Returns the nodes for which this plan records `record` in the inventory.
-    pub fn recorded(&self, record: super::Record) -> Vec<NodeName> {
+    pub fn recorded(&self, record: super::RecordedFact) -> Vec<NodeName> {
         self.steps
             .iter()
             .filter(|step| step.records() == Some(record))
@@ -77,12 +77,16 @@ impl Plan {
 }
 
 /// Returns the newest ring version that any of these nodes reports.
-pub(super) fn ring_version(observed: &Observed, nodes: &[NodeName]) -> Option<RingVersion> {
+pub(super) fn ring_version(observed: &ObservedState, nodes: &[NodeName]) -> Option<RingVersion> {
     nodes.iter().filter_map(|node| Some(observed.node(node)?.status.as_ref()?.ring_version)).max()
 }
 
 /// Returns the cluster's servers that know its ring. Any of them can receive a cluster action.
-pub(super) fn endpoints(inventory: &Inventory, observed: &Observed, name: &ClusterName) -> Vec<Endpoint> {
+pub(super) fn endpoints(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    name: &ClusterName,
+) -> Vec<Endpoint> {
     endpoints_among(inventory, observed, inventory.servers_of(name).iter(), usize::MAX)
 }
 
@@ -90,7 +94,7 @@ pub(super) fn endpoints(inventory: &Inventory, observed: &Observed, name: &Clust
 /// status, and at most `brief_max` of these are included.
 pub(super) fn endpoints_among<'a>(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     nodes: impl Iterator<Item = &'a NodeName>,
     brief_max: usize,
 ) -> Vec<Endpoint> {

@@ -12,7 +12,7 @@ use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{Danger, DeployRequest, HostAction, Operation, Plan, Program, Refused, Selection};
 use crate::generation::Generation;
 use crate::model::{Cluster, Inventory, NodeName, Server, Slave};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::system_user;
 
 /// The arguments of `join`.
@@ -71,7 +71,7 @@ pub fn inventory_of(config: &NodeConfig) -> Option<(Inventory, NodeName)> {
 }
 
 /// Plans the remaining steps to get the slave running on this machine. The plan is empty if it already runs.
-pub fn join(observed: &Observed, request: &JoinRequest) -> Result<Plan, Refused> {
+pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, Refused> {
     let (mut inventory, node) = inventory_of(&request.config).expect("a slave's configuration");
     inventory.generation = request.generation;
     let deploy = DeployRequest {

@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use dkc_base::ids::ClusterName;
 
 use super::authority::{Authorities, AuthorityView};
+use super::cluster_state::{is_founded, tolerated};
 use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};
 use super::header::ring_version;
 use super::restore::is_left;
-use super::standing::{is_founded, tolerated};
 use super::start::{founding_words, has_started, is_kept, is_running, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::generation::Generation;
 use crate::model::Inventory;
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 
 /// The arguments of `launch cluster`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +47,11 @@ pub struct LaunchRequest {
 }
 
 /// Plans all steps that a registered cluster still needs before it serves applications.
-pub fn launch(inventory: &Inventory, observed: &Observed, request: &LaunchRequest) -> Result<Plan, Refused> {
+pub fn launch(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &LaunchRequest,
+) -> Result<Plan, Refused> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let nodes = inventory.nodes_of(name);

@@ -32,20 +32,21 @@ mod action;
 mod apply;
 mod authority;
 mod backup;
-mod begun;
 mod change_members;
 mod check;
+mod cluster_state;
 mod deploy;
 mod destroy;
 mod diff;
-mod doing;
-mod fresh;
 mod gate;
 mod grow;
 mod header;
 mod host_rules;
 mod join;
 mod launch;
+mod membership_abort;
+mod membership_lock;
+mod membership_resume;
 mod ownership;
 mod program;
 mod recover;
@@ -57,27 +58,26 @@ mod restoration;
 mod restore;
 mod resume;
 mod revive;
+mod revoke_access;
 mod ring;
 mod ring_changes;
 mod ring_rules;
 mod scope;
 mod shrink;
 mod splitting;
-mod standing;
+mod staleness;
 mod start;
 mod status;
 mod steps;
 mod stop;
 mod summary;
 mod survivors;
-mod take_back;
 mod take_over;
 mod text;
 mod tidy;
 mod timeouts;
 mod tls;
 mod token;
-mod undone;
 mod upgrade;
 mod waves;
 
@@ -85,23 +85,22 @@ pub use action::{Action, AuthorityStep, ClusterAction, Endpoint, HostAction, Sal
 pub use apply::{ApplyRequest, apply};
 pub use authority::{AuthorityView, CERTIFICATE_RENEW_DAYS};
 pub use backup::{BackupRequest, backup};
-pub use begun::as_begun;
 pub use change_members::{Lock, MembersRequest, change_members};
-pub use check::{MendRequest, mend};
+pub use check::{RepairRequest, mend};
 pub use deploy::{CLOCK_OFFSET_MAX_MS, DeployRequest, deploy};
 pub(crate) use deploy::{exposures, restart_command};
 pub use destroy::{DestroyRequest, DestroyTarget, destroy};
 pub use diff::unified;
 use dkc_base::ids::{HostAddress, RingVersion};
-pub use doing::{Doing, HolderState, operation_words};
-pub use fresh::{Content, check_unchanged};
 pub use header::Operation;
 pub use join::{JoinRequest, inventory_of, join};
 pub use launch::{LaunchRequest, launch};
+pub use membership_lock::{HolderState, MembershipChange, operation_words};
+pub use membership_resume::as_begun;
 pub(crate) use ownership::ownership_refusal;
 pub use program::Program;
 pub(crate) use program::missing_tools;
-pub use recover::{Found, RecoverRequest, check_found, recover, salvage};
+pub use recover::{RecoverRequest, SalvageFindings, check_found, recover, salvage};
 pub use refusal::{Refusal, Refused};
 pub use replace::check_replacement;
 pub use rescue::{Rescue, RescueRequest, rescue};
@@ -109,12 +108,13 @@ pub use restart::{RestartRequest, restart};
 pub use restoration::Restoration;
 pub use restore::{PastPlan, RestoreRequest, restore};
 pub use revive::{has_moving_servers, still_stopped};
-pub use ring::{RingRequest, RingWord, ring};
+pub use ring::{RingRequest, RingSubcommand, ring};
 pub use scope::{Selection, Target};
 use serde::{Deserialize, Serialize};
-pub use splitting::Splitting;
+pub use splitting::SplitPlan;
+pub use staleness::{InventoryDigest, check_unchanged};
 pub use start::{StartRequest, start};
-pub use status::{Cause, DriftRequest, FileDrift, drift, drift_text};
+pub use status::{DriftCause, DriftRequest, FileDrift, drift, drift_text};
 pub use stop::{StopRequest, stop};
 pub use summary::Screen;
 pub use survivors::{Survivors, left_to_do, silent_servers, stop_survivors, survivors};
@@ -122,7 +122,7 @@ pub use text::Detail;
 pub use tidy::remove_leftovers;
 pub use tls::{NamedSlave, RevokeRequest, RotateRequest, revoke, rotate};
 pub use token::{IssueTokenRequest, RevokeTokenRequest, issue_token, revoke_token};
-pub use upgrade::{PROGRAMS_KEPT, UpgradeRequest, UpgradeTo, upgrade};
+pub use upgrade::{PROGRAMS_KEPT, UpgradeRequest, UpgradeTarget, upgrade};
 
 use crate::generation::Generation;
 use crate::model::NodeName;
@@ -164,7 +164,7 @@ pub struct Plan {
     pub target: Generation,
     /// The digest of the inventory's content while the steps run. Plans of earlier releases have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub content: Option<Content>,
+    pub content: Option<InventoryDigest>,
     /// The ring version at planning time, or `None` if the plan does not depend on the ring.
     pub ring_version: Option<RingVersion>,
     /// The word that the operator must type to confirm a [`Danger::LosesData`] plan, for example `c0@g42`.
@@ -182,7 +182,7 @@ pub struct Plan {
 
 /// A fact about a step's node that is recorded in the inventory when the plan is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Record {
+pub enum RecordedFact {
     /// The node has the configuration that the inventory describes.
     Deployed,
     /// The node is no longer installed.
@@ -194,11 +194,11 @@ pub enum Record {
 impl Step {
     /// Returns the fact that this step records in the inventory, if any. It is derived from the action, so
     /// that it also works for journals of earlier releases.
-    pub fn records(&self) -> Option<Record> {
+    pub fn records(&self) -> Option<RecordedFact> {
         match self.action.on_host()? {
-            HostAction::CheckConfiguration { .. } => Some(Record::Deployed),
-            HostAction::RemoveNode { .. } => Some(Record::Removed),
-            HostAction::FoundCluster { .. } => Some(Record::Founded),
+            HostAction::CheckConfiguration { .. } => Some(RecordedFact::Deployed),
+            HostAction::RemoveNode { .. } => Some(RecordedFact::Removed),
+            HostAction::FoundCluster { .. } => Some(RecordedFact::Founded),
             _ => None,
         }
     }
@@ -219,3 +219,11 @@ pub struct Step {
     /// The action to perform. It is idempotent.
     pub action: Action,
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::{
+    DriftCause as Cause, InventoryDigest as Content, MembershipChange as Doing, RecordedFact as Record,
+    RepairRequest as MendRequest, RingSubcommand as RingWord, SalvageFindings as Found,
+    SplitPlan as Splitting, UpgradeTarget as UpgradeTo,
+};

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo};
 use dkc_cluster::ring::SLOTS;
-use dkc_cluster::salvage::{Salvage, SalvagePart, SalvagedServer, SlotRange, choose};
+use dkc_cluster::salvage::{SalvagePart, SalvagePlan, SalvagedServer, SlotRange, choose};
 
 use super::authority::Authorities;
 use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};
@@ -28,7 +28,7 @@ use super::{
 use crate::edit::{counted, plural};
 use crate::generation::Generation;
 use crate::model::{Cluster, Inventory, NodeName, node_dir};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 
 /// The arguments of `recover`.
 #[derive(Debug, Clone)]
@@ -45,7 +45,7 @@ pub struct RecoverRequest {
     /// The cluster's inventory entry before the recovery.
     pub old: Cluster,
     /// The data found on the stopped servers.
-    pub found: Found,
+    pub found: SalvageFindings,
     /// The backup's name.
     pub backup: String,
     /// The directory in which the backup is written.
@@ -56,16 +56,16 @@ pub struct RecoverRequest {
 
 /// The result of inspecting the data directories of a cluster's stopped servers.
 #[derive(Debug, Clone)]
-pub struct Found {
+pub struct SalvageFindings {
     /// The servers whose data is readable, each with its location and a summary of its replicas.
     pub read: BTreeMap<MemberNo, (Endpoint, SalvagedServer)>,
     /// The servers whose directory exists but cannot be read, each with the reason.
     pub damaged: BTreeMap<MemberNo, String>,
 }
 
-impl Found {
+impl SalvageFindings {
     /// Chooses the replicas to read, and determines which slots are lost.
-    pub fn salvage(&self) -> Salvage {
+    pub fn salvage(&self) -> SalvagePlan {
         choose(&self.read.values().map(|(_, server)| server.clone()).collect::<Vec<_>>())
     }
 
@@ -75,7 +75,7 @@ impl Found {
         found.map(|(number, (endpoint, _))| (*number, endpoint))
     }
 
-    fn sources(&self, salvage: &Salvage) -> Vec<SalvageSource> {
+    fn sources(&self, salvage: &SalvagePlan) -> Vec<SalvageSource> {
         let source = |part: &SalvagePart| {
             let (_, endpoint) = self.source(part)?;
             Some(SalvageSource { endpoint: endpoint.clone(), part: part.clone() })
@@ -90,7 +90,7 @@ pub(super) fn not_recoverable(cluster: &ClusterName, why: String, next: String) 
 
 /// Returns the parts to salvage. Refuses if no data is readable, or if the readable servers form a majority
 /// and only need to be started.
-pub fn check_found(name: &ClusterName, found: &Found) -> Result<Salvage, Refused> {
+pub fn check_found(name: &ClusterName, found: &SalvageFindings) -> Result<SalvagePlan, Refused> {
     let salvage = found.salvage();
     if salvage.parts.is_empty() {
         let whys = found.damaged.iter().map(|(number, why)| format!("; No.{number}: {why}"));
@@ -123,7 +123,7 @@ pub fn salvage(inventory: &Inventory, request: &RecoverRequest) -> Result<Plan, 
 /// Plans the whole recovery. `inventory` must already contain the new servers.
 pub fn recover(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &RecoverRequest,
 ) -> Result<Plan, Refused> {
     let name = &request.cluster;
@@ -176,7 +176,7 @@ fn deploy_request(request: &RecoverRequest) -> DeployRequest {
     }
 }
 
-fn salvage_step(steps: &mut Steps, request: &RecoverRequest, salvage: &Salvage) {
+fn salvage_step(steps: &mut Steps, request: &RecoverRequest, salvage: &SalvagePlan) {
     let sources = request.found.sources(salvage);
     let endpoints: BTreeSet<Endpoint> = sources.iter().map(|source| source.endpoint.clone()).collect();
     let action = ClusterAction::Salvage {
@@ -193,7 +193,7 @@ fn salvage_step(steps: &mut Steps, request: &RecoverRequest, salvage: &Salvage) 
 }
 
 /// Stops the reachable old servers and marks them as removed, so that they can never start again.
-fn fence_steps(steps: &mut Steps, observed: &Observed, request: &RecoverRequest) {
+fn fence_steps(steps: &mut Steps, observed: &ObservedState, request: &RecoverRequest) {
     for server in &request.old.servers {
         let host = server.address.host.clone();
         let node = NodeName::Server(request.cluster.clone(), server.number);
@@ -261,7 +261,7 @@ fn start_steps(steps: &mut Steps, request: &RecoverRequest, places: &[ObservedNo
 }
 
 /// Returns impact lines that say which tablets are read from which server, and which data may be missing.
-fn read_words(request: &RecoverRequest, salvage: &Salvage) -> Vec<String> {
+fn read_words(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<String> {
     let mut by_server: BTreeMap<MemberNo, Vec<&SalvagePart>> = BTreeMap::new();
     for part in &salvage.parts {
         if let Some((number, _)) = request.found.source(part) {
@@ -296,7 +296,7 @@ fn plural_tablets(count: usize) -> &'static str {
 }
 
 /// Returns one line for each kind of data loss, or a line saying that nothing is lost.
-fn missing_words(request: &RecoverRequest, salvage: &Salvage) -> Vec<String> {
+fn missing_words(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<String> {
     let mut words = Vec::new();
     if !salvage.lost.is_empty() {
         let count: u32 = salvage.lost.iter().map(slots).sum();
@@ -338,7 +338,7 @@ fn slots(range: &SlotRange) -> u32 {
 }
 
 /// Returns impact lines about the old directories, the unreachable nodes and the operator's remaining tasks.
-fn left_words(inventory: &Inventory, observed: &Observed, request: &RecoverRequest) -> Vec<String> {
+fn left_words(inventory: &Inventory, observed: &ObservedState, request: &RecoverRequest) -> Vec<String> {
     let name = &request.cluster;
     let mut words = Vec::new();
     let (mut kept, mut away) = (Vec::new(), Vec::new());

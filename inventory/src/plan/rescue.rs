@@ -9,13 +9,13 @@
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 
-use super::doing::Doing;
+use super::membership_lock::MembershipChange;
 use super::ownership::has_held_data;
 use super::steps::{ObservedNode, places};
 use super::{Refusal, Refused, Target, take_over};
 use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName, Server};
-use crate::observed::{HostFacts, NodeView, Observed};
+use crate::observed::{HostFacts, NodeView, ObservedState};
 use crate::ring_facts::RingFacts;
 
 /// The number of ports after the damaged server's port that are searched for a free one.
@@ -54,7 +54,7 @@ pub struct Rescue {
 /// data.
 pub fn rescue(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &RescueRequest,
 ) -> Result<Rescue, Refused> {
     let RescueRequest { cluster, number, .. } = request;
@@ -126,7 +126,7 @@ fn missing_without(ring: &RingFacts<'_>, damaged: NodeId) -> Option<String> {
 fn goes_on(ring: &RingFacts<'_>, request: &RescueRequest, damaged: &Server) -> Option<NodeAddress> {
     let running = ring.view.operation.as_ref()?;
     take_over::goes_on(ring, running, &request.holder)?;
-    let Doing { come, leave, .. } = Doing::parse(&running.what);
+    let MembershipChange { come, leave, .. } = MembershipChange::parse(&running.what);
     let is_it = leave == [request.number] && come.len() == 1;
     come.into_iter().find(|address| is_it && address.host == damaged.address.host)
 }

@@ -6,8 +6,8 @@
 use dkc_base::ids::{ClusterName, NodeId};
 use dkc_cluster::control::RoleStatus;
 
+use super::cluster_state::{is_up, members_up, tolerated};
 use super::gate::Gate;
-use super::standing::{is_up, members_up, tolerated};
 use super::start::{is_kept, is_running, ring_version_of, start_action, start_refusals, words_about};
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::timeouts::{timeouts, timeouts_refusal};
@@ -15,7 +15,7 @@ use super::waves::{Wave, waves};
 use super::{Danger, HostAction, Operation, Plan, Refusal, Refused, Target};
 use crate::edit::counted;
 use crate::model::{Inventory, NodeName};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
 /// The arguments of `restart`.
@@ -37,7 +37,7 @@ pub struct RestartRequest {
 /// allows it.
 pub fn restart(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &RestartRequest,
 ) -> Result<Plan, Refused> {
     let nodes = request.target.nodes(inventory)?;
@@ -81,7 +81,7 @@ pub fn restart(
 /// Refuses a rolling restart that would lose the quorum. Otherwise, adds the restart's impact to `plan`.
 pub(super) fn rolling_refusal(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     name: &ClusterName,
     allow_no_quorum: bool,
     plan: &mut Plan,
@@ -109,7 +109,7 @@ pub(super) fn rolling_impact(inventory: &Inventory, name: &ClusterName) -> Optio
     })
 }
 
-fn gate_of(inventory: &Inventory, observed: &Observed, target: &Target) -> Option<Gate> {
+fn gate_of(inventory: &Inventory, observed: &ObservedState, target: &Target) -> Option<Gate> {
     match target {
         Target::Servers { cluster, .. } => Gate::of(inventory, observed, cluster),
         Target::Slaves { .. } => None,
@@ -120,7 +120,7 @@ fn gate_of(inventory: &Inventory, observed: &Observed, target: &Target) -> Optio
 /// groups are known and stable, which is not the case while data moves.
 fn waves_of(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &RestartRequest,
     places: &[ObservedNode<'_>],
 ) -> Vec<Wave> {
@@ -196,7 +196,7 @@ pub(super) fn stop_action(place: &ObservedNode<'_>) -> HostAction {
 /// Moves the meta group's leader to the end of `places`, so that its leadership changes only once.
 pub(super) fn meta_leader_last<T>(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
     places: &mut [T],
     node_of: impl Fn(&T) -> &NodeName,

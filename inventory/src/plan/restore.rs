@@ -14,7 +14,7 @@ use super::{
 };
 use crate::edit::counted;
 use crate::model::Inventory;
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
 /// An earlier operation on this machine, read from its journal.
@@ -43,14 +43,14 @@ pub struct RestoreRequest {
 /// left them.
 pub fn restore(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &RestoreRequest,
 ) -> Result<Plan, Refused> {
     let RestoreRequest { operation, cluster, records, past } = request;
     let facts = serving(inventory, observed, cluster)?;
-    let earlier = Earlier::of(past, records, &endpoints(inventory, observed, cluster));
+    let earlier = EarlierRestore::of(past, records, &endpoints(inventory, observed, cluster));
     let present = present_records(&facts);
-    if present > 0 && earlier != Earlier::Begun {
+    if present > 0 && earlier != EarlierRestore::Begun {
         return Err(refuse_not_empty(cluster, present, records).into());
     }
     let mut plan = Plan::new(inventory, operation, Danger::Disruptive);
@@ -71,15 +71,15 @@ pub fn restore(
 /// other records.
 pub(super) fn is_left(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
     (records, past): (&Restoration, &[PastPlan]),
     endpoints: &[Endpoint],
 ) -> Result<bool, Refusal> {
-    match Earlier::of(past, records, endpoints) {
-        Earlier::Done => Ok(false),
-        Earlier::Begun => Ok(true),
-        Earlier::Never => {
+    match EarlierRestore::of(past, records, endpoints) {
+        EarlierRestore::Done => Ok(false),
+        EarlierRestore::Begun => Ok(true),
+        EarlierRestore::Never => {
             let Some(facts) = RingFacts::of(inventory, observed, cluster) else {
                 let why = "it was started before, and no server reports whether it has records".to_owned();
                 return Err(Refusal::ring_silent(cluster, &why));
@@ -94,37 +94,37 @@ pub(super) fn is_left(
 
 /// The progress of an earlier restore of the same records into the same servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Earlier {
+enum EarlierRestore {
     Never,
     /// The restore was planned but did not complete. It may not have started at all.
     Begun,
     Done,
 }
 
-impl Earlier {
+impl EarlierRestore {
     /// Decides from the latest step that restored into these servers, bootstrapped them or removed them.
-    fn of(past: &[PastPlan], records: &Restoration, servers: &[Endpoint]) -> Earlier {
+    fn of(past: &[PastPlan], records: &Restoration, servers: &[Endpoint]) -> EarlierRestore {
         let judge = |step: &Step, is_done: bool| match &step.action {
             Action::Cluster { endpoints, action: ClusterAction::Restore(theirs) }
                 if endpoints.iter().any(|endpoint| servers.contains(endpoint)) =>
             {
                 Some(match (theirs.is_same(records), is_done) {
-                    (false, _) => Earlier::Never,
-                    (true, false) => Earlier::Begun,
-                    (true, true) => Earlier::Done,
+                    (false, _) => EarlierRestore::Never,
+                    (true, false) => EarlierRestore::Begun,
+                    (true, true) => EarlierRestore::Done,
                 })
             }
             Action::Host(HostAction::FoundCluster { dir } | HostAction::RemoveNode { dir, .. })
                 if is_done && servers.iter().any(|server| server.host == step.host && server.dir == *dir) =>
             {
-                Some(Earlier::Never)
+                Some(EarlierRestore::Never)
             }
             _ => None,
         };
         let steps = |past: &PastPlan| {
             past.plan.steps.iter().rev().find_map(|step| judge(step, past.done.contains(&step.number)))
         };
-        past.iter().find_map(steps).unwrap_or(Earlier::Never)
+        past.iter().find_map(steps).unwrap_or(EarlierRestore::Never)
     }
 }
 

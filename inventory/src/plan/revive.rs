@@ -8,15 +8,15 @@ use std::collections::BTreeSet;
 
 use dkc_cluster::config::{Role, layout};
 
+use super::cluster_state::{members_up, tolerated};
 use super::gate::Gate;
 use super::restart::{restart_steps, rolling_refusal, stop_action};
-use super::standing::{members_up, tolerated};
 use super::start::{start_action, words_about};
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{Danger, DeployRequest, HostAction, Plan, Refusal};
 use crate::config_drift::in_use;
 use crate::model::{Inventory, NodeName};
-use crate::observed::{NodeView, Observed, RunState};
+use crate::observed::{NodeView, ObservedState, RunState};
 use crate::render;
 use crate::ring_facts::RingFacts;
 
@@ -26,7 +26,7 @@ use crate::ring_facts::RingFacts;
 pub(super) fn revive_steps(
     steps: &mut Steps,
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     places: &[ObservedNode<'_>],
 ) {
     for place in places {
@@ -59,7 +59,7 @@ pub(super) fn revive_steps(
 /// cluster must be as healthy as its running servers allow.
 pub(super) fn move_steps(
     steps: &mut Steps,
-    (inventory, observed): (&Inventory, &Observed),
+    (inventory, observed): (&Inventory, &ObservedState),
     places: &[ObservedNode<'_>],
     plan: &mut Plan,
 ) -> Result<(), Refusal> {
@@ -84,12 +84,12 @@ pub(super) fn move_steps(
 
 /// Returns whether any of these servers appears to serve at an old address. The plan relies on that, although
 /// the host may have just lost the address.
-pub fn has_moving_servers(inventory: &Inventory, observed: &Observed, nodes: &[NodeName]) -> bool {
+pub fn has_moving_servers(inventory: &Inventory, observed: &ObservedState, nodes: &[NodeName]) -> bool {
     places(inventory, observed, nodes, &mut Vec::new()).iter().any(|place| serves(inventory, observed, place))
 }
 
 /// Returns whether the server has a new address in the inventory but still serves at the old one in the ring.
-fn serves(inventory: &Inventory, observed: &Observed, place: &ObservedNode<'_>) -> bool {
+fn serves(inventory: &Inventory, observed: &ObservedState, place: &ObservedNode<'_>) -> bool {
     let NodeName::Server(name, number) = &place.node else { return false };
     let known = inventory.server(name, *number).zip(RingFacts::of(inventory, observed, name));
     known.is_some_and(|(server, ring)| {
@@ -126,7 +126,7 @@ fn has_no_use_for_its_certificate(view: &NodeView) -> bool {
 /// stopped them. There is one line for each `start` command.
 pub fn still_stopped(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &DeployRequest,
     plan: &Plan,
 ) -> Vec<String> {

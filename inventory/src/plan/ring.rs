@@ -8,23 +8,23 @@ use dkc_base::ids::{ClusterName, MemberNo, TabletId};
 use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::{MemberAction, Node, TabletPlace};
 
-use super::begun::gone;
 use super::change_members::is_pending;
+use super::cluster_state::{failures, tolerated};
 use super::header::endpoints;
-use super::ring_changes::Changes;
-use super::standing::{failures, tolerated};
+use super::membership_abort::AbortedJoins;
+use super::membership_resume::gone;
+use super::ring_changes::RingChangeBuilder;
 use super::steps::{Phase, Steps};
-use super::take_over::{self, GoesOn};
-use super::undone::Undone;
+use super::take_over::{self, Continuation};
 use super::{ClusterAction, Danger, Lock, Operation, Plan, Refusal, Refused, Target, splitting};
 use crate::generation::Generation;
 use crate::model::Inventory;
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
 /// A subcommand of `ring`. All except `split` are named after CHMPX commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RingWord {
+pub enum RingSubcommand {
     /// `servicein` marks members as joining.
     ServiceIn,
     /// `serviceout` marks members as leaving.
@@ -53,7 +53,7 @@ pub struct RingRequest {
     /// The generation on disk. The plan is valid only for this generation.
     pub base: Generation,
     /// The subcommand to run.
-    pub word: RingWord,
+    pub word: RingSubcommand,
     /// The members to which SERVICEIN or SERVICEOUT applies.
     pub numbers: Vec<MemberNo>,
     /// The operator, and the operation id to use if the plan takes over the ring's lock.
@@ -63,7 +63,7 @@ pub struct RingRequest {
 }
 
 /// Plans the subcommand. Refuses if its changes fail on a copy of the observed ring.
-pub fn ring(inventory: &Inventory, observed: &Observed, request: &RingRequest) -> Result<Plan, Refused> {
+pub fn ring(inventory: &Inventory, observed: &ObservedState, request: &RingRequest) -> Result<Plan, Refused> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: request.numbers.clone() }.nodes(inventory)?;
     let Some(facts) = RingFacts::of(inventory, observed, name) else {
@@ -74,9 +74,9 @@ pub fn ring(inventory: &Inventory, observed: &Observed, request: &RingRequest) -
         numbers.push(facts.node(*number).ok_or_else(|| not_in_ring(name, *number))?);
     }
     let running = facts.view.operation.as_ref();
-    let is_abort = request.word == RingWord::AbortMerge;
+    let is_abort = request.word == RingSubcommand::AbortMerge;
     let goes_on = running.and_then(|running| take_over::goes_on(&facts, running, &request.lock.holder));
-    let is_left = matches!(goes_on, Some(GoesOn::Left { .. }));
+    let is_left = matches!(goes_on, Some(Continuation::Left { .. }));
     let may_go_on =
         if is_abort { goes_on.is_some() || request.take_over } else { goes_on.is_some() && !is_left };
     if let Some(running) = running.filter(|_| !may_go_on) {
@@ -93,23 +93,23 @@ pub fn ring(inventory: &Inventory, observed: &Observed, request: &RingRequest) -
             steps.ring(Phase::TakeLock, endpoints.clone(), action);
         }
     }
-    let mut changes = Changes { steps: &mut steps, endpoints: &endpoints, operation };
+    let mut changes = RingChangeBuilder { steps: &mut steps, endpoints: &endpoints, operation };
     match request.word {
-        RingWord::AbortMerge => {
+        RingSubcommand::AbortMerge => {
             plan.leaves = gone(inventory, observed, &facts, name);
             // Skip the abort if another machine has already done it and only this inventory is out of date.
             if running.is_some() || plan.leaves.is_empty() {
                 abort(&facts, &mut changes);
             }
             if let Some(running) = running {
-                let undone = Undone::of(inventory, observed, &facts, name, running);
+                let undone = AbortedJoins::of(inventory, observed, &facts, name, running);
                 undone.steps(&mut changes);
                 plan.impact.extend(undone.words());
                 plan.leaves.extend(undone.nodes());
             }
             changes.end();
         }
-        RingWord::Split(tablet) => split_one(&facts, tablet, &mut changes),
+        RingSubcommand::Split(tablet) => split_one(&facts, tablet, &mut changes),
         word => simple(word, &numbers, &mut changes),
     }
     if let Some(running) = running.filter(|_| is_abort) {
@@ -119,7 +119,7 @@ pub fn ring(inventory: &Inventory, observed: &Observed, request: &RingRequest) -
     plan.steps = steps.numbered();
     check_legal(&plan, &facts, name)?;
     plan.impact.extend(impact(request.word, &facts));
-    if request.word == RingWord::ServiceOut {
+    if request.word == RingSubcommand::ServiceOut {
         plan.impact.extend(lost_redundancy(inventory, &facts, request));
     }
     plan.undo = undo(request);
@@ -153,27 +153,30 @@ fn not_in_ring(cluster: &ClusterName, number: MemberNo) -> Refused {
     Refusal::not_serving(cluster, &why).into()
 }
 
-fn simple(word: RingWord, nodes: &[&Node], changes: &mut Changes<'_>) {
+fn simple(word: RingSubcommand, nodes: &[&Node], changes: &mut RingChangeBuilder<'_>) {
     for node in nodes {
         let change = match word {
-            RingWord::ServiceIn => MemberChange::ServiceIn { node: node.node_id },
+            RingSubcommand::ServiceIn => MemberChange::ServiceIn { node: node.node_id },
             _ => MemberChange::ServiceOut { node: node.node_id },
         };
         let about = format!("{} No.{} ({})", change.word(), node.number, node.address);
         changes.change(change, about);
     }
     let change = match word {
-        RingWord::ServiceIn | RingWord::ServiceOut | RingWord::AbortMerge | RingWord::Split(_) => return,
-        RingWord::Merge => MemberChange::Merge,
-        RingWord::CompleteMerge => MemberChange::CompleteMerge,
-        RingWord::SuspendMerge => MemberChange::SuspendMerge,
-        RingWord::NoSuspendMerge => MemberChange::NoSuspendMerge,
+        RingSubcommand::ServiceIn
+        | RingSubcommand::ServiceOut
+        | RingSubcommand::AbortMerge
+        | RingSubcommand::Split(_) => return,
+        RingSubcommand::Merge => MemberChange::Merge,
+        RingSubcommand::CompleteMerge => MemberChange::CompleteMerge,
+        RingSubcommand::SuspendMerge => MemberChange::SuspendMerge,
+        RingSubcommand::NoSuspendMerge => MemberChange::NoSuspendMerge,
     };
     let about = change.word().to_owned();
     changes.change(change, about);
 }
 
-fn split_one(facts: &RingFacts<'_>, tablet: Option<TabletId>, changes: &mut Changes<'_>) {
+fn split_one(facts: &RingFacts<'_>, tablet: Option<TabletId>, changes: &mut RingChangeBuilder<'_>) {
     let ring = &facts.view.ring;
     let width = |place: &&TabletPlace| place.last_slot.0 - place.first_slot.0;
     let largest = ring.tablets.iter().max_by_key(|place| (facts.tablet_bytes(place.tablet), width(place)));
@@ -187,7 +190,7 @@ fn split_one(facts: &RingFacts<'_>, tablet: Option<TabletId>, changes: &mut Chan
 
 /// Adds the changes that abort the merge. Joining members stay out of service, and leaving members stay in
 /// service.
-fn abort(facts: &RingFacts<'_>, changes: &mut Changes<'_>) {
+fn abort(facts: &RingFacts<'_>, changes: &mut RingChangeBuilder<'_>) {
     let view = facts.view;
     let (come, leave): (Vec<&Node>, Vec<&Node>) = view
         .ring
@@ -210,19 +213,23 @@ fn abort(facts: &RingFacts<'_>, changes: &mut Changes<'_>) {
     }
 }
 
-fn impact(word: RingWord, facts: &RingFacts<'_>) -> Vec<String> {
+fn impact(word: RingSubcommand, facts: &RingFacts<'_>) -> Vec<String> {
     let view = facts.view;
     let is_automatic = view.is_automerge && !view.is_merge_suspended;
     let one = |text: &str| vec![text.to_owned()];
     match word {
-        RingWord::ServiceIn | RingWord::ServiceOut if is_automatic => one("the merge starts automatically"),
-        RingWord::ServiceIn | RingWord::ServiceOut => one("no data moves before MERGE"),
-        RingWord::Merge => one("data moves to its new replicas; the cluster keeps serving"),
-        RingWord::CompleteMerge => one("the new replicas take over; this cannot be undone"),
-        RingWord::AbortMerge => one("data stays where it is; copies are dropped"),
-        RingWord::SuspendMerge => one("no merge starts or completes automatically until nosuspendmerge"),
-        RingWord::NoSuspendMerge => one("pending changes merge now if automerge is on"),
-        RingWord::Split(_) => {
+        RingSubcommand::ServiceIn | RingSubcommand::ServiceOut if is_automatic => {
+            one("the merge starts automatically")
+        }
+        RingSubcommand::ServiceIn | RingSubcommand::ServiceOut => one("no data moves before MERGE"),
+        RingSubcommand::Merge => one("data moves to its new replicas; the cluster keeps serving"),
+        RingSubcommand::CompleteMerge => one("the new replicas take over; this cannot be undone"),
+        RingSubcommand::AbortMerge => one("data stays where it is; copies are dropped"),
+        RingSubcommand::SuspendMerge => {
+            one("no merge starts or completes automatically until nosuspendmerge")
+        }
+        RingSubcommand::NoSuspendMerge => one("pending changes merge now if automerge is on"),
+        RingSubcommand::Split(_) => {
             one("no data moves; writes to the new tablet wait until it has a leader, less than a second")
         }
     }
@@ -240,14 +247,14 @@ fn lost_redundancy(inventory: &Inventory, facts: &RingFacts<'_>, request: &RingR
 fn undo(request: &RingRequest) -> String {
     let name = &request.cluster;
     let next = match request.word {
-        RingWord::ServiceIn => "serviceout",
-        RingWord::ServiceOut => "servicein",
-        RingWord::Merge => "abortmerge",
-        RingWord::CompleteMerge => return "none; change members again".into(),
-        RingWord::Split(_) => return "none; a split cannot be reversed".into(),
-        RingWord::AbortMerge => "merge",
-        RingWord::SuspendMerge => "nosuspendmerge",
-        RingWord::NoSuspendMerge => "suspendmerge",
+        RingSubcommand::ServiceIn => "serviceout",
+        RingSubcommand::ServiceOut => "servicein",
+        RingSubcommand::Merge => "abortmerge",
+        RingSubcommand::CompleteMerge => return "none; change members again".into(),
+        RingSubcommand::Split(_) => return "none; a split cannot be reversed".into(),
+        RingSubcommand::AbortMerge => "merge",
+        RingSubcommand::SuspendMerge => "nosuspendmerge",
+        RingSubcommand::NoSuspendMerge => "suspendmerge",
     };
     let members: String = request.numbers.iter().map(|number| format!(" --no {number}")).collect();
     format!("ring {next} -n {name}{members}")

@@ -5,13 +5,13 @@ use dkc_cluster::meta::{MemberChange, OperationId};
 use super::steps::{Phase, Steps};
 use super::{ClusterAction, Endpoint};
 
-pub(super) struct Changes<'a> {
+pub(super) struct RingChangeBuilder<'a> {
     pub(super) steps: &'a mut Steps,
     pub(super) endpoints: &'a [Endpoint],
     pub(super) operation: Option<OperationId>,
 }
 
-impl Changes<'_> {
+impl RingChangeBuilder<'_> {
     pub(super) fn change(&mut self, change: MemberChange, about: String) {
         let operation = self.operation;
         self.step(ClusterAction::ChangeMembers { operation, change, about });

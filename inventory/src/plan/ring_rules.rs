@@ -4,12 +4,12 @@ use dkc_base::ids::ClusterName;
 
 use super::Refusal;
 use crate::model::{Inventory, NodeName};
-use crate::observed::{HostView, Observed};
+use crate::observed::{HostView, ObservedState};
 
 impl Refusal {
     /// Refuses because no server reported the ring. The message names the first unreachable host, since the
     /// servers may well be running.
-    pub(crate) fn no_ring(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Refusal {
+    pub(crate) fn no_ring(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Refusal {
         let silence = |node: &NodeName| match observed.hosts.get_key_value(&inventory.host_of(node)?)? {
             (host, HostView::Silent { message, .. }) => Some(format!(" ({host}: {message})")),
             (_, HostView::Facts(_)) => None,

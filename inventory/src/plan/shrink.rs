@@ -2,10 +2,10 @@
 //!
 //! No node stops before its data has moved. A removed member can never rejoin.
 
-use dkc_cluster::ring::InRing;
+use dkc_cluster::ring::ServiceState;
 
 use super::change_members::Membership;
-use super::standing::is_up;
+use super::cluster_state::is_up;
 use super::steps::{ObservedNode, Phase, Steps};
 use super::{Danger, HostAction, Plan};
 use crate::edit::plural;
@@ -27,7 +27,7 @@ impl<'a> Membership<'a> {
     pub(super) fn to_take_out(&self) -> Vec<&'a Server> {
         let is_in = |server: &&&Server| {
             let node = self.facts.view.ring.node(server.node_id);
-            node.is_some_and(|node| node.in_ring == InRing::ServiceIn)
+            node.is_some_and(|node| node.in_ring == ServiceState::ServiceIn)
         };
         self.leaving.iter().filter(is_in).copied().collect()
     }

@@ -16,7 +16,7 @@ use crate::ring_facts::RingFacts;
 
 /// The tablet splits that precede a membership change, and their predicted result.
 #[derive(Debug, Clone)]
-pub struct Splitting {
+pub struct SplitPlan {
     /// The rounds, in order. Each round splits tablets that result from the previous one.
     pub rounds: Vec<Round>,
     /// The ring after all splits.
@@ -35,13 +35,13 @@ pub struct Round {
     pub is_begun: bool,
 }
 
-impl Splitting {
+impl SplitPlan {
     /// Plans splits of the widest tablets until the ring has `wanted` tablets or no further split is
     /// possible.
-    pub fn to(facts: &RingFacts<'_>, wanted: usize) -> Splitting {
+    pub fn to(facts: &RingFacts<'_>, wanted: usize) -> SplitPlan {
         let mut state = MetaState::from(facts.view);
         let mut splitting =
-            Splitting { rounds: Vec::new(), ring: facts.view.ring.clone(), bytes: BTreeMap::new() };
+            SplitPlan { rounds: Vec::new(), ring: facts.view.ring.clone(), bytes: BTreeMap::new() };
         for place in &facts.view.ring.tablets {
             splitting.bytes.insert(place.tablet, facts.tablet_bytes(place.tablet));
         }

@@ -9,15 +9,15 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, HostAddress, RingVersion};
 use dkc_cluster::config::layout;
 
+use super::cluster_state::{failures, is_founded, members_up, tolerated};
 use super::header::ring_version;
 use super::ownership::{has_held_data, ownership_refusal};
-use super::standing::{failures, is_founded, members_up, tolerated};
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{Danger, HostAction, Operation, Plan, Refusal, Refused, Target};
 use crate::edit::{counted, plural, record_founded};
 use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName};
-use crate::observed::{NodeView, Observed};
+use crate::observed::{NodeView, ObservedState};
 use crate::render;
 
 /// The arguments of `start`.
@@ -30,7 +30,11 @@ pub struct StartRequest {
 }
 
 /// Plans to start the stopped nodes, and to bootstrap the cluster if it has no ring yet.
-pub fn start(inventory: &Inventory, observed: &Observed, request: &StartRequest) -> Result<Plan, Refused> {
+pub fn start(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &StartRequest,
+) -> Result<Plan, Refused> {
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
     let places = places(inventory, observed, &nodes, &mut refusals);
@@ -107,7 +111,7 @@ fn those_that_answer(refused: &Refused, places: &[ObservedNode<'_>]) -> Option<S
 /// Returns a warning if too few members of a bootstrapped cluster will run after this start.
 fn too_few_words(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &StartRequest,
     places: &[ObservedNode<'_>],
 ) -> Option<String> {
@@ -145,7 +149,7 @@ pub(super) fn start_action(place: &ObservedNode<'_>) -> HostAction {
 /// Returns the reasons why a stopped node cannot be started.
 pub(super) fn start_refusals(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     place: &ObservedNode<'_>,
 ) -> Vec<Refusal> {
     let (host, node) = (place.host.clone(), place.node.clone());
@@ -203,7 +207,7 @@ pub(super) fn port_refusals(inventory: &Inventory, place: &ObservedNode<'_>) -> 
 /// Refuses a first start unless every initial member is running or is started by this plan.
 fn founders_refusal(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
     nodes: &[NodeName],
 ) -> Option<Refusal> {
@@ -243,7 +247,7 @@ fn slave_words(inventory: &Inventory, places: &[ObservedNode<'_>]) -> Option<Str
 /// targets report no version.
 pub(super) fn ring_version_of(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     target: &Target,
     nodes: &[NodeName],
 ) -> Option<RingVersion> {

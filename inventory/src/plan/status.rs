@@ -17,10 +17,10 @@ use super::deploy::{config_step, ownership_refusal, restart_command, service_ste
 use super::diff::unified;
 use super::steps::{ObservedNode, places};
 use super::{HostAction, Program, Refusal};
-use crate::config_drift::Way;
+use crate::config_drift::ConfigAction;
 use crate::edit::{DEPLOYED_UNSEEN, counted};
 use crate::model::{Inventory, NodeName};
-use crate::observed::{NodeView, Observed, UNIT_FILE};
+use crate::observed::{NodeView, ObservedState, UNIT_FILE};
 use crate::render;
 
 /// The arguments of `status --drift`.
@@ -39,7 +39,7 @@ pub struct DriftRequest {
 /// The reason why a file differs from the file that a deploy would write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Cause {
+pub enum DriftCause {
     /// The file is as the last deploy wrote it, but the inventory has changed since.
     InventoryIsNewer,
     /// The file was changed after the last deploy. The next deploy overwrites it.
@@ -58,18 +58,18 @@ pub enum Cause {
     Unknown,
 }
 
-impl Cause {
+impl DriftCause {
     /// Returns the cause as text for the operator.
     pub fn words(self) -> &'static str {
         match self {
-            Cause::InventoryIsNewer => "inventory is newer",
-            Cause::ChangedByHand => "changed by hand",
-            Cause::Differs => "differs",
-            Cause::Missing => "missing",
-            Cause::NotTakenOver => "not taken over",
-            Cause::NotRegistered => "not registered",
-            Cause::Foreign => "foreign",
-            Cause::Unknown => "unknown",
+            DriftCause::InventoryIsNewer => "inventory is newer",
+            DriftCause::ChangedByHand => "changed by hand",
+            DriftCause::Differs => "differs",
+            DriftCause::Missing => "missing",
+            DriftCause::NotTakenOver => "not taken over",
+            DriftCause::NotRegistered => "not registered",
+            DriftCause::Foreign => "foreign",
+            DriftCause::Unknown => "unknown",
         }
     }
 }
@@ -84,7 +84,7 @@ pub struct FileDrift {
     /// The file's path within the node's directory, `unit` for the systemd unit, or empty for the whole node.
     pub file: String,
     /// The reason why the file differs.
-    pub cause: Cause,
+    pub cause: DriftCause,
     /// The change that a deploy would make, with secrets masked, or else a description of the difference.
     pub diff: String,
     /// The command that resolves the drift.
@@ -92,11 +92,11 @@ pub struct FileDrift {
 }
 
 /// Returns all differences, node by node. The result is empty if a deploy would have nothing to do.
-pub fn drift(inventory: &Inventory, observed: &Observed, request: &DriftRequest) -> Vec<FileDrift> {
+pub fn drift(inventory: &Inventory, observed: &ObservedState, request: &DriftRequest) -> Vec<FileDrift> {
     let mut silent = Vec::new();
     let places = places(inventory, observed, &request.nodes, &mut silent);
     let authorities = Authorities::of(inventory, &request.authorities, &places);
-    let judge = Judge { inventory, request, authorities: &authorities };
+    let judge = DriftChecker { inventory, request, authorities: &authorities };
     let of_places = places.iter().flat_map(|place| judge.node(place));
     let mut found: Vec<FileDrift> = silent.iter().filter_map(unknown).chain(of_places).collect();
     found.extend(request.hosts.iter().flat_map(|host| unregistered(observed, host)));
@@ -109,19 +109,19 @@ fn unknown(silence: &Refusal) -> Option<FileDrift> {
         node: String::new(),
         host: host.clone(),
         file: String::new(),
-        cause: Cause::Unknown,
+        cause: DriftCause::Unknown,
         diff: format!("{message}\n"),
         advice: format!("check host {host}"),
     })
 }
 
-fn unregistered(observed: &Observed, host: &HostAddress) -> Vec<FileDrift> {
+fn unregistered(observed: &ObservedState, host: &HostAddress) -> Vec<FileDrift> {
     let Some(facts) = observed.facts(host) else { return Vec::new() };
     let found = |name: &String| FileDrift {
         node: name.clone(),
         host: host.clone(),
         file: String::new(),
-        cause: Cause::NotRegistered,
+        cause: DriftCause::NotRegistered,
         diff: format!("{}/{name} belongs to no node in this inventory\n", facts.root),
         advice: format!("fetch {host}"),
     };
@@ -129,13 +129,13 @@ fn unregistered(observed: &Observed, host: &HostAddress) -> Vec<FileDrift> {
 }
 
 /// Compares the files of nodes with the inventory.
-struct Judge<'a> {
+struct DriftChecker<'a> {
     inventory: &'a Inventory,
     request: &'a DriftRequest,
     authorities: &'a Authorities<'a>,
 }
 
-impl Judge<'_> {
+impl DriftChecker<'_> {
     fn node(&self, place: &ObservedNode<'_>) -> Vec<FileDrift> {
         let view = place.facts.node(&place.node);
         let config = render::node_config(self.inventory, &place.node);
@@ -145,10 +145,16 @@ impl Judge<'_> {
         let deploy = format!("deploy -n {}", place.node.cluster());
         if let Some(refusal) = ownership_refusal(&place.host, &place.dir(), &view, uuid) {
             let advice = refusal.advice().into_iter().next().unwrap_or_default();
-            return vec![of(place, "", Cause::Foreign, format!("{refusal}\n"), advice)];
+            return vec![of(place, "", DriftCause::Foreign, format!("{refusal}\n"), advice)];
         }
         if !view.exists || view.identity.is_none() {
-            return vec![of(place, "", Cause::Missing, format!("{} is not installed\n", place.node), deploy)];
+            return vec![of(
+                place,
+                "",
+                DriftCause::Missing,
+                format!("{} is not installed\n", place.node),
+                deploy,
+            )];
         }
         let config_only = format!("{deploy} --config-only");
         let mut found: Vec<FileDrift> =
@@ -173,11 +179,11 @@ impl Judge<'_> {
         let action = config_step(&place.dir(), config, view, view.vocabulary())?;
         let HostAction::WriteFile { diff, .. } = action else { return None };
         let cause = match (view.files.get(layout::CONFIG), self.inventory.deployed_of(&place.node)) {
-            (None, _) => Cause::Missing,
-            (Some(_), Some(DEPLOYED_UNSEEN)) => Cause::Differs,
-            (Some(present), Some(deployed)) if present == deployed => Cause::InventoryIsNewer,
-            (Some(_), Some(_)) => Cause::ChangedByHand,
-            (Some(_), None) => Cause::Differs,
+            (None, _) => DriftCause::Missing,
+            (Some(_), Some(DEPLOYED_UNSEEN)) => DriftCause::Differs,
+            (Some(present), Some(deployed)) if present == deployed => DriftCause::InventoryIsNewer,
+            (Some(_), Some(_)) => DriftCause::ChangedByHand,
+            (Some(_), None) => DriftCause::Differs,
         };
         Some(of(place, layout::CONFIG, cause, diff, advice.to_owned()))
     }
@@ -190,11 +196,11 @@ impl Judge<'_> {
         }
         let wanted = self.request.authorities.get(place.node.cluster()).map(|authority| &authority.anchors);
         let (file, cause, words) = match (view.files.get(layout::TLS_CA), wanted) {
-            (None, _) => (layout::TLS_CA, Cause::Missing, "the trust anchors are missing".into()),
+            (None, _) => (layout::TLS_CA, DriftCause::Missing, "the trust anchors are missing".into()),
             (Some(present), Some(wanted)) if present != wanted => {
-                (layout::TLS_CA, Cause::Differs, format!("-sha256 {present}\n+sha256 {wanted}"))
+                (layout::TLS_CA, DriftCause::Differs, format!("-sha256 {present}\n+sha256 {wanted}"))
             }
-            _ => (layout::TLS_CERT, Cause::Differs, certificate_words(view)),
+            _ => (layout::TLS_CERT, DriftCause::Differs, certificate_words(view)),
         };
         let upgrade = format!("upgrade -n {}", place.node.cluster());
         let advice = if view.takes_certificates() { advice.to_owned() } else { upgrade };
@@ -207,9 +213,9 @@ impl Judge<'_> {
             Some(present) if present == wanted => return None,
             Some(present) => {
                 let upgrade = format!("upgrade -n {}", place.node.cluster());
-                (Cause::Differs, format!("-program {present}\n+program {wanted}\n"), upgrade)
+                (DriftCause::Differs, format!("-program {present}\n+program {wanted}\n"), upgrade)
             }
-            None => (Cause::Missing, format!("+program {wanted}\n"), advice.to_owned()),
+            None => (DriftCause::Missing, format!("+program {wanted}\n"), advice.to_owned()),
         };
         Some(of(place, layout::PROGRAM_LINK, cause, diff, advice))
     }
@@ -226,26 +232,26 @@ impl Judge<'_> {
         };
         let present = view.unit_text.as_deref();
         let cause = match present.map(render::is_unit_as_written) {
-            None => Cause::Missing,
-            Some(Some(true)) => Cause::InventoryIsNewer,
-            Some(Some(false)) => Cause::ChangedByHand,
-            Some(None) => Cause::Differs,
+            None => DriftCause::Missing,
+            Some(Some(true)) => DriftCause::InventoryIsNewer,
+            Some(Some(false)) => DriftCause::ChangedByHand,
+            Some(None) => DriftCause::Differs,
         };
         Some(of(place, UNIT_FILE, cause, unified(present, &text), advice.to_owned()))
     }
 
     /// Reports a running daemon that does not use its up-to-date configuration file yet.
     fn not_taken_over(&self, place: &ObservedNode<'_>, view: &NodeView, deploy: &str) -> Option<FileDrift> {
-        let (parameters, advice) = match Way::of(self.inventory, &place.node, view) {
-            Way::Reload(change) => (change.dynamic, deploy.to_owned()),
-            Way::Restart(Some(change)) => {
+        let (parameters, advice) = match ConfigAction::of(self.inventory, &place.node, view) {
+            ConfigAction::Reload(change) => (change.dynamic, deploy.to_owned()),
+            ConfigAction::Restart(Some(change)) => {
                 let names = change.restart_needed.into_iter().chain(change.dynamic).collect();
                 (names, restart_command(&place.node))
             }
             _ => return None,
         };
         let words = format!("the running node still uses earlier values of {}\n", parameters.join(", "));
-        Some(of(place, "", Cause::NotTakenOver, words, advice))
+        Some(of(place, "", DriftCause::NotTakenOver, words, advice))
     }
 }
 
@@ -261,7 +267,7 @@ fn certificate_words(view: &NodeView) -> String {
     }
 }
 
-fn of(place: &ObservedNode<'_>, file: &str, cause: Cause, diff: String, advice: String) -> FileDrift {
+fn of(place: &ObservedNode<'_>, file: &str, cause: DriftCause, diff: String, advice: String) -> FileDrift {
     let (node, host) = (place.node.to_string(), place.host.clone());
     FileDrift { node, host, file: file.into(), cause, diff, advice }
 }

@@ -5,7 +5,7 @@ use dkc_base::ids::HostAddress;
 
 use super::{Action, ClusterAction, Endpoint, HostAction, Refusal, Step};
 use crate::model::{Inventory, NodeName};
-use crate::observed::{HostFacts, HostView, Observed};
+use crate::observed::{HostFacts, HostView, ObservedState};
 use crate::problem::ProblemKind;
 
 /// The phases of a plan, in execution order. A phase starts when the previous one is complete on all hosts. A
@@ -126,7 +126,7 @@ impl ObservedNode<'_> {
 /// Pairs each node with its host's facts. For an unreachable host, it skips the nodes and adds one refusal.
 pub(super) fn places<'a>(
     inventory: &Inventory,
-    observed: &'a Observed,
+    observed: &'a ObservedState,
     nodes: &[NodeName],
     refusals: &mut Vec<Refusal>,
 ) -> Vec<ObservedNode<'a>> {
@@ -150,7 +150,7 @@ pub(super) fn leave_out_silent(refusals: &mut Vec<Refusal>) -> Vec<String> {
         .collect()
 }
 
-pub(super) fn facts<'a>(observed: &'a Observed, host: &HostAddress) -> Result<&'a HostFacts, Refusal> {
+pub(super) fn facts<'a>(observed: &'a ObservedState, host: &HostAddress) -> Result<&'a HostFacts, Refusal> {
     match observed.hosts.get(host) {
         Some(HostView::Facts(facts)) => Ok(facts),
         Some(HostView::Silent { kind, message }) => Err(Refusal::silent(host, *kind, message)),

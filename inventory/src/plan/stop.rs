@@ -5,12 +5,12 @@
 
 use dkc_base::ids::{ClusterName, MemberNo};
 
-use super::standing::{failures, is_founded, is_up, members_up, tolerated};
+use super::cluster_state::{failures, is_founded, is_up, members_up, tolerated};
 use super::start::{ring_version_of, words_about};
 use super::steps::{ObservedNode, Phase, Steps, facts, places};
 use super::{Danger, HostAction, Operation, Plan, Refusal, Refused, Target};
 use crate::model::{Inventory, NodeName};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 
 /// The arguments of `stop`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub struct StopRequest {
 }
 
 /// Plans to stop the running nodes of the target. Refuses to lose the quorum, unless the request allows it.
-pub fn stop(inventory: &Inventory, observed: &Observed, request: &StopRequest) -> Result<Plan, Refused> {
+pub fn stop(inventory: &Inventory, observed: &ObservedState, request: &StopRequest) -> Result<Plan, Refused> {
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
     let places = places(inventory, observed, &nodes, &mut refusals);
@@ -75,7 +75,12 @@ pub fn stop(inventory: &Inventory, observed: &Observed, request: &StopRequest) -
 }
 
 /// Returns whether stopping `nodes` leaves no server of the cluster running.
-fn stops_all(inventory: &Inventory, observed: &Observed, cluster: &ClusterName, nodes: &[NodeName]) -> bool {
+fn stops_all(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+    nodes: &[NodeName],
+) -> bool {
     let stays = |node: &NodeName| {
         let NodeName::Server(_, number) = node else { return false };
         !nodes.contains(node) && members_up(inventory, observed, cluster).contains(number)
@@ -87,7 +92,7 @@ fn stops_all(inventory: &Inventory, observed: &Observed, cluster: &ClusterName, 
 /// it is refused too, unless `allow_silent` is set.
 fn slave_refusals(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
     allow_silent: bool,
 ) -> Vec<Refusal> {
@@ -111,7 +116,7 @@ fn slave_refusals(
 
 /// Returns a warning about connected slaves that joined with a token. They are no reason to refuse, because
 /// the operator may have no login with which to stop them.
-fn joined_words(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Option<String> {
+fn joined_words(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Option<String> {
     let view = crate::enrolled::tokens(inventory, observed, cluster)?;
     let connected = view.enrolled.iter().filter(|(uuid, _)| view.connected.contains_key(uuid));
     let ids: Vec<_> = connected.map(|(_, slave)| slave.id.to_string()).collect();
@@ -123,7 +128,7 @@ fn joined_words(inventory: &Inventory, observed: &Observed, cluster: &ClusterNam
 /// impact to `plan`.
 fn quorum(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     name: &ClusterName,
     nodes: &[NodeName],
     request: &StopRequest,

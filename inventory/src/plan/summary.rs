@@ -42,7 +42,7 @@ impl Screen {
 }
 
 /// A group of steps whose descriptions differ only in node names and in words that contain digits.
-struct Kind {
+struct StepGroup {
     key: String,
     /// The description of the group's first step.
     words: String,
@@ -78,7 +78,7 @@ impl Plan {
         let (kinds, mut lines) = (self.kinds(), Vec::new());
         // Steps have priority. Diffs get only the rows that remain.
         let mut spare = room.saturating_sub(kinds.len());
-        for Kind { words, count, changes, .. } in kinds {
+        for StepGroup { words, count, changes, .. } in kinds {
             lines.push(if count == 1 {
                 format!("    {words}")
             } else {
@@ -97,15 +97,15 @@ impl Plan {
         head + &lines.iter().map(|line| screen.cut(line)).collect::<String>() + &foot
     }
 
-    fn kinds(&self) -> Vec<Kind> {
-        let mut kinds: Vec<Kind> = Vec::new();
+    fn kinds(&self) -> Vec<StepGroup> {
+        let mut kinds: Vec<StepGroup> = Vec::new();
         for step in &self.steps {
             let text = words_of_any(step);
             let mut lines = text.lines();
             let words = lines.next().unwrap_or_default().split([' ', '/']);
             let key: String = words.filter(|word| !word.contains(|c: char| c.is_ascii_digit())).collect();
             let at = kinds.iter().position(|kind| kind.key == key).unwrap_or_else(|| {
-                kinds.push(Kind { key, words: step.action.words(), count: 0, changes: Vec::new() });
+                kinds.push(StepGroup { key, words: step.action.words(), count: 0, changes: Vec::new() });
                 kinds.len() - 1
             });
             let kind = &mut kinds[at];

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 
+use super::cluster_state::is_up;
 use super::recover::not_recoverable;
-use super::standing::is_up;
 use super::start::words_about;
 use super::steps::{ObservedNode, Phase, Steps, facts};
 use super::{Danger, Endpoint, HostAction, Operation, Plan, Refused};
 use crate::edit::{counted, plural};
 use crate::model::{Cluster, Inventory, NodeName, Server, node_dir};
-use crate::observed::{NodeView, Observed};
+use crate::observed::{NodeView, ObservedState};
 use crate::ring_facts::RingFacts;
 
 /// The remaining servers of a cluster that has lost its majority.
@@ -29,7 +29,7 @@ pub struct Survivors {
 /// Returns the servers on unreachable hosts that the operator has not declared as `lost`.
 pub fn silent_servers(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     name: &ClusterName,
     lost: &BTreeSet<MemberNo>,
 ) -> Vec<(MemberNo, NodeAddress)> {
@@ -50,7 +50,7 @@ fn servers<'a>(inventory: &'a Inventory, name: &ClusterName) -> &'a [Server] {
 /// - The running servers serve some of the data, and `allow_serving` is not set.
 pub fn survivors(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     name: &ClusterName,
     lost: &BTreeSet<MemberNo>,
     allow_serving: bool,
@@ -87,7 +87,7 @@ pub fn survivors(
     }
     Refused::unless_empty(refusals)?;
     if !found.running.is_empty() {
-        let can = Serving::of(inventory, observed, cluster, name, &found.running, &startable);
+        let can = TabletAvailability::of(inventory, observed, cluster, name, &found.running, &startable);
         Refused::unless_empty(
             can.refusal(name, &found.running, &startable, allow_serving).into_iter().collect(),
         )?;
@@ -109,7 +109,7 @@ fn not_given_up(name: &ClusterName, silent: &[(MemberNo, NodeAddress)]) -> super
 }
 
 /// Counts of the tablets that have a majority of their replicas.
-struct Serving {
+struct TabletAvailability {
     tablets: usize,
     /// The tablets that have a majority now.
     served: usize,
@@ -119,22 +119,22 @@ struct Serving {
     has_meta_leader: bool,
 }
 
-impl Serving {
+impl TabletAvailability {
     fn of(
         inventory: &Inventory,
-        observed: &Observed,
+        observed: &ObservedState,
         cluster: &Cluster,
         name: &ClusterName,
         running: &BTreeSet<MemberNo>,
         startable: &BTreeSet<MemberNo>,
-    ) -> Serving {
+    ) -> TabletAvailability {
         let Some(ring) = RingFacts::of(inventory, observed, name) else {
             // No server reports the placement, so assume that every server has a replica of every tablet.
             let tablets = usize::from(cluster.tablets);
             let majority = cluster.copies() as usize / 2 + 1;
             let all = |count: usize| if count >= majority { tablets } else { 0 };
             let (served, could_be) = (all(running.len()), all(running.len() + startable.len()));
-            return Serving { tablets, served, could_be, has_meta_leader: served > 0 };
+            return TabletAvailability { tablets, served, could_be, has_meta_leader: served > 0 };
         };
         let started: Vec<NodeId> =
             startable.iter().filter_map(|number| Some(ring.node(*number)?.node_id)).collect();
@@ -145,7 +145,7 @@ impl Serving {
             };
             ring.view.ring.tablets.iter().filter(|place| has_majority(&place.voters)).count()
         };
-        Serving {
+        TabletAvailability {
             tablets: ring.view.ring.tablets.len(),
             served: count(&[]),
             could_be: count(&started),
@@ -190,7 +190,7 @@ fn listed(numbers: &BTreeSet<MemberNo>) -> String {
 /// Plans to stop the running survivors, so that their data can be read. The recovery itself is a second plan.
 pub fn stop_survivors(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     operation: &Operation,
     name: &ClusterName,
     survivors: &Survivors,
@@ -236,7 +236,7 @@ pub fn stop_survivors(
 /// of lost servers first, if their hosts answer.
 pub fn left_to_do(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     name: &ClusterName,
     old: &Cluster,
 ) -> Option<String> {

@@ -6,7 +6,7 @@
 use dkc_base::ids::ClusterName;
 use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation, OperationId};
 
-use super::doing::{HolderState, left_words, ways};
+use super::membership_lock::{HolderState, left_words, ways};
 use super::{ClusterAction, Lock, Refusal};
 use crate::problem::ProblemKind;
 use crate::ring_facts::RingFacts;
@@ -39,17 +39,21 @@ pub(super) fn take_over(
 
 /// Returns how `holder` may continue the running operation, or `None` if another operator may still be
 /// working on it.
-pub(super) fn goes_on(facts: &RingFacts<'_>, running: &MembershipOperation, holder: &str) -> Option<GoesOn> {
+pub(super) fn goes_on(
+    facts: &RingFacts<'_>,
+    running: &MembershipOperation,
+    holder: &str,
+) -> Option<Continuation> {
     match facts.holder_state() {
-        _ if running.holder == holder => Some(GoesOn::Own(running.id)),
-        HolderState::Silent { for_ms } => Some(GoesOn::Left { for_ms }),
+        _ if running.holder == holder => Some(Continuation::Own(running.id)),
+        HolderState::Silent { for_ms } => Some(Continuation::Left { for_ms }),
         HolderState::Lives | HolderState::Unknown => None,
     }
 }
 
 /// The way in which an operator continues the operation that holds the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum GoesOn {
+pub(super) enum Continuation {
     /// The same operator started the operation, so it keeps its id.
     Own(OperationId),
     /// Another operator abandoned the operation, so the lock is taken over.

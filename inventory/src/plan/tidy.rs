@@ -9,13 +9,13 @@ use dkc_base::ids::HostAddress;
 use super::steps::{Phase, Steps, places};
 use super::{Danger, HostAction, Operation, Plan};
 use crate::model::Inventory;
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 
 /// Plans to delete the directories of removed servers on `hosts`. It skips a server that is running or whose
 /// directory lacks its marker.
 pub fn remove_leftovers(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     operation: &Operation,
     hosts: &BTreeSet<HostAddress>,
 ) -> Plan {

@@ -16,15 +16,15 @@ use dkc_cluster::meta::TokenView;
 
 use super::authority::{AuthorityView, issue_certificate};
 use super::header::{endpoints, ring_version};
+use super::revoke_access::take_back_steps;
 use super::start::is_running;
 use super::steps::{ObservedNode, Phase, Steps, places};
-use super::take_back::take_back_steps;
 use super::{
     AuthorityStep, ClusterAction, Danger, HostAction, Operation, Plan, Refusal, Refused, Target, UNREGISTERED,
 };
 use crate::enrolled::tokens;
 use crate::model::{Inventory, NodeName};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
 /// The arguments of `tls rotate`.
@@ -85,7 +85,11 @@ pub struct RevokeRequest {
 }
 
 /// Plans new certificates for all installed nodes, and a new authority if the request asks for one.
-pub fn rotate(inventory: &Inventory, observed: &Observed, request: &RotateRequest) -> Result<Plan, Refused> {
+pub fn rotate(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &RotateRequest,
+) -> Result<Plan, Refused> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let nodes = inventory.nodes_of(name);
@@ -103,7 +107,7 @@ pub fn rotate(inventory: &Inventory, observed: &Observed, request: &RotateReques
         return Err(Refusal::authority_lost(name).into());
     }
 
-    let mut turns = Turns { inventory, places: &installed, steps: Steps::default(), turn: 0 };
+    let mut turns = RotationBuilder { inventory, places: &installed, steps: Steps::default(), turn: 0 };
     if request.ca {
         turns.authority(name)
     } else {
@@ -149,14 +153,14 @@ fn impact(request: &RotateRequest, nodes: &[NodeName], installed: &[ObservedNode
 
 /// Builds the steps of a rotation. Each stage is a phase, so all nodes complete it before any node starts the
 /// next.
-struct Turns<'a> {
+struct RotationBuilder<'a> {
     inventory: &'a Inventory,
     places: &'a [ObservedNode<'a>],
     steps: Steps,
     turn: usize,
 }
 
-impl Turns<'_> {
+impl RotationBuilder<'_> {
     fn leaves(&mut self) {
         self.issue();
         self.reload();
@@ -214,7 +218,11 @@ impl Turns<'_> {
 }
 
 /// Plans to revoke a slave's identity, and optionally the token with which it joined.
-pub fn revoke(inventory: &Inventory, observed: &Observed, request: &RevokeRequest) -> Result<Plan, Refused> {
+pub fn revoke(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &RevokeRequest,
+) -> Result<Plan, Refused> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let Some((uuid, id)) = identity_of(inventory, observed, name, request.slave) else {
@@ -272,7 +280,7 @@ pub fn revoke(inventory: &Inventory, observed: &Observed, request: &RevokeReques
 /// Returns the token with which the slave joined, if that token can still enrol other slaves.
 fn living_token(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
     slave: NodeUuid,
 ) -> Option<TokenView> {
@@ -285,7 +293,7 @@ fn living_token(
 /// slaves that joined with a token. An unknown identity gets the id [`UNREGISTERED`].
 fn identity_of(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
     named: NamedSlave,
 ) -> Option<(NodeUuid, SlaveId)> {

@@ -10,7 +10,7 @@ use super::{ClusterAction, Danger, Operation, Plan, Refusal, Refused};
 use crate::edit::plural;
 use crate::enrolled::tokens;
 use crate::model::Inventory;
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 
 /// The arguments of `token issue`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub struct RevokeTokenRequest {
 /// Plans to issue a token. Refuses if the cluster is unreachable or a tablet has no leader.
 pub fn issue_token(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &IssueTokenRequest,
 ) -> Result<Plan, Refused> {
     let (cluster, token) = (&request.cluster, &request.token);
@@ -67,7 +67,7 @@ pub fn issue_token(
 /// Plans to revoke a token. The plan is empty if the token is already revoked.
 pub fn revoke_token(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &RevokeTokenRequest,
 ) -> Result<Plan, Refused> {
     let (cluster, id) = (&request.cluster, request.id);

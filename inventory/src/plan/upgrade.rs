@@ -15,17 +15,17 @@ use dkc_cluster::config::Vocabulary;
 use dkc_cluster::versions::{DiskFormats, ProgramVersions, STATE_FORMAT_TREES};
 use goal::Goal;
 
+use super::cluster_state::{is_up, members_up, tolerated};
 use super::deploy::{config_step, host_refusals};
 use super::gate::Gate;
 use super::header::ring_version;
 use super::restart::{meta_leader_last, rolling_impact};
-use super::standing::{is_up, members_up, tolerated};
 use super::start::{is_running, start_action, start_refusals};
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
 use super::timeouts::{timeouts, timeouts_refusal};
 use super::{Danger, HostAction, Operation, Plan, Program, Refusal, Refused, Target};
 use crate::model::{Inventory, NodeName};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::render;
 
 /// The number of unused programs that a host keeps after an upgrade. The newest ones are kept.
@@ -43,7 +43,7 @@ pub struct UpgradeRequest {
     /// The cluster to upgrade.
     pub cluster: ClusterName,
     /// The program to switch to.
-    pub to: UpgradeTo,
+    pub to: UpgradeTarget,
     /// Leave the slaves as they are.
     pub without_slaves: bool,
     /// Leave out hosts that do not answer (`--allow-silent`).
@@ -52,7 +52,7 @@ pub struct UpgradeRequest {
 
 /// The program that the nodes should run after an upgrade.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum UpgradeTo {
+pub enum UpgradeTarget {
     /// A program on the operator's machine. It is uploaded to the hosts that lack it.
     Program {
         /// The program's builds.
@@ -72,7 +72,7 @@ pub enum UpgradeTo {
 /// Plans an upgrade or rollback. The plan is empty if every node already runs its target program.
 pub fn upgrade(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &UpgradeRequest,
 ) -> Result<Plan, Refused> {
     let name = &request.cluster;
@@ -85,13 +85,13 @@ pub fn upgrade(
     if request.allow_silent {
         plan.impact = leave_out_silent(&mut refusals);
     }
-    if let UpgradeTo::Program { program, .. } = &request.to {
+    if let UpgradeTarget::Program { program, .. } = &request.to {
         refusals.extend(host_refusals(inventory, program, &places));
     }
     let goals = goal::of(name, &request.to, &places)?;
     let is_serving = !members_up(inventory, observed, name).is_empty();
-    let turn = |(place, goal)| Turn::of(place, goal, is_serving, request);
-    let mut turns: Vec<Turn<'_>> = places.into_iter().zip(goals).filter_map(turn).collect();
+    let turn = |(place, goal)| NodeUpgrade::of(place, goal, is_serving, request);
+    let mut turns: Vec<NodeUpgrade<'_>> = places.into_iter().zip(goals).filter_map(turn).collect();
     if turns.is_empty() {
         Refused::unless_empty(refusals)?;
         plan.undo = "not needed".into();
@@ -115,7 +115,7 @@ pub fn upgrade(
 }
 
 /// The work that the upgrade has to do on one node.
-struct Turn<'a> {
+struct NodeUpgrade<'a> {
     place: ObservedNode<'a>,
     goal: Goal,
     /// Whether the plan changes the node's program link.
@@ -124,7 +124,7 @@ struct Turn<'a> {
     is_started: bool,
 }
 
-impl<'a> Turn<'a> {
+impl<'a> NodeUpgrade<'a> {
     /// Returns `None` if the node needs no change.
     ///
     /// A stopped node stays stopped, with two exceptions in a running cluster. A stopped server is started,
@@ -135,15 +135,15 @@ impl<'a> Turn<'a> {
         goal: Goal,
         is_serving: bool,
         request: &UpgradeRequest,
-    ) -> Option<Turn<'a>> {
+    ) -> Option<NodeUpgrade<'a>> {
         let view = place.facts.node(&place.node);
         let is_linked = view.program.as_ref() != Some(&goal.digest);
         let runs = view.status.as_ref().and_then(|status| status.program.as_ref());
         let runs_goal = runs.and_then(|program| program.digest.as_ref()) == Some(&goal.digest);
-        let is_wanted = place.node.is_server() || (request.to == UpgradeTo::Before && is_linked);
+        let is_wanted = place.node.is_server() || (request.to == UpgradeTarget::Before && is_linked);
         // A node that keeps crashing or does not report its program is not running the target.
         let is_started = if is_up(&view) { !runs_goal } else { is_serving && is_wanted };
-        (is_linked || is_started).then_some(Turn { place, goal, is_linked, is_started })
+        (is_linked || is_started).then_some(NodeUpgrade { place, goal, is_linked, is_started })
     }
 
     fn view(&self) -> crate::observed::NodeView {
@@ -161,16 +161,21 @@ impl<'a> Turn<'a> {
 
 /// Returns the health check for the upgrade. Servers that are down start first, so the check then requires
 /// the full failure tolerance.
-fn gate(inventory: &Inventory, observed: &Observed, name: &ClusterName, turns: &[Turn<'_>]) -> Option<Gate> {
+fn gate(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    name: &ClusterName,
+    turns: &[NodeUpgrade<'_>],
+) -> Option<Gate> {
     let gate = Gate::of(inventory, observed, name)?;
-    let is_down = turns.iter().any(Turn::is_server_down);
+    let is_down = turns.iter().any(NodeUpgrade::is_server_down);
     let copies = inventory.clusters.get(name)?.copies();
     Some(if is_down { gate.at_least(tolerated(copies) as u32) } else { gate })
 }
 
 /// Sorts the nodes: first the servers that are down, because the others need them, then the running servers,
 /// then the slaves. The meta group's leader is the last server, so that its leadership changes only once.
-fn order(inventory: &Inventory, observed: &Observed, name: &ClusterName, turns: &mut [Turn<'_>]) {
+fn order(inventory: &Inventory, observed: &ObservedState, name: &ClusterName, turns: &mut [NodeUpgrade<'_>]) {
     meta_leader_last(inventory, observed, name, turns, |turn| &turn.place.node);
     turns.sort_by_key(|turn| {
         (!turn.place.node.is_server(), is_running(&turn.place) && !turn.is_server_down())
@@ -182,12 +187,12 @@ fn order(inventory: &Inventory, observed: &Observed, name: &ClusterName, turns: 
 fn steps(
     inventory: &Inventory,
     request: &UpgradeRequest,
-    turns: &[Turn<'_>],
+    turns: &[NodeUpgrade<'_>],
     gate: Option<&Gate>,
 ) -> Vec<super::Step> {
     let mut steps = Steps::default();
     upload_steps(&mut steps, request, turns);
-    for Turn { place, goal, .. } in turns {
+    for NodeUpgrade { place, goal, .. } in turns {
         if let Some(write) = readable_config(inventory, place, goal) {
             steps.node(Phase::InstallNodes, place, write);
         }
@@ -224,8 +229,8 @@ fn readable_config(inventory: &Inventory, place: &ObservedNode<'_>, goal: &Goal)
     config_step(&place.dir(), &config, &view, vocabulary)
 }
 
-fn upload_steps(steps: &mut Steps, request: &UpgradeRequest, turns: &[Turn<'_>]) {
-    let UpgradeTo::Program { program, .. } = &request.to else { return };
+fn upload_steps(steps: &mut Steps, request: &UpgradeRequest, turns: &[NodeUpgrade<'_>]) {
+    let UpgradeTarget::Program { program, .. } = &request.to else { return };
     let hosts: std::collections::BTreeMap<_, _> =
         turns.iter().map(|turn| (&turn.place.host, turn.place.facts)).collect();
     for (host, facts) in hosts.into_iter().filter(|(_, facts)| !program.is_on(facts)) {
@@ -234,18 +239,20 @@ fn upload_steps(steps: &mut Steps, request: &UpgradeRequest, turns: &[Turn<'_>])
 }
 
 /// Returns the root directory of each affected host.
-fn roots<'t>(turns: &'t [Turn<'_>]) -> std::collections::BTreeMap<&'t dkc_base::ids::HostAddress, String> {
+fn roots<'t>(
+    turns: &'t [NodeUpgrade<'_>],
+) -> std::collections::BTreeMap<&'t dkc_base::ids::HostAddress, String> {
     turns.iter().map(|turn| (&turn.place.host, turn.place.facts.root.clone())).collect()
 }
 
 /// Adds the steps for one node. The link changes while the node still serves, so the downtime is only one
 /// restart.
-fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, turn: &Turn<'_>) {
-    let Turn { place, goal, .. } = turn;
+fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, turn: &NodeUpgrade<'_>) {
+    let NodeUpgrade { place, goal, .. } = turn;
     if turn.is_linked {
         let (dir, digest) = (place.dir(), goal.digest.clone());
         let link = match request.to {
-            UpgradeTo::Before => HostAction::ReturnProgram { dir, digest },
+            UpgradeTarget::Before => HostAction::ReturnProgram { dir, digest },
             _ => HostAction::LinkProgram { dir, digest },
         };
         steps.node(phase, place, link);
@@ -265,7 +272,7 @@ fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, turn: &
 }
 
 /// Returns impact lines with each node's old and new program, and the effects on applications.
-fn impact(inventory: &Inventory, name: &ClusterName, turns: &[Turn<'_>]) -> Vec<String> {
+fn impact(inventory: &Inventory, name: &ClusterName, turns: &[NodeUpgrade<'_>]) -> Vec<String> {
     let mut lines: Vec<String> = turns.iter().map(from_to).collect();
     let down = turns.iter().filter(|turn| turn.is_started && turn.is_server_down()).count();
     if down > 1 {
@@ -286,7 +293,7 @@ fn impact(inventory: &Inventory, name: &ClusterName, turns: &[Turn<'_>]) -> Vec<
     lines
 }
 
-fn from_to(turn: &Turn<'_>) -> String {
+fn from_to(turn: &NodeUpgrade<'_>) -> String {
     let view = turn.view();
     let told = view.status.as_ref().and_then(|status| status.program.as_ref());
     let release = view.status.as_ref().map(|status| status.release.clone());
@@ -299,16 +306,16 @@ fn from_to(turn: &Turn<'_>) -> String {
     format!("{}: {from} -> {}{what}", turn.place.node, turn.goal)
 }
 
-fn undo(name: &ClusterName, request: &UpgradeRequest, turns: &[Turn<'_>]) -> String {
+fn undo(name: &ClusterName, request: &UpgradeRequest, turns: &[NodeUpgrade<'_>]) -> String {
     match (&request.to, turns.iter().find_map(|turn| turn.view().program)) {
-        (UpgradeTo::Before, Some(digest)) => format!("upgrade -n {name} --to {digest}"),
+        (UpgradeTarget::Before, Some(digest)) => format!("upgrade -n {name} --to {digest}"),
         _ => {
             let back = format!("upgrade -n {name} --rollback");
             match turns.iter().find_map(one_way) {
-                Some(OneWay::AtOnce(why)) => {
+                Some(RollbackLimit::AtOnce(why)) => {
                     format!("none: {why}; first stop {name} and copy the directory of each server")
                 }
-                Some(OneWay::Later(why)) => format!("{back}; refused as soon as {why}"),
+                Some(RollbackLimit::Later(why)) => format!("{back}; refused as soon as {why}"),
                 None => back,
             }
         }
@@ -316,7 +323,7 @@ fn undo(name: &ClusterName, request: &UpgradeRequest, turns: &[Turn<'_>]) -> Str
 }
 
 /// The point at which a rollback to a node's current program becomes impossible, with the reason.
-enum OneWay {
+enum RollbackLimit {
     /// At the node's first start with the new program.
     AtOnce(String),
     /// When the new program first writes a newer disk format.
@@ -325,7 +332,7 @@ enum OneWay {
 
 /// Returns whether and when the upgrade prevents a rollback of this server. That happens if the new program
 /// writes a disk format that the old one cannot read.
-fn one_way(turn: &Turn<'_>) -> Option<OneWay> {
+fn one_way(turn: &NodeUpgrade<'_>) -> Option<RollbackLimit> {
     let (view, new) = (turn.view(), turn.goal.versions.as_ref()?);
     if !turn.is_linked || !turn.place.node.is_server() {
         return None;
@@ -338,18 +345,21 @@ fn one_way(turn: &Turn<'_>) -> Option<OneWay> {
         Some(old) if old.state.newest < STATE_FORMAT_TREES && new.state.contains(STATE_FORMAT_TREES) => {
             let when = "lists, hashes, sets, streams and large edited strings are converted once the last \
                         server is upgraded, so take a backup first if you have any";
-            old.cannot_read(&written).map(|why| OneWay::Later(format!("{why}; {when}")))
+            old.cannot_read(&written).map(|why| RollbackLimit::Later(format!("{why}; {when}")))
         }
-        Some(old) => old.cannot_read(&written).map(OneWay::Later),
+        Some(old) => old.cannot_read(&written).map(RollbackLimit::Later),
         None if view.reads == Some(Vocabulary::FIRST) => {
             let why = ProgramVersions::first().cannot_read(&written)?;
-            Some(OneWay::AtOnce(format!("when {} has started, {why}", turn.place.node)))
+            Some(RollbackLimit::AtOnce(format!("when {} has started, {why}", turn.place.node)))
         }
         None => None,
     }
 }
 
 /// Builds a refusal from the node's host and name.
-fn of_node(turn: &Turn<'_>, make: impl Fn(dkc_base::ids::HostAddress, NodeName) -> Refusal) -> Refusal {
+fn of_node(
+    turn: &NodeUpgrade<'_>,
+    make: impl Fn(dkc_base::ids::HostAddress, NodeName) -> Refusal,
+) -> Refusal {
     make(turn.place.host.clone(), turn.place.node.clone())
 }

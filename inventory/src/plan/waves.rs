@@ -12,7 +12,7 @@ use dkc_cluster::ring::RingMap;
 pub(super) type Wave = Vec<usize>;
 
 /// A wave under construction, with its zone and the Raft groups in which its servers have replicas.
-struct Gathering<'a> {
+struct WaveBuilder<'a> {
     zone: Option<&'a str>,
     groups: BTreeSet<usize>,
     servers: Wave,
@@ -26,11 +26,11 @@ pub(super) fn waves(ring: &RingMap, meta_voters: &[NodeId], servers: &[NodeId], 
     for (group, nodes) in tablets.chain([meta_voters.to_vec()]).enumerate() {
         nodes.into_iter().for_each(|node| _ = groups_of.entry(node).or_default().insert(group));
     }
-    let mut all: Vec<Gathering<'_>> = Vec::new();
+    let mut all: Vec<WaveBuilder<'_>> = Vec::new();
     for (at, node) in servers.iter().enumerate() {
         let zone = ring.node(*node).and_then(|node| node.zone.as_deref());
         let groups = groups_of.remove(node).unwrap_or_default();
-        let takes_it = |wave: &&mut Gathering<'_>| {
+        let takes_it = |wave: &&mut WaveBuilder<'_>| {
             wave.zone == zone && wave.servers.len() < at_once && wave.groups.is_disjoint(&groups)
         };
         match all.iter_mut().find(takes_it) {
@@ -38,10 +38,10 @@ pub(super) fn waves(ring: &RingMap, meta_voters: &[NodeId], servers: &[NodeId], 
                 wave.groups.extend(groups);
                 wave.servers.push(at);
             }
-            None => all.push(Gathering { zone, groups, servers: vec![at] }),
+            None => all.push(WaveBuilder { zone, groups, servers: vec![at] }),
         }
     }
-    let has_last = |wave: &Gathering<'_>| wave.servers.contains(&(servers.len() - 1));
+    let has_last = |wave: &WaveBuilder<'_>| wave.servers.contains(&(servers.len() - 1));
     let last_zone = all.iter().find(|wave| has_last(wave)).map(|wave| wave.zone);
     all.sort_by_key(|wave| (Some(wave.zone) == last_zone, wave.zone, has_last(wave)));
     all.into_iter().map(|wave| wave.servers).collect()

@@ -2,7 +2,7 @@
 
 use dkc_base::ids::{ClusterName, HostAddress};
 
-use super::{Shown, field};
+use super::{ShowOutput, field};
 use crate::document::Document;
 use crate::edit::{EditError, unknown_cluster};
 use crate::model::{Cluster, Inventory, Server};
@@ -22,8 +22,8 @@ pub fn list_clusters(inventory: &Inventory, filter: &ClusterFilter) -> Result<Ve
 }
 
 /// Returns one document per matching cluster, and one table row per server.
-pub fn show_clusters(inventory: &Inventory, filter: &ClusterFilter) -> Result<Shown, EditError> {
-    let mut shown = Shown::new(&["CLUSTER", "No.", "ADDRESS", "REPLICAS", "TABLETS", "DEPLOYED"]);
+pub fn show_clusters(inventory: &Inventory, filter: &ClusterFilter) -> Result<ShowOutput, EditError> {
+    let mut shown = ShowOutput::new(&["CLUSTER", "No.", "ADDRESS", "REPLICAS", "TABLETS", "DEPLOYED"]);
     for (name, cluster) in select(inventory, filter)? {
         shown.documents.push(Document::Map(fields(name, cluster)));
         shown.rows.extend(cluster.servers.iter().map(|server| row(name, cluster, server)));

@@ -2,7 +2,7 @@
 
 use dkc_base::ids::HostAddress;
 
-use super::{Shown, field, flow};
+use super::{ShowOutput, field, flow};
 use crate::document::Document;
 use crate::edit::{EditError, unknown_host};
 use crate::model::{DEFAULT_SSH_PORT, Host, Inventory};
@@ -26,8 +26,8 @@ pub fn list_hosts(inventory: &Inventory, filter: &HostFilter) -> Result<Vec<Stri
 }
 
 /// Returns one table row and one document per matching host.
-pub fn show_hosts(inventory: &Inventory, filter: &HostFilter) -> Result<Shown, EditError> {
-    let mut shown = Shown::new(&["HOST", "USER", "PORT", "GROUP", "ZONE", "KEY", "NODES"]);
+pub fn show_hosts(inventory: &Inventory, filter: &HostFilter) -> Result<ShowOutput, EditError> {
+    let mut shown = ShowOutput::new(&["HOST", "USER", "PORT", "GROUP", "ZONE", "KEY", "NODES"]);
     for (address, host) in select(inventory, filter)? {
         shown.push(fields(address, host), row(inventory, address, host));
     }

@@ -17,7 +17,7 @@ use crate::document::Document;
 
 /// The result of `show`.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Shown {
+pub struct ShowOutput {
     /// One document per matching entry, for YAML and JSON output.
     pub documents: Vec<Document>,
     /// Column titles of `rows`.
@@ -26,14 +26,14 @@ pub struct Shown {
     pub rows: Vec<Vec<String>>,
 }
 
-impl Shown {
+impl ShowOutput {
     /// Formats the documents as a YAML stream.
     pub fn text(&self) -> String {
         self.documents.iter().map(Document::shown).collect()
     }
 
-    fn new(header: &[&'static str]) -> Shown {
-        Shown { documents: Vec::new(), header: header.to_vec(), rows: Vec::new() }
+    fn new(header: &[&'static str]) -> ShowOutput {
+        ShowOutput { documents: Vec::new(), header: header.to_vec(), rows: Vec::new() }
     }
 
     fn push(&mut self, fields: Vec<(String, Document)>, row: Vec<String>) {
@@ -50,3 +50,7 @@ fn field(name: &str, value: impl Into<Document>) -> (String, Document) {
 fn flow(words: &[String]) -> Document {
     Document::Flow(words.iter().map(|word| Document::Text(word.clone())).collect())
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::ShowOutput as Shown;

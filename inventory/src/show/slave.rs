@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use dkc_base::ids::{ClusterName, HostAddress, Namespace, SlaveId};
 use dkc_cluster::config::Pair;
 
-use super::{Shown, field};
+use super::{ShowOutput, field};
 use crate::document::Document;
 use crate::edit::{EditError, PROTECTED, near_words, unknown_cluster, unknown_slave, upstream_word};
 use crate::model::{Inventory, Slave, this_machine};
@@ -40,8 +40,8 @@ pub fn list_slaves(inventory: &Inventory, filter: &SlaveFilter) -> Result<Vec<St
 }
 
 /// Returns one table row and one document per matching slave.
-pub fn show_slaves(inventory: &Inventory, filter: &SlaveFilter) -> Result<Shown, EditError> {
-    let mut shown = Shown::new(&["ID", "CLUSTER", "HOST", "PAIRS", "DEPLOYED"]);
+pub fn show_slaves(inventory: &Inventory, filter: &SlaveFilter) -> Result<ShowOutput, EditError> {
+    let mut shown = ShowOutput::new(&["ID", "CLUSTER", "HOST", "PAIRS", "DEPLOYED"]);
     for (id, slave) in select(inventory, filter)? {
         let pairs: Vec<String> = slave.pairs.iter().map(pair_word).collect();
         let row = vec![
@@ -65,13 +65,13 @@ pub fn list_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<Vec<Stri
 }
 
 /// Returns one table row and one document per matching pair.
-pub fn show_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<Shown, EditError> {
+pub fn show_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<ShowOutput, EditError> {
     let pairs = select_pairs(inventory, filter)?;
     let mut header = vec!["SLAVE", "LISTEN", "PROTOCOL", "NAMESPACE"];
     // Few pairs have options, so add that column only if it is needed.
     let has_options = pairs.iter().any(|(_, pair)| !options(pair).is_empty());
     header.extend(has_options.then_some("OPTIONS"));
-    let mut shown = Shown::new(&header);
+    let mut shown = ShowOutput::new(&header);
     for (id, pair) in pairs {
         let mut fields = vec![
             field("id", id.0),

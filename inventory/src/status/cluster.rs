@@ -6,11 +6,11 @@ use serde::Serialize;
 
 use super::{RingReport, is_zero};
 use crate::condition::{NodeCondition, State};
-use crate::hearing::Hearing;
+use crate::liveness::ClusterLiveness;
 use crate::model::{Inventory, NodeName, Server};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::leaderless;
-use crate::troubles::{Severity, Trouble, troubles_of};
+use crate::troubles::{HealthProblem, Severity, troubles_of};
 
 /// The status of a cluster, as shown by `status cluster`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -26,7 +26,7 @@ pub struct ClusterReport {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub what: String,
     /// The problems of the cluster and its servers, with advice, worst first.
-    pub troubles: Vec<Trouble>,
+    pub troubles: Vec<HealthProblem>,
     /// The newest ring version that a server knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ring_version: Option<u64>,
@@ -84,14 +84,14 @@ pub struct ServerReport {
 
 impl ClusterReport {
     /// Builds a cluster's report. Returns `None` if the cluster is not registered.
-    pub fn of(inventory: &Inventory, observed: &Observed, name: &ClusterName) -> Option<ClusterReport> {
+    pub fn of(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Option<ClusterReport> {
         let cluster = inventory.clusters.get(name)?;
         let report = |server| ServerReport::of(inventory, observed, name, server);
         let mut server: Vec<ServerReport> = cluster.servers.iter().map(report).collect();
         let founded: Vec<(u64, &ServerStatus)> = server.iter().filter_map(ServerReport::founded).collect();
         let all: Vec<&ServerStatus> = founded.iter().map(|(_, said)| *said).collect();
         let quotas = quotas(&all);
-        let hearing = Hearing::of(&all);
+        let hearing = ClusterLiveness::of(&all);
         let rank =
             |(ring, said): &(u64, &ServerStatus)| (*ring, hearing.is_in_touch(said.node_id), !said.is_brief);
         let speaker = founded.iter().copied().max_by_key(rank);
@@ -199,7 +199,7 @@ impl ServerReport {
 
     fn of(
         inventory: &Inventory,
-        observed: &Observed,
+        observed: &ObservedState,
         cluster: &ClusterName,
         server: &Server,
     ) -> ServerReport {
@@ -247,7 +247,7 @@ impl ServerReport {
 fn judge(
     servers: &[ServerReport],
     speaker: Option<&ServerStatus>,
-    troubles: &[Trouble],
+    troubles: &[HealthProblem],
 ) -> (State, Option<String>) {
     let count = |state: State| servers.iter().filter(|server| server.status == state).count();
     let of = servers.len();

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::condition::{NodeCondition, State};
 use crate::model::{Inventory, NodeName};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
 /// The reason shown for a server that `detach` took out of the ring.
@@ -44,7 +44,7 @@ pub struct InstanceReport {
 
 impl InstanceReport {
     /// Returns the reports of `nodes`, in the order given. Nodes that are not registered are skipped.
-    pub fn all(inventory: &Inventory, observed: &Observed, nodes: &[NodeName]) -> Vec<InstanceReport> {
+    pub fn all(inventory: &Inventory, observed: &ObservedState, nodes: &[NodeName]) -> Vec<InstanceReport> {
         let facts = |name| Some((name, RingFacts::of(inventory, observed, name)?));
         let rings: BTreeMap<_, _> = inventory.clusters.keys().filter_map(facts).collect();
         let is_detached = |node: &NodeName| match node {
@@ -59,7 +59,7 @@ impl InstanceReport {
 
     fn of(
         inventory: &Inventory,
-        observed: &Observed,
+        observed: &ObservedState,
         node: &NodeName,
         is_detached: bool,
     ) -> Option<InstanceReport> {

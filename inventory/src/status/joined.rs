@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::condition::State;
 use crate::enrolled::tokens;
 use crate::model::Inventory;
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
 /// A slave that joined with a token.
@@ -40,7 +40,11 @@ pub struct JoinedSlave {
 }
 
 /// Returns the slaves that joined with a token and are neither adopted nor revoked, ordered by id.
-pub fn joined_slaves(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Vec<JoinedSlave> {
+pub fn joined_slaves(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+) -> Vec<JoinedSlave> {
     let Some(view) = tokens(inventory, observed, cluster) else { return Vec::new() };
     let revoked = RingFacts::of(inventory, observed, cluster).map(|facts| &facts.view.revoked);
     let adopted: BTreeSet<NodeUuid> = inventory.slaves.values().map(|slave| slave.node_uuid).collect();

@@ -8,7 +8,7 @@ use dkc_cluster::meta::Split;
 use serde::Serialize;
 
 use crate::model::Inventory;
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::{MergeProgress, RingFacts};
 
 /// The state of the ring, as seen by the server with the newest view.
@@ -60,7 +60,7 @@ fn split_words(split: &Split) -> String {
 
 impl RingReport {
     /// Builds the report. Returns `None` if no server with a bootstrapped ring answered.
-    pub fn of(inventory: &Inventory, observed: &Observed, name: &ClusterName) -> Option<RingReport> {
+    pub fn of(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Option<RingReport> {
         let facts = RingFacts::of(inventory, observed, name)?;
         let ring = &facts.view.ring;
         let state = |node: &dkc_cluster::ring::Node| {

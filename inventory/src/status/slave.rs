@@ -8,8 +8,8 @@ use super::is_zero;
 use crate::condition::{NodeCondition, State};
 use crate::duration::duration;
 use crate::model::Inventory;
-use crate::observed::Observed;
-use crate::troubles::{Severity, Trouble, link_trouble, troubles_of_slaves};
+use crate::observed::ObservedState;
+use crate::troubles::{HealthProblem, Severity, link_trouble, troubles_of_slaves};
 
 /// The status of one registered slave.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -27,7 +27,7 @@ pub struct SlaveReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
     /// The slave's problems, with advice, worst first.
-    pub troubles: Vec<Trouble>,
+    pub troubles: Vec<HealthProblem>,
     /// A warning about something that will need attention, although everything works now.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,
@@ -42,16 +42,16 @@ pub struct SlaveReport {
 impl SlaveReport {
     /// Returns the reports of `ids`, in the order given. Slaves that are not registered are skipped. The
     /// servers' answers are combined only once per cluster.
-    pub fn all(inventory: &Inventory, observed: &Observed, ids: &[SlaveId]) -> Vec<SlaveReport> {
+    pub fn all(inventory: &Inventory, observed: &ObservedState, ids: &[SlaveId]) -> Vec<SlaveReport> {
         let mut troubles = troubles_of_slaves(inventory, observed, ids);
         ids.iter().filter_map(|id| SlaveReport::of(inventory, observed, *id, troubles.remove(id)?)).collect()
     }
 
     fn of(
         inventory: &Inventory,
-        observed: &Observed,
+        observed: &ObservedState,
         id: SlaveId,
-        troubles: Vec<Trouble>,
+        troubles: Vec<HealthProblem>,
     ) -> Option<SlaveReport> {
         let entry = inventory.slaves.get(&id)?;
         let node = inventory.slave_node(id)?;

@@ -1,13 +1,13 @@
 //! Detects problems of a whole cluster: it is stopped, has no quorum, or has too few servers.
 
-use super::{Look, Severity, Trouble};
+use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::edit::plural;
 use crate::model::NodeName;
 use crate::observed::{HostFacts, RunState};
 
 /// Reports a cluster whose servers are all stopped and undamaged. One command then fixes all servers, so this
 /// problem replaces the per-server problems.
-pub(super) fn at_rest(look: &Look<'_>) -> Option<Trouble> {
+pub(super) fn at_rest(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     let (name, cluster) = (look.cluster, look.inventory.clusters.get(look.cluster)?);
     let servers = look.inventory.servers_of(name);
     let facts = |node: &NodeName| look.observed.facts(&look.host_of(node));
@@ -18,7 +18,7 @@ pub(super) fn at_rest(look: &Look<'_>) -> Option<Trouble> {
         view.run == RunState::Stopped && view.put_back.is_none() && view.damaged.is_none() && !view.is_closed
     });
     let is_installed = views.iter().all(|view| view.exists && view.identity.is_some());
-    let told = |what: &str, advice: String| Trouble::new(Severity::Outage, "", what).advise(advice);
+    let told = |what: &str, advice: String| HealthProblem::new(Severity::Outage, "", what).advise(advice);
     match (is_idle, is_installed, cluster.founded) {
         (false, ..) | (_, false, true) => None,
         (_, false, false) => {
@@ -39,20 +39,20 @@ pub(super) fn at_rest(look: &Look<'_>) -> Option<Trouble> {
 }
 
 /// Reports a lost quorum, and a cluster with too few members for its replicas.
-pub(super) fn cluster(look: &Look<'_>) -> Vec<Trouble> {
+pub(super) fn cluster(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     quorum(look).into_iter().chain(replicas(look)).collect()
 }
 
 /// Reports a lost quorum. It gives no advice, because the servers' own problems explain the cause and the
 /// fix.
-fn quorum(look: &Look<'_>) -> Option<Trouble> {
+fn quorum(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     let cluster = look.inventory.clusters.get(look.cluster)?;
     let Some(ring) = &look.ring else {
         let is_asked = |node: &NodeName| look.observed.hosts.contains_key(&look.host_of(node));
         let servers = look.inventory.servers_of(look.cluster);
         let what = "is NOT serving: no server answers";
         return (cluster.founded && !look.is_answered() && servers.iter().all(is_asked))
-            .then(|| Trouble::new(Severity::Outage, "", what));
+            .then(|| HealthProblem::new(Severity::Outage, "", what));
     };
     let (able, all) = ring.able();
     let count = format!("only {able} of {all} {} can accept writes", plural(all, "server"));
@@ -67,12 +67,12 @@ fn quorum(look: &Look<'_>) -> Option<Trouble> {
             format!("refuses writes to {tablets} of {all} tablets, because {count}; reads still work")
         }
     };
-    Some(Trouble::new(Severity::Outage, "", what))
+    Some(HealthProblem::new(Severity::Outage, "", what))
 }
 
 /// Reports a cluster with fewer than three servers that is configured for more replicas than it has servers,
 /// for example after `recover`.
-fn replicas(look: &Look<'_>) -> Option<Trouble> {
+fn replicas(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     let cluster = look.inventory.clusters.get(look.cluster).filter(|cluster| cluster.founded)?;
     let (servers, replicas) = (cluster.servers.len(), cluster.replicas as usize);
     let risk = match servers {
@@ -81,5 +81,5 @@ fn replicas(look: &Look<'_>) -> Option<Trouble> {
     };
     let what = format!("has {servers} {} for {replicas} replicas: {risk}", plural(servers, "server"));
     let advice = format!("grow -n {} HOST:PORT", look.cluster);
-    (servers < replicas.min(3)).then(|| Trouble::new(Severity::Notice, "", what).advise(advice))
+    (servers < replicas.min(3)).then(|| HealthProblem::new(Severity::Notice, "", what).advise(advice))
 }

@@ -5,14 +5,14 @@ use dkc_base::ids::NodeId;
 use dkc_cluster::config::Parameters;
 use dkc_cluster::control::Health;
 
-use super::{Look, Severity, Trouble};
+use super::{DiagnosisContext, HealthProblem, Severity};
 
 /// The suggested `round_trip_ms` is a multiple of this.
 const STEP_MS: u64 = 10;
 
 /// Reports a problem if some server's round trip to a majority is too long for a leader to hold its lease
 /// continuously.
-pub(super) fn far_apart(look: &Look<'_>) -> Option<Trouble> {
+pub(super) fn far_apart(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     let name = look.cluster;
     let cluster = look.inventory.clusters.get(name)?;
     let parameters = look.inventory.parameters_of(cluster).ok()?;
@@ -37,7 +37,7 @@ pub(super) fn far_apart(look: &Look<'_>) -> Option<Trouble> {
     let nearest_ms = (round_trip_ms + STEP_MS / 2) / STEP_MS * STEP_MS;
     let proposed_ms = (nearest_ms..).step_by(STEP_MS as usize).find(allows)?;
     let advice = format!("modify config -c {name} round_trip_ms={proposed_ms}");
-    Some(Trouble::new(Severity::Slow, "", what).advise(advice))
+    Some(HealthProblem::new(Severity::Slow, "", what).advise(advice))
 }
 
 /// Returns the round-trip time that a server needs to reach a majority of the replicas, counting itself. It

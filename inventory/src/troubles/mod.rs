@@ -10,9 +10,9 @@ mod node;
 mod replicas;
 mod screen;
 mod server;
-mod silence;
 mod slave;
 mod slow;
+mod unreachable;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,11 +22,11 @@ pub use node::RESTARTED_LATELY_S;
 pub(crate) use node::renew_command;
 pub use screen::screen;
 use serde::Serialize;
-pub(crate) use silence::silent_advice;
 pub(crate) use slave::link_trouble;
+pub(crate) use unreachable::silent_advice;
 
 use crate::model::{Inventory, NodeName};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
 /// A problem's effect on applications. The worst severity sorts first.
@@ -45,7 +45,7 @@ pub enum Severity {
 
 /// A problem of a cluster, a node or a link between servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Trouble {
+pub struct HealthProblem {
     /// The problem's effect on applications.
     pub severity: Severity,
     /// The affected nodes, such as `No.3`, `slave 0` or `No.3 and No.5`. It is empty for the whole cluster.
@@ -60,18 +60,18 @@ pub struct Trouble {
     pub advice: Option<String>,
 }
 
-impl Trouble {
-    fn new(severity: Severity, subject: impl Into<String>, what: impl Into<String>) -> Trouble {
+impl HealthProblem {
+    fn new(severity: Severity, subject: impl Into<String>, what: impl Into<String>) -> HealthProblem {
         let (subject, what) = (subject.into(), what.into());
-        Trouble { severity, subject, what, since_s: None, advice: None }
+        HealthProblem { severity, subject, what, since_s: None, advice: None }
     }
 
-    fn since(self, since_s: Option<u64>) -> Trouble {
-        Trouble { since_s, ..self }
+    fn since(self, since_s: Option<u64>) -> HealthProblem {
+        HealthProblem { since_s, ..self }
     }
 
-    fn advise(self, advice: impl Into<String>) -> Trouble {
-        Trouble { advice: Some(advice.into()), ..self }
+    fn advise(self, advice: impl Into<String>) -> HealthProblem {
+        HealthProblem { advice: Some(advice.into()), ..self }
     }
 
     /// Returns the first node that `subject` names, or `None` for a problem of the whole cluster.
@@ -85,7 +85,7 @@ impl Trouble {
 }
 
 /// Sorts problems worst first, and keeps only the worst of those that have the same advice.
-fn each_remedy_once(mut found: Vec<Trouble>) -> Vec<Trouble> {
+fn each_remedy_once(mut found: Vec<HealthProblem>) -> Vec<HealthProblem> {
     found.sort_by_key(|trouble| trouble.severity);
     let mut seen = BTreeSet::new();
     found.retain(|trouble| trouble.advice.as_ref().is_none_or(|advice| seen.insert(advice.clone())));
@@ -93,17 +93,21 @@ fn each_remedy_once(mut found: Vec<Trouble>) -> Vec<Trouble> {
 }
 
 /// The inputs that all detection rules share.
-struct Look<'a> {
+struct DiagnosisContext<'a> {
     inventory: &'a Inventory,
-    observed: &'a Observed,
+    observed: &'a ObservedState,
     cluster: &'a ClusterName,
     /// The combined view of the ring. It is `None` if no server with a bootstrapped ring answered.
     ring: Option<RingFacts<'a>>,
 }
 
-impl<'a> Look<'a> {
-    fn of(inventory: &'a Inventory, observed: &'a Observed, cluster: &'a ClusterName) -> Look<'a> {
-        Look { inventory, observed, cluster, ring: RingFacts::of(inventory, observed, cluster) }
+impl<'a> DiagnosisContext<'a> {
+    fn of(
+        inventory: &'a Inventory,
+        observed: &'a ObservedState,
+        cluster: &'a ClusterName,
+    ) -> DiagnosisContext<'a> {
+        DiagnosisContext { inventory, observed, cluster, ring: RingFacts::of(inventory, observed, cluster) }
     }
 
     /// Returns whether every tablet has a leader and a quorum of servers that can accept writes.
@@ -142,13 +146,13 @@ impl<'a> Look<'a> {
 /// Returns the problems of each of these slaves, worst first. A slave whose host was not queried has none.
 pub fn troubles_of_slaves(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     ids: &[SlaveId],
-) -> BTreeMap<SlaveId, Vec<Trouble>> {
+) -> BTreeMap<SlaveId, Vec<HealthProblem>> {
     let mut looks = BTreeMap::new();
     let troubles = |id: &SlaveId| {
         let cluster = &inventory.slaves.get(id)?.cluster;
-        let look = looks.entry(cluster).or_insert_with(|| Look::of(inventory, observed, cluster));
+        let look = looks.entry(cluster).or_insert_with(|| DiagnosisContext::of(inventory, observed, cluster));
         Some((*id, slave::slave(look, *id)))
     };
     ids.iter().filter_map(troubles).collect()
@@ -157,12 +161,16 @@ pub fn troubles_of_slaves(
 /// Returns all problems of a cluster, its servers and its slaves, worst first.
 ///
 /// *Invariant:* a host that was not queried is never reported as a problem.
-pub fn troubles_of(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Vec<Trouble> {
-    let look = Look::of(inventory, observed, cluster);
+pub fn troubles_of(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+) -> Vec<HealthProblem> {
+    let look = DiagnosisContext::of(inventory, observed, cluster);
     let mut found = match cluster::at_rest(&look) {
         Some(rest) => vec![rest],
         None => {
-            let mut found: Vec<Trouble> = cluster::cluster(&look);
+            let mut found: Vec<HealthProblem> = cluster::cluster(&look);
             found.extend(replicas::replicas(&look));
             found.extend(inventory.servers_of(cluster).iter().flat_map(|node| server::server(&look, node)));
             found.extend(inventory.slaves_of(cluster).into_iter().flat_map(|id| slave::slave(&look, id)));
@@ -171,13 +179,17 @@ pub fn troubles_of(inventory: &Inventory, observed: &Observed, cluster: &Cluster
     };
     found.extend(slave::strangers(&look));
     // Skip a measured problem if the same server already has a problem of equal or higher severity.
-    let is_told = |slow: &Trouble| {
+    let is_told = |slow: &HealthProblem| {
         found.iter().any(|known| known.subject == slow.subject && known.severity <= slow.severity)
     };
     let slow = slow::slow(&look);
-    let slow: Vec<Trouble> = slow.into_iter().filter(|slow| !is_told(slow)).collect();
+    let slow: Vec<HealthProblem> = slow.into_iter().filter(|slow| !is_told(slow)).collect();
     found.extend(slow);
     found.extend(distance::far_apart(&look));
     found.sort_by_key(|trouble| trouble.severity);
     found
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::HealthProblem as Trouble;

@@ -3,12 +3,12 @@
 
 use dkc_cluster::config::{NodeConfig, layout};
 
-use super::{Look, Severity, Trouble};
-use crate::certificate_end::certificate_words;
+use super::{DiagnosisContext, HealthProblem, Severity};
+use crate::certificate_expiry::certificate_words;
 use crate::duration::duration;
 use crate::edit::DEPLOYED_UNSEEN;
 use crate::model::NodeName;
-use crate::observed::{HostFacts, KEEPS_CRASHING, NodeView, Observed, RunState};
+use crate::observed::{HostFacts, KEEPS_CRASHING, NodeView, ObservedState, RunState};
 use crate::plan::CERTIFICATE_RENEW_DAYS;
 use crate::render;
 
@@ -21,24 +21,28 @@ const HEARD_WITHIN_S: u64 = 15;
 const DAEMON_SAYS: &str = "dkcd: ";
 
 /// A node's problem and its advice, before a subject and a severity are attached.
-pub(super) struct Ill {
+pub(super) struct NodeProblem {
     pub what: String,
     pub since_s: Option<u64>,
     pub advice: Option<String>,
 }
 
-impl Ill {
-    pub fn new(what: impl Into<String>, advice: impl Into<String>) -> Ill {
-        Ill { what: what.into(), since_s: None, advice: Some(advice.into()) }
+impl NodeProblem {
+    pub fn new(what: impl Into<String>, advice: impl Into<String>) -> NodeProblem {
+        NodeProblem { what: what.into(), since_s: None, advice: Some(advice.into()) }
     }
 
-    pub fn of(self, subject: impl Into<String>, severity: Severity) -> Trouble {
-        Trouble { since_s: self.since_s, advice: self.advice, ..Trouble::new(severity, subject, self.what) }
+    pub fn of(self, subject: impl Into<String>, severity: Severity) -> HealthProblem {
+        HealthProblem {
+            since_s: self.since_s,
+            advice: self.advice,
+            ..HealthProblem::new(severity, subject, self.what)
+        }
     }
 }
 
 /// Returns whether the node has been running long enough that its start cannot explain a missing connection.
-pub(super) fn has_settled(observed: &Observed, node: &NodeName) -> bool {
+pub(super) fn has_settled(observed: &ObservedState, node: &NodeName) -> bool {
     observed
         .node(node)
         .and_then(|view| view.status.as_ref())
@@ -82,7 +86,7 @@ pub(crate) fn renew_command(node: &NodeName, view: &NodeView) -> String {
 
 /// Returns the command for a node that has lost its data. `rescue` rebuilds a server from the others if they
 /// have a quorum. Otherwise `recover` salvages the remaining data.
-fn rescue(look: &Look<'_>, node: &NodeName) -> String {
+fn rescue(look: &DiagnosisContext<'_>, node: &NodeName) -> String {
     match node {
         NodeName::Server(cluster, number) if look.has_quorum() => {
             format!("rescue -n {cluster} --no {number}")
@@ -107,7 +111,7 @@ fn certificate(view: &NodeView) -> Option<String> {
 
 /// Describes how a `node.yaml` that was changed after the deploy affects the next start. Returns `None` if
 /// the file is unchanged, or if its deployed digest is unknown.
-fn changed_configuration(look: &Look<'_>, node: &NodeName, view: &NodeView) -> Option<String> {
+fn changed_configuration(look: &DiagnosisContext<'_>, node: &NodeName, view: &NodeView) -> Option<String> {
     let (present, deployed) = (view.files.get(layout::CONFIG)?, look.inventory.deployed_of(node)?);
     if present == deployed || deployed == DEPLOYED_UNSEEN || is_written(look, node, view) {
         return None;
@@ -120,67 +124,67 @@ fn changed_configuration(look: &Look<'_>, node: &NodeName, view: &NodeView) -> O
 }
 
 /// Returns whether `node.yaml` equals the file that a deploy would write.
-pub(super) fn is_written(look: &Look<'_>, node: &NodeName, view: &NodeView) -> bool {
+pub(super) fn is_written(look: &DiagnosisContext<'_>, node: &NodeName, view: &NodeView) -> bool {
     render::node_config(look.inventory, node).is_some_and(|wanted| render::is_written(&wanted, view))
 }
 
 /// Explains why a node is not serving. Returns `None` if its daemon answers and its data was not rolled back.
-pub(super) fn idle(look: &Look<'_>, node: &NodeName, facts: &HostFacts) -> Option<Ill> {
+pub(super) fn idle(look: &DiagnosisContext<'_>, node: &NodeName, facts: &HostFacts) -> Option<NodeProblem> {
     let view = facts.node(node);
     if let Some(words) = &view.put_back {
-        return Some(Ill::new(words, rescue(look, node)));
+        return Some(NodeProblem::new(words, rescue(look, node)));
     }
     if view.status.is_some() {
         return None;
     }
     if let Some(words) = &view.damaged {
-        return Some(Ill::new(words, rescue(look, node)));
+        return Some(NodeProblem::new(words, rescue(look, node)));
     }
     if !view.exists || (view.identity.is_none() && !view.is_closed) {
         let deploy = format!("deploy -n {}", node.cluster());
         return Some(if node.is_server() && look.inventory.deployed_of(node).is_some() {
-            Ill::new("has lost its data", rescue(look, node))
+            NodeProblem::new("has lost its data", rescue(look, node))
         } else {
-            Ill::new("is not installed", deploy)
+            NodeProblem::new("is not installed", deploy)
         });
     }
     let ill = match &view.run {
         RunState::Running { pid } | RunState::Orphaned { pid } => match &view.waits_for {
-            Some(what) => Ill { what: format!("waits for {what}"), since_s: None, advice: None },
-            None => Ill::new(format!("process {pid} runs and does not answer"), restart(node)),
+            Some(what) => NodeProblem { what: format!("waits for {what}"), since_s: None, advice: None },
+            None => NodeProblem::new(format!("process {pid} runs and does not answer"), restart(node)),
         },
         RunState::Stopped if lacks_configuration(&view) => {
-            Ill::new(format!("does not run: its {} is gone", layout::CONFIG), write_files(node))
+            NodeProblem::new(format!("does not run: its {} is gone", layout::CONFIG), write_files(node))
         }
         RunState::Stopped if certificate(&view).is_some() => {
             let words = certificate(&view).unwrap_or_default();
-            Ill::new(format!("does not run: {words}"), renew_command(node, &view))
+            NodeProblem::new(format!("does not run: {words}"), renew_command(node, &view))
         }
-        RunState::Stopped if view.is_wanted => Ill::new("is down unexpectedly", start(node)),
-        RunState::Stopped => Ill::new("is stopped", start(node)),
+        RunState::Stopped if view.is_wanted => NodeProblem::new("is down unexpectedly", start(node)),
+        RunState::Stopped => NodeProblem::new("is stopped", start(node)),
         RunState::Failing { message } => failing(look, node, &view, message),
     };
-    Some(Ill { since_s: ill.since_s.or(view.ended_s), ..ill })
+    Some(NodeProblem { since_s: ill.since_s.or(view.ended_s), ..ill })
 }
 
 /// Diagnoses a daemon that has exited unexpectedly or keeps crashing.
-fn failing(look: &Look<'_>, node: &NodeName, view: &NodeView, message: &str) -> Ill {
+fn failing(look: &DiagnosisContext<'_>, node: &NodeName, view: &NodeView, message: &str) -> NodeProblem {
     let certificate = certificate(view);
     let is_written = is_written(look, node, view) && certificate.is_none();
     if is_written && view.is_changed_since {
-        return Ill::new("is repaired, but not started yet", start(node));
+        return NodeProblem::new("is repaired, but not started yet", start(node));
     }
     if lacks_configuration(view) {
-        return Ill::new(format!("does not run: its {} is gone", layout::CONFIG), write_files(node));
+        return NodeProblem::new(format!("does not run: its {} is gone", layout::CONFIG), write_files(node));
     }
     let what = match certificate {
-        Some(words) => return Ill::new(format!("does not run: {words}"), renew_command(node, view)),
+        Some(words) => return NodeProblem::new(format!("does not run: {words}"), renew_command(node, view)),
         None => format!("does not run: {}", cause(message, node)),
     };
     match (is_written, message.starts_with(KEEPS_CRASHING)) {
-        (false, _) => Ill::new(what, write_files(node)),
-        (true, true) => Ill::new(what, logs(node)),
-        (true, false) => Ill::new(what, start(node)),
+        (false, _) => NodeProblem::new(what, write_files(node)),
+        (true, true) => NodeProblem::new(what, logs(node)),
+        (true, false) => NodeProblem::new(what, start(node)),
     }
 }
 
@@ -209,29 +213,33 @@ fn without_log_line(why: &str) -> &str {
 }
 
 /// Returns the problems of a server or slave whose daemon answers.
-pub(super) fn working(look: &Look<'_>, node: &NodeName, view: &NodeView) -> Vec<(Severity, Ill)> {
+pub(super) fn working(
+    look: &DiagnosisContext<'_>,
+    node: &NodeName,
+    view: &NodeView,
+) -> Vec<(Severity, NodeProblem)> {
     use Severity::{Notice, Weak};
     let mut found = Vec::new();
     if lacks_configuration(view) {
         let what = format!("its {} is gone: it would not start again", layout::CONFIG);
-        found.push((Notice, Ill::new(what, write_files(node))));
+        found.push((Notice, NodeProblem::new(what, write_files(node))));
     }
     let changed = changed_configuration(look, node, view);
-    found.extend(changed.map(|what| (Notice, Ill::new(what, write_files(node)))));
+    found.extend(changed.map(|what| (Notice, NodeProblem::new(what, write_files(node)))));
     match (certificate(view), view.certificate_days) {
-        (Some(words), _) => found.push((Weak, Ill::new(words, renew_command(node, view)))),
+        (Some(words), _) => found.push((Weak, NodeProblem::new(words, renew_command(node, view)))),
         (None, Some(days)) if days < CERTIFICATE_RENEW_DAYS => {
-            found.push((Notice, Ill::new(certificate_words(Some(days)), renew_command(node, view))));
+            found.push((Notice, NodeProblem::new(certificate_words(Some(days)), renew_command(node, view))));
         }
         _ => {}
     }
     if matches!(view.run, RunState::Orphaned { .. }) {
         let what = "its supervisor has exited, so it would not restart after a crash";
-        found.push((Notice, Ill::new(what, start(node))));
+        found.push((Notice, NodeProblem::new(what, start(node))));
     }
     let up_s = view.status.as_ref().map_or(u64::MAX, |status| status.uptime_s);
     if view.restarts > 0 && up_s < RESTARTED_LATELY_S {
-        found.push((Notice, Ill::new(restarted(view, up_s), logs(node))));
+        found.push((Notice, NodeProblem::new(restarted(view, up_s), logs(node))));
     }
     found
 }

@@ -2,24 +2,28 @@
 
 use dkc_base::ids::MemberNo;
 
-use super::{Look, Severity, Trouble};
+use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::replicas::{TabletReplicas, listed};
 
-pub(super) fn replicas(look: &Look<'_>) -> Vec<Trouble> {
+pub(super) fn replicas(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let tablets = look.ring.iter().flat_map(TabletReplicas::with_problems);
     tablets.flat_map(|replicas| of_tablet(look, &replicas)).collect()
 }
 
-fn of_tablet(look: &Look<'_>, replicas: &TabletReplicas) -> Vec<Trouble> {
+fn of_tablet(look: &DiagnosisContext<'_>, replicas: &TabletReplicas) -> Vec<HealthProblem> {
     let (cluster, tablet) = (look.cluster, replicas.tablet);
     if let Some((index, failure)) = replicas.blocking_entry() {
         let what = format!("is NOT fully serving: tablet {tablet} has stopped at entry {index}: {failure}");
         let advice = format!("repair skip -n {cluster} --tablet {tablet} --entry {index}");
-        return vec![Trouble::new(Severity::Outage, "", what).advise(advice)];
+        return vec![HealthProblem::new(Severity::Outage, "", what).advise(advice)];
     }
     let rebuild = format!("repair rebuild -n {cluster} --tablet {tablet}");
     let of_replica = |number: MemberNo, what: String| {
-        Trouble::new(Severity::Weak, format!("No.{number}"), format!("its replica of tablet {tablet} {what}"))
+        HealthProblem::new(
+            Severity::Weak,
+            format!("No.{number}"),
+            format!("its replica of tablet {tablet} {what}"),
+        )
     };
     let mut found = Vec::new();
     for (number, stopped) in &replicas.stopped {
@@ -37,7 +41,7 @@ fn of_tablet(look: &Look<'_>, replicas: &TabletReplicas) -> Vec<Trouble> {
         let all = listed(&difference.odd);
         let what = format!("tablet {tablet} differs between {all} at entry {index}, with no majority");
         let advice = format!("decide which replica is right, then: {rebuild} --no WRONG --from RIGHT");
-        found.push(Trouble::new(Severity::Weak, "", what).advise(advice));
+        found.push(HealthProblem::new(Severity::Weak, "", what).advise(advice));
         return found;
     }
     let is_running = |number: &&MemberNo| replicas.stopped.iter().all(|(stopped, _)| stopped != *number);

@@ -1,7 +1,7 @@
 //! Formats problems for an operator during an incident. They are listed worst first, each with its advice,
 //! and fit on one terminal screen.
 
-use super::{Severity, Trouble};
+use super::{HealthProblem, Severity};
 use crate::duration::duration;
 
 /// A terminal's usual width.
@@ -11,7 +11,7 @@ const LINES_MAX: usize = 12;
 
 /// Formats the verdict, followed by `troubles`, which must be sorted worst first. An outage of the whole
 /// cluster is more informative than the verdict, so it replaces the verdict.
-pub fn screen(cluster: &str, verdict: &str, troubles: &[Trouble]) -> String {
+pub fn screen(cluster: &str, verdict: &str, troubles: &[HealthProblem]) -> String {
     let of_whole = troubles.first().filter(|first| {
         let is_of_cluster = first.subject.is_empty();
         is_of_cluster && first.severity == Severity::Outage
@@ -42,7 +42,7 @@ pub fn screen(cluster: &str, verdict: &str, troubles: &[Trouble]) -> String {
     lines.iter().map(|line| format!("{line}\n")).collect()
 }
 
-fn lines_of(trouble: &Trouble) -> Vec<String> {
+fn lines_of(trouble: &HealthProblem) -> Vec<String> {
     let mut lines = wrapped(&trouble.sentence(), "  ", "    ");
     lines.extend(trouble.advice.iter().flat_map(|advice| wrapped(advice, "    → ", "      ")));
     lines
@@ -68,7 +68,7 @@ fn wrapped(text: &str, first: &str, rest: &str) -> Vec<String> {
     lines
 }
 
-impl Trouble {
+impl HealthProblem {
     /// Formats the problem without its advice, for example as `No.3: refuses writes: its disk is full (0 MiB
     /// free), for 4 min`.
     pub fn sentence(&self) -> String {
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn lines_are_no_wider_than_a_terminal_and_commands_stay_whole() {
-        let silent = Trouble::new(
+        let silent = HealthProblem::new(
             Severity::Weak,
             "No.2",
             "10.77.0.13 hangs: its ssh port opens, but sshd is silent",
@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn more_troubles_than_a_screen_holds_are_counted() {
-        let one = |n: u32| Trouble::new(Severity::Weak, format!("No.{n}"), "is stopped").advise("start it");
+        let one =
+            |n: u32| HealthProblem::new(Severity::Weak, format!("No.{n}"), "is stopped").advise("start it");
         let text = screen("c0", "c0 is stopped", &(0..9).map(one).collect::<Vec<_>>());
         assert_eq!(text.lines().count(), LINES_MAX);
         assert!(text.ends_with("    → start it\n  … and 4 more: -o yaml shows all\n"), "{text}");

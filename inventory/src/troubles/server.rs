@@ -2,8 +2,8 @@
 
 use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus};
 
-use super::node::{self, Ill};
-use super::{Look, Severity, Trouble, silence};
+use super::node::{self, NodeProblem};
+use super::{DiagnosisContext, HealthProblem, Severity, unreachable};
 use crate::model::NodeName;
 use crate::observed::{HostFacts, HostView};
 
@@ -13,7 +13,7 @@ const OVERHEAD_MIB: u64 = 64;
 const REPLICA_OVERHEAD_MIB: u64 = 1;
 
 /// Returns the problems of one server.
-pub(super) fn server(look: &Look<'_>, node: &NodeName) -> Vec<Trouble> {
+pub(super) fn server(look: &DiagnosisContext<'_>, node: &NodeName) -> Vec<HealthProblem> {
     let NodeName::Server(cluster, number) = node else { return Vec::new() };
     let Some(server) = look.inventory.server(cluster, *number) else { return Vec::new() };
     let subject = || format!("No.{number}");
@@ -23,7 +23,7 @@ pub(super) fn server(look: &Look<'_>, node: &NodeName) -> Vec<Trouble> {
             let ring = look.ring.as_ref();
             let is_heard = ring.is_some_and(|ring| ring.is_up(server.node_id));
             let silent_s = ring.and_then(|ring| ring.silent_ms(server.node_id)).map(|ms| ms / 1_000);
-            let trouble = silence::silent(look, node, subject(), (*kind, message), is_heard);
+            let trouble = unreachable::silent(look, node, subject(), (*kind, message), is_heard);
             return vec![trouble.since(silent_s)];
         }
         Some(HostView::Facts(facts)) => facts,
@@ -35,7 +35,7 @@ pub(super) fn server(look: &Look<'_>, node: &NodeName) -> Vec<Trouble> {
     let Some(RoleStatus::Server(said)) = view.status.as_ref().map(|status| &status.role) else {
         return Vec::new();
     };
-    let mut found: Vec<Trouble> = node::working(look, node, &view)
+    let mut found: Vec<HealthProblem> = node::working(look, node, &view)
         .into_iter()
         .map(|(severity, ill)| ill.of(subject(), severity))
         .collect();
@@ -47,11 +47,11 @@ pub(super) fn server(look: &Look<'_>, node: &NodeName) -> Vec<Trouble> {
 }
 
 /// Reports a server that uses more memory than `memory_bytes` plus the documented overhead.
-fn over_memory(look: &Look<'_>, status: &NodeStatus, said: &ServerStatus) -> Option<Ill> {
+fn over_memory(look: &DiagnosisContext<'_>, status: &NodeStatus, said: &ServerStatus) -> Option<NodeProblem> {
     let (used_mib, budget_mib) = (status.memory_bytes >> 20, status.memory_max_bytes >> 20);
     let allowed_mib = budget_mib + OVERHEAD_MIB + REPLICA_OVERHEAD_MIB * said.tablets.len() as u64;
     (budget_mib > 0 && used_mib > allowed_mib).then(|| {
-        Ill::new(
+        NodeProblem::new(
             format!("uses {used_mib} MiB of memory, and memory_bytes is {budget_mib} MiB"),
             format!("if this lasts, raise the limit: modify config -c {} memory_bytes=BYTES", look.cluster),
         )
@@ -59,33 +59,41 @@ fn over_memory(look: &Look<'_>, status: &NodeStatus, said: &ServerStatus) -> Opt
 }
 
 /// Reports a server whose disk leaves room for its state to grow by less than a quarter.
-fn filling(said: &ServerStatus) -> Option<Ill> {
+fn filling(said: &ServerStatus) -> Option<NodeProblem> {
     let room = said
         .disk_free_bytes
         .checked_sub(said.state.reserve_bytes)
         .filter(|room| *room < said.state.disk_bytes / 4)?;
-    Some(Ill::new(
+    Some(NodeProblem::new(
         format!("its disk has room for {} MiB more", room >> 20),
         "add space or servers, or limit a cache: help quotas",
     ))
 }
 
 /// Explains why a running server cannot accept writes.
-fn hindered(look: &Look<'_>, node: &NodeName, facts: &HostFacts, said: &ServerStatus) -> Option<Ill> {
+fn hindered(
+    look: &DiagnosisContext<'_>,
+    node: &NodeName,
+    facts: &HostFacts,
+    said: &ServerStatus,
+) -> Option<NodeProblem> {
     let host = look.host_of(node);
     let wanted = &look.inventory.server(look.cluster, said.number)?.address;
     if said.address != *wanted {
         let what = format!("listens on {} instead of its registered address {wanted}", said.address);
         let is_written = node::is_written(look, node, &facts.node(node));
-        return Some(Ill::new(what, if is_written { node::restart(node) } else { node::write_files(node) }));
+        return Some(NodeProblem::new(
+            what,
+            if is_written { node::restart(node) } else { node::write_files(node) },
+        ));
     }
     if let Some(words) = &said.trouble {
         return Some(if words.contains("space") {
             let free = said.disk_free_bytes >> 20;
             let what = format!("refuses writes: its disk is full ({free} MiB free)");
-            Ill::new(what, format!("free space below {} on {host}", facts.root))
+            NodeProblem::new(what, format!("free space below {} on {host}", facts.root))
         } else {
-            Ill { what: format!("refuses writes: {words}"), since_s: None, advice: None }
+            NodeProblem { what: format!("refuses writes: {words}"), since_s: None, advice: None }
         });
     }
     let ring = look.ring.as_ref()?;
@@ -95,7 +103,7 @@ fn hindered(look: &Look<'_>, node: &NodeName, facts: &HostFacts, said: &ServerSt
     let has_begun = node::has_settled(look.observed, node);
     (has_begun && said.is_founded && !ring.takes_writes(said.node_id)).then(|| {
         let advice = format!("allow connections between {host} and the other servers, port {}", wanted.port);
-        let ill = Ill::new("runs, but no other server hears from it", advice);
-        Ill { since_s: ring.unheard_ms(said.node_id).map(|ms| ms / 1_000), ..ill }
+        let ill = NodeProblem::new("runs, but no other server hears from it", advice);
+        NodeProblem { since_s: ring.unheard_ms(said.node_id).map(|ms| ms / 1_000), ..ill }
     })
 }

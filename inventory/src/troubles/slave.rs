@@ -4,22 +4,22 @@
 use dkc_base::ids::{ClusterName, SlaveId};
 use dkc_cluster::control::{RoleStatus, ServerLink, SlaveStatus};
 
-use super::{Look, Severity, Trouble, node, silence};
+use super::{DiagnosisContext, HealthProblem, Severity, node, unreachable};
 use crate::condition::{NodeCondition, State};
 use crate::config_drift::in_use;
 use crate::enrolled::{unknown_slaves, views};
 use crate::model::{Inventory, NodeName};
-use crate::observed::{HostView, Observed, RunState};
+use crate::observed::{HostView, ObservedState, RunState};
 
 /// Returns the problems of one slave.
-pub(super) fn slave(look: &Look<'_>, id: SlaveId) -> Vec<Trouble> {
+pub(super) fn slave(look: &DiagnosisContext<'_>, id: SlaveId) -> Vec<HealthProblem> {
     let node = NodeName::Slave(look.cluster.clone(), id);
     let subject = || format!("slave {id}");
     let facts = match look.observed.hosts.get(&look.host_of(&node)) {
         None => return Vec::new(),
         Some(HostView::Silent { kind, message }) => {
             let is_heard = is_connected(look, &node);
-            return vec![silence::silent(look, &node, subject(), (*kind, message), is_heard)];
+            return vec![unreachable::silent(look, &node, subject(), (*kind, message), is_heard)];
         }
         Some(HostView::Facts(facts)) => facts,
     };
@@ -32,7 +32,7 @@ pub(super) fn slave(look: &Look<'_>, id: SlaveId) -> Vec<Trouble> {
     let Some(RoleStatus::Slave(said)) = view.status.as_ref().map(|status| &status.role) else {
         return Vec::new();
     };
-    let mut found: Vec<Trouble> = node::working(look, &node, &view)
+    let mut found: Vec<HealthProblem> = node::working(look, &node, &view)
         .into_iter()
         .map(|(severity, ill)| ill.of(subject(), severity))
         .collect();
@@ -51,7 +51,7 @@ pub(super) fn slave(look: &Look<'_>, id: SlaveId) -> Vec<Trouble> {
 const NO_SERVER: &str = "not connected to any server";
 
 /// Reports a Unix socket pair on which the slave does not listen, because its directory was missing at start.
-fn closed_pair(look: &Look<'_>, node: &NodeName, said: &SlaveStatus) -> Option<Trouble> {
+fn closed_pair(look: &DiagnosisContext<'_>, node: &NodeName, said: &SlaveStatus) -> Option<HealthProblem> {
     let config = in_use(look.observed.node(node)?)?;
     let is_open = |listen: &str| said.listeners.iter().any(|open| open.starts_with(&format!("{listen} (")));
     let listen =
@@ -63,15 +63,15 @@ fn closed_pair(look: &Look<'_>, node: &NodeName, said: &SlaveStatus) -> Option<T
         node::restart(node)
     );
     let what = format!("does not listen on {listen}: its directory was missing");
-    Some(Trouble::new(Severity::Outage, format!("slave {}", said.id), what).advise(advice))
+    Some(HealthProblem::new(Severity::Outage, format!("slave {}", said.id), what).advise(advice))
 }
 
 /// Reports a running slave that has no listener or lacks connections to servers.
-fn links(look: &Look<'_>, node: &NodeName, said: &SlaveStatus) -> Option<Trouble> {
+fn links(look: &DiagnosisContext<'_>, node: &NodeName, said: &SlaveStatus) -> Option<HealthProblem> {
     let subject = format!("slave {}", said.id);
     if said.listeners.is_empty() {
         let advice = format!("register pair --id {} --listen 127.0.0.1:11211", said.id);
-        return Some(Trouble::new(Severity::Outage, subject, "has no listener").advise(advice));
+        return Some(HealthProblem::new(Severity::Outage, subject, "has no listener").advise(advice));
     }
     let lost: Vec<&ServerLink> = said.servers.iter().filter(|link| !link.is_connected).collect();
     if lost.is_empty() {
@@ -88,19 +88,19 @@ fn links(look: &Look<'_>, node: &NodeName, said: &SlaveStatus) -> Option<Trouble
         format!("allow connections from {host} to {} (firewall, routing)", to.join(", "))
     };
     if lost.len() == said.servers.len() {
-        let trouble = Trouble::new(Severity::Outage, subject, NO_SERVER);
+        let trouble = HealthProblem::new(Severity::Outage, subject, NO_SERVER);
         return Some(if cut.is_empty() { trouble } else { trouble.advise(way(&cut)) });
     }
     let what = link_trouble(look.inventory, look.observed, look.cluster, said)?;
     Some(if cut.is_empty() {
         // The server's own problem carries the advice.
-        Trouble::new(Severity::Notice, subject, what)
+        HealthProblem::new(Severity::Notice, subject, what)
     } else {
-        Trouble::new(Severity::Weak, subject, what).advise(way(&cut))
+        HealthProblem::new(Severity::Weak, subject, what).advise(way(&cut))
     })
 }
 
-fn runs(look: &Look<'_>, link: &ServerLink) -> bool {
+fn runs(look: &DiagnosisContext<'_>, link: &ServerLink) -> bool {
     let server = NodeName::Server(look.cluster.clone(), link.number);
     let state = NodeCondition::of(look.inventory, look.observed, &server).state;
     // If no other server hears this server either, the cause is not the slave's network path.
@@ -111,18 +111,18 @@ fn runs(look: &Look<'_>, link: &ServerLink) -> bool {
 }
 
 /// Returns whether any server reports a connection from this slave.
-fn is_connected(look: &Look<'_>, node: &NodeName) -> bool {
+fn is_connected(look: &DiagnosisContext<'_>, node: &NodeName) -> bool {
     let Some(uuid) = look.inventory.uuid_of(node) else { return false };
     views(look.inventory, look.observed, look.cluster).any(|view| view.connected.contains_key(&uuid))
 }
 
 /// Reports slaves that are connected with a valid certificate but are not in this inventory.
-pub(super) fn strangers(look: &Look<'_>) -> Vec<Trouble> {
+pub(super) fn strangers(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let unknown = unknown_slaves(look.inventory, look.observed, look.cluster);
     let told = unknown.into_iter().map(|slave| {
         let what = format!("a slave at {} is connected, but not in this inventory", slave.address);
         let advice = format!("to disconnect it: tls revoke -n {} --slave {}", slave.cluster, slave.node_uuid);
-        Trouble::new(Severity::Notice, "", what).advise(advice)
+        HealthProblem::new(Severity::Notice, "", what).advise(advice)
     });
     told.collect()
 }
@@ -131,7 +131,7 @@ pub(super) fn strangers(look: &Look<'_>) -> Vec<Trouble> {
 /// to at least one server. Without any connection, applications wait.
 pub(crate) fn link_trouble(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
     slave: &SlaveStatus,
 ) -> Option<String> {

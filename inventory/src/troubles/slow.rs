@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 use dkc_cluster::control::{Health, PeerHealth};
 
-use super::{Look, Severity, Trouble};
+use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::model::{NodeName, Server};
 
 /// The window over which servers count lost packets, in seconds.
@@ -34,7 +34,7 @@ const SILENT_AND_LOSSY_MS: u64 = 20_000;
 const CLOCK_OFF_MS: i64 = 2_000;
 
 /// The measurements of one registered server. `health` is `None` if the server reported none.
-struct Seen {
+struct ServerMeasurements {
     number: MemberNo,
     node: NodeId,
     address: NodeAddress,
@@ -45,23 +45,23 @@ struct Seen {
     health: Option<Health>,
 }
 
-impl Seen {
+impl ServerMeasurements {
     fn name(&self) -> String {
         format!("No.{}", self.number)
     }
 
-    fn peer(&self, other: &Seen) -> Option<&PeerHealth> {
+    fn peer(&self, other: &ServerMeasurements) -> Option<&PeerHealth> {
         self.health.as_ref()?.peers.iter().find(|peer| peer.node == other.node)
     }
 
-    fn loss_permille(&self, other: &Seen) -> u32 {
+    fn loss_permille(&self, other: &ServerMeasurements) -> u32 {
         // Packets sent to a server before it started were not lost by the network.
         let counts = other.uptime_s.is_none_or(|uptime_s| uptime_s > MEASURED_S);
         self.peer(other).filter(|_| counts).map_or(0, |peer| peer.sent_again_permille)
     }
 
     /// Returns how long `other` has not answered this server, if that is long enough to count as a failure.
-    fn silence_ms(&self, other: &Seen) -> Option<u64> {
+    fn silence_ms(&self, other: &ServerMeasurements) -> Option<u64> {
         let is_lossy = self.loss_permille(other).max(other.loss_permille(self)) >= LOSS_PERMILLE;
         let least_ms = if is_lossy { SILENT_AND_LOSSY_MS } else { SILENT_MS };
         let runs_ms = other.uptime_s.map_or(u64::MAX, |uptime_s| uptime_s * 1000);
@@ -70,12 +70,12 @@ impl Seen {
 }
 
 /// Returns the problems found in the servers' measurements of themselves and of each other.
-pub(super) fn slow(look: &Look<'_>) -> Vec<Trouble> {
+pub(super) fn slow(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let cluster = look.cluster;
     let servers = look.inventory.clusters.get(cluster).map(|of| of.servers.as_slice()).unwrap_or_default();
     let ring = look.ring.as_ref();
     let is_missed = |server: &&Server| !ring.is_some_and(|ring| ring.holds_nothing(server.number));
-    let seen = servers.iter().filter(is_missed).map(|server| Seen {
+    let seen = servers.iter().filter(is_missed).map(|server| ServerMeasurements {
         number: server.number,
         node: server.node_id,
         address: server.address.clone(),
@@ -86,12 +86,12 @@ pub(super) fn slow(look: &Look<'_>) -> Vec<Trouble> {
             .node(&NodeName::Server(cluster.clone(), server.number))
             .and_then(|view| Some(view.status.as_ref()?.uptime_s)),
     });
-    let mut seen: Vec<Seen> = seen.collect();
+    let mut seen: Vec<ServerMeasurements> = seen.collect();
     seen.sort_by_key(|server| server.number);
     judge(cluster, &seen)
 }
 
-fn judge(cluster: &ClusterName, servers: &[Seen]) -> Vec<Trouble> {
+fn judge(cluster: &ClusterName, servers: &[ServerMeasurements]) -> Vec<HealthProblem> {
     let own = servers.iter().flat_map(|server| {
         [hang(cluster, servers, server), disk(cluster, servers, server), clock(server)].into_iter().flatten()
     });
@@ -99,7 +99,11 @@ fn judge(cluster: &ClusterName, servers: &[Seen]) -> Vec<Trouble> {
 }
 
 /// Reports a hung server: its host accepts connections, but the process answers none of its peers.
-fn hang(cluster: &ClusterName, servers: &[Seen], server: &Seen) -> Option<Trouble> {
+fn hang(
+    cluster: &ClusterName,
+    servers: &[ServerMeasurements],
+    server: &ServerMeasurements,
+) -> Option<HealthProblem> {
     if server.health.is_some() {
         return None;
     }
@@ -110,7 +114,7 @@ fn hang(cluster: &ClusterName, servers: &[Seen], server: &Seen) -> Option<Troubl
         silent_ms = silent_ms.min(other.silence_ms(server)?);
         is_hanging |= other.peer(server)?.hangs;
     }
-    is_hanging.then(|| Trouble {
+    is_hanging.then(|| HealthProblem {
         severity: Severity::Weak,
         subject: server.name(),
         what: format!("hangs: it has not answered for {} s", silent_ms / 1000),
@@ -123,9 +127,13 @@ fn hang(cluster: &ClusterName, servers: &[Seen], server: &Seen) -> Option<Troubl
     })
 }
 
-fn disk(cluster: &ClusterName, servers: &[Seen], server: &Seen) -> Option<Trouble> {
+fn disk(
+    cluster: &ClusterName,
+    servers: &[ServerMeasurements],
+    server: &ServerMeasurements,
+) -> Option<HealthProblem> {
     let health = server.health.as_ref()?;
-    let trouble = |severity, what, since_s| Trouble {
+    let trouble = |severity, what, since_s| HealthProblem {
         severity,
         subject: server.name(),
         what,
@@ -158,10 +166,10 @@ fn median(mut values: Vec<u64>) -> Option<u64> {
     values.get(values.len().saturating_sub(1) / 2).copied()
 }
 
-fn clock(server: &Seen) -> Option<Trouble> {
+fn clock(server: &ServerMeasurements) -> Option<HealthProblem> {
     let ahead_ms = server.health.as_ref()?.clock_ahead_ms;
     let way = if ahead_ms < 0 { "behind" } else { "ahead" };
-    (ahead_ms.abs() >= CLOCK_OFF_MS).then(|| Trouble {
+    (ahead_ms.abs() >= CLOCK_OFF_MS).then(|| HealthProblem {
         severity: Severity::Notice,
         subject: server.name(),
         what: format!("clock {} s {way}", (ahead_ms.abs() + 500) / 1000),
@@ -174,19 +182,19 @@ fn clock(server: &Seen) -> Option<Trouble> {
 }
 
 /// Returns the problems of the links between servers that answered the shell.
-fn links(servers: &[Seen]) -> Vec<Trouble> {
-    let alive: Vec<&Seen> = servers.iter().filter(|server| server.health.is_some()).collect();
-    let is_cut_off = |server: &&Seen| {
+fn links(servers: &[ServerMeasurements]) -> Vec<HealthProblem> {
+    let alive: Vec<&ServerMeasurements> = servers.iter().filter(|server| server.health.is_some()).collect();
+    let is_cut_off = |server: &&ServerMeasurements| {
         let mut others = alive.iter().filter(|other| server.peer(other).is_some());
         others.clone().nth(1).is_some() && others.all(|other| is_cut(server, other))
     };
-    let alone: Vec<&Seen> = alive.iter().copied().filter(is_cut_off).collect();
+    let alone: Vec<&ServerMeasurements> = alive.iter().copied().filter(is_cut_off).collect();
     let mut found = Vec::new();
     // If every server is isolated, report each link instead.
     let alone = if alone.len() == alive.len() { Vec::new() } else { alone };
     for server in &alone {
         let silent_ms = alive.iter().filter_map(|other| other.silence_ms(server)).min();
-        found.push(Trouble {
+        found.push(HealthProblem {
             severity: Severity::Weak,
             subject: server.name(),
             what: "reaches no other server".into(),
@@ -207,12 +215,12 @@ fn links(servers: &[Seen]) -> Vec<Trouble> {
     found
 }
 
-fn is_cut(one: &Seen, other: &Seen) -> bool {
+fn is_cut(one: &ServerMeasurements, other: &ServerMeasurements) -> bool {
     one.silence_ms(other).is_some() && other.silence_ms(one).is_some()
 }
 
-fn link(one: &Seen, other: &Seen) -> Vec<Trouble> {
-    let trouble = |severity, what, since_ms: Option<u64>, advice| Trouble {
+fn link(one: &ServerMeasurements, other: &ServerMeasurements) -> Vec<HealthProblem> {
+    let trouble = |severity, what, since_ms: Option<u64>, advice| HealthProblem {
         severity,
         subject: format!("{} and {}", one.name(), other.name()),
         what,
@@ -221,8 +229,12 @@ fn link(one: &Seen, other: &Seen) -> Vec<Trouble> {
     };
     let (from, to) = (&one.address.host, &other.address.host);
     let network = format!("check the network between {from} and {to}");
-    let is_deaf = |deaf: &Seen, heard: &Seen| heard.peer(deaf).is_some_and(|peer| peer.is_deaf);
-    let lost = |from: &Seen, to: &Seen| format!("no packet from {} gets to {}", from.name(), to.name());
+    let is_deaf = |deaf: &ServerMeasurements, heard: &ServerMeasurements| {
+        heard.peer(deaf).is_some_and(|peer| peer.is_deaf)
+    };
+    let lost = |from: &ServerMeasurements, to: &ServerMeasurements| {
+        format!("no packet from {} gets to {}", from.name(), to.name())
+    };
     match (one.silence_ms(other), other.silence_ms(one)) {
         (Some(one_ms), Some(other_ms)) => {
             let what = match (is_deaf(one, other), is_deaf(other, one)) {
@@ -238,7 +250,7 @@ fn link(one: &Seen, other: &Seen) -> Vec<Trouble> {
             // too.
             let is_lossy =
                 |permille: u32, opposite: u32| permille >= LOSS_PERMILLE && permille * 2 > opposite;
-            let loss = |from: &Seen, to: &Seen, permille: u32| {
+            let loss = |from: &ServerMeasurements, to: &ServerMeasurements, permille: u32| {
                 let percent = (permille + 5) / 10;
                 let what = format!("{percent} % of packets from {} to {} are lost", from.name(), to.name());
                 trouble(Severity::Slow, what, None, network.clone())
@@ -273,8 +285,8 @@ mod tests {
     }
 
     /// Returns three healthy servers. No.0 is node 1.
-    fn well() -> Vec<Seen> {
-        let seen = |node: u64| Seen {
+    fn well() -> Vec<ServerMeasurements> {
+        let seen = |node: u64| ServerMeasurements {
             number: MemberNo(node as u32 - 1),
             node: NodeId(node),
             address: format!("10.77.0.1{node}:8020").parse().unwrap(),
@@ -291,16 +303,16 @@ mod tests {
         [1, 2, 3].map(seen).into()
     }
 
-    fn health(servers: &mut [Seen], node: u64) -> &mut Health {
+    fn health(servers: &mut [ServerMeasurements], node: u64) -> &mut Health {
         servers[node as usize - 1].health.as_mut().unwrap()
     }
 
-    fn way(servers: &mut [Seen], from: u64, to: u64) -> &mut PeerHealth {
+    fn way(servers: &mut [ServerMeasurements], from: u64, to: u64) -> &mut PeerHealth {
         health(servers, from).peers.iter_mut().find(|peer| peer.node == NodeId(to)).unwrap()
     }
 
     #[track_caller]
-    fn check(change: impl FnOnce(&mut Vec<Seen>), want: &[&str]) {
+    fn check(change: impl FnOnce(&mut Vec<ServerMeasurements>), want: &[&str]) {
         let mut servers = well();
         change(&mut servers);
         let said: Vec<String> = judge(&"c0".parse().unwrap(), &servers)
@@ -377,7 +389,7 @@ mod tests {
 
     #[test]
     fn servers_that_do_not_reach_each_other_are_named() {
-        let cut = |servers: &mut Vec<Seen>, one, other| {
+        let cut = |servers: &mut Vec<ServerMeasurements>, one, other| {
             way(servers, one, other).unanswered_ms = Some(9_000);
             way(servers, other, one).unanswered_ms = Some(8_000);
         };
@@ -405,7 +417,7 @@ mod tests {
 
     #[test]
     fn a_server_hangs_when_its_host_answers_and_it_does_not() {
-        let silent = |servers: &mut Vec<Seen>, hangs: bool| {
+        let silent = |servers: &mut Vec<ServerMeasurements>, hangs: bool| {
             servers[2].health = None;
             for node in [1, 2] {
                 *way(servers, node, 3) = PeerHealth { unanswered_ms: Some(12_000 + node), hangs, ..peer(3) };

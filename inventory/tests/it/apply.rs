@@ -5,7 +5,7 @@ use dkc_cluster::control::RoleStatus;
 use dkc_inventory::config_drift;
 use dkc_inventory::edit::{self, RegisterPair, UnregisterPair};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{Observed, RunState, ServiceManager};
+use dkc_inventory::observed::{ObservedState, RunState, ServiceManager};
 use dkc_inventory::plan::{self, ApplyRequest, Plan, Refused, RestartRequest};
 
 use crate::change_members::Stage;
@@ -14,7 +14,7 @@ use crate::plans::all_go_by_their_files;
 use crate::symbolic::apply;
 
 /// A running cluster with its ring, whose nodes go by their files.
-fn running() -> (Inventory, Observed) {
+fn running() -> (Inventory, ObservedState) {
     let mut stage = Stage::three();
     let slave = stage.inventory.node_names().pop().unwrap();
     let host = stage.inventory.host_of(&slave).unwrap();
@@ -24,7 +24,7 @@ fn running() -> (Inventory, Observed) {
     (stage.inventory, stage.observed)
 }
 
-fn planned(inventory: &Inventory, observed: &Observed) -> Result<Plan, Refused> {
+fn planned(inventory: &Inventory, observed: &ObservedState) -> Result<Plan, Refused> {
     let request = ApplyRequest {
         operation: operation("apply config -c c0"),
         clusters: vec!["c0".parse().unwrap()],
@@ -41,7 +41,7 @@ fn words(plan: &Plan) -> Vec<String> {
 
 fn view_mut<'a>(
     inventory: &Inventory,
-    observed: &'a mut Observed,
+    observed: &'a mut ObservedState,
     number: usize,
 ) -> &'a mut dkc_inventory::observed::NodeView {
     let node: NodeName = inventory.node_names()[number].clone();
@@ -177,7 +177,7 @@ fn other_pairs_take_a_reload_and_before_it_the_certificate_that_names_them() {
 }
 
 /// The same under systemd, each node with its unit; the slave is stopped.
-fn running_under_systemd() -> (Inventory, Observed) {
+fn running_under_systemd() -> (Inventory, ObservedState) {
     let (inventory, mut observed) = running();
     for node in inventory.node_names() {
         let host = inventory.host_of(&node).unwrap();
@@ -299,7 +299,7 @@ fn a_rolling_restart_has_the_same_gate_and_refuses_the_same_timeouts() {
 fn a_difference_is_shown_with_what_takes_it_over() {
     let (inventory, mut observed) = running();
     let nodes = inventory.node_names();
-    let rows = |inventory: &Inventory, observed: &Observed| -> Vec<String> {
+    let rows = |inventory: &Inventory, observed: &ObservedState| -> Vec<String> {
         let rows = config_drift::rows(inventory, observed, &nodes);
         rows.iter()
             .map(|row| format!("{} {} {} → {}: {}", row.node, row.parameter, row.now, row.wanted, row.takes))

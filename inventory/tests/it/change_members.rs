@@ -4,15 +4,15 @@
 use dkc_base::ids::{MemberNo, NodeId, TabletId};
 use dkc_cluster::config::Vocabulary;
 use dkc_cluster::control::{MetaView, RoleStatus, TabletStatus, TokensView};
-use dkc_cluster::meta::{Founder, MemberChange, MetaCommand, MetaReply, MetaState, OperationId};
+use dkc_cluster::meta::{InitialMember, MemberChange, MetaCommand, MetaReply, MetaState, OperationId};
 use dkc_inventory::autoscale::{self, Decision, Rules, Scaler};
 use dkc_inventory::model::{Inventory, NodeName, Server};
-use dkc_inventory::observed::{Observed, RunState};
+use dkc_inventory::observed::{ObservedState, RunState};
 use dkc_inventory::plan::{
     self, Danger, HostAction, Lock, MembersRequest, Plan, Program, Refused, RescueRequest, RingRequest,
-    RingWord,
+    RingSubcommand,
 };
-use dkc_inventory::{edit, render, sides};
+use dkc_inventory::{cross_check, edit, render};
 use uuid::Uuid;
 
 use crate::lab::{self, operation, refused};
@@ -23,7 +23,7 @@ const TABLET_BYTES: u64 = 2_000_000;
 /// A running cluster `c0` of three with its ring.
 pub struct Stage {
     pub inventory: Inventory,
-    pub observed: Observed,
+    pub observed: ObservedState,
     meta: MetaState,
     up: Vec<u32>,
     /// What every server says of who holds the lock.
@@ -38,8 +38,8 @@ fn node(number: u32) -> NodeName {
 impl Stage {
     pub fn three() -> Stage {
         let (inventory, observed) = running();
-        let founders: Vec<Founder> =
-            inventory.server_entries(&"c0".parse().unwrap()).iter().map(Founder::from).collect();
+        let founders: Vec<InitialMember> =
+            inventory.server_entries(&"c0".parse().unwrap()).iter().map(InitialMember::from).collect();
         let cluster = inventory.clusters[&"c0".parse().unwrap()].id;
         let mut uuids = Box::new(lab::counter());
         // The founders have theirs from the same counter.
@@ -152,7 +152,7 @@ impl Stage {
         }
     }
 
-    pub fn ring(&self, word: RingWord, numbers: &[u32], take_over: bool) -> Result<Plan, Refused> {
+    pub fn ring(&self, word: RingSubcommand, numbers: &[u32], take_over: bool) -> Result<Plan, Refused> {
         let request = RingRequest {
             operation: operation("ring"),
             cluster: "c0".parse().unwrap(),
@@ -569,38 +569,41 @@ fn words(plan: Result<Plan, Refused>) -> Vec<String> {
 #[test]
 fn words_of_the_ring_are_plans_of_one_step() {
     let stage = Stage::three();
-    assert_eq!(words(stage.ring(RingWord::ServiceOut, &[1], false)), ["SERVICEOUT No.1 (10.77.0.12:8020)"]);
-    assert_eq!(words(stage.ring(RingWord::SuspendMerge, &[], false)), ["SUSPENDMERGE"]);
+    assert_eq!(
+        words(stage.ring(RingSubcommand::ServiceOut, &[1], false)),
+        ["SERVICEOUT No.1 (10.77.0.12:8020)"]
+    );
+    assert_eq!(words(stage.ring(RingSubcommand::SuspendMerge, &[], false)), ["SUSPENDMERGE"]);
     let mut stage = Stage::three();
     stage.change(MemberChange::SuspendMerge);
     stage.change(MemberChange::ServiceOut { node: NodeId(3) });
-    assert_eq!(words(stage.ring(RingWord::Merge, &[], false)), ["MERGE"]);
-    assert_eq!(words(stage.ring(RingWord::AbortMerge, &[], false)), ["ABORTMERGE"]);
+    assert_eq!(words(stage.ring(RingSubcommand::Merge, &[], false)), ["MERGE"]);
+    assert_eq!(words(stage.ring(RingSubcommand::AbortMerge, &[], false)), ["ABORTMERGE"]);
 }
 
 #[test]
 fn a_word_that_the_ring_would_refuse_is_refused_before_anybody_confirms_it() {
     let mut stage = Stage::three();
     let idle = "nothing is merging; next: SERVICEIN or SERVICEOUT";
-    let check = |stage: &Stage, word: RingWord, numbers: &[u32], want: &str| {
+    let check = |stage: &Stage, word: RingSubcommand, numbers: &[u32], want: &str| {
         assert_eq!(refused(stage.ring(word, numbers, false)), format!("Refused: {want}"));
     };
     check(
         &stage,
-        RingWord::Merge,
+        RingSubcommand::Merge,
         &[],
         "MERGE is not possible: no member is [Pending]; next: SERVICEIN or SERVICEOUT",
     );
-    check(&stage, RingWord::CompleteMerge, &[], &format!("COMPMERGE is not possible: {idle}"));
-    check(&stage, RingWord::AbortMerge, &[], &format!("ABORTMERGE is not possible: {idle}"));
+    check(&stage, RingSubcommand::CompleteMerge, &[], &format!("COMPMERGE is not possible: {idle}"));
+    check(&stage, RingSubcommand::AbortMerge, &[], &format!("ABORTMERGE is not possible: {idle}"));
     let last = "SERVICEOUT is not possible: No.2 is [SERVICE IN] [n/a] [Nothing] and the last member in service; next: \
                 SERVICEIN of another member";
-    check(&stage, RingWord::ServiceOut, &[0, 1, 2], last);
+    check(&stage, RingSubcommand::ServiceOut, &[0, 1, 2], last);
     stage.change(MemberChange::ServiceOut { node: NodeId(3) });
     stage.change(MemberChange::Merge);
     let done = "a merge is Done (6 of 6 tablets have caught up); next: COMPMERGE, or ABORTMERGE";
-    check(&stage, RingWord::ServiceOut, &[0], &format!("SERVICEOUT is not possible: {done}"));
-    assert_eq!(words(stage.ring(RingWord::CompleteMerge, &[], false)), ["COMPMERGE"]);
+    check(&stage, RingSubcommand::ServiceOut, &[0], &format!("SERVICEOUT is not possible: {done}"));
+    assert_eq!(words(stage.ring(RingSubcommand::CompleteMerge, &[], false)), ["COMPMERGE"]);
 }
 
 #[test]
@@ -610,17 +613,17 @@ fn abortmerge_leads_back_to_where_it_began() {
     stage.change(MemberChange::SuspendMerge);
     stage.change(MemberChange::ServiceOut { node: NodeId(3) });
     let held = "Stale: ann@admin1 is running 'replace No.2 of c0 by 10.77.0.14:8020' on c0";
-    assert_eq!(refused(stage.ring(RingWord::AbortMerge, &[], false)), held);
-    assert_eq!(refused(stage.ring(RingWord::Merge, &[], true)), held);
+    assert_eq!(refused(stage.ring(RingSubcommand::AbortMerge, &[], false)), held);
+    assert_eq!(refused(stage.ring(RingSubcommand::Merge, &[], true)), held);
     let back = ["ABORTMERGE", "NOSUSPENDMERGE", "release the ring's lock"];
-    assert_eq!(words(stage.ring(RingWord::AbortMerge, &[], true)), back);
+    assert_eq!(words(stage.ring(RingSubcommand::AbortMerge, &[], true)), back);
 }
 
 #[test]
 fn every_server_is_compared_as_all_the_others_see_it() {
     let told = |stage: &Stage| {
         let name = "c0".parse().unwrap();
-        sides::text(&name, &sides::sides(&stage.inventory, &stage.observed, &name))
+        cross_check::text(&name, &cross_check::sides(&stage.inventory, &stage.observed, &name))
     };
     let mut stage = Stage::three();
     assert_eq!(

@@ -5,17 +5,17 @@ use dkc_cluster::control::{RoleStatus, ServerLink};
 use dkc_inventory::check::{self, Grade};
 use dkc_inventory::edit;
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{NodeView, Observed, RunState, ServiceManager};
+use dkc_inventory::observed::{NodeView, ObservedState, RunState, ServiceManager};
 use dkc_inventory::status::{ClusterReport, SlaveReport, State};
 
 use crate::lab::{self, three_servers};
 
-fn text_of(observed: &Observed, words: &str) -> String {
+fn text_of(observed: &ObservedState, words: &str) -> String {
     let hosts = lab::hosts(words).into_iter().collect();
     check::text(&check::check(&three_servers(), observed, &hosts, &lab::deploy_request().program))
 }
 
-fn check(observed: &Observed, words: &str, want: &str) {
+fn check(observed: &ObservedState, words: &str, want: &str) {
     let text = text_of(observed, words);
     assert_eq!(text, want, "\n{text}");
 }
@@ -219,7 +219,7 @@ fn only_nodes_of_the_login_user_are_told_apart_from_others() {
     let request = lab::cluster_request("c1", "10.77.0.11:8021");
     let inventory = edit::register_cluster(&three_servers(), &request, &mut fresh).unwrap().inventory;
     let mut observed = lab::bare_hosts(&inventory);
-    let check = |observed: &Observed, want: Option<(&str, &str)>| {
+    let check = |observed: &ObservedState, want: Option<(&str, &str)>| {
         let hosts = lab::hosts("10.77.0.11").into_iter().collect();
         let findings = check::check(&inventory, observed, &hosts, &lab::deploy_request().program);
         let found = findings.into_iter().find(|finding| finding.topic == "isolation");
@@ -297,7 +297,7 @@ fn a_slave_that_is_cut_off_from_a_server_is_told() {
 fn what_a_removed_server_has_left_on_its_host_is_told() {
     let (inventory, mut observed) = crate::plans::running();
     let inventory = edit::remove_members(&inventory, &"c0".parse().unwrap(), &[MemberNo(1)]).inventory;
-    let told = |observed: &Observed, host: &str| {
+    let told = |observed: &ObservedState, host: &str| {
         let hosts = lab::hosts(host).into_iter().collect();
         let findings = check::check(&inventory, observed, &hosts, &lab::deploy_request().program);
         findings.into_iter().map(|found| found.what).find(|what| what.contains("removed"))

@@ -51,7 +51,7 @@ fn refused(result: Result<Inventory, EditError>, want: &str) {
 #[test]
 fn what_is_set_for_a_cluster_comes_before_its_group_and_the_group_before_the_default() {
     let inventory = attached();
-    let shown = |of: Vec<dkc_inventory::parameters::Resolved>, name: &str| {
+    let shown = |of: Vec<dkc_inventory::parameters::ResolvedParameter>, name: &str| {
         let found = of.into_iter().find(|resolved| resolved.parameter.name == name).unwrap();
         format!("{} ({})", found.value, found.origin)
     };

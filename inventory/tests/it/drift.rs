@@ -2,8 +2,8 @@
 
 use dkc_cluster::config::layout;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::observed::{NodeView, Observed, ServiceManager};
-use dkc_inventory::plan::{Cause, DriftRequest, FileDrift, deploy, drift, drift_text};
+use dkc_inventory::observed::{NodeView, ObservedState, ServiceManager};
+use dkc_inventory::plan::{DriftCause, DriftRequest, FileDrift, deploy, drift, drift_text};
 use dkc_inventory::render;
 
 use crate::lab::{
@@ -11,7 +11,7 @@ use crate::lab::{
 };
 use crate::symbolic::{apply, record};
 
-fn found(inventory: &Inventory, observed: &Observed) -> Vec<FileDrift> {
+fn found(inventory: &Inventory, observed: &ObservedState) -> Vec<FileDrift> {
     let request = DriftRequest {
         nodes: inventory.node_names(),
         hosts: observed.hosts.keys().cloned().collect(),
@@ -21,13 +21,13 @@ fn found(inventory: &Inventory, observed: &Observed) -> Vec<FileDrift> {
     drift(inventory, observed, &request)
 }
 
-fn words(inventory: &Inventory, observed: &Observed) -> Vec<String> {
+fn words(inventory: &Inventory, observed: &ObservedState) -> Vec<String> {
     let words = |drift: FileDrift| format!("{} {}: {}", drift.node, drift.file, drift.cause.words());
     found(inventory, observed).into_iter().map(words).collect()
 }
 
 /// Everything deployed, under a manager that has units.
-fn deployed() -> (Inventory, Observed) {
+fn deployed() -> (Inventory, ObservedState) {
     let inventory = three_servers();
     let mut observed = bare_hosts(&inventory);
     for host in ["10.77.0.11", "10.77.0.12", "10.77.0.13", "10.77.0.21"] {
@@ -37,7 +37,7 @@ fn deployed() -> (Inventory, Observed) {
     (record(&inventory, &plan), apply(&observed, &plan))
 }
 
-fn view(observed: &mut Observed) -> &mut NodeView {
+fn view(observed: &mut ObservedState) -> &mut NodeView {
     facts_mut(observed, "10.77.0.11").nodes.values_mut().next().unwrap()
 }
 
@@ -120,7 +120,7 @@ fn secrets_in_a_changed_file_are_masked() {
 #[test]
 fn other_differences_are_named_with_what_ends_them() {
     let (inventory, observed) = deployed();
-    let check = |change: &dyn Fn(&mut Observed), want: &str| {
+    let check = |change: &dyn Fn(&mut ObservedState), want: &str| {
         let mut observed = observed.clone();
         change(&mut observed);
         let found = found(&inventory, &observed);
@@ -164,6 +164,6 @@ fn where_a_deploy_has_nothing_to_do_there_is_no_drift_and_the_other_way_round() 
         let plan = deploy(&inventory, &observed, &deploy_request()).unwrap();
         let found = found(&inventory, &observed);
         assert_eq!(plan.is_empty(), found.is_empty(), "{hit}: {found:?}");
-        assert!(found.iter().all(|drift| drift.cause != Cause::Unknown));
+        assert!(found.iter().all(|drift| drift.cause != DriftCause::Unknown));
     }
 }

@@ -3,9 +3,10 @@
 
 use dkc_cluster::config::{NodeConfig, Vocabulary, layout};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{NodeView, Observed};
+use dkc_inventory::observed::{NodeView, ObservedState};
 use dkc_inventory::plan::{
-    Cause, DeployRequest, DriftRequest, HostAction, Plan, UpgradeRequest, UpgradeTo, deploy, drift, upgrade,
+    DeployRequest, DriftCause, DriftRequest, HostAction, Plan, UpgradeRequest, UpgradeTarget, deploy, drift,
+    upgrade,
 };
 use dkc_inventory::render;
 
@@ -60,13 +61,13 @@ parameters:
 ";
 const OLD: &str = "00000000000000aa";
 
-fn view<'a>(inventory: &Inventory, observed: &'a mut Observed, node: &NodeName) -> &'a mut NodeView {
+fn view<'a>(inventory: &Inventory, observed: &'a mut ObservedState, node: &NodeName) -> &'a mut NodeView {
     let host = inventory.host_of(node).unwrap();
     facts_mut(observed, host.as_str()).nodes.get_mut(node).unwrap()
 }
 
 /// Everything installed by the first release: its program, and files in its words.
-fn of_the_first_release() -> (Inventory, Observed) {
+fn of_the_first_release() -> (Inventory, ObservedState) {
     let (inventory, mut observed) = deployed();
     for node in inventory.node_names() {
         let config = render::node_config(&inventory, &node).unwrap();
@@ -84,7 +85,7 @@ fn of_the_first_release() -> (Inventory, Observed) {
     (inventory, observed)
 }
 
-fn config_only(inventory: &Inventory, observed: &Observed) -> Plan {
+fn config_only(inventory: &Inventory, observed: &ObservedState) -> Plan {
     deploy(inventory, observed, &DeployRequest { config_only: true, ..deploy_request() }).unwrap()
 }
 
@@ -110,7 +111,11 @@ fn nothing_is_written_for_programs_that_could_not_read_it() {
         authorities: authorities(),
     };
     for found in drift(&inventory, &observed, &request) {
-        assert_eq!((found.file.as_str(), found.cause), (layout::PROGRAM_LINK, Cause::Differs), "{found:?}");
+        assert_eq!(
+            (found.file.as_str(), found.cause),
+            (layout::PROGRAM_LINK, DriftCause::Differs),
+            "{found:?}"
+        );
         assert_eq!(found.advice, "upgrade -n c0");
     }
 
@@ -136,7 +141,7 @@ fn a_deploy_replaces_the_program_before_it_writes_what_only_the_new_one_reads() 
     }
 }
 
-fn request(to: UpgradeTo) -> UpgradeRequest {
+fn request(to: UpgradeTarget) -> UpgradeRequest {
     UpgradeRequest {
         operation: operation("upgrade -n c0"),
         cluster: "c0".parse().unwrap(),
@@ -146,15 +151,16 @@ fn request(to: UpgradeTo) -> UpgradeRequest {
     }
 }
 
-fn to_this_release() -> UpgradeTo {
+fn to_this_release() -> UpgradeTarget {
     let versions = dkc_cluster::versions::ProgramVersions::own("0.2.0");
-    UpgradeTo::Program { program: deploy_request().program, versions }
+    UpgradeTarget::Program { program: deploy_request().program, versions }
 }
 
 #[test]
 fn what_cannot_be_taken_back_is_said_before_an_upgrade() {
     let (inventory, mut observed) = of_the_first_release();
-    let undo = |observed: &Observed| upgrade(&inventory, observed, &request(to_this_release())).unwrap().undo;
+    let undo =
+        |observed: &ObservedState| upgrade(&inventory, observed, &request(to_this_release())).unwrap().undo;
     let said = undo(&observed);
     assert!(said.starts_with("none: when c0-0 has started, the state on disk has format"), "{said}");
     assert!(said.ends_with("first stop c0 and copy the directory of each server"), "{said}");
@@ -178,7 +184,8 @@ fn the_way_back_to_the_first_release_is_refused_without_advice_that_takes_a_serv
     for host in ["10.77.0.11", "10.77.0.12", "10.77.0.13", "10.77.0.21"] {
         facts_mut(&mut observed, host).programs.insert(OLD.into(), 1);
     }
-    let refused = upgrade(&inventory, &observed, &request(UpgradeTo::Before)).unwrap_err().problem("upgrade");
+    let refused =
+        upgrade(&inventory, &observed, &request(UpgradeTarget::Before)).unwrap_err().problem("upgrade");
     assert_eq!(refused.code, "DKC-E0491");
     assert!(!refused.advice.join("\n").contains("restart"), "{refused:?}");
 }

@@ -3,7 +3,7 @@
 
 use dkc_base::ids::{MemberNo, SlaveId};
 use dkc_cluster::config::PasswordHash;
-use dkc_inventory::edit::{self, Change, EditError, Edited, ModifyCluster, ModifyHost, RegisterPair};
+use dkc_inventory::edit::{self, Change, EditError, EditOutcome, ModifyCluster, ModifyHost, RegisterPair};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::problem::ProblemKind;
 use dkc_inventory::show::{self, ClusterFilter, HostFilter, PairFilter, SlaveFilter};
@@ -15,7 +15,7 @@ fn check_shown(text: String, want: &str) {
 }
 
 /// What a refused edit says: kind, sentence, causes and advice, one a line.
-fn told(result: Result<Edited, EditError>) -> String {
+fn told(result: Result<EditOutcome, EditError>) -> String {
     match result {
         Ok(edited) => edited.lines.join("\n"),
         Err(error) => {
@@ -28,7 +28,7 @@ fn told(result: Result<Edited, EditError>) -> String {
     }
 }
 
-fn check(result: Result<Edited, EditError>, want: &str) {
+fn check(result: Result<EditOutcome, EditError>, want: &str) {
     assert_eq!(told(result), want);
 }
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::{MemberNo, NodeId};
 use dkc_cluster::control::MetaView;
-use dkc_cluster::meta::{Founder, MetaCommand, MetaState, RemovedNode};
+use dkc_cluster::meta::{InitialMember, MetaCommand, MetaState, RemovedNode};
 use dkc_inventory::edit::{self, DEPLOYED_UNSEEN, EditError, Fetch};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{HostView, Observed};
+use dkc_inventory::observed::{HostView, ObservedState};
 use dkc_inventory::plan::deploy;
 use dkc_inventory::render;
 
@@ -15,21 +15,21 @@ use crate::lab::{bare_hosts, deploy_request, facts_mut, host, run, three_servers
 use crate::symbolic::{apply, record};
 
 /// A cluster with a parameter of its own, as it stands on its hosts.
-fn deployed() -> (Inventory, Observed) {
+fn deployed() -> (Inventory, ObservedState) {
     let inventory = with_parameters(&three_servers(), &[("heartbeat_ms", 60)]);
     let observed = bare_hosts(&inventory);
     let plan = deploy(&inventory, &observed, &deploy_request()).unwrap();
     (record(&inventory, &plan), apply(&observed, &plan))
 }
 
-fn request(inventory: &Inventory, observed: &Observed) -> Fetch {
+fn request(inventory: &Inventory, observed: &ObservedState) -> Fetch {
     let login = |host: &dkc_base::ids::HostAddress| (host.clone(), inventory.hosts[host].clone());
     Fetch { hosts: observed.hosts.keys().map(login).collect(), observed: observed.clone() }
 }
 
-fn only(observed: &Observed, words: &str) -> Observed {
+fn only(observed: &ObservedState, words: &str) -> ObservedState {
     let hosts = words.split(' ').map(|word| (host(word), observed.hosts[&host(word)].clone()));
-    Observed { hosts: hosts.collect() }
+    ObservedState { hosts: hosts.collect() }
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn one_host_names_the_others_and_they_complete_it() {
 /// The ring of the cluster's servers, from which one was removed.
 fn ring_of(inventory: &Inventory) -> MetaView {
     let name = "c0".parse().unwrap();
-    let nodes: Vec<Founder> = inventory.server_entries(&name).iter().map(Founder::from).collect();
+    let nodes: Vec<InitialMember> = inventory.server_entries(&name).iter().map(InitialMember::from).collect();
     let mut meta = MetaState::default();
     let cluster = inventory.clusters[&name].id;
     meta.apply(&MetaCommand::Found { cluster, nodes, tablets: 6, replicas: 3 });
@@ -141,8 +141,9 @@ fn what_does_not_belong_together_is_refused_or_left_out() {
 
 #[test]
 fn a_bare_host_has_nothing() {
-    let observed =
-        Observed { hosts: [(host("10.77.0.11"), HostView::Facts(Box::new(crate::lab::bare_host())))].into() };
+    let observed = ObservedState {
+        hosts: [(host("10.77.0.11"), HostView::Facts(Box::new(crate::lab::bare_host())))].into(),
+    };
     let fetched = edit::fetch(&Inventory::empty(), &Fetch { hosts: BTreeMap::new(), observed }).unwrap();
     assert_eq!((fetched.is_changed, fetched.lines), (false, vec!["no node was found".to_owned()]));
 }

@@ -6,11 +6,11 @@ use dkc_base::ids::{HostAddress, MemberNo, NodeId, RingVersion, SlaveId};
 use dkc_cluster::control::{MemberView, NodeStatus, RoleStatus, ServerStatus, SlaveStatus};
 use dkc_cluster::ring;
 use dkc_inventory::edit::{
-    self, Change, EditError, Edited, ModifyCluster, RegisterCluster, RegisterHosts, RegisterPair,
+    self, Change, EditError, EditOutcome, ModifyCluster, RegisterCluster, RegisterHosts, RegisterPair,
     RegisterSlave,
 };
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{HostFacts, HostView, Observed, RunState, ServiceManager, Silence};
+use dkc_inventory::observed::{HostFacts, HostView, ObservedState, RunState, ServiceManager, Silence};
 use dkc_inventory::plan::{AuthorityView, DeployRequest, Operation, Program, Refused, Selection, Target};
 use dkc_inventory::render::UnitHost;
 use uuid::Uuid;
@@ -34,7 +34,7 @@ pub fn host(word: &str) -> HostAddress {
     word.parse().unwrap()
 }
 
-pub fn register_hosts(inventory: &Inventory, words: &str) -> Result<Edited, EditError> {
+pub fn register_hosts(inventory: &Inventory, words: &str) -> Result<EditOutcome, EditError> {
     edit::register_hosts(inventory, &RegisterHosts { hosts: hosts(words), ..RegisterHosts::default() })
 }
 
@@ -118,20 +118,20 @@ pub fn bare_host() -> HostFacts {
     }
 }
 
-pub fn bare_hosts(inventory: &Inventory) -> Observed {
+pub fn bare_hosts(inventory: &Inventory) -> ObservedState {
     let nodes = inventory.node_names();
     let hosts = nodes.iter().filter_map(|node| inventory.host_of(node));
-    Observed { hosts: hosts.map(|host| (host, HostView::Facts(Box::new(bare_host())))).collect() }
+    ObservedState { hosts: hosts.map(|host| (host, HostView::Facts(Box::new(bare_host())))).collect() }
 }
 
-pub fn facts_mut<'a>(observed: &'a mut Observed, word: &str) -> &'a mut HostFacts {
+pub fn facts_mut<'a>(observed: &'a mut ObservedState, word: &str) -> &'a mut HostFacts {
     match observed.hosts.get_mut(&host(word)) {
         Some(HostView::Facts(facts)) => facts,
         other => panic!("{word} has no facts: {other:?}"),
     }
 }
 
-pub fn silence(observed: &mut Observed, word: &str) {
+pub fn silence(observed: &mut ObservedState, word: &str) {
     let view = HostView::Silent { kind: Silence::Unreachable, message: "no reply within 5 s".into() };
     observed.hosts.insert(host(word), view);
 }
@@ -187,7 +187,7 @@ pub fn server_status(inventory: &Inventory, node: &NodeName, up: &[u32], leader:
             number: server.number,
             address: server.address.clone(),
             zone: None,
-            in_ring: ring::InRing::ServiceIn,
+            in_ring: ring::ServiceState::ServiceIn,
             action: ring::MemberAction::None,
             operate: ring::ActionProgress::Nothing,
         },
@@ -258,7 +258,7 @@ pub fn slave_status(inventory: &Inventory, node: &NodeName) -> NodeStatus {
 }
 
 /// Marks a node as running, with its status when it is a server.
-pub fn run(inventory: &Inventory, observed: &mut Observed, node: &NodeName) {
+pub fn run(inventory: &Inventory, observed: &mut ObservedState, node: &NodeName) {
     let host = inventory.host_of(node).unwrap();
     let is_server = matches!(node, NodeName::Server(..));
     let status = is_server.then(|| Box::new(server_status(inventory, node, &[0, 1, 2], 1)));

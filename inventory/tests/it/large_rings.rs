@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{HostAddress, NodeId, NodeUuid, SlaveId};
 use dkc_cluster::config::ServerEntry;
 use dkc_cluster::control::{MemberView, NodeStatus, RoleStatus};
-use dkc_cluster::meta::{Founder, MetaCommand, MetaState, MetaView};
+use dkc_cluster::meta::{InitialMember, MetaCommand, MetaState, MetaView};
 use dkc_inventory::check::{self, Finding, Grade};
-use dkc_inventory::live::{Live, Look};
+use dkc_inventory::cross_check::{self, sides};
+use dkc_inventory::live::{ClusterMonitor, ClusterSample};
 use dkc_inventory::model::{Inventory, NodeName, Slave};
-use dkc_inventory::observed::{NodeView, Observed, RunState};
+use dkc_inventory::observed::{NodeView, ObservedState, RunState};
 use dkc_inventory::plan::{self, HostAction, Plan, RestartRequest};
 use dkc_inventory::ring_facts::RingFacts;
-use dkc_inventory::sides::{self, sides};
 use dkc_inventory::status::{ClusterReport, InstanceReport, SlaveReport, State};
 use dkc_inventory::{edit, render};
 
@@ -21,16 +21,16 @@ use crate::lab;
 const META_VOTERS: [NodeId; 3] = [NodeId(1), NodeId(4), NodeId(5)];
 
 /// Running servers in three zones, with a tablet for each. Only the first one tells the ring.
-fn running(servers: u16, meta_voters: &[NodeId]) -> (Inventory, Observed, MetaView) {
+fn running(servers: u16, meta_voters: &[NodeId]) -> (Inventory, ObservedState, MetaView) {
     let name = "c0".parse().unwrap();
     let addresses = Vec::from_iter((0..servers).map(|number| format!("server-{number}:8020")));
     let request = lab::cluster_request("c0", &addresses.join(" "));
     let inventory =
         edit::register_cluster(&Inventory::empty(), &request, &mut lab::counter()).unwrap().inventory;
     let inventory = edit::record_founded(&inventory, &name).inventory;
-    let zoned = |entry: &ServerEntry| Founder {
+    let zoned = |entry: &ServerEntry| InitialMember {
         zone: Some(format!("zone-{}", entry.number.0 % 3)),
-        ..Founder::from(entry)
+        ..InitialMember::from(entry)
     };
     let nodes = inventory.server_entries(&name).iter().map(zoned).collect();
     let mut meta = MetaState::default();
@@ -57,7 +57,7 @@ fn running(servers: u16, meta_voters: &[NodeId]) -> (Inventory, Observed, MetaVi
 }
 
 /// The same as servers of today answer: the voters with all members, the others with their circle.
-fn answering_briefly(servers: u16, down: &[u64]) -> (Inventory, Observed) {
+fn answering_briefly(servers: u16, down: &[u64]) -> (Inventory, ObservedState) {
     let (inventory, mut observed, view) = running(servers, &META_VOTERS);
     let names = inventory.node_names();
     let up = Vec::from_iter((0..servers.into()).filter(|number| !down.contains(&(u64::from(*number) + 1))));
@@ -85,7 +85,7 @@ fn answering_briefly(servers: u16, down: &[u64]) -> (Inventory, Observed) {
     (inventory, observed)
 }
 
-fn restart(inventory: &Inventory, observed: &Observed, at_once: usize) -> Plan {
+fn restart(inventory: &Inventory, observed: &ObservedState, at_once: usize) -> Plan {
     let (operation, target) = (lab::operation("restart cluster -n c0 --rolling"), lab::servers(&[]));
     let request = RestartRequest { operation, target, rolling: true, at_once, allow_no_quorum: false };
     plan::restart(inventory, observed, &request).unwrap()
@@ -254,14 +254,14 @@ fn each_of_many_servers_on_few_hosts_is_tried_from_another_host() {
 fn of_many_servers_the_one_that_is_down_comes_first() {
     let (inventory, observed) = answering_briefly(100, &[30]);
     let name = "c0".parse().unwrap();
-    let text = sides::brief_text(&name, &sides(&inventory, &observed, &name));
+    let text = cross_check::brief_text(&name, &sides(&inventory, &observed, &name));
     let lines = Vec::from_iter(text.lines());
     assert_eq!(
         (lines.len(), lines[1], lines[5]),
         (6, "  NG  No.29 server-29:8020", "  OK  99 of 100 servers")
     );
-    let mut live = Live::default();
-    live.take(Look::of(&inventory, &observed, &name, 0).unwrap());
+    let mut live = ClusterMonitor::default();
+    live.take(ClusterSample::of(&inventory, &observed, &name, 0).unwrap());
     let first = Vec::from_iter(live.picture.unwrap().servers.iter().take(2).map(|server| server.number.0));
     assert_eq!(first, [29, 0]);
 }

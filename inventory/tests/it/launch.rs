@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::HostAddress;
-use dkc_inventory::edit::{self, Change, EditError, Edited, LaunchCluster, ModifyHost};
+use dkc_inventory::edit::{self, Change, EditError, EditOutcome, LaunchCluster, ModifyHost};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::observed::Observed;
+use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, LaunchRequest, PastPlan, Plan, Refused, Restoration};
 
 use crate::backup::records;
@@ -36,7 +36,7 @@ fn request(servers: usize, from: &str, slaves: &str) -> LaunchCluster {
     }
 }
 
-fn launched(inventory: &Inventory, request: &LaunchCluster) -> Result<Edited, EditError> {
+fn launched(inventory: &Inventory, request: &LaunchCluster) -> Result<EditOutcome, EditError> {
     let mut next = 0x5000_u128;
     edit::launch_cluster(inventory, request, &mut || {
         next += 1;
@@ -44,13 +44,13 @@ fn launched(inventory: &Inventory, request: &LaunchCluster) -> Result<Edited, Ed
     })
 }
 
-fn planned(inventory: &Inventory, observed: &Observed) -> Result<Plan, Refused> {
+fn planned(inventory: &Inventory, observed: &ObservedState) -> Result<Plan, Refused> {
     planned_with(inventory, observed, None, Vec::new())
 }
 
 fn planned_with(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     restore: Option<Restoration>,
     past: Vec<PastPlan>,
 ) -> Result<Plan, Refused> {
@@ -179,14 +179,14 @@ fn a_backup_is_restored_before_any_slave_starts_and_only_once() {
 fn what_deploy_or_start_would_refuse_is_refused_before_anything_is_done() {
     let inventory = launched(&with_free_hosts(), &request(3, ALL, "")).unwrap().inventory;
     let bare = bare_hosts(&inventory);
-    let check = |spoil: &dyn Fn(&mut Observed), want: &str| {
+    let check = |spoil: &dyn Fn(&mut ObservedState), want: &str| {
         let mut observed = bare.clone();
         spoil(&mut observed);
         assert!(refused(planned(&inventory, &observed)).contains(want), "{want}");
     };
     let first = "10.77.1.3";
     check(&|observed| lab::silence(observed, first), "no reply within 5 s");
-    let port = |observed: &mut Observed| {
+    let port = |observed: &mut ObservedState| {
         lab::facts_mut(observed, first).listening.insert("0.0.0.0:8020".into());
     };
     check(&port, "port 8020 is in use by another program");

@@ -6,7 +6,7 @@ use dkc_cluster::config::layout;
 use dkc_cluster::meta::{HOLDER_SILENT_MS, MemberChange};
 use dkc_inventory::model::{NodeName, Server};
 use dkc_inventory::observed::{NodeView, RunState};
-use dkc_inventory::plan::{self, RingWord, operation_words};
+use dkc_inventory::plan::{self, RingSubcommand, operation_words};
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::{edit, render};
 
@@ -42,7 +42,8 @@ fn only_a_holder_that_is_silent_for_long_loses_the_lock() {
         assert_eq!(refusal.to_string(), format!("eve@admin3 is running '{WHAT}' on c0"));
         assert!(refusal.problem("grow").advice.iter().any(|line| line.contains(way)), "{refusal:?}");
         assert!(
-            refused(stage.ring(RingWord::AbortMerge, &[], false)).starts_with("Stale: eve@admin3 is running")
+            refused(stage.ring(RingSubcommand::AbortMerge, &[], false))
+                .starts_with("Stale: eve@admin3 is running")
         );
         let facts = RingFacts::of(&stage.inventory, &stage.observed, &name()).unwrap();
         assert_eq!(operation_words(&facts, &name()).unwrap(), format!("eve@admin3: {WHAT}"));
@@ -65,7 +66,7 @@ fn who_wants_something_else_is_told_both_ways_on() {
     let refusal = stage.plan("", &[2]).unwrap_err();
     assert_eq!(refusal.to_string(), format!("not finished: {WHAT}, started by eve@admin3, silent for 4 min"));
     assert_eq!(refusal.problem("shrink").advice, ways);
-    assert!(stage.ring(RingWord::ServiceOut, &[2], false).is_err());
+    assert!(stage.ring(RingSubcommand::ServiceOut, &[2], false).is_err());
     let facts = RingFacts::of(&stage.inventory, &stage.observed, &name()).unwrap();
     let want = format!("{WHAT}, started by eve@admin3, silent for 4 min → {}", ways.join("; "));
     assert_eq!(operation_words(&facts, &name()).unwrap(), want);
@@ -94,7 +95,7 @@ fn theirs(stage: &Stage) -> Server {
 }
 
 /// What the second machine registers for the same command.
-fn ours(stage: &mut Stage) -> (edit::Edited, Option<Server>) {
+fn ours(stage: &mut Stage) -> (edit::EditOutcome, Option<Server>) {
     let mut fresh = || uuid::Uuid::from_u128(0x6000_0000_0000_4000_8000_0000_0000_0000);
     let come = [ADDRESS.parse().unwrap()];
     let edited = edit::add_members(&stage.inventory, &name(), &come, &mut fresh).unwrap();
@@ -162,7 +163,7 @@ fn abortmerge_takes_back_ring_directory_and_inventory_and_keeps_who_was_there_be
     stage.change(MemberChange::ServiceIn { node: server.node_id });
     let view = lab::facts_mut(&mut stage.observed, "10.77.0.14").nodes.get_mut(&node).unwrap();
     view.run = RunState::Running { pid: 7 };
-    let plan = stage.ring(RingWord::AbortMerge, &[], false).unwrap();
+    let plan = stage.ring(RingSubcommand::AbortMerge, &[], false).unwrap();
     let want = [
         "take the ring's lock from eve@admin3, unless their shell is active again",
         "acquire the ring's lock through c0-0",
@@ -178,7 +179,7 @@ fn abortmerge_takes_back_ring_directory_and_inventory_and_keeps_who_was_there_be
     // It stood by before somebody wanted it in.
     let servers = &mut stage.inventory.clusters.get_mut(&name()).unwrap().servers;
     servers.last_mut().unwrap().deployed = Some("as it was".into());
-    let plan = stage.ring(RingWord::AbortMerge, &[], false).unwrap();
+    let plan = stage.ring(RingSubcommand::AbortMerge, &[], false).unwrap();
     assert_eq!(words(&plan), [&want[..3], &want[6..]].concat());
     assert!(plan.leaves.is_empty());
 }
@@ -190,10 +191,10 @@ fn what_another_machine_took_back_leaves_this_inventory_by_the_same_words() {
     let mut fresh = || server.node_uuid.0;
     let come = [ADDRESS.parse().unwrap()];
     stage.inventory = edit::add_members(&stage.inventory, &name(), &come, &mut fresh).unwrap().inventory;
-    assert!(refused(stage.ring(RingWord::AbortMerge, &[], false)).contains("nothing is merging"));
+    assert!(refused(stage.ring(RingSubcommand::AbortMerge, &[], false)).contains("nothing is merging"));
     stage.register(server.clone());
     stage.change(MemberChange::RemoveNode { node: server.node_id });
-    let plan = stage.ring(RingWord::AbortMerge, &[], false).unwrap();
+    let plan = stage.ring(RingSubcommand::AbortMerge, &[], false).unwrap();
     assert_eq!((plan.steps.len(), plan.leaves), (0, vec![NodeName::Server(name(), MemberNo(3))]));
     // The same grow makes another server: the identity of the first is never used again.
     let again = ours(&mut stage).1.unwrap();

@@ -2,9 +2,9 @@
 
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::control::{Health, Latency, RoleStatus, ServerStatus, TabletStatus};
-use dkc_inventory::live::{EVENTS_MAX, HISTORY_MAX, Live, Look};
+use dkc_inventory::live::{ClusterMonitor, ClusterSample, EVENTS_MAX, HISTORY_MAX};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{Observed, RunState};
+use dkc_inventory::observed::{ObservedState, RunState};
 
 use crate::lab;
 use crate::plans::running;
@@ -14,7 +14,12 @@ fn node(number: u32) -> NodeName {
 }
 
 /// Changes what a server says of itself.
-fn say(inventory: &Inventory, observed: &mut Observed, number: u32, change: impl FnOnce(&mut ServerStatus)) {
+fn say(
+    inventory: &Inventory,
+    observed: &mut ObservedState,
+    number: u32,
+    change: impl FnOnce(&mut ServerStatus),
+) {
     let host = inventory.host_of(&node(number)).unwrap();
     let view = lab::facts_mut(observed, host.as_str()).nodes.get_mut(&node(number)).unwrap();
     let Some(status) = &mut view.status else { panic!("server {number} says nothing") };
@@ -22,8 +27,8 @@ fn say(inventory: &Inventory, observed: &mut Observed, number: u32, change: impl
     change(said);
 }
 
-fn look(inventory: &Inventory, observed: &Observed, at_ms: u64) -> Look {
-    Look::of(inventory, observed, &"c0".parse().unwrap(), at_ms).expect("it is registered")
+fn look(inventory: &Inventory, observed: &ObservedState, at_ms: u64) -> ClusterSample {
+    ClusterSample::of(inventory, observed, &"c0".parse().unwrap(), at_ms).expect("it is registered")
 }
 
 fn tablet(leader: u64, term: u64) -> TabletStatus {
@@ -39,20 +44,20 @@ fn tablet(leader: u64, term: u64) -> TabletStatus {
     }
 }
 
-fn words(live: &Live) -> Vec<&str> {
+fn words(live: &ClusterMonitor) -> Vec<&str> {
     live.events.iter().map(|event| event.words.as_str()).collect()
 }
 
 #[test]
 fn rates_and_latencies_are_those_between_two_looks() {
     let (inventory, mut observed) = running();
-    let serve = |observed: &mut Observed, reads: u64, writes: u64, counts: &[u64]| {
+    let serve = |observed: &mut ObservedState, reads: u64, writes: u64, counts: &[u64]| {
         say(&inventory, observed, 0, |said| {
             (said.served.reads, said.served.writes) = (reads, writes);
             said.served.write_latency = Latency { counts: counts.to_vec(), sum_us: 0 };
         });
     };
-    let mut live = Live::default();
+    let mut live = ClusterMonitor::default();
     serve(&mut observed, 1_000, 500, &[500]);
     live.take(look(&inventory, &observed, 0));
     assert_eq!(live.picture.as_ref().unwrap().rates, None, "one look has no rate");
@@ -70,13 +75,14 @@ fn rates_and_latencies_are_those_between_two_looks() {
 #[test]
 fn a_server_that_was_restarted_has_no_rate_until_it_was_seen_twice() {
     let (inventory, mut observed) = running();
-    let mut live = Live::default();
+    let mut live = ClusterMonitor::default();
     live.take(look(&inventory, &observed, 0));
     let host = inventory.host_of(&node(1)).unwrap();
     let view = lab::facts_mut(&mut observed, host.as_str()).nodes.get_mut(&node(1)).unwrap();
     view.status.as_mut().unwrap().pid = 101;
     live.take(look(&inventory, &observed, 1_000));
-    let rates = |live: &Live, number: usize| live.picture.as_ref().unwrap().servers[number].rates.clone();
+    let rates =
+        |live: &ClusterMonitor, number: usize| live.picture.as_ref().unwrap().servers[number].rates.clone();
     assert_eq!((rates(&live, 0).is_some(), rates(&live, 1)), (true, None));
     live.take(look(&inventory, &observed, 2_000));
     assert!(rates(&live, 1).is_some());
@@ -85,7 +91,7 @@ fn a_server_that_was_restarted_has_no_rate_until_it_was_seen_twice() {
 #[test]
 fn events_say_what_changed_and_what_is_worse() {
     let (inventory, mut observed) = running();
-    let mut live = Live::default();
+    let mut live = ClusterMonitor::default();
     for number in 0..3 {
         say(&inventory, &mut observed, number, |said| said.tablets = vec![tablet(1, 4)]);
     }
@@ -119,7 +125,7 @@ fn what_is_kept_is_bounded() {
     let (inventory, observed) = running();
     let mut silent = observed.clone();
     lab::silence(&mut silent, "10.77.0.12");
-    let mut live = Live::default();
+    let mut live = ClusterMonitor::default();
     for at in 0..1_000 {
         live.take(look(&inventory, if at % 2 == 0 { &observed } else { &silent }, at * 1_000));
     }

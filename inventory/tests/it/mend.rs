@@ -2,14 +2,14 @@
 
 use dkc_cluster::config::layout;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::observed::{NodeView, Observed, RunState, ServiceManager};
-use dkc_inventory::plan::{Danger, MendRequest, Plan, deploy, mend};
+use dkc_inventory::observed::{NodeView, ObservedState, RunState, ServiceManager};
+use dkc_inventory::plan::{Danger, Plan, RepairRequest, deploy, mend};
 use dkc_inventory::render;
 
 use crate::lab::{authorities, bare_hosts, deploy_request, facts_mut, operation, silence, three_servers};
 use crate::symbolic::{apply, apply_some, record};
 
-fn deployed() -> (Inventory, Observed) {
+fn deployed() -> (Inventory, ObservedState) {
     let inventory = three_servers();
     let mut observed = bare_hosts(&inventory);
     facts_mut(&mut observed, "10.77.0.11").service = ServiceManager::SystemdUser;
@@ -17,8 +17,8 @@ fn deployed() -> (Inventory, Observed) {
     (record(&inventory, &plan), apply(&observed, &plan))
 }
 
-fn planned(inventory: &Inventory, observed: &Observed) -> Plan {
-    let request = MendRequest {
+fn planned(inventory: &Inventory, observed: &ObservedState) -> Plan {
+    let request = RepairRequest {
         operation: operation("check --fix"),
         nodes: inventory.node_names(),
         hosts: observed.hosts.keys().cloned().collect(),
@@ -28,7 +28,7 @@ fn planned(inventory: &Inventory, observed: &Observed) -> Plan {
     mend(inventory, observed, &request).unwrap()
 }
 
-fn view(observed: &mut Observed) -> &mut NodeView {
+fn view(observed: &mut ObservedState) -> &mut NodeView {
     facts_mut(observed, "10.77.0.11").nodes.values_mut().next().unwrap()
 }
 
@@ -39,7 +39,7 @@ fn steps(plan: &Plan) -> Vec<String> {
 /// Mends what `hurt` did, checks the steps, and that nothing is left to do: also when it was stopped after
 /// any step.
 #[track_caller]
-fn check(hurt: impl Fn(&mut Observed), want: &[&str]) {
+fn check(hurt: impl Fn(&mut ObservedState), want: &[&str]) {
     let (inventory, mut observed) = deployed();
     hurt(&mut observed);
     let plan = planned(&inventory, &observed);
@@ -60,13 +60,13 @@ fn what_is_hurt_is_mended() {
     check(|_| {}, &[]);
     let written = format!("write {DIR}/node.yaml");
     let checked = format!("check the configuration in {DIR}");
-    let gone = |observed: &mut Observed| {
+    let gone = |observed: &mut ObservedState| {
         let node = view(observed);
         node.files.remove(layout::CONFIG);
         node.config_text = None;
     };
     check(gone, &[&written, &checked]);
-    let by_hand = |observed: &mut Observed| {
+    let by_hand = |observed: &mut ObservedState| {
         let node = view(observed);
         node.files.insert(layout::CONFIG.into(), render::digest("x"));
         node.config_text = Some("x".into());
@@ -78,9 +78,10 @@ fn what_is_hurt_is_mended() {
     let linked = format!("link {DIR}/dkcd to 0123456789abcdef");
     check(|observed| view(observed).program = None, &[&linked, &checked]);
     check(|observed| facts_mut(observed, "10.77.0.11").programs.clear(), &[uploaded, &linked, &checked]);
-    let unit = |observed: &mut Observed| drop(view(observed).files.insert("unit".into(), "other".into()));
+    let unit =
+        |observed: &mut ObservedState| drop(view(observed).files.insert("unit".into(), "other".into()));
     check(unit, &["install dkcd@c0-0.service (user systemd)"]);
-    let open = |observed: &mut Observed| {
+    let open = |observed: &mut ObservedState| {
         facts_mut(observed, "10.77.0.12").root_exposure = Some("others may write there (drwxrwxrwx)".into());
     };
     check(open, &["make /var/lib/dkc writable only by its owner"]);
@@ -94,7 +95,7 @@ fn what_is_not_safe_is_left_alone() {
     check(|observed| view(observed).put_back = Some("an older copy".into()), &[]);
     check(|observed| view(observed).run = RunState::Failing { message: "crash".into() }, &[]);
     check(|observed| *view(observed) = NodeView::default(), &[]);
-    let owned = |observed: &mut Observed| {
+    let owned = |observed: &mut ObservedState| {
         facts_mut(observed, "10.77.0.12").root_exposure = Some("it belongs to user 7".into());
     };
     check(owned, &[]);

@@ -3,7 +3,7 @@
 use dkc_base::ids::{MemberNo, SlaveId};
 use dkc_inventory::edit;
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{Observed, ServiceManager};
+use dkc_inventory::observed::{ObservedState, ServiceManager};
 use dkc_inventory::plan::{
     self, DeployRequest, DestroyRequest, DestroyTarget, Detail, Plan, RestartRequest, Selection,
     StartRequest, StopRequest, Target,
@@ -25,7 +25,7 @@ pub fn stop_request(target: Target, command: &str) -> StopRequest {
 }
 
 /// Everything deployed, nothing started.
-pub fn deployed() -> (Inventory, Observed) {
+pub fn deployed() -> (Inventory, ObservedState) {
     let inventory = three_servers();
     let bare = lab::bare_hosts(&inventory);
     let plan = plan::deploy(&inventory, &bare, &deploy_request()).unwrap();
@@ -33,7 +33,7 @@ pub fn deployed() -> (Inventory, Observed) {
 }
 
 /// Everything deployed, founded and running.
-pub fn running() -> (Inventory, Observed) {
+pub fn running() -> (Inventory, ObservedState) {
     let (inventory, mut observed) = deployed();
     let inventory = edit::record_founded(&inventory, &"c0".parse().unwrap()).inventory;
     for node in inventory.node_names() {
@@ -213,7 +213,7 @@ plan op-0000002a: deploy
 }
 
 /// What every running node says that it goes by.
-pub fn all_go_by_their_files(inventory: &Inventory, observed: &mut Observed) {
+pub fn all_go_by_their_files(inventory: &Inventory, observed: &mut ObservedState) {
     for node in inventory.node_names() {
         let host = inventory.host_of(&node).unwrap();
         let view = lab::facts_mut(observed, host.as_str()).nodes.get_mut(&node).unwrap();
@@ -261,7 +261,8 @@ fn a_file_that_becomes_again_what_its_node_goes_by_needs_no_restart() {
     let node = NodeName::Server("c0".parse().unwrap(), MemberNo(1));
     let view = lab::facts_mut(&mut observed, "10.77.0.12").nodes.get_mut(&node).unwrap();
     view.files.insert("node.yaml".into(), "changed by hand".into());
-    let impact = |observed: &Observed| plan::deploy(&inventory, observed, &deploy_request()).unwrap().impact;
+    let impact =
+        |observed: &ObservedState| plan::deploy(&inventory, observed, &deploy_request()).unwrap().impact;
     assert!(impact(&observed)[0].starts_with("restart needed"), "nobody knows what it goes by");
     all_go_by_their_files(&inventory, &mut observed);
     assert_eq!(impact(&observed), ["running nodes are not touched"]);
@@ -278,7 +279,7 @@ fn a_reload_that_an_earlier_deploy_did_not_come_to_is_made_up_for() {
     };
     let older = in_use(view).replace("merge_incoming_max: 2", "merge_incoming_max: 1");
     view.status.as_mut().unwrap().config_in_use = Some(older.clone());
-    let words = |observed: &Observed| -> Vec<String> {
+    let words = |observed: &ObservedState| -> Vec<String> {
         let plan = plan::deploy(&inventory, observed, &deploy_request()).unwrap();
         plan.steps.iter().map(|step| step.action.words()).collect()
     };
@@ -403,7 +404,7 @@ fn a_start_of_what_runs_does_nothing() {
 #[test]
 fn a_start_waits_for_servers_that_pause_before_their_own_and_founds_after_them() {
     let (inventory, observed) = deployed();
-    let start = |observed: &Observed| {
+    let start = |observed: &ObservedState| {
         plan::start(&inventory, observed, &start_request(servers(&[]), "start cluster -n c0")).unwrap()
     };
     let words = |plan: &Plan| -> Vec<String> { plan.steps.iter().map(|step| step.action.words()).collect() };
@@ -489,10 +490,10 @@ plan op-0000002a: stop cluster -n c0 --no 1
 #[test]
 fn what_a_plan_offers_as_its_undo_is_not_more_than_it_did() {
     let (inventory, observed) = running();
-    let stop = |observed: &Observed, numbers: &[u32]| {
+    let stop = |observed: &ObservedState, numbers: &[u32]| {
         plan::stop(&inventory, observed, &stop_request(servers(numbers), "stop")).unwrap()
     };
-    let start = |observed: &Observed, numbers: &[u32]| {
+    let start = |observed: &ObservedState, numbers: &[u32]| {
         plan::start(&inventory, observed, &start_request(servers(numbers), "start")).unwrap()
     };
     let without_one = apply(&observed, &stop(&observed, &[1]));
@@ -509,7 +510,7 @@ fn what_a_plan_offers_as_its_undo_is_not_more_than_it_did() {
         allow_no_quorum: false,
     };
     let undo_of_restart =
-        |observed: &Observed| plan::restart(&inventory, observed, &request(servers(&[]))).unwrap().undo;
+        |observed: &ObservedState| plan::restart(&inventory, observed, &request(servers(&[]))).unwrap().undo;
     assert_eq!(undo_of_restart(&without_one), "stop cluster -n c0 --no 1   (stopped before)");
     assert!(undo_of_restart(&observed).starts_with("not needed"));
     let without_slave =

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::{MemberNo, SlaveId};
 use dkc_cluster::config::Protocol;
-use dkc_inventory::edit::{self, Change, EditError, Edited};
+use dkc_inventory::edit::{self, Change, EditError, EditOutcome};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{
     self, DeployRequest, DestroyRequest, DestroyTarget, StartRequest, StopRequest, Target,
@@ -72,7 +72,7 @@ fn carry_out(
     inventory: &Inventory,
     line: &Line,
     fresh: &mut dyn FnMut() -> Uuid,
-) -> Result<Edited, EditError> {
+) -> Result<EditOutcome, EditError> {
     let cluster = |index: usize| NAMES[index].parse().unwrap();
     let host = |index: usize| lab::host(HOSTS[index]);
     match line {

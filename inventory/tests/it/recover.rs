@@ -7,8 +7,8 @@ use dkc_cluster::ring::SlotId;
 use dkc_cluster::salvage::{LogPosition, SalvagedReplica, SalvagedServer, SalvagedTablet, SlotRange};
 use dkc_inventory::edit::{self, EditError, RecoverCluster, record_founded};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{HostView, Observed, RunState};
-use dkc_inventory::plan::{self, Endpoint, Found, Plan, RecoverRequest, Refused};
+use dkc_inventory::observed::{HostView, ObservedState, RunState};
+use dkc_inventory::plan::{self, Endpoint, Plan, RecoverRequest, Refused, SalvageFindings};
 
 use crate::change_members::Stage;
 use crate::lab::{self, deploy_request, operation, refused};
@@ -20,7 +20,7 @@ fn name() -> ClusterName {
 
 /// A founded cluster of three servers that are stopped; the directories of those whose numbers are given are
 /// there.
-fn stopped(present: &[u32]) -> (Inventory, Observed) {
+fn stopped(present: &[u32]) -> (Inventory, ObservedState) {
     let (inventory, mut observed) = deployed();
     for number in (0..3).filter(|number| !present.contains(number)) {
         let node = NodeName::Server(name(), MemberNo(number));
@@ -30,7 +30,7 @@ fn stopped(present: &[u32]) -> (Inventory, Observed) {
     (record_founded(&inventory, &name()).inventory, observed)
 }
 
-fn recoverable(inventory: &Inventory, observed: &Observed, lost: &[u32]) -> Result<Vec<u32>, Refused> {
+fn recoverable(inventory: &Inventory, observed: &ObservedState, lost: &[u32]) -> Result<Vec<u32>, Refused> {
     let lost: BTreeSet<MemberNo> = lost.iter().copied().map(MemberNo).collect();
     let left = plan::survivors(inventory, observed, &name(), &lost, false)?;
     assert!(left.running.is_empty(), "{left:?}");
@@ -38,7 +38,7 @@ fn recoverable(inventory: &Inventory, observed: &Observed, lost: &[u32]) -> Resu
 }
 
 /// A server with the tablets that are given, of two in all, as far as an entry.
-fn found(inventory: &Inventory, servers: &[(u32, &[u16], u64)]) -> Found {
+fn found(inventory: &Inventory, servers: &[(u32, &[u16], u64)]) -> SalvageFindings {
     let replica = |index| SalvagedReplica {
         end: LogPosition { term: 2, index },
         voters: vec![[1, 2, 3].map(NodeId).into()],
@@ -65,10 +65,10 @@ fn found(inventory: &Inventory, servers: &[(u32, &[u16], u64)]) -> Found {
             Endpoint { host: server.address.host.clone(), dir: format!("/var/lib/dkc/c0-{number}") };
         (MemberNo(*number), (endpoint, salvaged))
     };
-    Found { read: servers.iter().map(read).collect(), damaged: BTreeMap::new() }
+    SalvageFindings { read: servers.iter().map(read).collect(), damaged: BTreeMap::new() }
 }
 
-fn request(inventory: &Inventory, found: Found) -> RecoverRequest {
+fn request(inventory: &Inventory, found: SalvageFindings) -> RecoverRequest {
     RecoverRequest {
         operation: operation("recover -n c0"),
         cluster: name(),
@@ -93,7 +93,7 @@ fn recovered(inventory: &Inventory, servers: &str) -> Result<Inventory, EditErro
     edit::recover_cluster(inventory, &request, &mut fresh).map(|edited| edited.inventory)
 }
 
-fn planned(inventory: &Inventory, observed: &Observed, found: Found) -> Result<Plan, Refused> {
+fn planned(inventory: &Inventory, observed: &ObservedState, found: SalvageFindings) -> Result<Plan, Refused> {
     let after = recovered(inventory, "10.77.0.11:8020").unwrap();
     plan::recover(&after, observed, &request(inventory, found))
 }
@@ -124,7 +124,7 @@ fn only_stopped_servers_are_read_and_who_does_not_answer_is_given_up_by_name() {
     assert_eq!(recoverable(&inventory, &observed, &[]).unwrap(), [0, 2]);
     let mut silent = observed.clone();
     lab::silence(&mut silent, "10.77.0.12");
-    let check = |observed: &Observed, lost: &[u32], why: &str| {
+    let check = |observed: &ObservedState, lost: &[u32], why: &str| {
         let said = refused(recoverable(&inventory, observed, lost));
         assert!(said.contains(why), "{said}");
     };
@@ -202,7 +202,7 @@ fn the_last_line_names_hosts_that_can_take_the_servers_back() {
     let (inventory, mut observed) = stopped(&[0]);
     let old = &inventory.clusters[&name()];
     let after = |servers| recovered(&inventory, servers).unwrap();
-    let check = |observed: &Observed, servers, want: Option<&str>| {
+    let check = |observed: &ObservedState, servers, want: Option<&str>| {
         assert_eq!(plan::left_to_do(&after(servers), observed, &name(), old).as_deref(), want);
     };
     let both = "1 server for 3 replicas → grow -n c0 10.77.0.12:8020 10.77.0.13:8020";
@@ -219,7 +219,7 @@ fn a_majority_is_to_be_started_and_nothing_cannot_be_recovered() {
     let two = found(&inventory, &[(0, &[0, 1], 5), (1, &[0, 1], 6)]);
     let said = refused(planned(&inventory, &observed, two));
     assert!(said.contains("No.0, No.1 are a majority and can serve without losing data"), "{said}");
-    let none = Found { read: BTreeMap::new(), damaged: [(MemberNo(0), "torn".to_owned())].into() };
+    let none = SalvageFindings { read: BTreeMap::new(), damaged: [(MemberNo(0), "torn".to_owned())].into() };
     let said = refused(planned(&inventory, &observed, none));
     assert!(said.contains("no server has data that can be read; No.0: torn"), "{said}");
 }

@@ -3,7 +3,7 @@
 use dkc_base::ids::{MemberNo, NodeUuid, SlaveId};
 use dkc_cluster::config::layout;
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{Exposure, HostFacts, NodeView, Observed, RunState};
+use dkc_inventory::observed::{Exposure, HostFacts, NodeView, ObservedState, RunState};
 use dkc_inventory::plan::{
     self, DeployRequest, DestroyRequest, DestroyTarget, RestartRequest, Selection, StartRequest, Target,
 };
@@ -118,7 +118,8 @@ fn unknown_names_are_told_with_what_was_probably_meant() {
     let inventory = three_servers();
     let check = |selection: Selection, what: &str, advice: &[&str]| {
         let request = DeployRequest { selection, ..deploy_request() };
-        let problem = plan::deploy(&inventory, &Observed::default(), &request).unwrap_err().problem("deploy");
+        let problem =
+            plan::deploy(&inventory, &ObservedState::default(), &request).unwrap_err().problem("deploy");
         assert_eq!(
             (problem.what.as_str(), problem.advice),
             (what, advice.iter().map(|a| a.to_string()).collect())
@@ -187,7 +188,11 @@ fn a_server_on_an_older_copy_of_its_data_is_not_started() {
     assert!(start(&inventory, &observed, servers(&[1])).is_ok());
 }
 
-fn start(inventory: &Inventory, observed: &Observed, target: Target) -> Result<plan::Plan, plan::Refused> {
+fn start(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    target: Target,
+) -> Result<plan::Plan, plan::Refused> {
     plan::start(inventory, observed, &StartRequest { operation: operation("start"), target })
 }
 
@@ -239,7 +244,7 @@ fn a_port_on_another_address_of_the_host_hinders_nobody() {
 #[test]
 fn a_cluster_in_use_is_not_stopped() {
     let (inventory, mut observed) = running();
-    let stop = |observed: &Observed| {
+    let stop = |observed: &ObservedState| {
         plan::stop(&inventory, observed, &stop_request(servers(&[]), "stop cluster -n c0"))
     };
     assert_eq!(refused(stop(&observed)), "Refused: slave 0 still uses c0");

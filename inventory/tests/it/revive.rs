@@ -3,7 +3,7 @@
 use dkc_base::ids::{MemberNo, SlaveId};
 use dkc_cluster::config::layout;
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{NodeView, Observed, RunState};
+use dkc_inventory::observed::{NodeView, ObservedState, RunState};
 use dkc_inventory::plan::{DeployRequest, Plan, deploy, still_stopped};
 
 use crate::lab::{deploy_request, facts_mut};
@@ -21,7 +21,7 @@ fn server() -> NodeName {
     NodeName::Server("c0".parse().unwrap(), MemberNo(1))
 }
 
-fn view<'a>(inventory: &Inventory, observed: &'a mut Observed, node: &NodeName) -> &'a mut NodeView {
+fn view<'a>(inventory: &Inventory, observed: &'a mut ObservedState, node: &NodeName) -> &'a mut NodeView {
     let host = inventory.host_of(node).unwrap();
     facts_mut(observed, host.as_str()).nodes.get_mut(node).unwrap()
 }

@@ -1,17 +1,17 @@
-//! A tiny executor: carries a plan's steps out on `Observed`, as real hosts would look afterwards. Each step
+//! A tiny executor: carries a plan's steps out on `ObservedState`, as real hosts would look afterwards. Each step
 //! checks what a real one would: a file that is not what the plan says must not be replaced.
 
 use dkc_cluster::config::layout;
 use dkc_inventory::edit::{forget_deployed, record_deployed, record_founded};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{
-    CertificateView, HostFacts, HostView, NodeView, Observed, RunState, UNIT_FILE,
+    CertificateView, HostFacts, HostView, NodeView, ObservedState, RunState, UNIT_FILE,
 };
 use dkc_inventory::plan::{ClusterAction, HostAction, Plan, Step};
 use dkc_inventory::render;
 
 /// The hosts after the first `count` steps.
-pub fn apply_some(observed: &Observed, plan: &Plan, count: usize) -> Observed {
+pub fn apply_some(observed: &ObservedState, plan: &Plan, count: usize) -> ObservedState {
     let mut after = observed.clone();
     for step in plan.steps.iter().take(count) {
         match after.hosts.get_mut(&step.host) {
@@ -22,7 +22,7 @@ pub fn apply_some(observed: &Observed, plan: &Plan, count: usize) -> Observed {
     after
 }
 
-pub fn apply(observed: &Observed, plan: &Plan) -> Observed {
+pub fn apply(observed: &ObservedState, plan: &Plan) -> ObservedState {
     apply_some(observed, plan, plan.steps.len())
 }
 

@@ -7,7 +7,7 @@ use dkc_cluster::meta::MetaCommand;
 use dkc_inventory::certificates::{self, CertificateRow};
 use dkc_inventory::edit::{self, RegisterPair};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{CertificateView, Observed};
+use dkc_inventory::observed::{CertificateView, ObservedState};
 use dkc_inventory::plan::{self, NamedSlave, Plan, RevokeRequest, RotateRequest};
 use uuid::Uuid;
 
@@ -96,7 +96,7 @@ fn another_authority_is_trusted_by_all_before_anybody_shows_its_certificates_and
 #[test]
 fn a_node_that_cannot_be_reached_or_an_authority_that_is_elsewhere_stops_it_before_it_begins() {
     let (inventory, mut observed) = running();
-    let check = |observed: &Observed, request: &RotateRequest, want: &str| {
+    let check = |observed: &ObservedState, request: &RotateRequest, want: &str| {
         let got = refused(plan::rotate(&inventory, observed, request));
         assert_eq!(got, want);
     };
@@ -223,7 +223,7 @@ fn a_slave_is_revoked_once_through_any_server_that_answers() {
 #[test]
 fn the_certificate_of_a_slave_with_a_password_names_its_addresses_from_the_next_deploy_on() {
     let (inventory, observed) = deployed();
-    let deploy = |inventory: &Inventory, observed: &Observed| {
+    let deploy = |inventory: &Inventory, observed: &ObservedState| {
         plan::deploy(inventory, observed, &lab::deploy_request()).unwrap()
     };
     assert!(deploy(&inventory, &observed).is_empty());
@@ -241,7 +241,7 @@ fn the_certificate_of_a_slave_with_a_password_names_its_addresses_from_the_next_
     assert_eq!(issued("[fd00::5]:11311"), "10.77.0.21 fd00::5");
 }
 
-fn rows(inventory: &Inventory, observed: &Observed) -> Vec<CertificateRow> {
+fn rows(inventory: &Inventory, observed: &ObservedState) -> Vec<CertificateRow> {
     certificates::rows(inventory, observed, &cluster(), None, 10 * 86_400)
 }
 

@@ -9,7 +9,7 @@ use dkc_inventory::edit::{self, AdoptSlave};
 use dkc_inventory::enrolled::unknown_slaves;
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::{NodeName, this_machine};
-use dkc_inventory::observed::{HostView, Observed, RunState};
+use dkc_inventory::observed::{HostView, ObservedState, RunState};
 use dkc_inventory::plan::{
     self, IssueTokenRequest, JoinRequest, NamedSlave, Plan, RevokeRequest, RevokeTokenRequest, UNREGISTERED,
     inventory_of,
@@ -200,8 +200,8 @@ fn join_request() -> JoinRequest {
     }
 }
 
-fn here() -> Observed {
-    Observed { hosts: [(this_machine(), HostView::Facts(Box::new(lab::bare_host())))].into() }
+fn here() -> ObservedState {
+    ObservedState { hosts: [(this_machine(), HostView::Facts(Box::new(lab::bare_host())))].into() }
 }
 
 #[test]

@@ -3,10 +3,10 @@
 use dkc_base::ids::{MemberNo, NodeId, SlaveId};
 use dkc_cluster::config::{Setting, layout};
 use dkc_cluster::control::{Health, PeerHealth, RoleStatus, ServerLink, ServerStatus, SlaveStatus};
-use dkc_cluster::meta::{Founder, MetaCommand, MetaState, MetaView};
+use dkc_cluster::meta::{InitialMember, MetaCommand, MetaState, MetaView};
 use dkc_inventory::check::{self, Grade};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{HostView, NodeView, Observed, RunState, Silence};
+use dkc_inventory::observed::{HostView, NodeView, ObservedState, RunState, Silence};
 use dkc_inventory::status::{ClusterReport, SlaveReport, State};
 use dkc_inventory::troubles::{Severity, troubles_of};
 
@@ -21,10 +21,10 @@ fn slave() -> NodeName {
 }
 
 /// Three servers and a slave that do their work.
-fn well() -> (Inventory, Observed) {
+fn well() -> (Inventory, ObservedState) {
     let (inventory, mut observed) = crate::plans::running();
     let name = "c0".parse().unwrap();
-    let nodes: Vec<Founder> = inventory.server_entries(&name).iter().map(Founder::from).collect();
+    let nodes: Vec<InitialMember> = inventory.server_entries(&name).iter().map(InitialMember::from).collect();
     let mut meta = MetaState::default();
     meta.apply(&MetaCommand::Found { cluster: inventory.clusters[&name].id, nodes, tablets: 6, replicas: 3 });
     for number in 0..3 {
@@ -46,19 +46,19 @@ fn well() -> (Inventory, Observed) {
     (inventory, observed)
 }
 
-fn view<'a>(inventory: &Inventory, observed: &'a mut Observed, node: &NodeName) -> &'a mut NodeView {
+fn view<'a>(inventory: &Inventory, observed: &'a mut ObservedState, node: &NodeName) -> &'a mut NodeView {
     let host = inventory.host_of(node).unwrap();
     lab::facts_mut(observed, host.as_str()).nodes.get_mut(node).unwrap()
 }
 
-fn said<'a>(inventory: &Inventory, observed: &'a mut Observed, number: u32) -> &'a mut ServerStatus {
+fn said<'a>(inventory: &Inventory, observed: &'a mut ObservedState, number: u32) -> &'a mut ServerStatus {
     let status = view(inventory, observed, &server(number)).status.as_mut().unwrap();
     let RoleStatus::Server(said) = &mut status.role else { panic!("a server") };
     said
 }
 
 /// The others that answer have it DOWN.
-fn lose(inventory: &Inventory, observed: &mut Observed, number: u32) {
+fn lose(inventory: &Inventory, observed: &mut ObservedState, number: u32) {
     for other in (0..3).filter(|other| *other != number) {
         if observed.node(&server(other)).is_none_or(|view| view.status.is_none()) {
             continue;
@@ -69,7 +69,7 @@ fn lose(inventory: &Inventory, observed: &mut Observed, number: u32) {
     }
 }
 
-fn silence(observed: &mut Observed, host: &str, kind: Silence) {
+fn silence(observed: &mut ObservedState, host: &str, kind: Silence) {
     observed.hosts.insert(lab::host(host), HostView::Silent { kind, message: "no reply within 5 s".into() });
 }
 
@@ -79,8 +79,8 @@ fn fail(view: &mut NodeView, message: &str) {
 }
 
 /// `SEVERITY SENTENCE → ADVICE`, one a line.
-fn told(inventory: &Inventory, observed: &Observed) -> String {
-    let line = |trouble: dkc_inventory::troubles::Trouble| {
+fn told(inventory: &Inventory, observed: &ObservedState) -> String {
+    let line = |trouble: dkc_inventory::troubles::HealthProblem| {
         let severity = format!("{:?}", trouble.severity).to_lowercase();
         let advice = trouble.advice.as_ref().map(|advice| format!(" → {advice}")).unwrap_or_default();
         format!("{severity} {}{advice}", trouble.sentence())
@@ -90,7 +90,7 @@ fn told(inventory: &Inventory, observed: &Observed) -> String {
 }
 
 #[track_caller]
-fn check(change: impl FnOnce(&Inventory, &mut Observed), want: &str) -> ClusterReport {
+fn check(change: impl FnOnce(&Inventory, &mut ObservedState), want: &str) -> ClusterReport {
     let (inventory, mut observed) = well();
     change(&inventory, &mut observed);
     assert_eq!(told(&inventory, &observed), want);
@@ -130,7 +130,7 @@ fn only_servers_that_can_take_a_write_count() {
 fn a_silent_host_is_off_or_hangs_or_only_out_of_our_reach() {
     let replace = "if it is lost: replace -n c0 --no 2 --address HOST:PORT";
     let case = |kind: Silence, is_down: bool, want: &str| {
-        let change = |inventory: &Inventory, observed: &mut Observed| {
+        let change = |inventory: &Inventory, observed: &mut ObservedState| {
             silence(observed, "10.77.0.13", kind);
             if is_down {
                 lose(inventory, observed, 2);
@@ -154,20 +154,20 @@ fn a_host_that_was_not_asked_is_neither_well_nor_ill() {
 #[test]
 fn a_node_that_ended_for_its_configuration_gets_it_back_and_is_then_started() {
     let message = "supervisor not restarting the daemon: exit status: 78: dkcd: /var/lib/dkc/c0-slave0/node.yaml:30:15: heartbeat_ms: invalid";
-    let broken = |inventory: &Inventory, observed: &mut Observed| {
+    let broken = |inventory: &Inventory, observed: &mut ObservedState| {
         let view = view(inventory, observed, &slave());
         fail(view, message);
         view.files.insert(layout::CONFIG.into(), "another".into());
     };
     let what = "outage slave 0: does not run: node.yaml:30:15: heartbeat_ms: invalid, for 4 min → deploy -n c0 --config-only";
     check(broken, what);
-    let mended = |inventory: &Inventory, observed: &mut Observed| {
+    let mended = |inventory: &Inventory, observed: &mut ObservedState| {
         let view = view(inventory, observed, &slave());
         fail(view, message);
         view.is_changed_since = true;
     };
     check(mended, "outage slave 0: is repaired, but not started yet, for 4 min → start slave --id 0");
-    let gone = |inventory: &Inventory, observed: &mut Observed| {
+    let gone = |inventory: &Inventory, observed: &mut ObservedState| {
         let view = view(inventory, observed, &server(1));
         fail(view, "systemd gave up (exit-code)");
         view.files.remove(layout::CONFIG);
@@ -199,7 +199,7 @@ fn a_certificate_that_is_gone_or_has_ended_is_the_cause_of_a_slave_that_reaches_
 
 #[test]
 fn a_server_at_another_port_is_no_voter_although_it_answers() {
-    let moved = |inventory: &Inventory, observed: &mut Observed| {
+    let moved = |inventory: &Inventory, observed: &mut ObservedState| {
         lose(inventory, observed, 1);
         said(inventory, observed, 1).address = "10.77.0.12:8999".parse().unwrap();
         // What it knows of the others is worth nothing.
@@ -209,7 +209,7 @@ fn a_server_at_another_port_is_no_voter_although_it_answers() {
     let what = "listens on 10.77.0.12:8999 instead of its registered address 10.77.0.12:8020";
     let report = check(moved, &format!("weak No.1: {what} → deploy -n c0 --config-only"));
     assert_eq!((report.status, report.tolerates), (State::Degraded, Some(0)));
-    let written = |inventory: &Inventory, observed: &mut Observed| {
+    let written = |inventory: &Inventory, observed: &mut ObservedState| {
         lose(inventory, observed, 1);
         said(inventory, observed, 1).address = "10.77.0.12:8999".parse().unwrap();
     };
@@ -219,7 +219,7 @@ fn a_server_at_another_port_is_no_voter_although_it_answers() {
 #[test]
 fn a_server_that_is_killed_is_told_as_long_as_it_may_happen_once_more() {
     let killed = |up_s: u64| {
-        move |inventory: &Inventory, observed: &mut Observed| {
+        move |inventory: &Inventory, observed: &mut ObservedState| {
             let view = view(inventory, observed, &server(1));
             (view.restarts, view.last_end) =
                 (3, Some("signal: 9 (SIGKILL): 2026-12-24T03:59:41Z INFO x".into()));
@@ -234,7 +234,7 @@ fn a_server_that_is_killed_is_told_as_long_as_it_may_happen_once_more() {
 #[test]
 fn what_should_run_and_does_not_is_no_cluster_that_was_stopped() {
     let stop = |is_wanted: bool, numbers: std::ops::Range<u32>| {
-        move |inventory: &Inventory, observed: &mut Observed| {
+        move |inventory: &Inventory, observed: &mut ObservedState| {
             for number in numbers {
                 let view = view(inventory, observed, &server(number));
                 (view.run, view.status, view.meta) = (RunState::Stopped, None, None);
@@ -254,7 +254,7 @@ fn what_should_run_and_does_not_is_no_cluster_that_was_stopped() {
 #[test]
 fn lost_disks_lead_to_rescue_and_a_lost_majority_to_recover() {
     let lose_disks = |numbers: std::ops::Range<u32>| {
-        move |inventory: &Inventory, observed: &mut Observed| {
+        move |inventory: &Inventory, observed: &mut ObservedState| {
             for number in numbers {
                 *view(inventory, observed, &server(number)) = NodeView::default();
                 lose(inventory, observed, number);
@@ -262,7 +262,7 @@ fn lost_disks_lead_to_rescue_and_a_lost_majority_to_recover() {
         }
     };
     check(lose_disks(2..3), "weak No.2: has lost its data → rescue -n c0 --no 2");
-    let lost = |inventory: &Inventory, observed: &mut Observed| {
+    let lost = |inventory: &Inventory, observed: &mut ObservedState| {
         lose_disks(1..3)(inventory, observed);
         said(inventory, observed, 0).meta_leader = None;
     };

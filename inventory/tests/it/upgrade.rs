@@ -4,8 +4,10 @@
 use dkc_cluster::control::RunningProgram;
 use dkc_cluster::versions::{DiskFormats, ProgramVersions, VersionRange};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{NodeView, Observed, RunState};
-use dkc_inventory::plan::{self, Action, ClusterAction, Plan, Program, Refused, UpgradeRequest, UpgradeTo};
+use dkc_inventory::observed::{NodeView, ObservedState, RunState};
+use dkc_inventory::plan::{
+    self, Action, ClusterAction, Plan, Program, Refused, UpgradeRequest, UpgradeTarget,
+};
 
 use crate::change_members::Stage;
 use crate::lab::{self, PROGRAM, operation, refused};
@@ -30,7 +32,7 @@ fn runs(digest: &str, release: &str, is_server: bool) -> RunningProgram {
 }
 
 /// A running cluster with a slave, all on the program `PROGRAM`.
-fn running() -> (Inventory, Observed) {
+fn running() -> (Inventory, ObservedState) {
     let mut stage = Stage::three();
     let slave = stage.inventory.node_names().pop().unwrap();
     let status = lab::slave_status(&stage.inventory, &slave);
@@ -43,14 +45,14 @@ fn running() -> (Inventory, Observed) {
     (stage.inventory, stage.observed)
 }
 
-fn view_mut<'a>(inventory: &Inventory, observed: &'a mut Observed, number: usize) -> &'a mut NodeView {
+fn view_mut<'a>(inventory: &Inventory, observed: &'a mut ObservedState, number: usize) -> &'a mut NodeView {
     let node: NodeName = inventory.node_names()[number].clone();
     let host = inventory.host_of(&node).unwrap();
     lab::facts_mut(observed, host.as_str()).nodes.get_mut(&node).unwrap()
 }
 
-fn new_program() -> UpgradeTo {
-    UpgradeTo::Program {
+fn new_program() -> UpgradeTarget {
+    UpgradeTarget::Program {
         program: Program {
             digest: NEW.into(),
             bytes: 30_000_000,
@@ -62,7 +64,7 @@ fn new_program() -> UpgradeTo {
     }
 }
 
-fn request(to: UpgradeTo) -> UpgradeRequest {
+fn request(to: UpgradeTarget) -> UpgradeRequest {
     UpgradeRequest {
         operation: operation("upgrade -n c0"),
         cluster: "c0".parse().unwrap(),
@@ -72,7 +74,7 @@ fn request(to: UpgradeTo) -> UpgradeRequest {
     }
 }
 
-fn planned(inventory: &Inventory, observed: &Observed, to: UpgradeTo) -> Result<Plan, Refused> {
+fn planned(inventory: &Inventory, observed: &ObservedState, to: UpgradeTarget) -> Result<Plan, Refused> {
     plan::upgrade(inventory, observed, &request(to))
 }
 
@@ -81,7 +83,7 @@ fn words(plan: &Plan) -> Vec<String> {
 }
 
 /// The hosts after so many steps, with what the nodes would say: who was started runs what its link names.
-fn after(inventory: &Inventory, observed: &Observed, plan: &Plan, count: usize) -> Observed {
+fn after(inventory: &Inventory, observed: &ObservedState, plan: &Plan, count: usize) -> ObservedState {
     let mut there = apply_some(observed, plan, count);
     for (number, node) in inventory.node_names().iter().enumerate() {
         let said = node_status(node);
@@ -170,7 +172,7 @@ fn plan_manager() -> &'static str {
 fn after_any_number_of_steps_the_rest_leads_to_the_new_program_or_back_to_the_old_one() {
     let (inventory, observed) = running();
     let plan = planned(&inventory, &observed, new_program()).unwrap();
-    let programs = |observed: &Observed| -> Vec<(Option<String>, Option<String>)> {
+    let programs = |observed: &ObservedState| -> Vec<(Option<String>, Option<String>)> {
         let views = inventory.node_names().into_iter().map(|node| observed.node(&node).unwrap().clone());
         let runs = |view: &NodeView| view.status.as_ref().and_then(|s| s.program.clone()?.digest);
         views.map(|view| (view.program.clone(), runs(&view))).collect()
@@ -189,11 +191,11 @@ fn after_any_number_of_steps_the_rest_leads_to_the_new_program_or_back_to_the_ol
             slave.status.as_mut().unwrap().program = Some(runs(NEW, "0.2.0", false));
         }
         assert_eq!(programs(&end), all(NEW), "after {count} steps\n{}", rest.text());
-        match planned(&inventory, &there, UpgradeTo::Before) {
+        match planned(&inventory, &there, UpgradeTarget::Before) {
             Ok(back) => {
                 let end = after(&inventory, &there, &back, back.steps.len());
                 assert_eq!(programs(&end), all(PROGRAM), "after {count} steps\n{}", back.text());
-                let again = refused(planned(&inventory, &end, UpgradeTo::Before));
+                let again = refused(planned(&inventory, &end, UpgradeTarget::Before));
                 assert!(again.contains("no node of c0 had another program before"), "{again}");
             }
             Err(refused) => {
@@ -224,7 +226,7 @@ fn a_roll_back_takes_back_only_the_last_change() {
     let first = view_mut(&inventory, &mut there, 1);
     (first.program, first.program_before) = (Some(NEW.into()), Some(PROGRAM.into()));
     first.status.as_mut().unwrap().program = Some(runs(NEW, "0.2.0", true));
-    let plan = planned(&inventory, &there, UpgradeTo::Before).unwrap();
+    let plan = planned(&inventory, &there, UpgradeTarget::Before).unwrap();
     assert_eq!(plan.nodes(), [inventory.node_names()[1].clone()]);
     assert!(
         words(&plan).iter().any(|w| w.contains(&format!("link /var/lib/dkc/c0-1/dkcd to {PROGRAM} again")))
@@ -234,12 +236,12 @@ fn a_roll_back_takes_back_only_the_last_change() {
     let second = view_mut(&inventory, &mut there, 2);
     second.program_before = Some(NEW.into());
     assert_eq!(
-        refused(planned(&inventory, &there, UpgradeTo::Before)),
+        refused(planned(&inventory, &there, UpgradeTarget::Before)),
         format!("Refused: it is not clear which program c0 had before: one of {OTHER}, {PROGRAM}, {NEW}")
     );
-    let plan = planned(&inventory, &there, UpgradeTo::Kept { digest: PROGRAM.into() }).unwrap();
+    let plan = planned(&inventory, &there, UpgradeTarget::Kept { digest: PROGRAM.into() }).unwrap();
     assert_eq!(plan.nodes(), [inventory.node_names()[1].clone()]);
-    let unknown = refused(planned(&inventory, &there, UpgradeTo::Kept { digest: "feed".into() }));
+    let unknown = refused(planned(&inventory, &there, UpgradeTarget::Kept { digest: "feed".into() }));
     assert!(unknown.contains("10.77.0.11 does not keep the program feed"), "{unknown}");
 }
 
@@ -253,7 +255,7 @@ fn a_server_that_the_new_program_could_not_start_is_taken_back_first_and_started
     let failing = view_mut(&inventory, &mut there, 1);
     failing.run = RunState::Failing { message: "it keeps crashing".into() };
     failing.status = None;
-    let plan = planned(&inventory, &there, UpgradeTo::Before).unwrap();
+    let plan = planned(&inventory, &there, UpgradeTarget::Before).unwrap();
     assert_eq!(plan.nodes(), [inventory.node_names()[1].clone()]);
     let text = words(&plan).join("\n");
     assert!(text.contains("stop c0-1") && text.contains("start c0-1"), "{text}");
@@ -270,7 +272,7 @@ fn no_health_check_stands_between_servers_that_keep_crashing() {
     let failing = view_mut(&inventory, &mut observed, 1);
     failing.run = RunState::Failing { message: "it keeps crashing".into() };
     failing.status = None;
-    let starts_and_checks = |observed: &Observed| -> Vec<String> {
+    let starts_and_checks = |observed: &ObservedState| -> Vec<String> {
         let plan = planned(&inventory, observed, new_program()).unwrap();
         let kept = plan.steps.iter().filter_map(|step| match &step.action {
             Action::Cluster { action: ClusterAction::Canary, .. } => Some("check".to_owned()),
@@ -291,14 +293,14 @@ fn no_health_check_stands_between_servers_that_keep_crashing() {
 #[test]
 fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
     let (inventory, observed) = running();
-    let check = |to: UpgradeTo, observed: &Observed, want: &str| {
+    let check = |to: UpgradeTarget, observed: &ObservedState, want: &str| {
         let text = refused(planned(&inventory, observed, to));
         assert!(text.contains(want), "{text}");
     };
     let says = |change: fn(&mut ProgramVersions)| {
-        let UpgradeTo::Program { program, mut versions } = new_program() else { unreachable!() };
+        let UpgradeTarget::Program { program, mut versions } = new_program() else { unreachable!() };
         change(&mut versions);
-        UpgradeTo::Program { program, versions }
+        UpgradeTarget::Program { program, versions }
     };
     check(
         says(|versions| versions.state = VersionRange::new(3, 4)),
@@ -310,10 +312,10 @@ fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
         &observed,
         "would be unable to communicate: 0.2.0 speaks wire version 13 to 14, and 0.1.0 speaks 1 to 12",
     );
-    let UpgradeTo::Program { program, versions, .. } = new_program() else { unreachable!() };
+    let UpgradeTarget::Program { program, versions, .. } = new_program() else { unreachable!() };
     let foreign = Program { architecture: "aarch64".into(), ..program };
     check(
-        UpgradeTo::Program { program: foreign, versions },
+        UpgradeTarget::Program { program: foreign, versions },
         &observed,
         "10.77.0.11 is x86_64, but this program was built for aarch64",
     );
@@ -343,7 +345,11 @@ fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
         let dkc_inventory::observed::HostView::Facts(facts) = facts else { panic!("silent") };
         facts.programs.insert(OTHER.into(), 1);
     }
-    check(UpgradeTo::Kept { digest: OTHER.into() }, &silent, "does not report its wire and disk versions");
+    check(
+        UpgradeTarget::Kept { digest: OTHER.into() },
+        &silent,
+        "does not report its wire and disk versions",
+    );
 }
 
 #[test]

@@ -72,7 +72,7 @@ fn copies_of(assignment: &Assignment, keys: &[u64], is_counted: impl Fn(&[NodeId
 
 /// Counts the keys that must be copied to get from `before` to `after`, once for each new replica.
 fn copied(before: &Assignment, after: &Assignment, keys: &[u64]) -> u64 {
-    let added = |(new, old): (&dkc_cluster::ring::Assigned, &dkc_cluster::ring::Assigned)| {
+    let added = |(new, old): (&dkc_cluster::ring::TabletAssignment, &dkc_cluster::ring::TabletAssignment)| {
         new.voters.iter().filter(|node| !old.voters.contains(node)).count() as u64
     };
     after.tablets.iter().zip(&before.tablets).map(added).zip(keys).map(|(added, keys)| added * keys).sum()

@@ -49,7 +49,7 @@ pub fn shown(pem: &str) -> String {
 
 /// The role that a certificate grants to its holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Holder {
+pub enum CertificateRole {
     /// A server, which connects to other servers and accepts connections.
     Server,
     /// A slave, which only connects to servers and is restricted to certain namespaces.
@@ -57,41 +57,41 @@ pub enum Holder {
     /// A server's intermediate CA. It signs certificates and cannot be used to connect.
     Issuer,
 }
-impl Holder {
+impl CertificateRole {
     /// Parses the form that `Display` writes. Returns `None` for unknown roles, such as roles of later
     /// releases.
-    pub fn from_word(word: &str) -> Option<Holder> {
+    pub fn from_word(word: &str) -> Option<CertificateRole> {
         match word {
-            "server" => Some(Holder::Server),
-            "slave" => Some(Holder::Slave),
-            "issuer" => Some(Holder::Issuer),
+            "server" => Some(CertificateRole::Server),
+            "slave" => Some(CertificateRole::Slave),
+            "issuer" => Some(CertificateRole::Issuer),
             _ => None,
         }
     }
 }
-impl fmt::Display for Holder {
+impl fmt::Display for CertificateRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Holder::Server => "server",
-            Holder::Slave => "slave",
-            Holder::Issuer => "issuer",
+            CertificateRole::Server => "server",
+            CertificateRole::Slave => "slave",
+            CertificateRole::Issuer => "issuer",
         })
     }
 }
 
 /// Returns the SAN URI that identifies a certificate's holder.
-pub fn holder_uri(cluster: ClusterId, holder: Holder, node: NodeUuid) -> String {
+pub fn holder_uri(cluster: ClusterId, holder: CertificateRole, node: NodeUuid) -> String {
     format!("dkc://{cluster}/{holder}/{node}")
 }
 
 /// Parses a SAN URI from [`holder_uri`]. Returns `None` for any other URI.
-pub fn holder_of_uri(uri: &str) -> Option<(ClusterId, Holder, NodeUuid)> {
+pub fn holder_of_uri(uri: &str) -> Option<(ClusterId, CertificateRole, NodeUuid)> {
     let mut words = uri.strip_prefix("dkc://")?.split('/');
     let (cluster, holder, node) = (words.next()?, words.next()?, words.next()?);
     if words.next().is_some() {
         return None;
     }
-    Some((cluster.parse().ok()?, Holder::from_word(holder)?, node.parse().ok()?))
+    Some((cluster.parse().ok()?, CertificateRole::from_word(holder)?, node.parse().ok()?))
 }
 
 /// Returns the SAN URIs that restrict a slave to these namespaces. There is always at least one URI, so that

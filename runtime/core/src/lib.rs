@@ -9,30 +9,31 @@
 
 pub mod certificate {
     pub use dkc_cluster::certificate::{
-        CHAIN_MAX, CLOCK_TOLERANCE_S, Holder, ISSUER_DAYS, ISSUER_RENEW_DAYS, LEAF_DAYS, LEAF_MAX_S,
-        REQUEST_MAX_BYTES, SERVER_NAME, Validity, access_of_uris, access_uri, holder_of_uri, holder_uri,
-        namespace_uris, namespaces_of_uris, shown, unnamed_access,
+        CHAIN_MAX, CLOCK_TOLERANCE_S, CertificateRole as Holder, ISSUER_DAYS, ISSUER_RENEW_DAYS, LEAF_DAYS,
+        LEAF_MAX_S, REQUEST_MAX_BYTES, SERVER_NAME, Validity, access_of_uris, access_uri, holder_of_uri,
+        holder_uri, namespace_uris, namespaces_of_uris, shown, unnamed_access,
     };
 }
 
 pub mod config {
     pub use dkc_cluster::config::{
-        BadConfig, Change, ConfigChange, LogFormat, Moved, NODE_CONFIG_VERSION, NodeConfig, PARAMETERS, Pair,
-        PairCache, Parameter, Parameters, PasswordHash, Protocol, RETIRED, Range, ReadPolicy, Retired, Role,
-        SERVICEOUT_AFTER_MIN_MS, ServerEntry, ServerRole, Setting, SlaveRole, Switch, Upstream,
-        UpstreamAccess, UpstreamWrites, Vocabulary, layout, password_text,
+        BadConfig, Change, ConfigChange, LogFormat, MovedAddresses as Moved, NODE_CONFIG_VERSION, NodeConfig,
+        PARAMETERS, Pair, PairCache, Parameter, Parameters, PasswordHash, Protocol, RETIRED, Range,
+        ReadPolicy, RetiredParameter as Retired, Role, SERVICEOUT_AFTER_MIN_MS, ServerEntry, ServerRole,
+        Setting, SlaveRole, Switch, Upstream, UpstreamAccess, UpstreamWrites, Vocabulary, layout,
+        password_text,
     };
 }
 
 pub mod control {
     pub use dkc_cluster::control::{
         BadBase64, Blob, CONTROL_LINE_MAX_BYTES, CertificateStatus, Comparison, ControlReply, ControlRequest,
-        CutPage, CutPart, DataRequest, ExportedContent, ExportedRecord, FailedEntry, HEAT_RANGES, Health,
-        HotSlot, IMPORT_RECORDS, LATENCY_BOUNDS_US, Latency, MemberView, MetaView, NodeStatus, PastEvent,
-        PeerHealth, Present, ProgramView, QuotaStatus, ROLL_CALL_MAX, ReplicaChecksum, ReplicaProblems,
-        ReplicaRequest, RoleStatus, RunningProgram, SAMPLE_S, Sample, Served, ServerLink, ServerStatus,
-        SlaveStatus, StateSize, StoppedReplica, TabletStatus, TokensView, Transfer, UpstreamStatus,
-        VERSION_WORD,
+        DataRequest, ExportedContent, ExportedRecord, FailedEntry, HEAT_RANGES, Health, HotSlot,
+        IMPORT_RECORDS, LATENCY_BOUNDS_US, Latency, MemberView, MetaView, NodeStatus, PastEvent, PeerHealth,
+        ProgramView, QuotaStatus, ROLL_CALL_MAX, ReplicaChecksum, ReplicaProblems, ReplicaRequest,
+        RequestCounters as Served, RoleStatus, RollCallAnswer as Present, RunningProgram, SAMPLE_S, Sample,
+        ServerLink, ServerStatus, SlaveStatus, SnapshotPage as CutPage, SnapshotPart as CutPart, StateSize,
+        StoppedReplica, TabletStatus, TokensView, Transfer, UpstreamStatus, VERSION_WORD,
     };
 }
 
@@ -126,7 +127,8 @@ pub mod kv {
 
 pub mod lineage {
     pub use dkc_cluster::lineage::{
-        BadLineage, FORMAT_VERSION, Heard, Lineage, LogEnd, Mark, RUNS_MAX, Run, Tell, WentBack,
+        BadLineage, FORMAT_VERSION, Lineage, LineageReport as Tell, LogEnd, RUNS_MAX, ReportOutcome as Heard,
+        RollbackEvidence as WentBack, RunMark as Mark, ServerRun as Run,
     };
 }
 
@@ -159,12 +161,13 @@ pub mod memcache {
 
 pub mod meta {
     pub use dkc_cluster::meta::{
-        BadBytes, ENROLLED_ID_FIRST, ENROLLED_MAX, EnrolledSlave, Founder, HOLDER_SILENT_MS,
-        HOLDER_SPEAKS_MS, Leaving, META_FORMAT_VERSION, META_ROW, META_STATE_NEWEST, MemberChange,
-        MembershipOperation, Merge, MergePlan, MergeStep, MetaCommand, MetaReply, MetaState, MetaView, Move,
-        MoveState, NewToken, OperationId, PAGE_SLAVES, REVOKED_MAX, Refused, RemovedNode, RevokedSlave,
-        Split, Splits, TOKEN_LABEL_MAX_BYTES, TOKEN_NAMESPACES_MAX, TOKEN_TTL_MAX_MS, TOKEN_USES_MAX,
-        TOKENS_MAX, TokenEnd, TokenView, Tokens, first_nodes, middle_of,
+        BadBytes, ENROLLED_ID_FIRST, ENROLLED_MAX, EnrolledSlave, HOLDER_SILENT_MS, HOLDER_SPEAKS_MS,
+        InitialMember as Founder, LeavingReplica as Leaving, META_FORMAT_VERSION, META_ROW,
+        META_STATE_NEWEST, MemberChange, MembershipOperation, Merge, MergePlan, MergeStep, MetaCommand,
+        MetaRefusal as Refused, MetaReply, MetaState, MetaView, Move, MoveState, NewToken, OperationId,
+        PAGE_SLAVES, REVOKED_MAX, RemovedNode, RevokedSlave, Split, Splits, TOKEN_LABEL_MAX_BYTES,
+        TOKEN_NAMESPACES_MAX, TOKEN_TTL_MAX_MS, TOKEN_USES_MAX, TOKENS_MAX, TokenEnd, TokenView, Tokens,
+        first_nodes, middle_of,
     };
 }
 
@@ -205,23 +208,25 @@ pub mod resp {
 
 pub mod ring {
     pub use dkc_cluster::ring::{
-        ALL_SLOTS, ActionProgress, Assigned, Assignment, ClusterLoad, InRing, MemberAction, Node, PlaceNode,
-        REPLICAS_MAX, RingDifference, RingMap, SERVERS_MAX, SLOTS, SlotId, TabletLoad, TabletPlace,
-        companion, founding_slots, is_worth_a_split, members_after, next_voters_of_meta, place,
-        placement_after, routing_part, slot_of, tablet_range, tablet_ranges, tablets_wanted, voters_of_meta,
+        ALL_SLOTS, ActionProgress, Assignment, ClusterLoad, MemberAction, Node, PlaceNode, REPLICAS_MAX,
+        RingDifference, RingMap, SERVERS_MAX, SLOTS, ServiceState as InRing, SlotId,
+        TabletAssignment as Assigned, TabletLoad, TabletPlace, companion, founding_slots, is_worth_a_split,
+        members_after, next_voters_of_meta, place, placement_after, routing_part, slot_of, tablet_range,
+        tablet_ranges, tablets_wanted, voters_of_meta,
     };
 }
 
 pub mod salvage {
     pub use dkc_cluster::salvage::{
-        LogPosition, Salvage, SalvagePart, SalvagedReplica, SalvagedServer, SalvagedTablet, SlotRange, choose,
+        LogPosition, SalvagePart, SalvagePlan as Salvage, SalvagedReplica, SalvagedServer, SalvagedTablet,
+        SlotRange, choose,
     };
 }
 
 pub mod tablet {
     pub use dkc_tablet::{
-        ANSWER_MAX_BYTES, Batch, Birth, Changes, ELEMENTS_MAX, EXPIRE_PER_BATCH_MAX, EntryTerms, Item,
-        KEEP_MIN_MS, Layout, Outcome, OwnRows, REPLIES_PER_SESSION_MAX, Rows, SESSIONS_MAX,
+        ANSWER_MAX_BYTES, Batch, Changes, ChildTablet as Birth, ELEMENTS_MAX, EXPIRE_PER_BATCH_MAX,
+        EntryTerms, Item, KEEP_MIN_MS, Layout, Outcome, OwnRows, REPLIES_PER_SESSION_MAX, Rows, SESSIONS_MAX,
         SWEEP_PER_BATCH_MAX, Split, Tablet, WORK_MAX_BYTES, is_own, slot_in,
     };
 
@@ -230,12 +235,13 @@ pub mod tablet {
     }
 
     pub mod eviction {
-        pub use dkc_tablet::eviction::{Hand, Usage, Victims};
+        pub use dkc_tablet::eviction::{EvictionHand as Hand, Usage, Victims};
     }
 
     pub mod rehearsal {
         pub use dkc_tablet::evaluation::{
-            Ended, Host, Leader, Rehearsal, Rehearsed, Shortage, Unlogged, is_final_for_all_attempts,
+            EvaluatedBatch as Rehearsed, Evaluation as Rehearsal, Host, Leader, ScriptAbort as Ended,
+            Shortage, UnloggedResult as Unlogged, is_final_for_all_attempts,
         };
     }
 
@@ -279,16 +285,17 @@ pub mod versions {
 
 pub mod wire {
     pub use dkc_cluster::wire::{
-        Answer, BadBody, BadFrame, Certified, Enrol, EnrolAnswer, Enrolment, FRAME_MAX_BYTES,
-        FRAME_MAX_BYTES_BEFORE_HELLO, Frame, FrameDecoder, HEADER_BYTES, Hello, Kind, Progress, READS_MAX,
-        REPLY_BOUNDED_MAX_BYTES, RUN_MAX, ReadAny, Reads, Refusal, Relay, Request, Run, WIRE_VERSION,
-        WIRE_VERSION_MOVED, WIRE_VERSION_OLDEST, WIRE_VERSION_PAGED_STRINGS, WIRE_VERSION_PAGES,
-        WIRE_VERSION_PLANS, WIRE_VERSION_PROGRESS, WIRE_VERSION_READ_ANY, WIRE_VERSION_READS,
-        WIRE_VERSION_RECACHE, WIRE_VERSION_RELAY, WIRE_VERSION_RING_DIFFERS, WIRE_VERSION_RUNS,
-        WIRE_VERSION_SAFETY, WIRE_VERSION_SCRIPTS, WIRE_VERSION_SETTINGS, WIRE_VERSION_TRACKING,
-        WIRE_VERSION_TREES, decode_answers, decode_invalidate, decode_read_index, decode_ring,
-        decode_ring_difference, decode_ring_watch, encode_answers, encode_invalidate, encode_read_index,
-        encode_ring, encode_ring_difference, encode_ring_watch, encode_with, first_version_with, header,
+        Answer, BadBody, BadFrame, CertifyOutcome as Certified, EnrolAnswer, EnrolRequest as Enrol,
+        Enrolment, FRAME_MAX_BYTES, FRAME_MAX_BYTES_BEFORE_HELLO, Frame, FrameDecoder, HEADER_BYTES, Hello,
+        Kind, Progress, READS_MAX, REPLY_BOUNDED_MAX_BYTES, RUN_MAX, ReadAny, Reads, Refusal, Relay, Request,
+        Run, WIRE_VERSION, WIRE_VERSION_MOVED, WIRE_VERSION_OLDEST, WIRE_VERSION_PAGED_STRINGS,
+        WIRE_VERSION_PAGES, WIRE_VERSION_PLANS, WIRE_VERSION_PROGRESS, WIRE_VERSION_READ_ANY,
+        WIRE_VERSION_READS, WIRE_VERSION_RECACHE, WIRE_VERSION_RELAY, WIRE_VERSION_RING_DIFFERS,
+        WIRE_VERSION_RUNS, WIRE_VERSION_SAFETY, WIRE_VERSION_SCRIPTS, WIRE_VERSION_SETTINGS,
+        WIRE_VERSION_TRACKING, WIRE_VERSION_TREES, decode_answers, decode_invalidate, decode_read_index,
+        decode_ring, decode_ring_difference, decode_ring_watch, encode_answers, encode_invalidate,
+        encode_read_index, encode_ring, encode_ring_difference, encode_ring_watch, encode_with,
+        first_version_with, header,
     };
 
     pub mod sources {

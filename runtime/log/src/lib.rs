@@ -57,4 +57,4 @@ pub use error::LogError;
 pub use interface::{Done, GroupState, LogOptions, LogUsage};
 #[cfg(feature = "simulation")]
 pub use simulated::*;
-pub use sync_times::{SyncTimes, SyncTook};
+pub use sync_times::{SyncStats, SyncTimes};

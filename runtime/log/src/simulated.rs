@@ -21,17 +21,17 @@ use crate::{Done, GroupState, LogError, LogOptions, LogUsage, SyncTimes};
 /// A handle to the simulated log of one server.
 #[derive(Clone)]
 pub struct SharedLog {
-    open: Arc<Open>,
+    open: Arc<OpenSimulatedLog>,
 }
 
 /// A handle to one group's part of the simulated log.
 #[derive(Clone)]
 pub struct GroupLog {
     group: GroupId,
-    open: Arc<Open>,
+    open: Arc<OpenSimulatedLog>,
 }
 
-struct Open {
+struct OpenSimulatedLog {
     process: Arc<Process>,
     disk: Arc<Disk>,
     state: Mutex<State>,
@@ -66,7 +66,13 @@ impl SharedLog {
             disk.log.synced.clone()
         };
         let state = Mutex::new(State { groups, ..State::default() });
-        let open = Arc::new(Open { process, disk, state, work: Notify::new(), syncs: SyncTimes::default() });
+        let open = Arc::new(OpenSimulatedLog {
+            process,
+            disk,
+            state,
+            work: Notify::new(),
+            syncs: SyncTimes::default(),
+        });
         task::spawn(write(open.clone()));
         Ok(SharedLog { open })
     }
@@ -113,7 +119,7 @@ impl SharedLog {
 }
 
 /// Runs in rounds: everything queued is written, synced together and acknowledged in order.
-async fn write(open: Arc<Open>) {
+async fn write(open: Arc<OpenSimulatedLog>) {
     loop {
         let (requests, committed) = {
             let mut state = open.state.lock();
@@ -149,7 +155,7 @@ async fn write(open: Arc<Open>) {
     }
 }
 
-impl Open {
+impl OpenSimulatedLog {
     fn enqueue(&self, group: GroupId, records: Vec<Record>, done: Done) {
         if !self.process.is_alive() {
             return;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dkc_platform::recent::Recent;
+use dkc_platform::recent::RecentDurations;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -13,7 +13,7 @@ pub struct SyncTimes(Mutex<Times>);
 
 #[derive(Default)]
 struct Times {
-    recent: Recent,
+    recent: RecentDurations,
     /// The start time of each sync in progress. The writer and `SharedLog::measure` can each have one.
     running: Vec<Instant>,
     last_end: Option<Instant>,
@@ -21,8 +21,8 @@ struct Times {
 
 /// Statistics of the syncs of the last 30 seconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct SyncTook {
-    /// The typical duration. See [`Recent::usual_us`].
+pub struct SyncStats {
+    /// The typical duration. See [`RecentDurations::usual_us`].
     pub usual: Option<Duration>,
     /// The longest duration, including syncs in progress.
     pub most: Option<Duration>,
@@ -31,25 +31,25 @@ pub struct SyncTook {
 }
 
 /// A guard that times one sync. The sync counts as finished when the guard is dropped.
-pub struct Running<'a> {
+pub struct SyncGuard<'a> {
     times: &'a SyncTimes,
     began: Instant,
 }
 
 impl SyncTimes {
-    pub fn begin(&self) -> Running<'_> {
+    pub fn begin(&self) -> SyncGuard<'_> {
         let began = Instant::now();
         self.0.lock().running.push(began);
-        Running { times: self, began }
+        SyncGuard { times: self, began }
     }
 
-    pub fn took(&self) -> SyncTook {
+    pub fn took(&self) -> SyncStats {
         let now = Instant::now();
         let times = self.0.lock();
         let running = times.running.iter().min().map(|began| now.saturating_duration_since(*began));
         let usual = times.recent.usual_us(now).map(Duration::from_micros);
         let most = times.recent.most_us(now).map(Duration::from_micros).max(running);
-        SyncTook { usual, most, running }
+        SyncStats { usual, most, running }
     }
 
     /// Returns whether no sync is in progress and none has ended within the last `pause`.
@@ -59,7 +59,7 @@ impl SyncTimes {
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for SyncGuard<'_> {
     fn drop(&mut self) {
         let now = Instant::now();
         let mut times = self.times.0.lock();
@@ -78,18 +78,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_sync_counts_while_it_runs_and_after_it() {
         let times = SyncTimes::default();
-        assert_eq!(times.took(), SyncTook::default());
+        assert_eq!(times.took(), SyncStats::default());
         assert!(times.is_idle_for(Duration::from_secs(1)));
         let slow = times.begin();
         tokio::time::sleep(Duration::from_millis(500)).await;
         let waited = Some(Duration::from_millis(500));
-        assert_eq!(times.took(), SyncTook { usual: None, most: waited, running: waited });
+        assert_eq!(times.took(), SyncStats { usual: None, most: waited, running: waited });
         assert!(!times.is_idle_for(Duration::ZERO));
         drop(slow);
-        assert_eq!(times.took(), SyncTook { usual: waited, most: waited, running: None });
+        assert_eq!(times.took(), SyncStats { usual: waited, most: waited, running: None });
         assert!(!times.is_idle_for(Duration::from_secs(1)));
         tokio::time::sleep(Duration::from_secs(40)).await;
-        assert_eq!(times.took(), SyncTook::default(), "it was long ago");
+        assert_eq!(times.took(), SyncStats::default(), "it was long ago");
         assert!(times.is_idle_for(Duration::from_secs(1)));
     }
 }

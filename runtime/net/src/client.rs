@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::connection::{FrameReader, HelloError, Sender};
 use crate::identity::Identity;
 use crate::progress::{Confirmations, ExtensionLimits};
-use crate::quality::{Look, Quality};
+use crate::quality::{Quality, QualitySampler};
 use crate::script_sources::ScriptSources;
 use crate::target::Target;
 use crate::tls::{Alpn, Tls, TlsError};
@@ -78,7 +78,7 @@ impl Receive for oneshot::Sender<Result<Frame, NetError>> {
 
 /// Receives the messages that a server pushes without a request. The methods run on the task that reads the
 /// connection, so they must not block.
-pub trait Unrequested: Send + Sync {
+pub trait PushReceiver: Send + Sync {
     /// Handles the body of a [`Kind::Invalidate`] frame.
     fn invalidate(&self, body: Bytes);
     /// Called when the connection has ended. No further message arrives on it.
@@ -86,7 +86,7 @@ pub trait Unrequested: Send + Sync {
 }
 
 /// A request that waits for its reply.
-struct Waiting {
+struct OutstandingRequest {
     receiver: Box<dyn Receive>,
     group: GroupId,
     since: Instant,
@@ -98,8 +98,8 @@ struct Waiting {
 /// The requests in flight, each in its own slot. The low half of a request id is the slot number. The high
 /// half is the slot's use count, so a stale reply cannot match a newer request.
 #[derive(Default)]
-struct Pending {
-    slots: Vec<(u32, Option<Waiting>)>,
+struct OutstandingRequests {
+    slots: Vec<(u32, Option<OutstandingRequest>)>,
     free: Vec<u32>,
     is_over: bool,
     confirmations: Confirmations,
@@ -107,13 +107,13 @@ struct Pending {
 
 /// The result of checking the requests in flight on one tick.
 #[derive(Default)]
-struct Review {
-    timed_out: Vec<Waiting>,
+struct TickOutcome {
+    timed_out: Vec<OutstandingRequest>,
     /// The groups that have slow requests.
     to_query: BTreeSet<GroupId>,
 }
 
-impl Pending {
+impl OutstandingRequests {
     /// Allocates a request id. Its slot stays empty until `fill` is called.
     fn reserve(&mut self) -> u64 {
         let slot = self.free.pop().unwrap_or_else(|| {
@@ -125,7 +125,7 @@ impl Pending {
         (u64::from(*uses) << 32) | u64::from(slot)
     }
 
-    fn fill(&mut self, id: u64, waiting: Waiting) {
+    fn fill(&mut self, id: u64, waiting: OutstandingRequest) {
         self.slots[(id & SLOT_MASK) as usize].1 = Some(waiting);
     }
 
@@ -133,7 +133,7 @@ impl Pending {
         self.free.push((id & SLOT_MASK) as u32);
     }
 
-    fn remove(&mut self, id: u64) -> Option<Waiting> {
+    fn remove(&mut self, id: u64) -> Option<OutstandingRequest> {
         let slot = (id & SLOT_MASK) as usize;
         let entry = self.slots.get_mut(slot).filter(|entry| u64::from(entry.0) == id >> 32)?;
         let waiting = entry.1.take()?;
@@ -147,8 +147,8 @@ impl Pending {
 
     /// Removes the requests that have timed out, and collects the groups that need a progress query.
     /// `may_query` is true if the server supports [`Kind::ProgressQuery`].
-    fn review(&mut self, now: Instant, may_query: bool) -> Review {
-        let mut review = Review::default();
+    fn review(&mut self, now: Instant, may_query: bool) -> TickOutcome {
+        let mut review = TickOutcome::default();
         self.confirmations.remove_expired(now);
         for (slot, (_, entry)) in self.slots.iter_mut().enumerate() {
             let Some(waiting) = entry else { continue };
@@ -166,7 +166,7 @@ impl Pending {
                 continue;
             }
             let late = waiting.receiver.timed_out(self.confirmations.is_leading(waiting.group));
-            let late = late.map(|(receiver, deadline)| Waiting { receiver, deadline, ..*waiting });
+            let late = late.map(|(receiver, deadline)| OutstandingRequest { receiver, deadline, ..*waiting });
             review.timed_out.extend(std::mem::replace(entry, late));
             if entry.is_none() {
                 self.free.push(slot as u32);
@@ -178,18 +178,18 @@ impl Pending {
 
 struct Shared {
     sender: Sender,
-    pending: Mutex<Pending>,
+    pending: Mutex<OutstandingRequests>,
     peer: Identity,
     hello: Hello,
     address: SocketAddr,
     /// True if nothing has arrived for `SILENT_TICKS` ticks, not even the reply to a Ping.
     is_silent: AtomicBool,
     quality: Arc<Quality>,
-    unrequested: OnceLock<Arc<dyn Unrequested>>,
+    unrequested: OnceLock<Arc<dyn PushReceiver>>,
 }
 
 impl Shared {
-    fn pending(&self) -> MutexGuard<'_, Pending> {
+    fn pending(&self) -> MutexGuard<'_, OutstandingRequests> {
         self.pending.lock()
     }
 }
@@ -244,7 +244,7 @@ impl Client {
 
     /// Registers the receiver of pushed messages. Call it before the first request. Without a receiver,
     /// pushed messages are ignored.
-    pub fn listen(&self, unrequested: Arc<dyn Unrequested>) {
+    pub fn listen(&self, unrequested: Arc<dyn PushReceiver>) {
         let _ = self.shared.unrequested.set(unrequested);
     }
 
@@ -281,8 +281,10 @@ impl Client {
         // Hold the lock until the receiver is in its slot, so that the reply cannot be dispatched earlier.
         let id = pending.reserve();
         match self.shared.sender.send_with(kind, id, group, |out| body(&receiver, out)) {
-            Ok(()) => pending
-                .fill(id, Waiting { receiver, group, since: Instant::now(), deadline, is_queried: false }),
+            Ok(()) => pending.fill(
+                id,
+                OutstandingRequest { receiver, group, since: Instant::now(), deadline, is_queried: false },
+            ),
             Err(error) => {
                 pending.release(id);
                 drop(pending);
@@ -449,7 +451,7 @@ fn accepted(body: &Bytes, peer: Identity) -> Result<Hello, NetError> {
 async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: stream::PacketCounts) {
     let mut tick = grid::interval(TICK);
     let mut silence = IdleWatch::default();
-    let (mut look, mut ticks) = (Look::default(), 0_u32);
+    let (mut look, mut ticks) = (QualitySampler::default(), 0_u32);
     let end = loop {
         tokio::select! {
             biased;
@@ -489,7 +491,7 @@ async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: str
 
 fn dispatch(shared: &Shared, batch: Vec<Frame>) {
     let mut invalidated = Vec::new();
-    let answered: Vec<(Waiting, Frame)> = {
+    let answered: Vec<(OutstandingRequest, Frame)> = {
         let mut pending = shared.pending();
         let answered = |frame: Frame| match frame.kind {
             Kind::Invalidate => {
@@ -520,7 +522,7 @@ fn dispatch(shared: &Shared, batch: Vec<Frame>) {
 fn expire_overdue(shared: &Shared) {
     let now = Instant::now();
     let may_query = shared.sender.wire_version() >= WIRE_VERSION_PROGRESS;
-    let Review { timed_out, to_query } = shared.pending().review(now, may_query);
+    let TickOutcome { timed_out, to_query } = shared.pending().review(now, may_query);
     for group in to_query {
         // A failed send is noticed at the next read.
         let _ = shared.sender.send(Kind::ProgressQuery, 0, group, &[]);

@@ -154,10 +154,10 @@ impl Sender {
     }
 
     /// Waits until no other bulk sender is active on this connection and the queue has room.
-    pub async fn turn_of_bulk(&self) -> TurnOfBulk {
+    pub async fn turn_of_bulk(&self) -> BulkPermit {
         let turn = self.shared.bulk.clone().lock_owned().await;
         self.ready().await;
-        TurnOfBulk { _turn: turn }
+        BulkPermit { _turn: turn }
     }
 
     /// Returns false while the queue has room only for small frames.
@@ -198,7 +198,7 @@ impl Sender {
 }
 
 /// The exclusive right to send bulk data on a connection. Other bulk senders wait until it is dropped.
-pub struct TurnOfBulk {
+pub struct BulkPermit {
     _turn: tokio::sync::OwnedMutexGuard<()>,
 }
 

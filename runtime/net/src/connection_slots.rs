@@ -28,7 +28,7 @@ pub(super) const CONNECTIONS_RESERVED_MAX: u32 = 256;
 
 /// All admitted connections of a listener.
 #[derive(Clone)]
-pub(super) struct Places(Arc<Inner>);
+pub(super) struct ConnectionSlots(Arc<Inner>);
 
 struct Inner {
     /// The connection limit. It can change at run time, and a new value applies to later connections.
@@ -43,11 +43,11 @@ struct Occupancy {
     next: u64,
     slaves: u32,
     slaves_by_source: HashMap<IpAddr, u32>,
-    by_identity: HashMap<(Identity, Alpn), Vec<Taker>>,
+    by_identity: HashMap<(Identity, Alpn), Vec<SlotHolder>>,
 }
 
 /// A live view of the slaves that are connected to a listener.
-pub struct ConnectedSlaves(pub(super) Places);
+pub struct ConnectedSlaves(pub(super) ConnectionSlots);
 
 impl ConnectedSlaves {
     /// Returns the source address of each slave's newest connection.
@@ -70,17 +70,17 @@ impl ConnectedSlaves {
 }
 
 /// A connection that occupies a slot.
-struct Taker {
+struct SlotHolder {
     number: u64,
     sender: Sender,
     source: IpAddr,
     until_s: i64,
 }
 
-impl Places {
-    pub fn new(connections_max: u32) -> Places {
+impl ConnectionSlots {
+    pub fn new(connections_max: u32) -> ConnectionSlots {
         let connections_max = Arc::new(AtomicU32::new(connections_max));
-        Places(Arc::new(Inner { connections_max, count: Arc::default(), taken: Mutex::default() }))
+        ConnectionSlots(Arc::new(Inner { connections_max, count: Arc::default(), taken: Mutex::default() }))
     }
 
     pub fn count(&self) -> Arc<AtomicU32> {
@@ -92,7 +92,7 @@ impl Places {
     }
 
     /// Maps each slave to a property of its newest connection.
-    fn slaves<T>(&self, told: impl Fn(&Taker) -> T) -> BTreeMap<NodeUuid, T> {
+    fn slaves<T>(&self, told: impl Fn(&SlotHolder) -> T) -> BTreeMap<NodeUuid, T> {
         let taken = self.taken();
         let slaves = taken.by_identity.iter().filter(|((peer, _), _)| peer.role == NodeRole::Slave);
         slaves.filter_map(|((peer, _), takers)| Some((peer.node, told(takers.last()?)))).collect()
@@ -110,7 +110,7 @@ impl Places {
         alpn: Alpn,
         source: IpAddr,
         sender: &Sender,
-    ) -> Result<ConnectionPlace, Refusal> {
+    ) -> Result<ConnectionSlot, Refusal> {
         let (source, until_s, peer) = (source.to_canonical(), peer.validity.until_s, peer.identity);
         let mut taken = self.taken();
         let connections_max = self.0.connections_max.load(Ordering::Relaxed);
@@ -139,10 +139,10 @@ impl Places {
         if same.len() >= CONNECTIONS_PER_IDENTITY_MAX {
             same.remove(0).sender.close("evicted by newer connections of the same node");
         }
-        same.push(Taker { number, sender: sender.clone(), source, until_s });
+        same.push(SlotHolder { number, sender: sender.clone(), source, until_s });
         self.0.count.fetch_add(1, Ordering::Relaxed);
         drop(taken);
-        Ok(ConnectionPlace { number, peer, alpn, source, places: self.clone() })
+        Ok(ConnectionSlot { number, peer, alpn, source, places: self.clone() })
     }
 
     fn taken(&self) -> MutexGuard<'_, Occupancy> {
@@ -151,15 +151,15 @@ impl Places {
 }
 
 /// One connection slot. Dropping it releases the slot.
-pub(super) struct ConnectionPlace {
+pub(super) struct ConnectionSlot {
     number: u64,
     peer: Identity,
     alpn: Alpn,
     source: IpAddr,
-    places: Places,
+    places: ConnectionSlots,
 }
 
-impl Drop for ConnectionPlace {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut taken = self.places.taken();
         self.places.0.count.fetch_sub(1, Ordering::Relaxed);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeAddress};
 use dkc_cluster::token::JoinToken;
-use dkc_cluster::wire::{Enrol, EnrolAnswer, Enrolment, Frame, Kind, WIRE_VERSION_OLDEST};
+use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Enrolment, Frame, Kind, WIRE_VERSION_OLDEST};
 use dkc_platform::names;
 use rustls::ClientConfig;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -52,13 +52,17 @@ impl EnrolError {
 
 /// The result of a successful enrolment: the cluster's CA certificates in PEM, and the server's reply.
 #[derive(Debug)]
-pub struct Enrolled {
+pub struct EnrolmentGrant {
     pub anchors_pem: Vec<u8>,
     pub enrolment: Enrolment,
 }
 
 /// Asks one server for a slave certificate. `request` is a certificate signing request in DER.
-pub async fn enrol(token: &JoinToken, address: &NodeAddress, request: &[u8]) -> Result<Enrolled, EnrolError> {
+pub async fn enrol(
+    token: &JoinToken,
+    address: &NodeAddress,
+    request: &[u8],
+) -> Result<EnrolmentGrant, EnrolError> {
     let enrolling = enrol_at(token, address, request);
     tokio::time::timeout(ENROL_MAX, enrolling).await.unwrap_or_else(|_| {
         let why = format!("no reply within {} s", ENROL_MAX.as_secs());
@@ -66,7 +70,11 @@ pub async fn enrol(token: &JoinToken, address: &NodeAddress, request: &[u8]) -> 
     })
 }
 
-async fn enrol_at(token: &JoinToken, address: &NodeAddress, request: &[u8]) -> Result<Enrolled, EnrolError> {
+async fn enrol_at(
+    token: &JoinToken,
+    address: &NodeAddress,
+    request: &[u8],
+) -> Result<EnrolmentGrant, EnrolError> {
     let broken = |why: String| EnrolError::Connection { address: address.clone(), why };
     let stream = names::connect(address.host.as_str(), address.port).await;
     let stream = stream.map_err(|error| broken(error.to_string()))?;
@@ -78,10 +86,10 @@ async fn enrol_at(token: &JoinToken, address: &NodeAddress, request: &[u8]) -> R
     let (mut frames, sender) = connection::open(stream.into(), WIRE_VERSION_OLDEST);
     let anchors = next(&mut frames, Kind::AnchorsAre).await.map_err(broken)?.body;
     check_server(token, &anchors, &chain).map_err(|why| match why {
-        NotTheirs::Other(why) => EnrolError::OtherCluster { address: address.clone(), why },
-        NotTheirs::Clock(why) => EnrolError::Clock { address: address.clone(), why },
+        ServerCheckError::Other(why) => EnrolError::OtherCluster { address: address.clone(), why },
+        ServerCheckError::Clock(why) => EnrolError::Clock { address: address.clone(), why },
     })?;
-    let asked = Enrol {
+    let asked = EnrolRequest {
         cluster: token.cluster,
         token: token.id,
         secret: token.secret.clone(),
@@ -94,7 +102,7 @@ async fn enrol_at(token: &JoinToken, address: &NodeAddress, request: &[u8]) -> R
     sender.close("enrolment has ended");
     match EnrolAnswer::decode(&answer.body).map_err(|error| broken(error.to_string()))? {
         EnrolAnswer::Enrolled(enrolment) => {
-            Ok(Enrolled { anchors_pem: anchors.to_vec(), enrolment: *enrolment })
+            Ok(EnrolmentGrant { anchors_pem: anchors.to_vec(), enrolment: *enrolment })
         }
         EnrolAnswer::Refused(why) => Err(EnrolError::Refused { address: address.clone(), why }),
         EnrolAnswer::NotNow(why) => Err(EnrolError::NotNow { address: address.clone(), why }),
@@ -107,7 +115,7 @@ async fn next(frames: &mut FrameReader, wanted: Kind) -> Result<Frame, String> {
 }
 
 /// The reason why a server is not accepted as a member of the token's cluster.
-enum NotTheirs {
+enum ServerCheckError {
     Other(String),
     /// The chain is expired or not yet valid by the local clock, which may be wrong.
     Clock(String),
@@ -119,22 +127,22 @@ fn check_server(
     token: &JoinToken,
     anchors_pem: &[u8],
     chain: &[CertificateDer<'_>],
-) -> Result<(), NotTheirs> {
-    let mut anchors = tls::certificates(anchors_pem).map_err(NotTheirs::Other)?;
+) -> Result<(), ServerCheckError> {
+    let mut anchors = tls::certificates(anchors_pem).map_err(ServerCheckError::Other)?;
     anchors.retain(|anchor| token.authorities.iter().any(|digest| digest[..] == Sha256::digest(anchor)[..]));
     if anchors.is_empty() {
-        return Err(NotTheirs::Other("its CA is not the one that the token names".into()));
+        return Err(ServerCheckError::Other("its CA is not the one that the token names".into()));
     }
     tls::verify_chain(anchors, chain).map_err(|error| {
         if tls::is_of_time(&error) {
-            NotTheirs::Clock(explain(&std::io::Error::other(error)))
+            ServerCheckError::Clock(explain(&std::io::Error::other(error)))
         } else {
-            NotTheirs::Other(explain(&std::io::Error::other(error)))
+            ServerCheckError::Other(explain(&std::io::Error::other(error)))
         }
     })?;
-    let server = Peer::of_chain(chain).map_err(|error| NotTheirs::Other(error.to_string()))?.identity;
+    let server = Peer::of_chain(chain).map_err(|error| ServerCheckError::Other(error.to_string()))?.identity;
     if server.cluster != token.cluster || server.role != NodeRole::Server {
-        return Err(NotTheirs::Other(format!("it is {server}")));
+        return Err(ServerCheckError::Other(format!("it is {server}")));
     }
     Ok(())
 }
@@ -143,7 +151,7 @@ fn client_config() -> Result<Arc<ClientConfig>, rustls::Error> {
     let mut config = ClientConfig::builder_with_provider(tls::provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(CheckedLater))
+        .with_custom_certificate_verifier(Arc::new(DeferredVerifier))
         .with_no_client_auth();
     config.alpn_protocols = vec![tls::ENROL_ALPN.into()];
     config.resumption = rustls::client::Resumption::disabled();
@@ -154,9 +162,9 @@ fn client_config() -> Result<Arc<ClientConfig>, rustls::Error> {
 /// verifies the chain before any frame is sent. This verifier still checks that the server has the private
 /// key.
 #[derive(Debug)]
-struct CheckedLater;
+struct DeferredVerifier;
 
-impl ServerCertVerifier for CheckedLater {
+impl ServerCertVerifier for DeferredVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

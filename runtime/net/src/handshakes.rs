@@ -67,16 +67,16 @@ pub struct Limits {
 
 /// All handshakes of a listener.
 #[derive(Clone, Default)]
-pub struct Handshakes(Arc<Mutex<UnderWay>>);
+pub struct Handshakes(Arc<Mutex<HandshakeTable>>);
 
 #[derive(Default)]
-struct UnderWay {
+struct HandshakeTable {
     next: u64,
     /// The handshakes by their numbers, which increase in starting order.
-    all: BTreeMap<u64, Begun>,
+    all: BTreeMap<u64, PendingHandshake>,
 }
 
-struct Begun {
+struct PendingHandshake {
     source: IpAddr,
     is_member: bool,
     evict: oneshot::Sender<()>,
@@ -84,34 +84,34 @@ struct Begun {
 
 impl Handshakes {
     /// Takes a slot for a handshake on the node port, and evicts another handshake if necessary.
-    pub(super) fn begin(&self, source: IpAddr, is_member: bool) -> (HandshakePlace, Eviction) {
+    pub(super) fn begin(&self, source: IpAddr, is_member: bool) -> (HandshakeSlot, Eviction) {
         self.begin_within(OF_NODES, source, is_member)
     }
 
     /// Takes a slot for an application that has not authenticated yet. At most `max` of them hold a slot, so
     /// another one may be evicted.
-    pub fn begin_stranger(&self, source: IpAddr, max: usize) -> (HandshakePlace, Eviction) {
+    pub fn begin_stranger(&self, source: IpAddr, max: usize) -> (HandshakeSlot, Eviction) {
         self.begin_within(Limits { all: max, reserved: 0, per_source: max }, source, false)
     }
 
-    fn begin_within(&self, limits: Limits, source: IpAddr, is_member: bool) -> (HandshakePlace, Eviction) {
+    fn begin_within(&self, limits: Limits, source: IpAddr, is_member: bool) -> (HandshakeSlot, Eviction) {
         let (evict, evicted) = oneshot::channel();
         let source = source.to_canonical();
         let mut under_way = self.under_way();
         under_way.make_room(limits, source, is_member);
         let number = under_way.next;
         under_way.next += 1;
-        under_way.all.insert(number, Begun { source, is_member, evict });
+        under_way.all.insert(number, PendingHandshake { source, is_member, evict });
         drop(under_way);
-        (HandshakePlace { number, all: self.clone() }, Eviction(evicted))
+        (HandshakeSlot { number, all: self.clone() }, Eviction(evicted))
     }
 
-    fn under_way(&self) -> MutexGuard<'_, UnderWay> {
+    fn under_way(&self) -> MutexGuard<'_, HandshakeTable> {
         self.0.lock()
     }
 }
 
-impl UnderWay {
+impl HandshakeTable {
     fn make_room(&mut self, limits: Limits, source: IpAddr, is_member: bool) {
         let others_max = limits.all - limits.reserved;
         let others = self.all.values().filter(|begun| !begun.is_member).count();
@@ -131,13 +131,13 @@ impl UnderWay {
         }
     }
 
-    fn oldest(&self, is_meant: impl Fn(&Begun) -> bool) -> Option<u64> {
+    fn oldest(&self, is_meant: impl Fn(&PendingHandshake) -> bool) -> Option<u64> {
         self.all.iter().find(|(_, begun)| is_meant(begun)).map(|(number, _)| *number)
     }
 
     /// Returns the source address with the most handshakes. In a tie, the address with the oldest handshake
     /// wins.
-    fn most_crowded(&self, is_meant: impl Fn(&Begun) -> bool) -> Option<IpAddr> {
+    fn most_crowded(&self, is_meant: impl Fn(&PendingHandshake) -> bool) -> Option<IpAddr> {
         let mut counts: HashMap<IpAddr, (usize, u64)> = HashMap::new();
         for (number, begun) in self.all.iter().filter(|(_, begun)| is_meant(begun)) {
             counts.entry(begun.source).or_insert((0, *number)).0 += 1;
@@ -148,7 +148,7 @@ impl UnderWay {
 }
 
 /// One handshake slot. Dropping it releases the slot.
-pub struct HandshakePlace {
+pub struct HandshakeSlot {
     number: u64,
     all: Handshakes,
 }
@@ -165,7 +165,7 @@ impl Eviction {
     }
 }
 
-impl Drop for HandshakePlace {
+impl Drop for HandshakeSlot {
     fn drop(&mut self) {
         self.all.under_way().all.remove(&self.number);
     }
@@ -179,7 +179,7 @@ mod tests {
         IpAddr::from([10, 0, (number / 256) as u8, (number % 256) as u8])
     }
 
-    type Handshake = (HandshakePlace, Eviction);
+    type Handshake = (HandshakeSlot, Eviction);
 
     fn is_lost((_, eviction): &mut Handshake) -> bool {
         eviction.0.try_recv().is_ok()

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use dkc_base::ids::{ClusterId, HostAddress, Namespace, NodeUuid};
 use dkc_cluster::certificate;
-use dkc_cluster::certificate::{CHAIN_MAX, Holder, SERVER_NAME, Validity};
+use dkc_cluster::certificate::{CHAIN_MAX, CertificateRole, SERVER_NAME, Validity};
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
@@ -48,9 +48,9 @@ impl FromStr for Identity {
         let bad = || IdentityError::BadUri { uri: uri.chars().take(200).collect() };
         let (cluster, holder, node) = certificate::holder_of_uri(uri).ok_or_else(bad)?;
         let role = match holder {
-            Holder::Server => NodeRole::Server,
-            Holder::Slave => NodeRole::Slave,
-            Holder::Issuer => return Err(bad()),
+            CertificateRole::Server => NodeRole::Server,
+            CertificateRole::Slave => NodeRole::Slave,
+            CertificateRole::Issuer => return Err(bad()),
         };
         Ok(Identity { cluster, role, node })
     }
@@ -154,7 +154,7 @@ fn issuer_of(issuer: &CertificateDer<'_>, leaf: Identity) -> Result<NodeUuid, Id
     let none = || IdentityError::NoIssuer(leaf.cluster);
     let (_, issuer) = X509Certificate::from_der(issuer).map_err(|_| none())?;
     let named = holder_uri(&issuer).and_then(certificate::holder_of_uri);
-    let Some((cluster, Holder::Issuer, node)) = named else { return Err(none()) };
+    let Some((cluster, CertificateRole::Issuer, node)) = named else { return Err(none()) };
     if cluster != leaf.cluster {
         return Err(none());
     }

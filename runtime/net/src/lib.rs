@@ -77,18 +77,18 @@ pub mod tls;
 
 use std::sync::Arc;
 
-pub use client::{Client, Receive, Unrequested};
-pub use connection::{Connection, FrameReader, Sender, TurnOfBulk};
+pub use client::{Client, PushReceiver, Receive};
+pub use connection::{BulkPermit, Connection, FrameReader, Sender};
 pub use connection_slots::ConnectedSlaves;
 use dkc_base::ids::SlaveId;
 use dkc_cluster::wire::Refusal;
 pub use download::Download;
-pub use handshakes::{Eviction, HandshakePlace, Handshakes, MemberSources};
+pub use handshakes::{Eviction, HandshakeSlot, Handshakes, MemberSources};
 pub use identity::{Identity, IdentityError, NodeRole, Peer};
 pub use listener::{Admit, Listener};
 pub use peers::{ALL_CONNECTED_MAX, Link, LinkState, Peers, is_large};
 pub use progress::ExtensionLimits;
-pub use quality::Reached;
+pub use quality::LinkMeasurements;
 pub use target::Target;
 pub use tls::{Alpn, Tls, TlsError};
 

@@ -11,11 +11,11 @@ use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeAddress};
-use dkc_cluster::wire::{BadFrame, Enrol, EnrolAnswer, Hello, Kind, Refusal, WIRE_VERSION};
+use dkc_cluster::wire::{BadFrame, EnrolAnswer, EnrolRequest, Hello, Kind, Refusal, WIRE_VERSION};
 use futures::future::BoxFuture;
 
 use crate::connection::{Connection, FrameReader, HelloError, Sender};
-use crate::connection_slots::{ConnectedSlaves, ConnectionPlace, Places};
+use crate::connection_slots::{ConnectedSlaves, ConnectionSlot, ConnectionSlots};
 use crate::download::{Download, Downloads};
 use crate::handshakes::{Handshakes, MemberSources};
 use crate::identity::{NodeRole, Peer};
@@ -36,7 +36,7 @@ pub trait Admit: Send + Sync + 'static {
     fn admit(&self, peer: &Peer, alpn: Alpn, hello: &Hello) -> Result<Hello, Refusal>;
 
     /// Answers the enrolment request of a peer that has no certificate yet. The default refuses it.
-    fn enrol(&self, _: Enrol) -> BoxFuture<'_, EnrolAnswer> {
+    fn enrol(&self, _: EnrolRequest) -> BoxFuture<'_, EnrolAnswer> {
         Box::pin(async { EnrolAnswer::Refused("this node enrols nobody".into()) })
     }
 
@@ -50,7 +50,7 @@ pub trait Admit: Send + Sync + 'static {
 pub struct Listener {
     socket: Socket,
     tls: Arc<Tls>,
-    places: Places,
+    places: ConnectionSlots,
     members: MemberSources,
 }
 
@@ -61,7 +61,12 @@ impl Listener {
         connections_max: u32,
     ) -> std::io::Result<Listener> {
         let socket = Socket::bind(address).await?;
-        Ok(Listener { socket, tls, places: Places::new(connections_max), members: MemberSources::default() })
+        Ok(Listener {
+            socket,
+            tls,
+            places: ConnectionSlots::new(connections_max),
+            members: MemberSources::default(),
+        })
     }
 
     pub fn local_address(&self) -> std::io::Result<SocketAddr> {
@@ -119,15 +124,15 @@ impl Listener {
                 };
                 drop(place);
                 match outcome.unwrap_or_else(|_| Err(TlsError::Slow(HANDSHAKE_MAX.as_millis() as u64))) {
-                    Ok(Shaken::Node(connection, _counted_until_it_ends)) => {
+                    Ok(HandshakeOutcome::Node(connection, _counted_until_it_ends)) => {
                         serve_until_idle(connection, serve).await
                     }
-                    Ok(Shaken::Downloader(stream, path)) => {
+                    Ok(HandshakeOutcome::Downloader(stream, path)) => {
                         if let Err(error) = downloads.serve(stream, admit.download(path)).await {
                             tracing::info!(%address, %error, "download ended early");
                         }
                     }
-                    Ok(Shaken::Done) => {}
+                    Ok(HandshakeOutcome::Done) => {}
                     Err(error) => tracing::info!(%address, %error, "connection refused"),
                 }
             });
@@ -163,8 +168,8 @@ where
 
 /// The result of a successful handshake.
 #[expect(clippy::large_enum_variant, reason = "there is one for each handshake, and it is moved once")]
-enum Shaken {
-    Node(Connection, ConnectionPlace),
+enum HandshakeOutcome {
+    Node(Connection, ConnectionSlot),
     /// The peer wants to download the file at this path.
     Downloader(Stream, String),
     /// The peer wanted to enrol, and the exchange is already complete.
@@ -173,7 +178,7 @@ enum Shaken {
 
 struct Handshake {
     tls: Arc<Tls>,
-    places: Places,
+    places: ConnectionSlots,
     members: MemberSources,
 }
 
@@ -183,24 +188,24 @@ impl Handshake {
         stream: Incoming,
         address: SocketAddr,
         admit: &impl Admit,
-    ) -> Result<Shaken, TlsError> {
+    ) -> Result<HandshakeOutcome, TlsError> {
         let (mut stream, wire, checked) = stream::shake_hands(&self.tls, stream).await?;
         if let Ok(Caller::Downloader) = checked {
             let path = download::read_path(&mut stream).await?;
-            return Ok(Shaken::Downloader(stream, path));
+            return Ok(HandshakeOutcome::Downloader(stream, path));
         }
         let (mut frames, sender) = connection::open(stream, wire);
         let caller = checked.inspect_err(|error| refuse(&sender, refusal_of(error)))?;
         let Caller::Node(peer, alpn) = caller else {
             newcomer::serve(&self.tls, &mut frames, &sender, |request| admit.enrol(request)).await?;
-            return Ok(Shaken::Done);
+            return Ok(HandshakeOutcome::Done);
         };
         if peer.identity.role == NodeRole::Server {
             self.members.learn(address.ip());
         }
         let place = self.hello(&mut frames, &sender, (&peer, alpn, address), admit).await?;
         frames.allow_large_frames();
-        Ok(Shaken::Node(Connection { peer, alpn, address, frames, sender }, place))
+        Ok(HandshakeOutcome::Node(Connection { peer, alpn, address, frames, sender }, place))
     }
 
     async fn hello(
@@ -209,7 +214,7 @@ impl Handshake {
         sender: &Sender,
         (peer, alpn, address): (&Peer, Alpn, SocketAddr),
         admit: &impl Admit,
-    ) -> Result<ConnectionPlace, TlsError> {
+    ) -> Result<ConnectionSlot, TlsError> {
         let refused = |refusal: Refusal| {
             let words = refusal_words(&refusal);
             refuse(sender, refusal);

@@ -10,10 +10,10 @@
 //! server -> peer   EnrolAnswer   the server then closes the connection
 //! ```
 //!
-//! *Invariant:* any other frame from the peer ends the connection. At most one [`Enrol`] reaches the caller.
+//! *Invariant:* any other frame from the peer ends the connection. At most one [`EnrolRequest`] reaches the caller.
 
 use dkc_base::ids::GroupId;
-use dkc_cluster::wire::{Enrol, EnrolAnswer, Kind};
+use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Kind};
 use futures::future::BoxFuture;
 
 use crate::connection::{FrameReader, Sender};
@@ -24,12 +24,12 @@ pub(super) async fn serve<'a>(
     tls: &Tls,
     frames: &mut FrameReader,
     sender: &Sender,
-    answer: impl FnOnce(Enrol) -> BoxFuture<'a, EnrolAnswer>,
+    answer: impl FnOnce(EnrolRequest) -> BoxFuture<'a, EnrolAnswer>,
 ) -> Result<(), TlsError> {
     let failed = |error: &dyn std::fmt::Display| TlsError::Handshake(format!("newcomer: {error}"));
     sender.send(Kind::AnchorsAre, 0, GroupId::META, &tls.anchors()).map_err(|error| failed(&error))?;
     let frame = frames.next_frame().await.map_err(|error| failed(&error))?;
-    let answer = match (frame.kind, Enrol::decode(&frame.body)) {
+    let answer = match (frame.kind, EnrolRequest::decode(&frame.body)) {
         (Kind::Enrol, Ok(request)) => answer(request).await,
         (Kind::Enrol, Err(_)) => EnrolAnswer::Refused("not a request to enrol".into()),
         (kind, _) => {

@@ -9,15 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dkc_cluster::config::Moved;
+use dkc_cluster::config::MovedAddresses;
 use dkc_cluster::wire::{Hello, Refusal};
 use futures::future::{join_all, select_ok};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::client::{Client, Unrequested};
-use crate::quality::{Quality, Reached};
+use crate::client::{Client, PushReceiver};
+use crate::quality::{LinkMeasurements, Quality};
 use crate::target::Target;
 use crate::tls::{Alpn, Tls};
 use crate::{NetError, is_revocation, refusal_words};
@@ -45,8 +45,8 @@ struct Shared {
     tls: Arc<Tls>,
     alpn: Alpn,
     hello: MakeHello,
-    unrequested: Option<Arc<dyn Unrequested>>,
-    moved: Mutex<Moved>,
+    unrequested: Option<Arc<dyn PushReceiver>>,
+    moved: Mutex<MovedAddresses>,
 }
 
 /// This node's links to servers for one ALPN protocol.
@@ -65,7 +65,7 @@ impl Peers {
         tls: Arc<Tls>,
         alpn: Alpn,
         hello: MakeHello,
-        unrequested: Option<Arc<dyn Unrequested>>,
+        unrequested: Option<Arc<dyn PushReceiver>>,
     ) -> Peers {
         Peers {
             shared: Arc::new(Shared { tls, alpn, hello, unrequested, moved: Mutex::default() }),
@@ -75,7 +75,7 @@ impl Peers {
 
     /// Sets the new addresses of servers that have moved. Later attempts try both the old and the new
     /// address, and the certificate shows which one is right.
-    pub fn set_moved(&self, moved: &Moved) {
+    pub fn set_moved(&self, moved: &MovedAddresses) {
         self.shared.moved.lock().clone_from(moved);
     }
 
@@ -282,7 +282,7 @@ impl Link {
     }
 
     /// Returns the recent measurements of round trips, packet loss and silence on this link.
-    pub fn reached(&self) -> Reached {
+    pub fn reached(&self) -> LinkMeasurements {
         self.quality.reached()
     }
 

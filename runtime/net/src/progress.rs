@@ -27,14 +27,14 @@ pub struct ExtensionLimits {
 }
 
 /// When the server last reported each state of one group.
-struct Confirmed {
+struct ConfirmationTimes {
     leading: Instant,
     executing: Option<Instant>,
 }
 
 /// The recent confirmations on one connection.
 #[derive(Default)]
-pub(super) struct Confirmations(BTreeMap<GroupId, Confirmed>);
+pub(super) struct Confirmations(BTreeMap<GroupId, ConfirmationTimes>);
 
 impl Confirmations {
     pub fn note(&mut self, group: GroupId, progress: Progress, now: Instant) {
@@ -45,7 +45,7 @@ impl Confirmations {
             Progress::Replicating => earlier,
             Progress::Executing => Some(now),
         };
-        self.0.insert(group, Confirmed { leading: now, executing });
+        self.0.insert(group, ConfirmationTimes { leading: now, executing });
     }
 
     pub fn remove_expired(&mut self, now: Instant) {

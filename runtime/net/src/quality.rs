@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use dkc_platform::recent::{Recent, WINDOW};
+use dkc_platform::recent::{RecentDurations, WINDOW};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -45,7 +45,7 @@ pub struct Quality {
 }
 
 struct State {
-    round_trips: Recent,
+    round_trips: RecentDurations,
     /// The packet counts of each sampling interval within the last [`WINDOW`], with the end of the interval.
     packets: VecDeque<(Instant, Packets)>,
     heard_at: Instant,
@@ -53,7 +53,7 @@ struct State {
 
 /// A snapshot of the measurements of one link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Reached {
+pub struct LinkMeasurements {
     /// The typical recent round-trip time, or `None` without recent replies.
     pub round_trip: Option<Duration>,
     /// The share of packets that had to be retransmitted, in thousandths.
@@ -66,8 +66,11 @@ pub struct Reached {
 
 impl Default for Quality {
     fn default() -> Self {
-        let state =
-            State { round_trips: Recent::default(), packets: VecDeque::new(), heard_at: Instant::now() };
+        let state = State {
+            round_trips: RecentDurations::default(),
+            packets: VecDeque::new(),
+            heard_at: Instant::now(),
+        };
         Quality { state: Mutex::new(state), hangs: AtomicBool::new(false), patience_ms: AtomicU64::new(0) }
     }
 }
@@ -110,7 +113,7 @@ impl Quality {
         }
     }
 
-    pub fn reached(&self) -> Reached {
+    pub fn reached(&self) -> LinkMeasurements {
         let now = Instant::now();
         let state = self.state.lock();
         let counted = state.packets.iter().filter(|(at, _)| now.duration_since(*at) < WINDOW);
@@ -119,7 +122,7 @@ impl Quality {
             again: sum.again + packets.again,
         });
         let silent = now.saturating_duration_since(state.heard_at);
-        Reached {
+        LinkMeasurements {
             round_trip: state.round_trips.usual_us(now).map(Duration::from_micros),
             sent_again_permille: match sum.sent {
                 0..PACKETS_MIN => 0,
@@ -133,12 +136,12 @@ impl Quality {
 
 /// Samples the running totals of one connection and passes the differences to a [`Quality`].
 #[derive(Default)]
-pub struct Look {
+pub struct QualitySampler {
     last: Packets,
     received_count: u64,
 }
 
-impl Look {
+impl QualitySampler {
     pub fn take(&mut self, quality: &Quality, received_count: u64, packets: Option<Packets>) {
         if received_count != self.received_count {
             self.received_count = received_count;
@@ -158,15 +161,20 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn loss_is_told_from_enough_packets_and_silence_after_a_while() {
         let quality = Quality::default();
-        let mut look = Look::default();
-        let nothing = Reached { round_trip: None, sent_again_permille: 0, unanswered: None, hangs: false };
+        let mut look = QualitySampler::default();
+        let nothing =
+            LinkMeasurements { round_trip: None, sent_again_permille: 0, unanswered: None, hangs: false };
         look.take(&quality, 1, Some(Packets { sent: 39, again: 20 }));
         assert_eq!(quality.reached(), nothing, "too few");
         look.take(&quality, 2, Some(Packets { sent: 100, again: 40 }));
         quality.answered(Instant::now(), Duration::from_millis(3));
         assert_eq!(
             quality.reached(),
-            Reached { round_trip: Some(Duration::from_millis(3)), sent_again_permille: 400, ..nothing }
+            LinkMeasurements {
+                round_trip: Some(Duration::from_millis(3)),
+                sent_again_permille: 400,
+                ..nothing
+            }
         );
         tokio::time::sleep(Duration::from_secs(12)).await;
         look.take(&quality, 2, Some(Packets { sent: 100, again: 40 }));
@@ -175,7 +183,7 @@ mod tests {
         assert_eq!((reached.unanswered, reached.hangs), (Some(Duration::from_secs(12)), true));
         // A new connection starts its counts at zero.
         tokio::time::sleep(Duration::from_secs(20)).await;
-        Look::default().take(&quality, 1, Some(Packets { sent: 50, again: 0 }));
+        QualitySampler::default().take(&quality, 1, Some(Packets { sent: 50, again: 0 }));
         assert_eq!(quality.reached(), nothing, "what was long ago is forgotten");
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use dkc_base::ids::NodeAddress;
 use dkc_cluster::wire::WIRE_VERSION;
-use dkc_platform::simulation::network::Found;
+use dkc_platform::simulation::network::ConnectOutcome;
 use dkc_platform::simulation::process::Process;
 use dkc_platform::simulation::world;
 use parking_lot::Mutex;
@@ -235,8 +235,8 @@ pub(super) async fn open(
     let acceptor = loop {
         let is_cut = network.is_cut(&process.host, host) || network.is_cut(host, &process.host);
         match network.find(host) {
-            Found::Listening(acceptor) if !is_cut => break acceptor,
-            Found::Refused if !is_cut => return Err("connection refused".into()),
+            ConnectOutcome::Listening(acceptor) if !is_cut => break acceptor,
+            ConnectOutcome::Refused if !is_cut => return Err("connection refused".into()),
             // The caller's timeout ends this loop.
             _ => tokio::time::sleep(POLL_INTERVAL).await,
         }

@@ -119,7 +119,7 @@ async fn only_the_right_certificate_opens_a_connection() {
 async fn an_issuer_vouches_for_its_own_server_and_for_slaves_only() {
     let authority = Authority::new();
     let address = echo(authority.tls(NodeRole::Server), 100).await;
-    let issuer = |cluster, node| certificate::holder_uri(cluster, certificate::Holder::Issuer, node);
+    let issuer = |cluster, node| certificate::holder_uri(cluster, certificate::CertificateRole::Issuer, node);
     let (server, slave) = (authority.identity(NodeRole::Server), authority.identity(NodeRole::Slave));
     let other = authority.identity(NodeRole::Server);
     let own_issuer = issuer(server.cluster, server.node);

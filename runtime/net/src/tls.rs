@@ -141,7 +141,7 @@ struct Files {
 }
 
 /// The TLS configurations that were built from one version of the files.
-struct Loaded {
+struct LoadedTls {
     files: Files,
     roots: Arc<RootCertStore>,
     /// The contents of this node's own certificate.
@@ -164,7 +164,7 @@ pub struct Tls {
     identity: Identity,
     wire: VersionRange,
     /// The current configurations. It is `None` only in a simulation, where nothing is encrypted.
-    loaded: RwLock<Option<Arc<Loaded>>>,
+    loaded: RwLock<Option<Arc<LoadedTls>>>,
 }
 
 impl Tls {
@@ -240,7 +240,7 @@ impl Tls {
         Ok(own)
     }
 
-    fn current(&self) -> Arc<Loaded> {
+    fn current(&self) -> Arc<LoadedTls> {
         let loaded = self.loaded.read().clone();
         loaded.expect("a node reads its certificates before it opens a connection")
     }
@@ -354,7 +354,12 @@ fn read_files(directory: &Path) -> Result<Files, TlsError> {
     Ok(Files { anchors, node, key })
 }
 
-fn load(wire: VersionRange, directory: &Path, identity: Identity, files: Files) -> Result<Loaded, TlsError> {
+fn load(
+    wire: VersionRange,
+    directory: &Path,
+    identity: Identity,
+    files: Files,
+) -> Result<LoadedTls, TlsError> {
     let content = |why: String| TlsError::Content { path: directory.join(layout::TLS_CERT), why };
     let chain = certificates(&files.node).map_err(content)?;
     let own = Peer::of_chain(&chain).map_err(|error| content(error.to_string()))?;
@@ -408,7 +413,7 @@ pub(super) fn is_of_time(error: &rustls::Error) -> bool {
     )
 }
 
-fn make(wire: VersionRange, directory: &Path, own: Peer, files: Files) -> Result<Loaded, TlsError> {
+fn make(wire: VersionRange, directory: &Path, own: Peer, files: Files) -> Result<LoadedTls, TlsError> {
     let content = |name: &str, why: String| TlsError::Content { path: directory.join(name), why };
     let roots = Arc::new(roots(&files.anchors).map_err(|why| content(layout::TLS_CA, why))?);
     let chain = certificates(&files.node).map_err(|why| content(layout::TLS_CERT, why))?;
@@ -432,7 +437,7 @@ fn make(wire: VersionRange, directory: &Path, own: Peer, files: Files) -> Result
         Arc::new(client)
     });
     let server = Arc::new(server);
-    Ok(Loaded { files, roots, own, server, newcomers, downloaders, applications, clients })
+    Ok(LoadedTls { files, roots, own, server, newcomers, downloaders, applications, clients })
 }
 
 fn roots(pem: &[u8]) -> Result<RootCertStore, String> {

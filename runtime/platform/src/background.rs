@@ -59,16 +59,16 @@ pub fn start(verb: &str, directory: &Path) -> Result<(), BackgroundError> {
 }
 
 /// The child's side of [`start`]. It does nothing in a process that was started in another way.
-pub struct Detached(bool);
+pub struct DetachHandle(bool);
 
-impl Detached {
+impl DetachHandle {
     /// Moves this process into a new session, if [`start`] requested it.
-    pub fn begin() -> Result<Detached, BackgroundError> {
+    pub fn begin() -> Result<DetachHandle, BackgroundError> {
         let is_detached = std::env::var_os(MARK_VARIABLE).is_some();
         if is_detached {
             nix::unistd::setsid().map_err(|errno| step("cannot create a session")(errno.into()))?;
         }
-        Ok(Detached(is_detached))
+        Ok(DetachHandle(is_detached))
     }
 
     /// Reports a successful start, so that [`start`] returns. Then redirects standard output and standard

@@ -19,19 +19,19 @@ struct Second {
 
 /// A sliding window of measured durations.
 #[derive(Debug)]
-pub struct Recent {
+pub struct RecentDurations {
     began: Instant,
     /// At most one element for each second, the newest last.
     seconds: VecDeque<Second>,
 }
 
-impl Default for Recent {
+impl Default for RecentDurations {
     fn default() -> Self {
-        Recent { began: Instant::now(), seconds: VecDeque::new() }
+        RecentDurations { began: Instant::now(), seconds: VecDeque::new() }
     }
 }
 
-impl Recent {
+impl RecentDurations {
     fn second(&self, now: Instant) -> u64 {
         now.saturating_duration_since(self.began).as_secs()
     }
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn what_is_usual_follows_the_seconds_and_is_forgotten_after_half_a_minute() {
-        let mut recent = Recent::default();
+        let mut recent = RecentDurations::default();
         let (began, at) = (recent.began, Duration::from_secs);
         assert_eq!(recent.usual_us(began), None);
         for second in 0..10 {

@@ -19,7 +19,7 @@ pub fn half_open_to(port: u16) -> BTreeSet<IpAddr> {
     use nix::sys::resource::{UsageWho, getrusage};
     use nix::sys::time::TimeValLike;
 
-    static LAST: parking_lot::Mutex<LastLook> = parking_lot::Mutex::new(LastLook(None));
+    static LAST: parking_lot::Mutex<CachedScan> = parking_lot::Mutex::new(CachedScan(None));
     let used = || {
         let usage = getrusage(UsageWho::RUSAGE_THREAD).map(|it| it.user_time() + it.system_time());
         Duration::from_micros(usage.map_or(0, |time| time.num_microseconds().unsigned_abs()))
@@ -32,9 +32,9 @@ pub fn half_open_to(port: u16) -> BTreeSet<IpAddr> {
 }
 
 /// The last scan's port, expiry time and result. A scan is expensive, because the kernel prints every socket.
-struct LastLook(Option<(u16, Instant, BTreeSet<IpAddr>)>);
+struct CachedScan(Option<(u16, Instant, BTreeSet<IpAddr>)>);
 
-impl LastLook {
+impl CachedScan {
     /// A result stays valid for this multiple of the processor time that its scan took.
     const STANDS_TIMES: u32 = 200;
     const STANDS_MAX: Duration = Duration::from_secs(60);
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn a_look_at_many_sockets_stands_for_longer() {
-        let (mut last, began) = (LastLook(None), Instant::now());
+        let (mut last, began) = (CachedScan(None), Instant::now());
         // Each scan finds the next address, so a result shows which scan produced it.
         let mut looks = 0;
         let mut check = |port: u16, at_ms: u64, takes_ms: u64, want: u8| {

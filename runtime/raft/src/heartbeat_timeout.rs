@@ -15,9 +15,9 @@ pub const APPEND_MAX: Duration = Duration::from_secs(5);
 
 /// The runtime `R`, with every relative timeout raised to at least [`APPEND_MAX`].
 #[derive(Debug)]
-pub struct Patient<R>(PhantomData<R>);
+pub struct LongTimeoutRuntime<R>(PhantomData<R>);
 
-impl<R: AsyncRuntime> AsyncRuntime for Patient<R> {
+impl<R: AsyncRuntime> AsyncRuntime for LongTimeoutRuntime<R> {
     type JoinError = R::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = R::JoinHandle<T>;
     type Sleep = R::Sleep;
@@ -69,7 +69,7 @@ impl<R: AsyncRuntime> AsyncRuntime for Patient<R> {
     }
 
     fn new(_: usize) -> Self {
-        Patient(PhantomData)
+        LongTimeoutRuntime(PhantomData)
     }
 
     fn block_on<F: Future<Output = T>, T>(&mut self, _: F) -> T {

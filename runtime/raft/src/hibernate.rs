@@ -20,7 +20,7 @@ use crate::machine::Raft;
 
 /// The leader process whose beats keep a replica in hibernation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Keeper {
+pub struct LeaderProcess {
     pub leader: NodeId,
     /// A random number that identifies the process, because a restarted server is no longer the leader.
     pub run: u64,
@@ -35,7 +35,7 @@ pub struct Hibernation {
     /// True while `keeper` is `None`. It can be read without the lock.
     is_awake: AtomicBool,
     /// `None` while the timers run.
-    keeper: Mutex<Option<Keeper>>,
+    keeper: Mutex<Option<LeaderProcess>>,
 }
 
 impl Hibernation {
@@ -81,7 +81,7 @@ impl Hibernation {
 
     /// Stops the timers and returns true. On the leader, returns false instead if the group was used since
     /// the last call of [`Self::take_idle`].
-    pub fn rest(&self, under: Keeper) -> bool {
+    pub fn rest(&self, under: LeaderProcess) -> bool {
         let mut keeper = self.keeper.lock();
         self.is_awake.store(false, Ordering::SeqCst);
         // This load must follow the store above. Then either this call sees the use, or `touch` sees that it
@@ -96,7 +96,7 @@ impl Hibernation {
     }
 
     /// Returns the process whose beats keep this replica in hibernation, or `None` if the replica is awake.
-    pub fn keeper(&self) -> Option<Keeper> {
+    pub fn keeper(&self) -> Option<LeaderProcess> {
         if self.is_awake.load(Ordering::SeqCst) {
             return None;
         }

@@ -7,7 +7,7 @@ use dkc_tablet::Outcome;
 
 /// A batch with writes, as one replica applied it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Applied {
+pub struct ObservedBatch {
     pub group: GroupId,
     pub index: u64,
     pub epoch: u32,
@@ -16,17 +16,17 @@ pub struct Applied {
 }
 
 thread_local! {
-    static APPLIED: RefCell<Vec<Applied>> = const { RefCell::new(Vec::new()) };
+    static APPLIED: RefCell<Vec<ObservedBatch>> = const { RefCell::new(Vec::new()) };
 }
 
 pub fn applied(group: GroupId, index: u64, epoch: u32, outcomes: &[Outcome]) {
     let is_carried_out = outcomes.iter().any(|outcome| matches!(outcome, Outcome::Reply(_)));
     if !outcomes.is_empty() {
-        APPLIED.with_borrow_mut(|all| all.push(Applied { group, index, epoch, is_carried_out }));
+        APPLIED.with_borrow_mut(|all| all.push(ObservedBatch { group, index, epoch, is_carried_out }));
     }
 }
 
 /// Returns the batches that were applied since the last call.
-pub fn take_applied() -> Vec<Applied> {
+pub fn take_applied() -> Vec<ObservedBatch> {
     APPLIED.take()
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use dkc_base::ids::GroupId;
 use dkc_cluster::wire::{Answer, FRAME_MAX_BYTES, Kind, REPLY_BOUNDED_MAX_BYTES, encode_answers};
 use dkc_kv::{Reply, Value};
-use dkc_net::{NetError, Sender, TurnOfBulk};
+use dkc_net::{BulkPermit, NetError, Sender};
 use dkc_platform::activity::refused;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -110,27 +110,32 @@ fn report(sent: Result<(), NetError>) {
 }
 
 /// The destination of exactly one answer. Dropping it without an answer sends `Unknown`.
-pub struct Respond(Option<Destination>);
+pub struct ReplySender(Option<Destination>);
 
-impl Respond {
-    pub fn connection(sender: Sender, id: u64, group: GroupId) -> Respond {
-        Respond(Some(Destination::Connection { sender, id, group }))
+impl ReplySender {
+    pub fn connection(sender: Sender, id: u64, group: GroupId) -> ReplySender {
+        ReplySender(Some(Destination::Connection { sender, id, group }))
     }
 
-    pub fn task() -> (Respond, oneshot::Receiver<Answer>) {
+    pub fn task() -> (ReplySender, oneshot::Receiver<Answer>) {
         let (sender, receiver) = oneshot::channel();
-        (Respond(Some(Destination::Task(sender))), receiver)
+        (ReplySender(Some(Destination::Task(sender))), receiver)
     }
 
     /// Creates one responder for each of `count` requests that came in one frame. Their answers share one
     /// frame.
-    pub fn together(sender: Sender, id: u64, group: GroupId, count: usize) -> impl Iterator<Item = Respond> {
-        Respond::parts(sender, id, group, count, false)
+    pub fn together(
+        sender: Sender,
+        id: u64,
+        group: GroupId,
+        count: usize,
+    ) -> impl Iterator<Item = ReplySender> {
+        ReplySender::parts(sender, id, group, count, false)
     }
 
     /// Creates one responder for each of the `count` writes of a run. Their answers share one frame.
-    pub fn run(sender: Sender, id: u64, group: GroupId, count: usize) -> impl Iterator<Item = Respond> {
-        Respond::parts(sender, id, group, count, true)
+    pub fn run(sender: Sender, id: u64, group: GroupId, count: usize) -> impl Iterator<Item = ReplySender> {
+        ReplySender::parts(sender, id, group, count, true)
     }
 
     fn parts(
@@ -139,20 +144,20 @@ impl Respond {
         group: GroupId,
         count: usize,
         is_run: bool,
-    ) -> impl Iterator<Item = Respond> {
+    ) -> impl Iterator<Item = ReplySender> {
         let given = Mutex::new((vec![Answer::Busy; count], 0));
         let all = Arc::new(Answers { sender, id, group, given, is_run });
-        (0..count).map(move |index| Respond(Some(Destination::Part { all: all.clone(), index })))
+        (0..count).map(move |index| ReplySender(Some(Destination::Part { all: all.clone(), index })))
     }
 
     /// Creates a responder that discards the answer.
-    pub fn nobody() -> Respond {
-        Respond(None)
+    pub fn nobody() -> ReplySender {
+        ReplySender(None)
     }
 
     /// Waits until the connection has room and it is this sender's turn to send bulk data. Returns `None` if
     /// the destination is not a connection.
-    pub async fn turn_of_bulk(&self) -> Option<TurnOfBulk> {
+    pub async fn turn_of_bulk(&self) -> Option<BulkPermit> {
         match &self.0 {
             Some(Destination::Connection { sender, .. }) => Some(sender.turn_of_bulk().await),
             Some(Destination::Part { all, .. }) => Some(all.sender.turn_of_bulk().await),
@@ -198,7 +203,7 @@ impl Respond {
 
 /// A request that is dropped without a reply (because its group was closed, for example) is answered with an
 /// unknown outcome.
-impl Drop for Respond {
+impl Drop for ReplySender {
     fn drop(&mut self) {
         if self.0.is_some() {
             self.deliver(Answer::Unknown);

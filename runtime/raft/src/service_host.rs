@@ -10,9 +10,9 @@ use dkc_platform::clock::agreed::AgreedClock;
 use dkc_services::ServiceHost;
 use dkc_services::pubsub::Channels;
 use dkc_services::quotas::Quotas;
-use dkc_services::wait_queues::Lines;
+use dkc_services::wait_queues::WaitQueues;
 use dkc_tablet::Batch;
-use dkc_tablet::evaluation::{Leader, Rehearsed};
+use dkc_tablet::evaluation::{EvaluatedBatch, Leader};
 use dkc_tablet::eviction::Usage;
 
 use crate::machine::Machine;
@@ -35,7 +35,7 @@ impl ServiceHost for ReplicaHost {
         &self.machine.channels
     }
 
-    fn wait_queues(&self) -> &Lines {
+    fn wait_queues(&self) -> &WaitQueues {
         &self.machine.lines
     }
 
@@ -51,7 +51,7 @@ impl ServiceHost for ReplicaHost {
         self.machine.read(std::iter::once((read, 0)), usize::MAX, 0).replies.pop().flatten()
     }
 
-    fn evaluate(&self, batch: &Batch, leader: &dyn Leader) -> Option<Rehearsed> {
+    fn evaluate(&self, batch: &Batch, leader: &dyn Leader) -> Option<EvaluatedBatch> {
         self.machine.rehearse(batch, leader)
     }
 

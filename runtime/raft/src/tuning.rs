@@ -9,7 +9,7 @@ use dkc_services::key_events::Outbox;
 use dkc_services::quotas::Quotas;
 use parking_lot::Mutex;
 
-use crate::write_budget::QueueRoom;
+use crate::write_budget::WriteBudget;
 
 /// The capacity of a tablet's write channel, which is the largest valid value of `tablet_queue_max`. Unused
 /// capacity takes no memory.
@@ -21,7 +21,7 @@ pub struct Tuning {
     queue_max: AtomicUsize,
     script_timeout_ms: AtomicU64,
     /// The memory budget for the pending writes of all tablets.
-    pub(super) room: Arc<QueueRoom>,
+    pub(super) room: Arc<WriteBudget>,
     pub quotas: Quotas,
     /// The zone in which leaders should be, if one is configured.
     pub leader_zone: Mutex<Option<String>>,
@@ -35,7 +35,7 @@ impl Tuning {
             asks_majority: AtomicBool::default(),
             queue_max: AtomicUsize::default(),
             script_timeout_ms: AtomicU64::default(),
-            room: QueueRoom::new(queue_bytes_max),
+            room: WriteBudget::new(queue_bytes_max),
             quotas: Quotas::default(),
             leader_zone: Mutex::default(),
             outbox: Arc::default(),

@@ -27,7 +27,7 @@ impl fmt::Display for Proposal {
 
 /// The outcome of an applied entry, for the leader that proposed it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Applied {
+pub enum ApplyOutcome {
     /// A blank or membership entry, or a split that a stopped replica has not applied.
     Nothing,
     /// The outcomes of a batch, one for each item, in order.
@@ -46,7 +46,7 @@ pub struct Types;
 
 impl openraft::RaftTypeConfig for Types {
     type D = Proposal;
-    type R = Applied;
+    type R = ApplyOutcome;
     type NodeId = u64;
     /// Addresses live in the ring map and in the configuration, not in the membership of each group.
     type Node = openraft::impls::EmptyNode;
@@ -64,9 +64,10 @@ impl openraft::RaftTypeConfig for Types {
     where
         T: openraft::OptionalSend + 'static;
     #[cfg(not(feature = "simulation"))]
-    type AsyncRuntime = crate::heartbeat_timeout::Patient<openraft::impls::TokioRuntime>;
+    type AsyncRuntime = crate::heartbeat_timeout::LongTimeoutRuntime<openraft::impls::TokioRuntime>;
     #[cfg(feature = "simulation")]
-    type AsyncRuntime = crate::heartbeat_timeout::Patient<crate::simulated_runtime::SimulatedRuntime>;
+    type AsyncRuntime =
+        crate::heartbeat_timeout::LongTimeoutRuntime<crate::simulated_runtime::SimulatedRuntime>;
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 

@@ -7,31 +7,31 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The memory budget for the pending writes of one server.
-pub struct QueueRoom {
+pub struct WriteBudget {
     bytes_max: usize,
     taken_bytes: AtomicUsize,
 }
 
 /// The part of the budget that one write has reserved. Dropping it releases the bytes.
-pub struct Room {
-    of: Arc<QueueRoom>,
+pub struct WriteReservation {
+    of: Arc<WriteBudget>,
     pub bytes: usize,
 }
 
-impl QueueRoom {
-    pub fn new(bytes_max: u64) -> Arc<QueueRoom> {
-        Arc::new(QueueRoom { bytes_max: bytes_max as usize, taken_bytes: AtomicUsize::new(0) })
+impl WriteBudget {
+    pub fn new(bytes_max: u64) -> Arc<WriteBudget> {
+        Arc::new(WriteBudget { bytes_max: bytes_max as usize, taken_bytes: AtomicUsize::new(0) })
     }
 
     /// Reserves `bytes`, or returns `None` if they exceed the remaining budget.
-    pub fn take(self: &Arc<Self>, bytes: usize) -> Option<Room> {
+    pub fn take(self: &Arc<Self>, bytes: usize) -> Option<WriteReservation> {
         let fits = |taken: usize| (taken == 0 || taken + bytes <= self.bytes_max).then_some(taken + bytes);
         self.taken_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
-        Some(Room { of: self.clone(), bytes })
+        Some(WriteReservation { of: self.clone(), bytes })
     }
 }
 
-impl Drop for Room {
+impl Drop for WriteReservation {
     fn drop(&mut self) {
         self.of.taken_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn room_is_bounded_by_bytes_and_comes_back() {
-        let room = QueueRoom::new(100);
+        let room = WriteBudget::new(100);
         let first = room.take(60).expect("it is empty");
         assert!(room.take(41).is_none(), "beyond the bound");
         let second = room.take(40).expect("just within it");

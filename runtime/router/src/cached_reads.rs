@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_cluster::wire::decode_invalidate;
-use dkc_net::Unrequested;
+use dkc_net::PushReceiver;
 
 /// The interface of a read cache. The methods run on the tasks that read connections, so they must not block.
 pub trait CachedReads: Send + Sync {
@@ -21,7 +21,7 @@ pub trait CachedReads: Send + Sync {
 /// Forwards the servers' invalidations to the cache, and clears the cache when a connection ends.
 pub(super) struct CacheListener(pub Arc<dyn CachedReads>);
 
-impl Unrequested for CacheListener {
+impl PushReceiver for CacheListener {
     fn invalidate(&self, body: Bytes) {
         match decode_invalidate(body) {
             Ok(fingerprints) if !fingerprints.is_empty() => self.0.forget(&fingerprints),

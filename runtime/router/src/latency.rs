@@ -9,9 +9,9 @@ const NEW_PART: u32 = 8;
 /// The exponential moving average of a server's follower-read latency, in microseconds. It is 0 until the
 /// first sample.
 #[derive(Default)]
-pub(super) struct Pace(AtomicU32);
+pub(super) struct ReadLatency(AtomicU32);
 
-impl Pace {
+impl ReadLatency {
     /// Adds a sample. One of two concurrent samples may be lost.
     pub fn note(&self, took: Duration) {
         let took_us = u32::try_from(took.as_micros()).unwrap_or(u32::MAX).max(1);
@@ -31,7 +31,7 @@ mod tests {
 
     #[test]
     fn the_pace_follows_what_is_measured_and_forgets_one_slow_answer() {
-        let pace = Pace::default();
+        let pace = ReadLatency::default();
         pace.note(Duration::from_micros(800));
         assert_eq!(pace.us(), 800);
         pace.note(Duration::from_micros(8_000));

@@ -87,11 +87,11 @@ use dkc_cluster::control::ServerLink;
 use dkc_cluster::ring::RingMap;
 use dkc_cluster::wire::Hello;
 use dkc_kv::{Command, Reply};
-use dkc_net::{Alpn, Peers, Target, Tls, Unrequested};
+use dkc_net::{Alpn, Peers, PushReceiver, Target, Tls};
 use in_flight::InFlight;
 use parking_lot::{Mutex, RwLock};
 pub use placement::Placement;
-use relay::Relayed;
+use relay::RelayCounts;
 use retry::Retries;
 use routes::{Tablets, View};
 use session::TabletState;
@@ -206,7 +206,7 @@ pub(crate) struct Shared {
     operations: AtomicU64,
     /// The number of follower reads so far. It decides which reads measure a replica's latency.
     reads_any: AtomicU32,
-    relayed: Relayed,
+    relayed: RelayCounts,
     is_following: bool,
     cache: Option<Arc<dyn CachedReads>>,
 }
@@ -228,7 +228,7 @@ impl Drop for Tasks {
 
 impl Router {
     /// Sets the new addresses of servers that have moved. See [`Peers::set_moved`].
-    pub fn set_moved(&self, moved: &dkc_cluster::config::Moved) {
+    pub fn set_moved(&self, moved: &dkc_cluster::config::MovedAddresses) {
         self.shared.peers.set_moved(moved);
     }
 
@@ -244,7 +244,7 @@ impl Router {
             ring_version: RingVersion(version.load(Ordering::Relaxed)),
             release: env!("CARGO_PKG_VERSION").into(),
         };
-        let told = options.cache.clone().map(|cache| Arc::new(CacheListener(cache)) as Arc<dyn Unrequested>);
+        let told = options.cache.clone().map(|cache| Arc::new(CacheListener(cache)) as Arc<dyn PushReceiver>);
         let shared = Arc::new(Shared {
             peers: Peers::listening(options.tls, options.alpn, Arc::new(hello), told),
             cluster: identity.cluster,
@@ -259,7 +259,7 @@ impl Router {
             retries: Retries::default(),
             operations: AtomicU64::new(0),
             reads_any: AtomicU32::new(0),
-            relayed: Relayed::default(),
+            relayed: RelayCounts::default(),
             is_following: options.is_following,
             cache: options.cache,
         });

@@ -5,7 +5,7 @@ use dkc_base::ids::NodeId;
 use dkc_cluster::wire::WIRE_VERSION_READ_ANY;
 use dkc_net::Client;
 
-use crate::latency::Pace;
+use crate::latency::ReadLatency;
 use crate::routes::View;
 
 /// One in this many reads goes to the replicas in rotation, so that all their latencies stay up to date.
@@ -25,5 +25,5 @@ pub(super) fn choose(view: &View, voters: &[NodeId], reads: u32) -> Option<(Node
         return voters.iter().cycle().skip(first).take(voters.len()).find_map(able);
     }
     let able = voters.iter().filter_map(able);
-    able.min_by_key(|(node, _)| view.pace(*node).map_or(0, Pace::us))
+    able.min_by_key(|(node, _)| view.pace(*node).map_or(0, ReadLatency::us))
 }

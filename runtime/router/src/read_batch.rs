@@ -20,11 +20,11 @@ use crate::session::TabletState;
 use crate::{Call, RouteError, Shared, TOO_SLOW, relay};
 
 /// A call and its index among the calls that were started together.
-pub(super) type Numbered = (usize, Call);
+pub(super) type IndexedCall = (usize, Call);
 
 struct ReadsInFlight {
     shared: Arc<Shared>,
-    calls: Vec<Numbered>,
+    calls: Vec<IndexedCall>,
     state: Arc<TabletState>,
     /// The server to which the reads were sent.
     node: NodeId,
@@ -47,11 +47,11 @@ pub(super) fn send(
     calls: Vec<Call>,
     began: Instant,
     batch: &Arc<ReplyBatch>,
-) -> Vec<Numbered> {
+) -> Vec<IndexedCall> {
     let calls = calls.into_iter().enumerate();
     let Some(view) = shared.view() else { return calls.collect() };
     let share = calls.len().div_ceil(view.ring.tablets.len());
-    let mut by_tablet: BTreeMap<usize, Vec<Numbered>> = BTreeMap::new();
+    let mut by_tablet: BTreeMap<usize, Vec<IndexedCall>> = BTreeMap::new();
     let mut rest = Vec::new();
     for (index, call) in calls {
         match call.command.key().filter(|_| may_go_together(&call)) {
@@ -118,7 +118,7 @@ impl ReadsInFlight {
         });
     }
 
-    fn alone(&self, (index, call): Numbered) {
+    fn alone(&self, (index, call): IndexedCall) {
         InFlight::begin(&self.shared, call, self.began, self.batch.clone(), index);
     }
 }

@@ -17,9 +17,9 @@ const RECENT: Duration = Duration::from_secs(10);
 
 /// The number of relayed requests and the time of the last one, for each server that answered them.
 #[derive(Default)]
-pub(super) struct Relayed(Mutex<BTreeMap<MemberNo, (u64, Instant)>>);
+pub(super) struct RelayCounts(Mutex<BTreeMap<MemberNo, (u64, Instant)>>);
 
-impl Relayed {
+impl RelayCounts {
     pub fn note(&self, leader: MemberNo) {
         let now = Instant::now();
         let mut all = self.0.lock();

@@ -13,12 +13,12 @@ use crate::in_flight::InFlight;
 /// The retry queue. It needs no limit of its own, because callers limit the commands in flight.
 #[derive(Default)]
 pub(super) struct Retries {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<RetryQueue>,
     work: Notify,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct RetryQueue {
     /// The commands by due time. The second part of the key orders commands that are due at the same time.
     by_due: BTreeMap<(Instant, u64), Box<InFlight>>,
     count: u64,

@@ -9,7 +9,7 @@ use dkc_cluster::ring::{Node, RingMap, TabletPlace, slot_of};
 use dkc_kv::Key;
 use dkc_net::{Link, Peers, Target, is_large};
 
-use crate::latency::Pace;
+use crate::latency::ReadLatency;
 use crate::session::TabletState;
 
 /// The states of all tablets ever seen.
@@ -23,7 +23,7 @@ pub(super) struct View {
     /// The links to all servers, sorted by node id.
     links: Vec<(NodeId, Arc<Link>)>,
     /// The follower-read latency of each server, in the order of `links`.
-    paces: Vec<Pace>,
+    paces: Vec<ReadLatency>,
 }
 
 /// The tablet that a command goes to, with the ring version that says so.
@@ -45,7 +45,7 @@ impl View {
         let mut links: Vec<_> =
             ring.nodes.iter().map(|node| (node.node_id, peers.link(&target_of(node)))).collect();
         links.sort_by_key(|(node, _)| *node);
-        let paces = ring.nodes.iter().map(|_| Pace::default()).collect();
+        let paces = ring.nodes.iter().map(|_| ReadLatency::default()).collect();
         View { ring, states, links, paces }
     }
 
@@ -82,7 +82,7 @@ impl View {
         Route { place: &self.ring.tablets[at], state: &self.states[at], version: self.ring.version }
     }
 
-    pub fn pace(&self, node: NodeId) -> Option<&Pace> {
+    pub fn pace(&self, node: NodeId) -> Option<&ReadLatency> {
         self.paces.get(self.position(node)?)
     }
 

@@ -8,9 +8,11 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dkc_base::ids::{GroupId, MemberNo, NodeAddress, NodeId, NodeUuid, RingVersion, TabletId};
 use dkc_cluster::config::ServerEntry;
-use dkc_cluster::ring::{ActionProgress, InRing, MemberAction, Node, RingMap, TabletPlace, tablet_ranges};
+use dkc_cluster::ring::{
+    ActionProgress, MemberAction, Node, RingMap, ServiceState, TabletPlace, tablet_ranges,
+};
 use dkc_cluster::wire::{
-    Answer, Certified, Frame, Kind, Progress, ReadAny, Reads, Relay, Request, Run, decode_ring_watch,
+    Answer, CertifyOutcome, Frame, Kind, Progress, ReadAny, Reads, Relay, Request, Run, decode_ring_watch,
     encode_answers, encode_invalidate,
 };
 use dkc_net::testing::{AdmitAll, Authority, free_address};
@@ -194,7 +196,7 @@ pub fn node_of(server: &ServerEntry) -> Node {
         number: server.number,
         address: server.address.clone(),
         zone: None,
-        in_ring: InRing::ServiceIn,
+        in_ring: ServiceState::ServiceIn,
         action: MemberAction::None,
         operate: ActionProgress::Nothing,
     }
@@ -217,7 +219,7 @@ async fn serve(
             match frame.kind {
                 // A long test asks to renew its certificate, which is valid for only a day.
                 Kind::Certify => {
-                    let refused = Certified::Refused("a script signs nothing".into()).encode();
+                    let refused = CertifyOutcome::Refused("a script signs nothing".into()).encode();
                     let _ = connection.sender.send(Kind::CertifyAnswer, frame.id, frame.group, &refused);
                 }
                 Kind::ProgressQuery => {

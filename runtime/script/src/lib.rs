@@ -56,7 +56,7 @@ use arguments::{Arguments, Native};
 use bytes::Bytes;
 use dkc_kv::Value;
 use dkc_kv::operation::Script;
-use dkc_tablet::evaluation::{Ended, Host};
+use dkc_tablet::evaluation::{Host, ScriptAbort};
 pub use library::library;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, VmState};
@@ -103,7 +103,7 @@ pub struct Interpreter {
 
 impl Interpreter {
     /// Creates a Lua state and installs the sandbox and the libraries.
-    pub fn new() -> Result<Interpreter, Ended> {
+    pub fn new() -> Result<Interpreter, ScriptAbort> {
         Interpreter::with_sandbox().map_err(failure)
     }
 
@@ -151,11 +151,15 @@ impl Interpreter {
 
     /// Runs a script or function, and returns its result. An error that the script raises is returned as an
     /// error value. `Err` means that the script was aborted, for example by the timeout.
-    pub fn run(&self, script: &Script, timeout: Duration, host: &mut dyn Host) -> Result<Value, Ended> {
+    pub fn run(&self, script: &Script, timeout: Duration, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
         self.watched(timeout, || self.run_watched(script, host))
     }
 
-    fn watched<T>(&self, timeout: Duration, work: impl FnOnce() -> mlua::Result<T>) -> Result<T, Ended> {
+    fn watched<T>(
+        &self,
+        timeout: Duration,
+        work: impl FnOnce() -> mlua::Result<T>,
+    ) -> Result<T, ScriptAbort> {
         self.lua.set_app_data(Watch::start(timeout));
         let returned = work();
         match self.lua.remove_app_data::<Watch>().and_then(|watch| watch.ended) {
@@ -277,12 +281,12 @@ fn raised_by_lua(
     Ok((mlua::Value::Nil, Some(error)))
 }
 
-fn failure(error: mlua::Error) -> Ended {
+fn failure(error: mlua::Error) -> ScriptAbort {
     match words_of(&error) {
         words if words.starts_with(NO_MEMORY) => {
-            Ended::because(format_args!("needs more than {MEMORY_MAX_BYTES} bytes of memory"))
+            ScriptAbort::because(format_args!("needs more than {MEMORY_MAX_BYTES} bytes of memory"))
         }
-        words => Ended::because(format_args!("failed: {}", words.lines().next().unwrap_or_default())),
+        words => ScriptAbort::because(format_args!("failed: {}", words.lines().next().unwrap_or_default())),
     }
 }
 

@@ -16,14 +16,18 @@ impl Host for Echo {
         Value::Boolean(true)
     }
 
-    fn call(&mut self, words: &[Bytes]) -> Result<Value, Ended> {
-        if words[0] == "end" { Err(Ended::because("was asked to")) } else { Ok(Value::texts(words.to_vec())) }
+    fn call(&mut self, words: &[Bytes]) -> Result<Value, ScriptAbort> {
+        if words[0] == "end" {
+            Err(ScriptAbort::because("was asked to"))
+        } else {
+            Ok(Value::texts(words.to_vec()))
+        }
     }
 
     fn forbid_writes(&mut self) {}
 }
 
-fn run(source: &str, arguments: Vec<Bytes>, timeout: Duration) -> Result<Value, Ended> {
+fn run(source: &str, arguments: Vec<Bytes>, timeout: Duration) -> Result<Value, ScriptAbort> {
     let script = Script { source: source.to_owned().into(), arguments, ..Script::default() };
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
     thread.spawn(move || Interpreter::new()?.run(&script, timeout, &mut Echo)).unwrap().join().unwrap()
@@ -44,7 +48,10 @@ fn an_endless_script_is_ended_whatever_it_catches() {
         let source = format!("local function spin() while true do end end {rest}");
         assert_eq!(run(&source, vec![], timeout), Err(too_slow(timeout)), "{rest}");
     }
-    assert_eq!(run("pcall(redis.pcall, 'end') return 1", vec![], LONG), Err(Ended::because("was asked to")));
+    assert_eq!(
+        run("pcall(redis.pcall, 'end') return 1", vec![], LONG),
+        Err(ScriptAbort::because("was asked to"))
+    );
 }
 
 #[test]
@@ -58,7 +65,7 @@ fn memory_is_bounded_in_lua_and_beside_it() {
         ("return {err = table.concat(t, '', 1, 33)}", "answer is too large"),
     ] {
         let source = format!("local s, t = ('x'):rep(2^20), {{}} for i = 1, 5000 do t[i] = s end {rest}");
-        let Err(Ended(why)) = run(&source, vec![], LONG) else { panic!("{rest} was not ended") };
+        let Err(ScriptAbort(why)) = run(&source, vec![], LONG) else { panic!("{rest} was not ended") };
         assert!(why.contains(want), "{rest}: {why}");
     }
 }
@@ -78,7 +85,7 @@ fn a_script_that_goes_on_without_memory_does_not_end_the_process() {
             return deep"
         );
         match run(&source, vec![], LONG) {
-            Err(Ended(why)) => assert!(why.contains("bytes of memory"), "{why}"),
+            Err(ScriptAbort(why)) => assert!(why.contains("bytes of memory"), "{why}"),
             Ok(returned) => assert_eq!(returned, Value::Array(vec![])),
         }
     }

@@ -84,17 +84,17 @@ pub fn to_lua(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
 }
 
 pub fn from_lua(lua: &Lua, value: Value, is_resp3: bool) -> Result<Answer> {
-    Returned { lua, is_resp3, bytes: 0 }.answer(value, SCRIPT_DEPTH_MAX)
+    ReturnConverter { lua, is_resp3, bytes: 0 }.answer(value, SCRIPT_DEPTH_MAX)
 }
 
 /// Converts a script's return value, and limits the size of the reply.
-struct Returned<'a> {
+struct ReturnConverter<'a> {
     lua: &'a Lua,
     is_resp3: bool,
     bytes: usize,
 }
 
-impl Returned<'_> {
+impl ReturnConverter<'_> {
     fn reserve(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
         if self.bytes > ANSWER_MAX_BYTES { fail("its answer is too large") } else { Ok(()) }

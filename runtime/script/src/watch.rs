@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use dkc_tablet::evaluation::Ended;
+use dkc_tablet::evaluation::ScriptAbort;
 use mlua::Lua;
 
 /// Stored in the interpreter while a script runs.
 pub struct Watch {
     began: Instant,
     timeout: Duration,
-    pub ended: Option<Ended>,
+    pub ended: Option<ScriptAbort>,
 }
 
 impl Watch {
@@ -29,12 +29,12 @@ pub fn check_time(lua: &Lua) -> mlua::Result<()> {
 }
 
 /// Returns the error for a script that has exceeded its timeout.
-pub fn too_slow(timeout: Duration) -> Ended {
-    Ended::because(format_args!("ran for more than {} ms (script_timeout_ms)", timeout.as_millis()))
+pub fn too_slow(timeout: Duration) -> ScriptAbort {
+    ScriptAbort::because(format_args!("ran for more than {} ms (script_timeout_ms)", timeout.as_millis()))
 }
 
 /// Marks the script as aborted, and returns an error that unwinds it. The first reason is kept.
-pub fn end(lua: &Lua, ended: Ended) -> mlua::Error {
+pub fn end(lua: &Lua, ended: ScriptAbort) -> mlua::Error {
     if let Some(mut watch) = lua.app_data_mut::<Watch>() {
         watch.ended.get_or_insert(ended);
     }

@@ -11,7 +11,7 @@ use dkc_kv::operation::{Act, Script};
 use dkc_kv::{Feature, Operation, Operations, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
 use dkc_resp::{Request, request};
 use dkc_script::Interpreter;
-use dkc_tablet::evaluation::{Ended, Host, Leader, Rehearsal};
+use dkc_tablet::evaluation::{Evaluation, Host, Leader, ScriptAbort};
 use dkc_tablet::rows::write_changes;
 use dkc_tablet::{Batch, Item, Outcome, Tablet};
 
@@ -31,7 +31,7 @@ const DRAIN: &str = "
 struct Lua;
 
 impl Leader for Lua {
-    fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, Ended> {
+    fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
         Interpreter::new()?.run(script, Duration::from_secs(600), host)
     }
 
@@ -86,7 +86,7 @@ fn one_script_drains_a_queue_of_50_000_jobs() {
     let (keys, arguments) = (vec![key.clone()], vec![PREFIX.into()]);
     let script = Script { source: DRAIN.into(), keys, arguments, ..Script::default() };
     let drain = batch([Operation { key, act: Act::Script(Box::new(script)) }]);
-    let entry = Rehearsal::new(&tablet, &drain, 1).run(&rows, &drain, &Lua).unwrap().batch.encode();
+    let entry = Evaluation::new(&tablet, &drain, 1).run(&rows, &drain, &Lua).unwrap().batch.encode();
     let outcomes = apply(&mut tablet, &mut rows, &Batch::decode(&entry).unwrap());
 
     let drained = Script::answer(Value::Integer(JOBS as i64), Vec::new());

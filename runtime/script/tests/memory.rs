@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dkc_kv::Value;
 use dkc_kv::operation::Script;
 use dkc_script::Interpreter;
-use dkc_tablet::evaluation::{Ended, Host};
+use dkc_tablet::evaluation::{Host, ScriptAbort};
 
 struct NoCommands;
 
@@ -16,8 +16,8 @@ impl Host for NoCommands {
         Value::Boolean(false)
     }
 
-    fn call(&mut self, _: &[Bytes]) -> Result<Value, Ended> {
-        Err(Ended::because("called a command"))
+    fn call(&mut self, _: &[Bytes]) -> Result<Value, ScriptAbort> {
+        Err(ScriptAbort::because("called a command"))
     }
 
     fn forbid_writes(&mut self) {}

@@ -2,7 +2,7 @@
 //! ring.
 //!
 //! `dkcd` starts a server through [`ServerProcess`], and the simulation starts the same code through
-//! [`Running`]. The crate connects the lower crates and runs the background loops. It leaves consensus to
+//! [`RunningServer`]. The crate connects the lower crates and runs the background loops. It leaves consensus to
 //! `dkc-raft`, the execution of commands to `dkc-tablet`, and the placement of data to `dkc-cluster`.
 //!
 //! ```text
@@ -27,14 +27,14 @@
 //! | `Disk` | the shared log, the state store, the lineage and the free space |
 //! | `MetaGroup`, `Replicas` | the open Raft groups, and proposals to the meta group |
 //! | `Liveness`, `ServerLoads`, `Gossip` | which other servers are up, and their load |
-//! | `Clocks`, `Measuring` | the clocks of other servers, and disk and network health |
-//! | `Standing` | the rollback check, which decides when this server may participate in Raft |
+//! | `Clocks`, `HealthMonitor` | the clocks of other servers, and disk and network health |
+//! | `RollbackCheck` | the rollback check, which decides when this server may participate in Raft |
 //! | `Leadership` | leadership transfers, for balance and before a stop |
-//! | `Founding`, `MetaFollower` | bootstrap, and opening and dropping replicas to match the ring map |
+//! | `Bootstrapper`, `MetaFollower` | bootstrap, and opening and dropping replicas to match the ring map |
 //! | `MergeDriver`, `SplitDriver` | moving replicas and splitting tablets |
 //! | `Persister`, `Hibernator`, `ReplicaChecks` | log purging, idle groups and replica comparison |
-//! | `Cuts` | consistent snapshots for backups and exports |
-//! | `Holders`, `OwnProgram` | heartbeats of the lock holder, and the executable for joining slaves |
+//! | `ConsistentSnapshots` | consistent snapshots for backups and exports |
+//! | `LockHeartbeats`, `OwnProgram` | heartbeats of the lock holder, and the executable for joining slaves |
 //! | `Admission`, `Requests`, `Relays`, `NodePort` | connections and requests at the node port |
 //!
 //! # Invariants
@@ -84,4 +84,4 @@ mod state;
 #[cfg(not(feature = "simulation"))]
 pub use formats::check_formats;
 pub use server::Parts;
-pub use start::{Running, ServerProcess, StartError};
+pub use start::{RunningServer, ServerProcess, StartError};

@@ -17,9 +17,9 @@ const HEARD_MAX: usize = 16;
 
 /// The time of the last heartbeat for each operation.
 #[derive(Default)]
-pub struct Holders(Mutex<BTreeMap<OperationId, Instant>>);
+pub struct LockHeartbeats(Mutex<BTreeMap<OperationId, Instant>>);
 
-impl Holders {
+impl LockHeartbeats {
     /// Records a heartbeat from the shell that runs this operation or is about to begin it.
     pub fn speaks(&self, id: OperationId) {
         let mut heard = self.0.lock();
@@ -54,7 +54,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_holder_is_silent_only_if_it_would_have_been_heard() {
         let (holders, day, second) =
-            (Holders::default(), Duration::from_secs(86_400), Duration::from_secs(1));
+            (LockHeartbeats::default(), Duration::from_secs(86_400), Duration::from_secs(1));
         assert_eq!(holders.silent_for(OperationId(Uuid::from_u128(1)), day), None, "of an earlier release");
         assert_eq!(holders.silent_for(speaking(1), second), None, "this process has just started");
         assert_eq!(holders.silent_for(speaking(1), day), Some(day));

@@ -22,7 +22,7 @@ const DISK_IDLE: Duration = Duration::from_secs(5);
 /// The interval of the check for unreachable servers.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-pub struct Measuring {
+pub struct HealthMonitor {
     local: Arc<LocalNode>,
     disk: Arc<Disk>,
     transport: Arc<Transport>,
@@ -32,14 +32,14 @@ pub struct Measuring {
     deaf: Mutex<BTreeSet<NodeId>>,
 }
 
-impl Measuring {
+impl HealthMonitor {
     pub fn new(
         local: Arc<LocalNode>,
         disk: Arc<Disk>,
         transport: Arc<Transport>,
         clock: Arc<AgreedClock>,
-    ) -> Measuring {
-        Measuring { local, disk, transport, clock, deaf: Mutex::default() }
+    ) -> HealthMonitor {
+        HealthMonitor { local, disk, transport, clock, deaf: Mutex::default() }
     }
 
     /// Runs the disk probe and the check for one-way links. Never returns.

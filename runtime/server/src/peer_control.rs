@@ -7,29 +7,29 @@ use bytes::Bytes;
 use dkc_base::ids::{NodeId, NodeUuid};
 
 use crate::clocks::Clocks;
-use crate::consistent_snapshot::Cuts;
-use crate::drivers::bootstrap::{BEGIN_META, Founding};
+use crate::consistent_snapshot::ConsistentSnapshots;
+use crate::drivers::bootstrap::{BEGIN_META, Bootstrapper};
 use crate::drivers::gossip::Gossip;
 use crate::drivers::hibernation::Hibernator;
 use crate::drivers::replica_checks::ReplicaChecks;
-use crate::roll_call::{Answering, ROLL_CALL};
-use crate::rollback_check::Standing;
+use crate::roll_call::{ROLL_CALL, RollCallResponder};
+use crate::rollback_check::RollbackCheck;
 use crate::state::liveness::Liveness;
 use crate::state::load::ServerLoads;
 
 const DONE: &[u8] = b"\x01done";
 
 pub struct PeerControl {
-    pub founding: Arc<Founding>,
+    pub founding: Arc<Bootstrapper>,
     pub hibernator: Arc<Hibernator>,
     pub liveness: Arc<Liveness>,
     pub gossip: Arc<Gossip>,
-    pub cuts: Arc<Cuts>,
+    pub cuts: Arc<ConsistentSnapshots>,
     pub loads: Arc<ServerLoads>,
-    pub standing: Arc<Standing>,
+    pub standing: Arc<RollbackCheck>,
     pub clocks: Arc<Clocks>,
     pub replica_checks: Arc<ReplicaChecks>,
-    pub present: Answering,
+    pub present: RollCallResponder,
 }
 
 impl PeerControl {

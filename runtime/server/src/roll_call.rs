@@ -10,21 +10,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_cluster::config::layout;
-use dkc_cluster::control::{ControlReply, Present, ROLL_CALL_MAX};
+use dkc_cluster::control::{ControlReply, ROLL_CALL_MAX, RollCallAnswer};
 use dkc_cluster::wire::Kind;
 use dkc_node::directory_lock::read_pid;
 use dkc_raft::Transport;
 use futures::future::BoxFuture;
 use sha2::{Digest, Sha256};
 
-/// The body of the `PeerControl` request. The reply is a `Present` in JSON, and any other reply counts as
+/// The body of the `PeerControl` request. The reply is a `RollCallAnswer` in JSON, and any other reply counts as
 /// absent.
 pub const ROLL_CALL: &[u8] = b"\x01roll-call";
 /// The timeout for a reply. The shell contacts slower servers directly.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// A callback that produces this server's reply to a roll call.
-pub type Answering = Box<dyn Fn() -> BoxFuture<'static, Option<Present>> + Send + Sync>;
+pub type RollCallResponder = Box<dyn Fn() -> BoxFuture<'static, Option<RollCallAnswer>> + Send + Sync>;
 
 /// Collects the status of the given servers. Servers that are not connected are skipped.
 pub async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlReply {
@@ -42,13 +42,13 @@ pub async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlReply {
 
 /// The directory of this node, and how its last process ended.
 #[derive(Clone)]
-pub struct Home {
+pub struct NodeHome {
     pub directory: PathBuf,
     /// Whether the previous process failed. Only the supervisor or systemd knows the number of failures.
     pub has_failed_before: bool,
 }
 
-impl Home {
+impl NodeHome {
     /// Reads `node.yaml` and returns its digest. Returns `None` if the shell should inspect the host, for
     /// example after a crash. This blocks.
     pub fn config_digest(&self) -> Option<String> {

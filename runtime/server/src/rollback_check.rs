@@ -16,7 +16,7 @@ use bytes::Bytes;
 use dkc_base::ids::{GroupId, NodeId, NodeUuid};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
-use dkc_cluster::lineage::{LogEnd, Mark, Tell};
+use dkc_cluster::lineage::{LineageReport, LogEnd, RunMark};
 use dkc_cluster::wire::Kind;
 use dkc_raft::Transport;
 use parking_lot::Mutex;
@@ -43,14 +43,14 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// The interval at which changed reports of other servers are written to disk.
 const PERSIST: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 500 } else { 5_000 });
 
-/// The prefix of the `PeerControl` request, followed by a `Tell`.
+/// The prefix of the `PeerControl` request, followed by a `LineageReport`.
 const RUNS: &[u8] = b"\x01runs";
-/// The prefix of the reply, followed by an optional `Mark`. A release without this check replies with other
+/// The prefix of the reply, followed by an optional `RunMark`. A release without this check replies with other
 /// bytes and remembers nothing.
 const REMEMBERED: &[u8] = b"\x01remembered";
 
 /// Runs the rollback check for this server, and answers the checks of other servers.
-pub struct Standing {
+pub struct RollbackCheck {
     local: Arc<LocalNode>,
     disk: Arc<Disk>,
     ring: Arc<KnownRing>,
@@ -61,7 +61,7 @@ pub struct Standing {
     told: Mutex<BTreeMap<NodeId, (LogEnd, Instant)>>,
 }
 
-impl Standing {
+impl RollbackCheck {
     /// Creates the check, which sets `takes_part` to true once this server may participate in Raft.
     pub fn new(
         local: Arc<LocalNode>,
@@ -70,8 +70,8 @@ impl Standing {
         transport: Arc<Transport>,
         clocks: Arc<Clocks>,
         takes_part: watch::Sender<bool>,
-    ) -> Standing {
-        Standing { local, disk, ring, transport, clocks, takes_part, told: Mutex::default() }
+    ) -> RollbackCheck {
+        RollbackCheck { local, disk, ring, transport, clocks, takes_part, told: Mutex::default() }
     }
 
     pub fn takes_part(&self) -> bool {
@@ -160,7 +160,7 @@ impl Standing {
         let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, body, timeout);
         let Ok(Ok(answer)) = tokio::time::timeout(timeout, asking).await else { return false };
         self.told.lock().insert(node, (end, at));
-        let remembered = answer.strip_prefix(REMEMBERED).map(Mark::decode_answer);
+        let remembered = answer.strip_prefix(REMEMBERED).map(RunMark::decode_answer);
         match remembered {
             Some(Ok(Some(mark))) => self.compare(node, &mark),
             Some(Err(error)) => {
@@ -172,7 +172,7 @@ impl Standing {
     }
 
     /// Ends the process if another server remembers a run or log position that is missing here.
-    fn compare(&self, node: NodeId, remembered: &Mark) {
+    fn compare(&self, node: NodeId, remembered: &RunMark) {
         if let Err(what) = self.disk.lineage().check(remembered, self.disk.log().synced_end()) {
             let (cluster, number) = (&self.local.config().cluster, self.local.role().number);
             let address = self.transport.target(node).map(|target| target.address.to_string());
@@ -188,14 +188,14 @@ impl Standing {
     /// for other messages.
     pub async fn answer(&self, from: NodeUuid, body: &[u8]) -> Option<Bytes> {
         let body = body.strip_prefix(RUNS)?;
-        let remembered = match Tell::decode(body) {
+        let remembered = match LineageReport::decode(body) {
             Ok(told) => self.disk.lineage().hear(from, &told).await,
             Err(error) => {
                 tracing::warn!(%from, %error, "the runs of a server are invalid");
                 None
             }
         };
-        Some([REMEMBERED, &Mark::encode_answer(remembered)].concat().into())
+        Some([REMEMBERED, &RunMark::encode_answer(remembered)].concat().into())
     }
 
     /// Forgets the servers that are not in the ring map. This is safe, because a removed server never

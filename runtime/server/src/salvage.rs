@@ -21,7 +21,7 @@ use dkc_node::config::ConfigError;
 use dkc_node::control;
 use dkc_node::control::{ControlError, Handler};
 use dkc_node::directory_lock::{DirectoryLock, LockError};
-use dkc_raft::read::consistent_snapshot::{OpenCut, TabletCut};
+use dkc_raft::read::consistent_snapshot::{FrozenTablet, FrozenTabletReader};
 use dkc_raft::repair::salvage::{SalvageError, replay_meta, replay_tablet};
 use dkc_raft::{Machine, TabletBounds};
 use dkc_storage::Storage;
@@ -61,16 +61,16 @@ pub enum SalvageFailed {
 /// The opened data of a stopped server, and the handler of its control socket.
 pub struct Salvager {
     found: SalvagedServer,
-    cuts: BTreeMap<TabletId, TabletCut>,
+    cuts: BTreeMap<TabletId, FrozenTablet>,
     /// The tablet that is being read.
-    open: Mutex<Option<(TabletId, Arc<OpenCut>)>>,
-    asked: watch::Sender<Demand>,
+    open: Mutex<Option<(TabletId, Arc<FrozenTabletReader>)>>,
+    asked: watch::Sender<SalvageActivity>,
     _lock: DirectoryLock,
     _files: (SharedLog, Storage),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Demand {
+enum SalvageActivity {
     /// The number of requests so far. Each change resets the idle timeout.
     Times(u64),
     ToEnd,
@@ -93,11 +93,11 @@ impl Salvager {
         let (log, store) = Disk::open_log_and_store(directory, &config, &role)?;
         let is_put_back = directory.join(layout::PUT_BACK).exists();
         let (found, cuts) = read(&config, &role, &log, &store, is_put_back)?;
-        let (open, asked) = (Mutex::default(), watch::channel(Demand::Times(0)).0);
+        let (open, asked) = (Mutex::default(), watch::channel(SalvageActivity::Times(0)).0);
         Ok(Salvager { found, cuts, open, asked, _lock: lock, _files: (log, store) })
     }
 
-    fn opened(&self, tablet: TabletId) -> Result<Arc<OpenCut>, String> {
+    fn opened(&self, tablet: TabletId) -> Result<Arc<FrozenTabletReader>, String> {
         if let Some((open, cut)) = &*self.open.lock()
             && *open == tablet
         {
@@ -130,7 +130,7 @@ fn take_lock(directory: &Path) -> Result<DirectoryLock, LockError> {
     DirectoryLock::take(&path)
 }
 
-type Read = (SalvagedServer, BTreeMap<TabletId, TabletCut>);
+type Read = (SalvagedServer, BTreeMap<TabletId, FrozenTablet>);
 
 fn read(
     config: &NodeConfig,
@@ -171,7 +171,7 @@ impl Handler for Salvager {
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
             self.asked.send_modify(|asked| {
-                if let Demand::Times(times) = asked {
+                if let SalvageActivity::Times(times) = asked {
                     *times += 1;
                 }
             });
@@ -181,7 +181,7 @@ impl Handler for Salvager {
                     self.page(tablet, &slots, cursor.as_deref()).await
                 }
                 ControlRequest::EndSalvage => {
-                    self.asked.send_replace(Demand::ToEnd);
+                    self.asked.send_replace(SalvageActivity::ToEnd);
                     ControlReply::Ok
                 }
                 _ => ControlReply::refusal(
@@ -204,7 +204,7 @@ pub async fn run(directory: &Path, ready: impl FnOnce()) -> Result<(), SalvageFa
     let mut asked = salvager.asked.subscribe();
     let answering = dkc_platform::task::spawn(control::serve(listener, salvager.clone()));
     ready();
-    while *asked.borrow_and_update() != Demand::ToEnd {
+    while *asked.borrow_and_update() != SalvageActivity::ToEnd {
         match tokio::time::timeout(IDLE_MAX, asked.changed()).await {
             Ok(Ok(())) => {}
             _ => break,

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::disk::Disk;
 use crate::server::Server;
-use crate::{Parts, Running, StartError};
+use crate::{Parts, RunningServer, StartError};
 
 /// A process that runs a server.
 pub struct Node {
@@ -50,7 +50,7 @@ impl Node {
     }
 }
 
-async fn begin(config: NodeConfig) -> Result<Running, StartError> {
+async fn begin(config: NodeConfig) -> Result<RunningServer, StartError> {
     let Role::Server(role) = config.role.clone() else { panic!("only servers are simulated as nodes") };
     let identity = Identity { cluster: config.cluster_id, role: NodeRole::Server, node: config.node_uuid };
     let tls = Tls::without_certificates(identity);
@@ -62,6 +62,16 @@ async fn begin(config: NodeConfig) -> Result<Running, StartError> {
     let disk = of_this_node(Disk::open(&directory, &config, &role)).await?;
     let (_, stopped) = watch::channel(false);
     let has_failed_before = false;
-    Running::start(Parts { directory, config, role, tls, listener, disk, began, has_failed_before, stopped })
-        .await
+    RunningServer::start(Parts {
+        directory,
+        config,
+        role,
+        tls,
+        listener,
+        disk,
+        began,
+        has_failed_before,
+        stopped,
+    })
+    .await
 }

@@ -164,7 +164,7 @@ async fn start(
         stopped,
     };
     let damaged = parts.directory.join(layout::DAMAGED);
-    let Running { server, router, mut tasks } = Running::start(parts).await?;
+    let RunningServer { server, router, mut tasks } = RunningServer::start(parts).await?;
     // The start succeeded, so a damage marker from an earlier start is obsolete. The data may have been
     // restored since.
     let _ = std::fs::remove_file(damaged);
@@ -181,15 +181,15 @@ async fn start(
 }
 
 /// A running server with its router and background tasks. Dropping `tasks` aborts the tasks.
-pub struct Running {
+pub struct RunningServer {
     pub server: Arc<Server>,
     pub router: Router,
     pub tasks: JoinSet<()>,
 }
 
-impl Running {
+impl RunningServer {
     /// Opens the groups and starts all background tasks of a server.
-    pub async fn start(parts: Parts) -> Result<Running, StartError> {
+    pub async fn start(parts: Parts) -> Result<RunningServer, StartError> {
         let (tls, mut tasks) = (parts.tls.clone(), JoinSet::new());
         let server = Server::start(parts, &mut tasks).await?;
         let router = own_router::start(&server, tls, &mut tasks);
@@ -199,6 +199,6 @@ impl Running {
             let evicting = keep_quotas(&tuning.quotas, of.replicas(), through.clone());
             futures::future::join(evicting, publish_key_events(&tuning.outbox, through)).await;
         }));
-        Ok(Running { server, router, tasks })
+        Ok(RunningServer { server, router, tasks })
     }
 }

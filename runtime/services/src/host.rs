@@ -6,12 +6,12 @@ use dkc_base::ids::Namespace;
 use dkc_kv::quota::Quota;
 use dkc_kv::{Read, Reply};
 use dkc_tablet::Batch;
-use dkc_tablet::evaluation::{Leader, Rehearsed};
+use dkc_tablet::evaluation::{EvaluatedBatch, Leader};
 use dkc_tablet::eviction::Usage;
 
 use crate::pubsub::Channels;
 use crate::quotas::Quotas;
-use crate::wait_queues::Lines;
+use crate::wait_queues::WaitQueues;
 
 /// One replica of a tablet, as the services see it. `dkc-raft` implements this trait, so that the services
 /// need to know nothing about consensus.
@@ -20,7 +20,7 @@ pub trait ServiceHost: Send + Sync {
     fn channels(&self) -> &Channels;
 
     /// Returns the queues of the clients that are blocked on keys of this tablet.
-    fn wait_queues(&self) -> &Lines;
+    fn wait_queues(&self) -> &WaitQueues;
 
     /// Returns the quotas of all namespaces.
     fn quotas(&self) -> &Quotas;
@@ -34,7 +34,7 @@ pub trait ServiceHost: Send + Sync {
 
     /// Evaluates a batch on the applied state without changing that state. Returns `None` if an entry was
     /// applied during the evaluation.
-    fn evaluate(&self, batch: &Batch, leader: &dyn Leader) -> Option<Rehearsed>;
+    fn evaluate(&self, batch: &Batch, leader: &dyn Leader) -> Option<EvaluatedBatch>;
 
     /// Returns the index of the next log entry that this replica will apply.
     fn next_index(&self) -> u64;

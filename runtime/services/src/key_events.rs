@@ -12,13 +12,13 @@ const WAITING_MAX_BYTES: usize = 8 * 1024 * 1024;
 /// The buffer of key events that all tablets of a server share.
 #[derive(Default)]
 pub struct Outbox {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<PendingEvents>,
     filled: Notify,
 }
 
 /// The events that have accumulated since the outbox was last emptied.
 #[derive(Default)]
-pub struct Waiting {
+pub struct PendingEvents {
     pub events: Vec<Published>,
     /// The number of events that were dropped because the buffer was full.
     pub lost: u64,
@@ -40,7 +40,7 @@ impl Outbox {
     }
 
     /// Waits for events and takes all of them.
-    pub async fn take(&self) -> Waiting {
+    pub async fn take(&self) -> PendingEvents {
         self.filled.notified().await;
         std::mem::take(&mut self.waiting.lock())
     }

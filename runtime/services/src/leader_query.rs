@@ -11,7 +11,7 @@ use dkc_kv::{Operation, Operations, Read, Reply, Value, fingerprint};
 use tokio::time::Instant;
 
 use crate::host::ServiceHost;
-use crate::wait_queues::{KEPT, LineId};
+use crate::wait_queues::{KEPT, WaitQueueId};
 
 /// How long a query waits for a message or an element. It is half the time after which the slave would ask
 /// another server.
@@ -64,7 +64,7 @@ async fn wait_for_element(
         };
         (fingerprint(namespace.as_str(), &look.key), rivals)
     };
-    let ids: Vec<LineId> = wait.looks.iter().map(line).collect();
+    let ids: Vec<WaitQueueId> = wait.looks.iter().map(line).collect();
     let end = Instant::now() + wait.left_ms.map_or(Duration::MAX, Duration::from_millis).min(WAIT_MAX + KEPT);
     let (wake, until) = (lines.enter(&ids, ticket, end), until.min(end));
     while Instant::now() < until {

@@ -28,14 +28,14 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// The recent messages and the subscribers of one tablet.
 pub struct Channels {
-    recent: Mutex<Recent>,
+    recent: Mutex<RecentMessages>,
     listeners: Mutex<BTreeMap<Namespace, BTreeMap<u64, Listener>>>,
     /// Wakes waiting queries when messages are added.
     pub arrived: Notify,
 }
 
 #[derive(Default)]
-struct Recent {
+struct RecentMessages {
     messages: VecDeque<(Instant, Published)>,
     bytes: usize,
     /// All messages after this position are still in `messages`.
@@ -51,9 +51,9 @@ struct Listener {
     subscribers: BTreeMap<Topic, u32>,
 }
 
-impl Recent {
-    fn behind(position: u64) -> Recent {
-        Recent { whole_behind: position, position, ..Recent::default() }
+impl RecentMessages {
+    fn behind(position: u64) -> RecentMessages {
+        RecentMessages { whole_behind: position, position, ..RecentMessages::default() }
     }
 }
 
@@ -61,7 +61,7 @@ impl Channels {
     /// Creates the state for a tablet that is opened at this message position.
     pub fn behind(position: u64) -> Channels {
         Channels {
-            recent: Mutex::new(Recent::behind(position)),
+            recent: Mutex::new(RecentMessages::behind(position)),
             listeners: Mutex::default(),
             arrived: Notify::new(),
         }
@@ -70,7 +70,7 @@ impl Channels {
     /// Discards all messages and continues at this position. Call it after installing a snapshot, which
     /// contains no messages.
     pub fn skip_to(&self, position: u64) {
-        *self.recent.lock() = Recent::behind(position);
+        *self.recent.lock() = RecentMessages::behind(position);
     }
 
     /// Adds the messages of an applied entry, and discards old messages that exceed the limits.

@@ -16,7 +16,7 @@ use dkc_kv::operation::Script;
 use dkc_kv::{Feature, Value};
 use dkc_script::{Interpreter, too_slow};
 use dkc_tablet::batch::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
-use dkc_tablet::evaluation::{Ended, Host, Leader, Rehearsed, Shortage};
+use dkc_tablet::evaluation::{EvaluatedBatch, Host, Leader, ScriptAbort, Shortage};
 use dkc_tablet::{Batch, EntryTerms, Item};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -37,14 +37,14 @@ const INTERPRETERS_MAX: usize = 8;
 type Interpreters = Arc<Mutex<Vec<(Namespace, Interpreter)>>>;
 
 /// Evaluates batches on the leader of one tablet.
-pub struct Rehearser {
+pub struct ScriptEvaluator {
     host: Arc<dyn ServiceHost>,
     space: Space,
     interpreters: Interpreters,
 }
 
 /// The state of one batch's evaluation.
-struct Turn {
+struct BatchEvaluation {
     host: Arc<dyn ServiceHost>,
     space: Space,
     batch: Batch,
@@ -59,9 +59,9 @@ struct Turn {
     entry_bytes: AtomicUsize,
 }
 
-impl Rehearser {
-    pub fn new(host: Arc<dyn ServiceHost>, space: Space) -> Rehearser {
-        Rehearser { host, space, interpreters: Arc::default() }
+impl ScriptEvaluator {
+    pub fn new(host: Arc<dyn ServiceHost>, space: Space) -> ScriptEvaluator {
+        ScriptEvaluator { host, space, interpreters: Arc::default() }
     }
 
     /// Returns the limits for the next entry. Its evaluation must use the same limits.
@@ -72,8 +72,8 @@ impl Rehearser {
 
     /// Evaluates a batch and returns the entry to propose. The result has no items if the state changed
     /// during the evaluation. A batch with a script runs on a blocking thread.
-    pub async fn rehearse(&self, batch: Batch, terms: EntryTerms) -> Rehearsed {
-        let turn = Arc::new(Turn {
+    pub async fn rehearse(&self, batch: Batch, terms: EntryTerms) -> EvaluatedBatch {
+        let turn = Arc::new(BatchEvaluation {
             batch,
             terms,
             host: self.host.clone(),
@@ -100,14 +100,14 @@ impl Rehearser {
     }
 }
 
-impl Turn {
-    fn rehearse(&self) -> Rehearsed {
+impl BatchEvaluation {
+    fn rehearse(&self) -> EvaluatedBatch {
         self.host.evaluate(&self.batch, self).unwrap_or_default()
     }
 
     /// Returns an entry that records a timeout error for the stuck script, so that retries do not run it
     /// again.
-    fn given_up(&self) -> Option<Rehearsed> {
+    fn given_up(&self) -> Option<EvaluatedBatch> {
         let first = self.place.load(Ordering::Relaxed);
         let stuck = self.batch.items.get(first).filter(|item| item.write.has_script())?;
         tracing::warn!(namespace = %stuck.write.namespace(), "a script cannot be stopped; its thread is abandoned");
@@ -117,14 +117,18 @@ impl Turn {
             Vec::new(),
             Some(Value::error(too_slow(self.timeout).0)),
         );
-        Some(Rehearsed { first, batch: Batch { items: vec![item], ..self.batch }, ..Rehearsed::default() })
+        Some(EvaluatedBatch {
+            first,
+            batch: Batch { items: vec![item], ..self.batch },
+            ..EvaluatedBatch::default()
+        })
     }
 }
 
-impl Leader for Turn {
-    fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, Ended> {
+impl Leader for BatchEvaluation {
+    fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
         if self.abandoned >= ABANDONED_MAX {
-            return Err(Ended(
+            return Err(ScriptAbort(
                 "BUSY earlier scripts of this tablet cannot be stopped; wait, or restart its leader".into(),
             ));
         }
@@ -134,7 +138,7 @@ impl Leader for Turn {
         }
         let kept = self.interpreters.lock().extract_if(.., |(of, _)| of == namespace).next();
         let interpreter = kept.map_or_else(Interpreter::new, |(_, interpreter)| Ok(interpreter))?;
-        let returned = interpreter.run(script, self.timeout, host).inspect_err(|Ended(why)| {
+        let returned = interpreter.run(script, self.timeout, host).inspect_err(|ScriptAbort(why)| {
             tracing::warn!(%namespace, script = ?script.digest, why, "script ended");
         })?;
         if interpreter.is_worth_keeping() {

@@ -35,12 +35,12 @@ pub struct Tracking {
 struct Readers {
     /// The connections of the slaves, by connection number.
     connections: BTreeMap<u64, Sender>,
-    tracked: Tracked,
+    tracked: CachedKeySet,
 }
 
 /// Pairs of a key's fingerprint and the number of the connection that gets its invalidation.
 #[derive(Default)]
-struct Tracked(BTreeSet<(u64, u64)>);
+struct CachedKeySet(BTreeSet<(u64, u64)>);
 
 impl Tracking {
     pub fn new(group: GroupId) -> Tracking {
@@ -110,7 +110,7 @@ impl Tracking {
     }
 }
 
-impl Tracked {
+impl CachedKeySet {
     /// Tracks a key. If the set is full, removes and returns another pair, which the caller must invalidate.
     fn insert(&mut self, key: u64, reader: u64) -> Option<(u64, u64)> {
         self.0.insert((key, reader));
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_change_is_told_once_to_everybody_who_keeps_the_key() {
-        let mut tracked = Tracked::default();
+        let mut tracked = CachedKeySet::default();
         for (key, reader) in [(7, 1), (7, 2), (8, 2), (9, 1), (7, 1)] {
             assert_eq!(tracked.insert(key, reader), None);
         }
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn without_room_one_key_is_told_for_each_new_one() {
-        let mut tracked = Tracked::default();
+        let mut tracked = CachedKeySet::default();
         let (last, step) = (TRACKED_MAX as u64, 10);
         assert!((0..last).all(|key| tracked.insert(key * step, 1).is_none()));
         assert_eq!(tracked.insert(step, 1), None, "it is there already");

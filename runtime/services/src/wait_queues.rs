@@ -19,10 +19,10 @@ pub const KEPT: Duration = Duration::from_millis(200);
 
 /// Identifies a wait queue by the fingerprint of a key and a number. Clients with the same number compete for
 /// the key's elements.
-pub type LineId = (u64, u64);
+pub type WaitQueueId = (u64, u64);
 
 /// One client's position in a wait queue.
-struct Place {
+struct Waiter {
     until: Instant,
     /// Whether the client has been notified that it may pop.
     is_told: bool,
@@ -30,21 +30,21 @@ struct Place {
 }
 
 /// The waiters of one queue, ordered by ticket.
-type Line = BTreeMap<u64, Place>;
+type WaitQueue = BTreeMap<u64, Waiter>;
 
 /// The wait queues of one tablet.
 #[derive(Default)]
-pub struct Lines(Mutex<Waiting>);
+pub struct WaitQueues(Mutex<WaitQueuesState>);
 
 #[derive(Default)]
-struct Waiting {
-    lines: BTreeMap<LineId, Line>,
+struct WaitQueuesState {
+    lines: BTreeMap<WaitQueueId, WaitQueue>,
     last_ticket: u64,
     /// The number of waiters that were added since expired waiters were last removed.
     entered: usize,
 }
 
-fn wake_next(line: &mut Line) {
+fn wake_next(line: &mut WaitQueue) {
     let now = Instant::now();
     while let Some(ended) = line.first_entry().filter(|first| first.get().until <= now) {
         ended.remove();
@@ -54,7 +54,7 @@ fn wake_next(line: &mut Line) {
     }
 }
 
-impl Lines {
+impl WaitQueues {
     /// Returns a new ticket, which is larger than all earlier ones. Tickets are based on the time, so that
     /// tickets from different leaders are comparable.
     pub fn ticket(&self, now_ms: u64) -> u64 {
@@ -64,7 +64,7 @@ impl Lines {
     }
 
     /// Adds a client to these queues until `until`, and returns the signal that wakes it.
-    pub fn enter(&self, lines: &[LineId], ticket: u64, until: Instant) -> Arc<Notify> {
+    pub fn enter(&self, lines: &[WaitQueueId], ticket: u64, until: Instant) -> Arc<Notify> {
         let (waiting, wake) = (&mut *self.0.lock(), Arc::new(Notify::new()));
         waiting.entered += lines.len();
         if waiting.entered > waiting.lines.len().max(1024) {
@@ -78,13 +78,13 @@ impl Lines {
                 .lines
                 .entry(*id)
                 .or_default()
-                .insert(ticket, Place { until, is_told: false, wake: wake.clone() });
+                .insert(ticket, Waiter { until, is_told: false, wake: wake.clone() });
         }
         wake
     }
 
     /// Returns when the first waiter ahead of `ticket` expires, or `None` if no waiter is ahead.
-    pub fn ahead(&self, line: LineId, ticket: u64) -> Option<Instant> {
+    pub fn ahead(&self, line: WaitQueueId, ticket: u64) -> Option<Instant> {
         let now = Instant::now();
         self.0
             .lock()
@@ -97,12 +97,12 @@ impl Lines {
 
     /// Records that the client is being notified of an element in the queue `ready`, and removes it from its
     /// other queues. It keeps its position in `ready` until the key changes, or for [`KEPT`] at most.
-    pub fn tell(&self, lines: &[LineId], ticket: u64, ready: LineId) {
+    pub fn tell(&self, lines: &[WaitQueueId], ticket: u64, ready: WaitQueueId) {
         let mut waiting = self.0.lock();
         for id in lines {
             let Some(line) = waiting.lines.get_mut(id) else { continue };
             if let Some(place) = line.remove(&ticket).filter(|_| *id == ready) {
-                line.insert(ticket, Place { until: Instant::now() + KEPT, is_told: true, ..place });
+                line.insert(ticket, Waiter { until: Instant::now() + KEPT, is_told: true, ..place });
             }
             wake_next(line);
         }

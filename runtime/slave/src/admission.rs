@@ -15,7 +15,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use dkc_cluster::config::PasswordHash;
-use dkc_net::{Eviction, HandshakePlace};
+use dkc_net::{Eviction, HandshakeSlot};
 
 use crate::databases::Databases;
 use crate::statistics::{Traffic, add};
@@ -34,7 +34,7 @@ pub(crate) struct Admission {
     traffic: Arc<Traffic>,
     is_admitted: bool,
     /// Counts the connection as unauthenticated until its first successful login.
-    _place: Option<HandshakePlace>,
+    _place: Option<HandshakeSlot>,
     wrong: u32,
     /// The passwords of other pairs that the client has presented. They unlock those pairs' namespaces.
     shown: Vec<PasswordHash>,
@@ -44,9 +44,9 @@ pub(crate) struct Admission {
 
 /// Signals that an unauthenticated connection must close to make room for a new one. It never fires after a
 /// successful login.
-pub(super) struct MakeRoom(Option<Eviction>);
+pub(super) struct EvictionSignal(Option<Eviction>);
 
-impl MakeRoom {
+impl EvictionSignal {
     pub async fn told(self) {
         match self.0 {
             Some(eviction) => eviction.evicted().await,
@@ -61,7 +61,7 @@ impl Admission {
         traffic: &Arc<Traffic>,
         peer: Option<SocketAddr>,
         connections_max: u32,
-    ) -> (Admission, MakeRoom) {
+    ) -> (Admission, EvictionSignal) {
         let source = peer.map_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED), |peer| peer.ip());
         let places = (connections_max / PART).max(1) as usize;
         let (place, eviction) = password.map(|_| traffic.logins.begin_stranger(source, places)).unzip();
@@ -74,7 +74,7 @@ impl Admission {
             shown: Vec::new(),
             peer,
         };
-        (admission, MakeRoom(eviction))
+        (admission, EvictionSignal(eviction))
     }
 
     pub fn has_password(&self) -> bool {

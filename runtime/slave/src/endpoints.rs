@@ -19,12 +19,12 @@ use crate::protocol::{Protocol, Service};
 use crate::read_cache::{ReadCache, RecentWrites};
 use crate::resp::Resp;
 use crate::sources::Sources;
-use crate::statistics::{Counters, Reset, Traffic, counts};
+use crate::statistics::{CounterBaseline, Counters, Traffic, counts};
 use crate::timeouts::Timeouts;
 use crate::upstream::Upstream;
 
 /// The resources that all pairs of a slave share.
-pub(super) struct Shared {
+pub(super) struct SharedResources {
     pub router: Router,
     pub tls: Arc<Tls>,
     pub traffic: Arc<Traffic>,
@@ -64,7 +64,7 @@ pub(super) fn open(
     pair: &Pair,
     databases: Databases,
     socket: Arc<Socket>,
-    shared: &Shared,
+    shared: &SharedResources,
 ) -> (Endpoint, BoxFuture<'static, ()>) {
     match pair.protocol {
         config::Protocol::Memcache => listen::<Memcache>(pair, databases, socket, shared),
@@ -76,7 +76,7 @@ fn listen<P: Protocol>(
     pair: &Pair,
     databases: Databases,
     socket: Arc<Socket>,
-    shared: &Shared,
+    shared: &SharedResources,
 ) -> (Endpoint, BoxFuture<'static, ()>) {
     let statistics = Arc::<P::Statistics>::default();
     let upstream = pair
@@ -97,7 +97,7 @@ fn listen<P: Protocol>(
         timeouts: shared.timeouts.clone(),
         statistics: statistics.clone(),
         common: P::Common::default(),
-        reset: Reset::default(),
+        reset: CounterBaseline::default(),
         connections_max: shared.connections_max.clone(),
         started: shared.started,
     });

@@ -8,15 +8,15 @@ use dkc_kv::{Command, Key, Operation, Read, StoreMode, Write};
 
 /// How a command accesses a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Use {
+pub(crate) struct KeyAccess {
     /// The result depends on the key's previous value.
     pub reads: bool,
     pub writes: bool,
 }
 
 /// Returns every key of a command with its kind of access. A key may appear more than once.
-pub(crate) fn uses_of(command: &Command) -> Vec<(Key, Use)> {
-    let of = |reads, writes| Use { reads, writes };
+pub(crate) fn uses_of(command: &Command) -> Vec<(Key, KeyAccess)> {
+    let of = |reads, writes| KeyAccess { reads, writes };
     match command {
         Command::Read(Read::Operations(all)) | Command::Write(Write::Operations(all)) => {
             let namespace = &all.key.namespace;
@@ -38,8 +38,8 @@ pub(crate) fn uses_of(command: &Command) -> Vec<(Key, Use)> {
 
 /// Merges the accesses of several commands by key. A read after an overwrite does not count, because it does
 /// not need the previous value. An example is `SET` and `EXPIRE` in one transaction.
-pub(crate) fn all_uses_of<'c>(commands: impl Iterator<Item = &'c Command>) -> HashMap<Key, Use> {
-    let mut uses: HashMap<Key, Use> = HashMap::new();
+pub(crate) fn all_uses_of<'c>(commands: impl Iterator<Item = &'c Command>) -> HashMap<Key, KeyAccess> {
+    let mut uses: HashMap<Key, KeyAccess> = HashMap::new();
     for (key, of) in commands.flat_map(uses_of) {
         let all = uses.entry(key).or_insert(of);
         all.reads |= of.reads && !all.writes;

@@ -66,9 +66,9 @@ mod output;
 mod pairs;
 mod protocol;
 mod read_cache;
+mod reported_counters;
 mod resp;
 mod saved_ring;
-mod shown;
 mod sources;
 mod statistics;
 #[cfg(test)]
@@ -96,7 +96,7 @@ use dkc_node::{control, metrics_port};
 use dkc_platform::resident::resident_bytes;
 use dkc_platform::unix_socket;
 use dkc_router::{Router, RouterOptions};
-use endpoints::Shared;
+use endpoints::SharedResources;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use memory::Memory;
@@ -238,7 +238,7 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
     let timeouts = Arc::new(Timeouts::new(limits, memory.clone(), traffic.clone()));
     let connections_max = Arc::new(AtomicU32::new(config.parameters.connections_max));
     let started_at = Instant::now();
-    let pairs = Pairs::new(Shared {
+    let pairs = Pairs::new(SharedResources {
         router: router.clone(),
         tls: tls.clone(),
         traffic: traffic.clone(),

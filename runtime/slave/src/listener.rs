@@ -15,14 +15,14 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::admission::{Admission, MakeRoom};
+use crate::admission::{Admission, EvictionSignal};
 use crate::connection::serve;
 use crate::keepalive;
-use crate::memory::Share;
+use crate::memory::MemoryShare;
 use crate::protocol::{Protocol, Service};
 use crate::sources::{Source, Sources};
 use crate::statistics::add;
-use crate::timeouts::{WaitState, WaitsFor};
+use crate::timeouts::{WaitReason, WaitState};
 
 /// The pause after a failed `accept`, so that the loop does not spin when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -39,16 +39,16 @@ pub(super) enum Socket {
     Unix(UnixListener, PathBuf),
 }
 
-enum Accepted {
+enum AcceptedStream {
     Tcp(TcpStream),
     Unix(UnixStream),
 }
 
-impl Accepted {
+impl AcceptedStream {
     fn source(&self) -> Source {
         let source = match self {
-            Accepted::Tcp(stream) => stream.peer_addr().map(Source::Port),
-            Accepted::Unix(stream) => stream.peer_cred().map(|peer| Source::User(peer.uid())),
+            AcceptedStream::Tcp(stream) => stream.peer_addr().map(Source::Port),
+            AcceptedStream::Unix(stream) => stream.peer_cred().map(|peer| Source::User(peer.uid())),
         };
         source.unwrap_or(Source::Unknown)
     }
@@ -106,13 +106,13 @@ impl<P: Protocol> Listener<P> {
     /// Serves one connection, or refuses it when there are too many.
     fn connection(
         &self,
-        accepted: Accepted,
+        accepted: AcceptedStream,
         noted: Arc<WaitState>,
     ) -> impl Future<Output = ()> + Send + use<P> {
         let (service, connections_max) = (self.service.clone(), self.connections_max.load(Ordering::Relaxed));
         let (sources, tls) = (self.sources.clone(), self.tls.clone());
         async move {
-            if let Accepted::Tcp(stream) = &accepted {
+            if let AcceptedStream::Tcp(stream) = &accepted {
                 keepalive::keep(stream, service.timeouts.stall());
             }
             let source = accepted.source();
@@ -129,13 +129,13 @@ impl<P: Protocol> Listener<P> {
                 reject();
             }
             let ended = match (accepted, tls) {
-                (Accepted::Unix(stream), _) => enter(stream, &service, place, noted).await,
-                (Accepted::Tcp(stream), None) => match stream.set_nodelay(true) {
+                (AcceptedStream::Unix(stream), _) => enter(stream, &service, place, noted).await,
+                (AcceptedStream::Tcp(stream), None) => match stream.set_nodelay(true) {
                     Ok(()) => enter(stream, &service, place, noted).await,
                     Err(error) => Err(error),
                 },
                 // Boxed, so that the TLS state does not enlarge the futures of plain connections.
-                (Accepted::Tcp(stream), Some(tls)) => {
+                (AcceptedStream::Tcp(stream), Some(tls)) => {
                     Box::pin(async {
                         let entered = enter_over_tls(stream, &tls, &service, place, noted);
                         let Some(told) = told else { return entered.await };
@@ -164,14 +164,14 @@ async fn told_to_stop(stop: &mut watch::Receiver<bool>) {
 }
 
 /// The memory share and authentication state that a connection needs before it is served.
-type Place = (Arc<Share>, Admission);
+type ConnectionResources = (Arc<MemoryShare>, Admission);
 
 /// Allocates the resources of a new connection. Returns `None` if there is no memory for it.
 fn place_for<P: Protocol>(
     service: &Service<P>,
     source: Source,
     connections_max: u32,
-) -> Option<(Place, MakeRoom)> {
+) -> Option<(ConnectionResources, EvictionSignal)> {
     let share = service.memory.connection()?;
     let peer = match source {
         Source::Port(peer) => Some(peer),
@@ -184,7 +184,7 @@ fn place_for<P: Protocol>(
 async fn enter<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
     service: &Arc<Service<P>>,
-    place: Option<Place>,
+    place: Option<ConnectionResources>,
     noted: Arc<WaitState>,
 ) -> io::Result<()> {
     let Some((share, admission)) = place else {
@@ -200,12 +200,12 @@ async fn enter_over_tls<P: Protocol>(
     stream: TcpStream,
     tls: &Tls,
     service: &Arc<Service<P>>,
-    place: Option<Place>,
+    place: Option<ConnectionResources>,
     noted: Arc<WaitState>,
 ) -> io::Result<()> {
     // TLS buffers records of 16 KiB, so it reserves as much memory as a second connection.
     let (Some(place), Some(_for_tls)) = (place, service.memory.connection()) else { return Ok(()) };
-    service.timeouts.note(&noted, WaitsFor::Login);
+    service.timeouts.note(&noted, WaitReason::Login);
     stream.set_nodelay(true)?;
     let limited = |tls: &mut rustls::ServerConnection| tls.set_buffer_limit(Some(TLS_OUTPUT_MAX_BYTES));
     let stream = tls.acceptor().accept_with(stream, limited).await?;
@@ -229,10 +229,10 @@ impl Socket {
         }
     }
 
-    async fn accept(&self) -> io::Result<Accepted> {
+    async fn accept(&self) -> io::Result<AcceptedStream> {
         match self {
-            Socket::Tcp(listener) => Ok(Accepted::Tcp(listener.accept().await?.0)),
-            Socket::Unix(listener, _) => Ok(Accepted::Unix(listener.accept().await?.0)),
+            Socket::Tcp(listener) => Ok(AcceptedStream::Tcp(listener.accept().await?.0)),
+            Socket::Unix(listener, _) => Ok(AcceptedStream::Unix(listener.accept().await?.0)),
         }
     }
 }

@@ -40,7 +40,7 @@ pub(crate) struct Memory {
 
 /// One connection's share of the budget. It is released when the connection and all requests in flight for it
 /// have been dropped.
-pub(crate) struct Share {
+pub(crate) struct MemoryShare {
     memory: Arc<Memory>,
     held: Mutex<Holding>,
 }
@@ -133,22 +133,22 @@ impl Memory {
     }
 
     /// Makes the base reservation for a new connection. Returns `None` if there is not enough free memory.
-    pub fn connection(self: &Arc<Memory>) -> Option<Arc<Share>> {
+    pub fn connection(self: &Arc<Memory>) -> Option<Arc<MemoryShare>> {
         let mut held = Holding::default();
         self.take(&mut held, CONNECTION_UNITS, true)
-            .then(|| Arc::new(Share { memory: self.clone(), held: Mutex::new(held) }))
+            .then(|| Arc::new(MemoryShare { memory: self.clone(), held: Mutex::new(held) }))
     }
 
     /// Waits for permission to request values of this total size from the servers. Small values are permitted
     /// at once. Returns `None` on timeout.
-    pub async fn turn(&self, bytes: usize, timeout: Duration) -> Option<Turn<'_>> {
+    pub async fn turn(&self, bytes: usize, timeout: Duration) -> Option<InFlightPermit<'_>> {
         let waiting = tokio::time::timeout(timeout, self.in_flight.acquire_many(turn_units(bytes)));
-        Some(Turn { _permits: waiting.await.ok()?.ok()? })
+        Some(InFlightPermit { _permits: waiting.await.ok()?.ok()? })
     }
 
     /// Like [`Self::turn`], but does not wait.
-    pub fn try_turn(&self, bytes: usize) -> Option<Turn<'_>> {
-        Some(Turn { _permits: self.in_flight.try_acquire_many(turn_units(bytes)).ok()? })
+    pub fn try_turn(&self, bytes: usize) -> Option<InFlightPermit<'_>> {
+        Some(InFlightPermit { _permits: self.in_flight.try_acquire_many(turn_units(bytes)).ok()? })
     }
 
     fn take(&self, held: &mut Holding, units: usize, is_small: bool) -> bool {
@@ -170,7 +170,7 @@ impl Memory {
 }
 
 /// Permission to have large values in flight. It is released on drop.
-pub(crate) struct Turn<'a> {
+pub(crate) struct InFlightPermit<'a> {
     _permits: SemaphorePermit<'a>,
 }
 
@@ -193,7 +193,7 @@ fn units_of(used_bytes: usize) -> usize {
     CONNECTION_UNITS + used_bytes.saturating_sub(FREE_BYTES).div_ceil(UNIT_BYTES)
 }
 
-impl Share {
+impl MemoryShare {
     fn held(&self) -> MutexGuard<'_, Holding> {
         self.held.lock()
     }
@@ -228,7 +228,7 @@ impl Share {
         };
         let Some(count) = u32::try_from(missing).ok().filter(|_| missing <= most) else { return false };
         self.memory.waiting.fetch_add(1, Ordering::Relaxed);
-        let _waiting = Waiting(&self.memory.waiting);
+        let _waiting = WaiterGuard(&self.memory.waiting);
         let Ok(Ok(taken)) = tokio::time::timeout(timeout, self.memory.common.free.acquire_many(count)).await
         else {
             return false;
@@ -256,13 +256,13 @@ impl Share {
     }
 }
 
-impl AdmitValue for Share {
+impl AdmitValue for MemoryShare {
     fn admit(&self, bytes: usize) -> bool {
         bytes <= UNCOUNTED_MAX_BYTES || self.try_take(bytes)
     }
 }
 
-impl Drop for Share {
+impl Drop for MemoryShare {
     fn drop(&mut self) {
         let held = self.held.get_mut();
         self.memory.reserve.give_back(held.reserve_units);
@@ -271,8 +271,8 @@ impl Drop for Share {
 }
 
 /// Decrements the count of connections that wait for memory when it is dropped.
-struct Waiting<'a>(&'a AtomicUsize);
-impl Drop for Waiting<'_> {
+struct WaiterGuard<'a>(&'a AtomicUsize);
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -289,7 +289,7 @@ mod tests {
     #[test]
     fn large_holders_leave_room_for_new_connections_and_small_requests() {
         let memory = Memory::new(16 * MIB);
-        let holders: Vec<Arc<Share>> =
+        let holders: Vec<Arc<MemoryShare>> =
             (0..100).map_while(|_| memory.connection().filter(|share| share.try_take(MIB))).collect();
         assert_eq!(holders.len(), 11, "three quarters of 16 MiB");
         let newcomer = memory.connection().expect("room for a new connection");

@@ -20,17 +20,17 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::databases::Databases;
-use crate::endpoints::{Endpoint, Shared};
+use crate::endpoints::{Endpoint, SharedResources};
 use crate::listener::Socket;
 use crate::statistics::{counts, sum_up};
 use crate::{SlaveError, endpoints};
 
 /// New pairs start accepting connections only after this future has completed.
-pub(super) type Ready = SharedFuture<BoxFuture<'static, ()>>;
+pub(super) type ReadyFuture = SharedFuture<BoxFuture<'static, ()>>;
 
 /// All pairs of one slave.
 pub(super) struct Pairs {
-    shared: Shared,
+    shared: SharedResources,
     state: Mutex<State>,
 }
 
@@ -45,9 +45,9 @@ struct State {
 }
 
 /// Pairs that have been asked to stop.
-pub(super) struct Closing(Vec<watch::Sender<bool>>);
+pub(super) struct ClosingPairs(Vec<watch::Sender<bool>>);
 
-impl Closing {
+impl ClosingPairs {
     /// Waits until these pairs have released their sockets. A socket that a new pair reuses stays open.
     pub async fn addresses_are_free(self) {
         for stop in self.0 {
@@ -57,7 +57,7 @@ impl Closing {
 }
 
 impl Pairs {
-    pub fn new(shared: Shared) -> Pairs {
+    pub fn new(shared: SharedResources) -> Pairs {
         Pairs { shared, state: Mutex::default() }
     }
 
@@ -93,8 +93,8 @@ impl Pairs {
         wanted: &[Pair],
         sockets: Vec<Arc<Socket>>,
         in_flight_max: Duration,
-        ready: &Ready,
-    ) -> Closing {
+        ready: &ReadyFuture,
+    ) -> ClosingPairs {
         let mut state = self.state.lock();
         while state.tasks.try_join_next().is_some() {}
         let is_wanted = |endpoint: &Endpoint| {
@@ -126,7 +126,7 @@ impl Pairs {
             };
             state.open.push(endpoint);
         }
-        Closing(closed.into_iter().map(|endpoint| endpoint.stop).collect())
+        ClosingPairs(closed.into_iter().map(|endpoint| endpoint.stop).collect())
     }
 
     /// Closes all pairs, and waits until their connections have ended.

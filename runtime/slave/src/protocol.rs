@@ -19,10 +19,10 @@ use dkc_router::{RouteError, Router};
 
 use crate::admission::Admission;
 use crate::databases::Databases;
-use crate::memory::{Memory, Share};
+use crate::memory::{Memory, MemoryShare};
 use crate::output::Output;
 use crate::read_cache::ReadCache;
-use crate::statistics::{Counters, Reset, Traffic};
+use crate::statistics::{CounterBaseline, Counters, Traffic};
 use crate::timeouts::Timeouts;
 use crate::upstream::{Dialect, Upstream};
 
@@ -80,7 +80,7 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
 
     /// Returns the commands that the slave must run after a barrier and before it answers the batch, such as
     /// the publication of a script's messages. Each comes with the index of its part of the reply.
-    fn afterwards(_answer: &Self::Answer, _touched: &Touched, _reply: &Reply) -> Vec<(usize, Command)> {
+    fn afterwards(_answer: &Self::Answer, _touched: &CommandTarget, _reply: &Reply) -> Vec<(usize, Command)> {
         Vec::new()
     }
 
@@ -94,7 +94,7 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     fn note_afterwards(_answer: &Self::Answer, _reply: &mut Reply, _part: usize, _outcome: Outcome) {}
 
     /// Returns the follow-up command that this reply requires, if any. It must use the same key.
-    fn next(_answer: &Self::Answer, _touched: &Touched, _reply: &Reply) -> Option<Command> {
+    fn next(_answer: &Self::Answer, _touched: &CommandTarget, _reply: &Reply) -> Option<Command> {
         None
     }
 
@@ -104,7 +104,7 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     }
 
     /// Returns the command to run, if any, after a command of this request has failed with `error`.
-    fn fallback(_answer: &Self::Answer, _touched: &Touched, _error: &RouteError) -> Option<Fallback> {
+    fn fallback(_answer: &Self::Answer, _touched: &CommandTarget, _error: &RouteError) -> Option<Fallback> {
         None
     }
 
@@ -116,7 +116,7 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     fn alone(
         &mut self,
         request: Self::Alone,
-        share: &Arc<Share>,
+        share: &Arc<MemoryShare>,
         output: &mut Output,
     ) -> impl Future<Output = ()> + Send;
 
@@ -218,7 +218,7 @@ impl<M: Iterator<Item = Command>> Iterator for Commands<M> {
 
 /// The facts about a command that the batch keeps after the command has been sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Touched {
+pub(crate) struct CommandTarget {
     pub key: Option<Key>,
     pub is_write: bool,
     /// How to fetch a reply that was too large for the batch. `None` if the reply is always sent.
@@ -238,7 +238,7 @@ pub(crate) enum Fetch {
     Touch(Expiry),
 }
 
-impl Touched {
+impl CommandTarget {
     /// Returns whether the reply may be dropped and read again.
     pub fn is_repeatable(&self) -> bool {
         matches!(self.fetch, Some(Fetch::Record | Fetch::Operations(_)))
@@ -252,7 +252,7 @@ impl Touched {
 
 /// The outcomes of some or all commands of one request, in order.
 pub(crate) struct Part<'a> {
-    pub touched: &'a [Touched],
+    pub touched: &'a [CommandTarget],
     pub outcomes: &'a mut [Outcome],
     /// No further commands of this request follow.
     pub is_last: bool,
@@ -285,7 +285,7 @@ pub(crate) struct Service<P: Protocol> {
     pub timeouts: Arc<Timeouts>,
     pub statistics: Arc<P::Statistics>,
     pub common: P::Common,
-    pub reset: Reset,
+    pub reset: CounterBaseline,
     pub connections_max: Arc<AtomicU32>,
     /// When the slave started, for `uptime`.
     pub started: Instant,

@@ -26,7 +26,7 @@ use quick_cache::sync::Cache;
 
 use crate::key_access::uses_of;
 use crate::statistics::{add, counters};
-use crate::tracked::Tracked;
+use crate::tracked::TrackedKeys;
 
 /// The number of buckets in a table of write times. Keys in the same bucket are indistinguishable, so a
 /// collision costs an unnecessary read from the leader.
@@ -67,15 +67,15 @@ pub(crate) struct RecentWrites {
     /// When the last reply arrived that no server tracks.
     untracked: AtomicU64,
     /// The cached records by key fingerprint. Created when the first pair with a cache opens.
-    cache: OnceLock<Cache<u64, Cached, Weight>>,
+    cache: OnceLock<Cache<u64, CachedRecord, Weight>>,
     /// Detects that the host was suspended. The monotonic clock stops then, so entries would look too young.
     standstill: Standstill,
     pub counters: CacheCounters,
-    pub tracked: Tracked,
+    pub tracked: TrackedKeys,
 }
 
 #[derive(Clone)]
-struct Cached {
+struct CachedRecord {
     key: Key,
     record: Record,
     /// When the read was sent. The entry's age counts from here.
@@ -83,7 +83,7 @@ struct Cached {
     is_tracked: bool,
 }
 
-impl Cached {
+impl CachedRecord {
     fn is_young(&self, ttl: Duration) -> bool {
         self.asked.elapsed() <= if self.is_tracked { ttl } else { ttl.min(UNTRACKED_TTL_MAX) }
     }
@@ -92,8 +92,8 @@ impl Cached {
 #[derive(Clone)]
 struct Weight;
 
-impl Weighter<u64, Cached> for Weight {
-    fn weight(&self, _: &u64, cached: &Cached) -> u64 {
+impl Weighter<u64, CachedRecord> for Weight {
+    fn weight(&self, _: &u64, cached: &CachedRecord) -> u64 {
         (cached.key.bytes.len() + cached.record.value.len()) as u64 + ENTRY_BYTES
     }
 }
@@ -136,7 +136,7 @@ impl RecentWrites {
             cache: OnceLock::new(),
             standstill: Standstill::default(),
             counters: CacheCounters::default(),
-            tracked: Tracked::default(),
+            tracked: TrackedKeys::default(),
         }
     }
 
@@ -200,7 +200,7 @@ impl RecentWrites {
         let record = Record { value: Bytes::copy_from_slice(&record.value), ..record.clone() };
         let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..key.clone() };
         let is_tracked = self.untracked.load(Ordering::SeqCst) < asked_ms;
-        cache.insert(fingerprint, Cached { key, record, asked, is_tracked });
+        cache.insert(fingerprint, CachedRecord { key, record, asked, is_tracked });
         if has_changed() {
             cache.remove(&fingerprint);
         }
@@ -257,7 +257,8 @@ impl ReadCache {
         let (Command::Read(Read::Get { key }), Some(ttl)) = (command, self.cache_ttl) else { return None };
         let cached = self.own.cache.get()?.get(&key.fingerprint());
         let has_stood_still = |age| self.own.standstill.is_possible_within(age);
-        let is_young = |cached: &Cached| cached.is_young(ttl) && !has_stood_still(cached.asked.elapsed());
+        let is_young =
+            |cached: &CachedRecord| cached.is_young(ttl) && !has_stood_still(cached.asked.elapsed());
         let cached = cached.filter(|cached| cached.key == *key && is_young(cached));
         let is_live =
             |record: &Record| record.expires_at_ms.is_none_or(|until_ms| until_ms > clock::now_ms());
@@ -416,7 +417,8 @@ mod tests {
         let is_young_later = |name| {
             let kept = near.own.cache.get().and_then(|cache| cache.get(&key(name).fingerprint()));
             let kept = kept.expect("it was read");
-            Cached { asked: kept.asked - UNTRACKED_TTL_MAX * 2, ..kept }.is_young(Duration::from_secs(3600))
+            CachedRecord { asked: kept.asked - UNTRACKED_TTL_MAX * 2, ..kept }
+                .is_young(Duration::from_secs(3600))
         };
         assert_eq!((is_young_later("tracked"), is_young_later("k")), (true, false));
     }

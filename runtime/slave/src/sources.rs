@@ -42,12 +42,12 @@ pub(super) struct Sources {
 }
 
 /// Counts a connection over a Unix socket until it is dropped.
-pub(super) struct Counted {
+pub(super) struct UnixConnectionGuard {
     sources: Arc<Sources>,
     user: u32,
 }
 
-impl Drop for Counted {
+impl Drop for UnixConnectionGuard {
     fn drop(&mut self) {
         let mut unix = self.sources.unix.lock();
         if let Some(count) = unix.get_mut(&self.user) {
@@ -72,10 +72,10 @@ impl Sources {
         *self.listeners.lock() = addresses;
     }
 
-    pub fn count(self: &Arc<Sources>, source: Source) -> Option<Counted> {
+    pub fn count(self: &Arc<Sources>, source: Source) -> Option<UnixConnectionGuard> {
         let Source::User(user) = source else { return None };
         *self.unix.lock().entry(user).or_default() += 1;
-        Some(Counted { sources: self.clone(), user })
+        Some(UnixConnectionGuard { sources: self.clone(), user })
     }
 
     /// Returns whether a new connection may use the reserve while `open` connections exist.

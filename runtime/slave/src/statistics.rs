@@ -1,5 +1,5 @@
 //! Defines the protocol-independent counters of a slave, for `stats`, `INFO`, metrics and status. They count
-//! from the slave's start. `shown.rs` applies the resets of clients.
+//! from the slave's start. `reported_counters.rs` applies the resets of clients.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
@@ -62,16 +62,16 @@ pub(crate) struct Traffic {
 }
 
 /// Counts a connection until it is dropped.
-pub(crate) struct Connected<'a>(&'a AtomicU32);
+pub(crate) struct ConnectionGuard<'a>(&'a AtomicU32);
 
-impl Connected<'_> {
-    fn new(count: &AtomicU32) -> Connected<'_> {
+impl ConnectionGuard<'_> {
+    fn new(count: &AtomicU32) -> ConnectionGuard<'_> {
         count.fetch_add(1, Ordering::Relaxed);
-        Connected(count)
+        ConnectionGuard(count)
     }
 }
 
-impl Drop for Connected<'_> {
+impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -82,17 +82,17 @@ pub(crate) fn add(counter: &AtomicU64, count: u64) {
 }
 
 impl Traffic {
-    pub fn connection(&self) -> Connected<'_> {
+    pub fn connection(&self) -> ConnectionGuard<'_> {
         add(&self.counters.total_connections, 1);
-        Connected::new(&self.connections)
+        ConnectionGuard::new(&self.connections)
     }
 
     pub fn connections(&self) -> u32 {
         self.connections.load(Ordering::Relaxed)
     }
 
-    pub fn blocking(&self) -> Connected<'_> {
-        Connected::new(&self.blocked)
+    pub fn blocking(&self) -> ConnectionGuard<'_> {
+        ConnectionGuard::new(&self.blocked)
     }
 
     pub fn blocked(&self) -> u32 {
@@ -134,9 +134,9 @@ pub(crate) fn write_metrics(text: &mut Text, counters: Vec<(&'static str, u64)>)
 /// *Invariant:* the counters themselves never decrease. A reset affects only the numbers that the client's
 /// own pair reports, and not the metrics, `status` or other pairs.
 #[derive(Default)]
-pub(crate) struct Reset(Mutex<Vec<u64>>);
+pub(crate) struct CounterBaseline(Mutex<Vec<u64>>);
 
-impl Reset {
+impl CounterBaseline {
     pub fn set(&self, counted: &[(&'static str, u64)]) {
         *self.0.lock() = counted.iter().map(|(_, count)| *count).collect();
     }

@@ -25,7 +25,7 @@ const LOGIN_MAX: Duration = Duration::from_secs(10);
 
 /// The event that a connection is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WaitsFor {
+pub(crate) enum WaitReason {
     /// The connection is not waiting for its client. No timeout applies.
     Nothing = 0,
     /// The first byte of the next request.
@@ -40,9 +40,10 @@ pub(crate) enum WaitsFor {
     Others = 5,
 }
 
-impl WaitsFor {
+impl WaitReason {
     /// The states in which no request is executing and no reply is being sent.
-    const IDLE: [WaitsFor; 4] = [WaitsFor::Request, WaitsFor::Rest, WaitsFor::Login, WaitsFor::Others];
+    const IDLE: [WaitReason; 4] =
+        [WaitReason::Request, WaitReason::Rest, WaitReason::Login, WaitReason::Others];
 }
 
 /// The configured timeouts of client connections.
@@ -68,9 +69,9 @@ impl Limits {
         let stall = looks_of(self.stall);
         let stall = if is_short { stall.min(SHORT_MAX_POLLS) } else { stall };
         match waiting {
-            waiting if waiting == WaitsFor::Request as u8 => looks > looks_of(self.idle),
-            waiting if [WaitsFor::Nothing as u8, WaitsFor::Others as u8].contains(&waiting) => false,
-            waiting if waiting == WaitsFor::Login as u8 => looks > stall.min(looks_of(LOGIN_MAX)),
+            waiting if waiting == WaitReason::Request as u8 => looks > looks_of(self.idle),
+            waiting if [WaitReason::Nothing as u8, WaitReason::Others as u8].contains(&waiting) => false,
+            waiting if waiting == WaitReason::Login as u8 => looks > stall.min(looks_of(LOGIN_MAX)),
             _ => looks > stall,
         }
     }
@@ -101,7 +102,7 @@ impl WaitState {
 
     fn is_idle(&self) -> bool {
         let (waiting, _) = self.get();
-        WaitsFor::IDLE.iter().any(|idle| *idle as u8 == waiting)
+        WaitReason::IDLE.iter().any(|idle| *idle as u8 == waiting)
     }
 }
 
@@ -137,7 +138,7 @@ impl Timeouts {
 
     /// Records the start of a wait. If the connection was already waiting for the same event, its timer keeps
     /// running.
-    pub fn note(&self, noted: &WaitState, waiting: WaitsFor) {
+    pub fn note(&self, noted: &WaitState, waiting: WaitReason) {
         if noted.get().0 != waiting as u8 {
             let since = u64::from(self.looks.load(Ordering::Relaxed));
             noted.waiting.store((waiting as u64) << 32 | since, Ordering::Relaxed);
@@ -187,7 +188,7 @@ impl Timeouts {
 mod tests {
     use super::*;
 
-    fn check(waiting: WaitsFor, seconds: u32, is_short: bool, want: bool) {
+    fn check(waiting: WaitReason, seconds: u32, is_short: bool, want: bool) {
         let limits = Limits { idle: Duration::from_secs(100), stall: Duration::from_secs(20) };
         assert_eq!(
             limits.is_over(waiting as u8, seconds, is_short),
@@ -198,13 +199,13 @@ mod tests {
 
     #[test]
     fn who_waits_too_long_is_closed_sooner_when_memory_is_short() {
-        check(WaitsFor::Nothing, 1000, true, false);
-        check(WaitsFor::Others, 1000, true, false);
-        check(WaitsFor::Request, 100, true, false);
-        check(WaitsFor::Request, 102, false, true);
-        check(WaitsFor::Login, 11, false, false);
-        check(WaitsFor::Login, 12, false, true);
-        for waiting in [WaitsFor::Rest, WaitsFor::Taking] {
+        check(WaitReason::Nothing, 1000, true, false);
+        check(WaitReason::Others, 1000, true, false);
+        check(WaitReason::Request, 100, true, false);
+        check(WaitReason::Request, 102, false, true);
+        check(WaitReason::Login, 11, false, false);
+        check(WaitReason::Login, 12, false, true);
+        for waiting in [WaitReason::Rest, WaitReason::Taking] {
             check(waiting, 20, false, false);
             check(waiting, 22, false, true);
             check(waiting, 3, true, false);
@@ -216,7 +217,7 @@ mod tests {
     async fn a_pair_that_stops_closes_who_waits_and_nobody_else() {
         let limits = Limits { idle: Duration::from_secs(100), stall: Duration::from_secs(10) };
         let timeouts = Timeouts::new(limits, Memory::new(1 << 20), Arc::default());
-        let check = async |is_ending: bool, waiting: WaitsFor, want: bool| {
+        let check = async |is_ending: bool, waiting: WaitReason, want: bool| {
             let noted = Arc::new(WaitState::new(Arc::new(AtomicBool::new(is_ending))));
             let task = tokio::spawn(std::future::pending::<()>());
             timeouts.watch(noted.clone(), task.abort_handle());
@@ -225,11 +226,11 @@ mod tests {
             tokio::task::yield_now().await;
             assert_eq!(task.is_finished(), want, "{waiting:?}, the pair ends: {is_ending}");
         };
-        check(true, WaitsFor::Request, true).await;
-        check(true, WaitsFor::Others, true).await;
-        check(true, WaitsFor::Nothing, false).await;
-        check(true, WaitsFor::Taking, false).await;
-        check(false, WaitsFor::Request, false).await;
+        check(true, WaitReason::Request, true).await;
+        check(true, WaitReason::Others, true).await;
+        check(true, WaitReason::Nothing, false).await;
+        check(true, WaitReason::Taking, false).await;
+        check(false, WaitReason::Request, false).await;
     }
 
     #[tokio::test]
@@ -239,10 +240,10 @@ mod tests {
         let noted = Arc::new(WaitState::default());
         let task = tokio::spawn(std::future::pending::<()>());
         timeouts.watch(noted.clone(), task.abort_handle());
-        timeouts.note(&noted, WaitsFor::Rest);
+        timeouts.note(&noted, WaitReason::Rest);
         for _ in 0..11 {
             timeouts.look();
-            timeouts.note(&noted, WaitsFor::Rest);
+            timeouts.note(&noted, WaitReason::Rest);
         }
         assert!(!task.is_finished());
         let limits = Limits { stall: Duration::from_secs(11), ..limits };

@@ -21,19 +21,19 @@ const TRACKED_MAX_BYTES: usize = 16 * 1024 * 1024;
 const ENTRY_BYTES: usize = 128;
 
 /// A client that caches keys and receives their invalidations.
-pub(crate) trait Keeper: Send + Sync {
+pub(crate) trait InvalidationSink: Send + Sync {
     /// Invalidates one key, or all keys for `None`. Must not block.
     fn invalidate(&self, key: Option<Bytes>);
 }
 
 /// The tracked keys of all clients of a slave.
 #[derive(Default)]
-pub(crate) struct Tracked(Mutex<Copies>);
+pub(crate) struct TrackedKeys(Mutex<Copies>);
 
 #[derive(Default)]
 struct Copies {
-    /// The tracked keys, indexed by key fingerprint and the address of the client's `Keeper`.
-    all: BTreeMap<(u64, usize), (Bytes, Weak<dyn Keeper>)>,
+    /// The tracked keys, indexed by key fingerprint and the address of the client's `InvalidationSink`.
+    all: BTreeMap<(u64, usize), (Bytes, Weak<dyn InvalidationSink>)>,
     bytes: usize,
 }
 
@@ -50,8 +50,8 @@ impl Copies {
     }
 }
 
-impl Tracked {
-    pub fn note(&self, key: &Key, keeper: &Arc<dyn Keeper>) {
+impl TrackedKeys {
+    pub fn note(&self, key: &Key, keeper: &Arc<dyn InvalidationSink>) {
         let (copies, id) = (&mut *self.0.lock(), (key.fingerprint(), Arc::as_ptr(keeper).addr()));
         // Fingerprints are evenly distributed, so evicting the next entry amounts to random eviction.
         while copies.bytes > TRACKED_MAX_BYTES

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use dkc_cluster::token::JoinToken;
-use dkc_net::enrol::{EnrolError, Enrolled, enrol};
+use dkc_net::enrol::{EnrolError, EnrolmentGrant, enrol};
 use tokio::time::Instant;
 
 use super::{JoinError, StagedKey};
@@ -17,11 +17,15 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Asks the servers in turn. A refusal counts only after all servers were asked, because a lagging server may
 /// not know the token yet.
-pub async fn enrol_somewhere(token: &JoinToken, key: &StagedKey) -> Result<Enrolled, JoinError> {
+pub async fn enrol_somewhere(token: &JoinToken, key: &StagedKey) -> Result<EnrolmentGrant, JoinError> {
     enrol_within(token, key, TRY_MAX).await
 }
 
-async fn enrol_within(token: &JoinToken, key: &StagedKey, limit: Duration) -> Result<Enrolled, JoinError> {
+async fn enrol_within(
+    token: &JoinToken,
+    key: &StagedKey,
+    limit: Duration,
+) -> Result<EnrolmentGrant, JoinError> {
     let request = key.request()?;
     let until = Instant::now() + limit;
     loop {

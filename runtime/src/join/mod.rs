@@ -25,7 +25,7 @@ use dkc_cluster::config::{
 use dkc_cluster::token::{BadToken, JoinToken, TOKEN_TEXT_MAX_BYTES};
 use dkc_cluster::wire::Enrolment;
 use dkc_net::TlsError;
-use dkc_net::enrol::{EnrolError, Enrolled};
+use dkc_net::enrol::{EnrolError, EnrolmentGrant};
 use dkc_node::directory_lock::LockError;
 use dkc_platform::fatal;
 use dkc_server::StartError;
@@ -113,10 +113,10 @@ impl NewSlave {
     pub fn of(
         token: &JoinToken,
         key: &StagedKey,
-        enrolled: Enrolled,
+        enrolled: EnrolmentGrant,
         wanted: &WantedPair,
     ) -> Result<NewSlave, JoinError> {
-        let Enrolled { anchors_pem, enrolment } = enrolled;
+        let EnrolmentGrant { anchors_pem, enrolment } = enrolled;
         let node_pem = key.pem() + &enrolment.chain;
         let config = config_of(token, enrolment, wanted)?;
         let anchors_pem = String::from_utf8_lossy(&anchors_pem).into_owned();

@@ -20,7 +20,7 @@ use crate::StorageError;
 use crate::row_prefix::SharedRows;
 
 /// The base format, with one keyspace and an incarnation in front of every row. Format 1 had a keyspace for
-/// each group, and `takeover.rs` converts it.
+/// each group, and `format_migration.rs` converts it.
 pub const FORMAT_VERSION: u32 = 2;
 /// The format while tablets share rows after a split. The engine's layout is the same as in format 2.
 pub const FORMAT_WITH_SHARED_ROWS: u32 = 3;

@@ -14,7 +14,7 @@ use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAcces
 use nix::sys::resource::{Resource, getrlimit};
 
 use crate::incarnation::{Incarnations, number_of};
-use crate::merging::{INGESTED_TABLES, Moments};
+use crate::merging::{INGESTED_TABLES, SnapshotRegistry};
 use crate::moving::{SEPARATE_FROM_BYTES, SMALLER};
 use crate::{StorageError, StorageOptions};
 
@@ -39,7 +39,7 @@ const VALUE_FILE_BYTES: u64 = (8 << 20) / SMALLER;
 ///
 /// That rewriting skips files to which tables outside the compaction refer, which is nearly all files. It
 /// also panics if two such files have the same key and both versions are newer than an open snapshot. Stores
-/// that older releases created still have it turned on (see [`Moments::spare_files`]).
+/// that older releases created still have it turned on (see [`SnapshotRegistry::spare_files`]).
 const NEVER_STALE: f32 = 2.0;
 
 pub fn open_database(
@@ -131,7 +131,7 @@ pub fn write_catalog(directory: &Path, text: &str) -> Result<(), StorageError> {
 /// Creates the compaction filters, which drop the rows of incarnations that are no longer in use.
 pub struct CompactionRules {
     pub incarnations: Arc<Incarnations>,
-    pub moments: Arc<Moments>,
+    pub moments: Arc<SnapshotRegistry>,
 }
 
 impl std::panic::RefUnwindSafe for CompactionRules {}

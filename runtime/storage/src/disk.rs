@@ -27,8 +27,8 @@ use crate::database::{
 };
 use crate::engine::{Engine, EntryCounts, IngestedRow, Ingestion, Sizes, View, Visit, VisitEntry};
 use crate::incarnation::Incarnations;
-use crate::merging::{Moments, VALUES_DIRECTORY};
-use crate::{StorageError, StorageOptions, entries, merging, takeover};
+use crate::merging::{SnapshotRegistry, VALUES_DIRECTORY};
+use crate::{StorageError, StorageOptions, entries, format_migration, merging};
 
 /// The longest key. The engine panics on a longer one, even in a read.
 const KEY_MAX_BYTES: usize = u16::MAX as usize;
@@ -46,7 +46,7 @@ const PIECES_WAITING: usize = 1;
 pub fn prepare(directory: &Path, options: &StorageOptions) -> Result<String, StorageError> {
     fs::create_dir_all(directory).map_err(StorageError::io("make", directory))?;
     if let Some(text) = read_catalog(directory)? {
-        return takeover::take_over(directory, text, options);
+        return format_migration::take_over(directory, text, options);
     }
     if directory.join(ENGINE_DIRECTORY).exists() {
         let why = "there are rows but no catalog that says whose they are".to_owned();
@@ -64,11 +64,11 @@ pub fn open(
     options: &StorageOptions,
     incarnations: Arc<Incarnations>,
 ) -> Result<Arc<dyn Engine>, StorageError> {
-    let moments = Arc::new(Moments::default());
+    let moments = Arc::new(SnapshotRegistry::default());
     let rules = CompactionRules { incarnations, moments: moments.clone() };
     let database = open_database(directory, options, Some(rules))?;
     // A crash during the conversion from format 1 may have left old keyspaces.
-    takeover::remove_keyspaces(&database, |name| name != ROWS_KEYSPACE)?;
+    format_migration::remove_keyspaces(&database, |name| name != ROWS_KEYSPACE)?;
     let rows = rows_keyspace(&database)?;
     if empties_files(&rows) {
         moments.spare_files();
@@ -80,7 +80,7 @@ struct Fjall {
     database: Database,
     rows: Keyspace,
     directory: PathBuf,
-    moments: Arc<Moments>,
+    moments: Arc<SnapshotRegistry>,
     /// A clone of this exists while we make the engine change its manifest. The engine holds a lock that
     /// blocks all reads while it syncs the manifest. See [`Engine::may_block`].
     changing: Arc<()>,
@@ -101,19 +101,19 @@ impl View for Fjall {
 }
 
 /// A snapshot of the engine, registered so that compactions keep the rows that it reads.
-struct Moment {
+struct EngineSnapshot {
     snapshot: fjall::Snapshot,
     rows: Keyspace,
-    moments: Arc<Moments>,
+    moments: Arc<SnapshotRegistry>,
 }
 
-impl Drop for Moment {
+impl Drop for EngineSnapshot {
     fn drop(&mut self) {
         self.moments.close(&self.snapshot);
     }
 }
 
-impl View for Moment {
+impl View for EngineSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         look_up(key, |key| self.snapshot.get(&self.rows, key))
     }
@@ -161,12 +161,12 @@ fn to_bytes(value: fjall::Slice) -> Bytes {
 impl Engine for Fjall {
     fn view(&self) -> Box<dyn View> {
         let (rows, moments) = (self.rows.clone(), self.moments.clone());
-        Box::new(Moment { snapshot: moments.open(&self.database), rows, moments })
+        Box::new(EngineSnapshot { snapshot: moments.open(&self.database), rows, moments })
     }
 
     fn begin(&self) -> Result<Box<dyn Ingestion>, StorageError> {
         self.wait_for_compaction()?;
-        Ok(Box::new(Loading::begin(self.rows.clone(), Arc::downgrade(&self.changing))?))
+        Ok(Box::new(TableLoader::begin(self.rows.clone(), Arc::downgrade(&self.changing))?))
     }
 
     fn forget(&self, from: &[u8], to: &[u8]) -> Result<(), StorageError> {
@@ -261,19 +261,19 @@ enum Piece {
 
 /// An ingestion in progress. fjall's ingestion borrows the keyspace, so it runs on a loader thread that owns
 /// a handle to the keyspace.
-struct Loading {
+struct TableLoader {
     pieces: Option<SyncSender<Piece>>,
     loader: Option<JoinHandle<Result<(), StorageError>>>,
 }
 
-impl Loading {
-    fn begin(rows: Keyspace, changing: Weak<()>) -> Result<Loading, StorageError> {
+impl TableLoader {
+    fn begin(rows: Keyspace, changing: Weak<()>) -> Result<TableLoader, StorageError> {
         let (pieces, receiver) = sync_channel(PIECES_WAITING);
         let loader = std::thread::Builder::new()
             .name("state-ingest".into())
             .spawn(move || load(&rows, &receiver, &changing))
             .map_err(StorageError::io("start a thread for", "the state store"))?;
-        Ok(Loading { pieces: Some(pieces), loader: Some(loader) })
+        Ok(TableLoader { pieces: Some(pieces), loader: Some(loader) })
     }
 
     fn tell(&mut self, piece: Piece) -> Result<(), StorageError> {
@@ -319,7 +319,7 @@ fn load(rows: &Keyspace, pieces: &Receiver<Piece>, changing: &Weak<()>) -> Resul
     Ok(())
 }
 
-impl Ingestion for Loading {
+impl Ingestion for TableLoader {
     fn write(&mut self, rows: Vec<IngestedRow>) -> Result<(), StorageError> {
         self.tell(Piece::Rows(rows))
     }
@@ -330,7 +330,7 @@ impl Ingestion for Loading {
     }
 }
 
-impl Drop for Loading {
+impl Drop for TableLoader {
     fn drop(&mut self) {
         if let Err(error) = self.join() {
             tracing::warn!(%error, "an ingestion that was given up");
@@ -347,29 +347,29 @@ mod tests {
 
     const ROWS: u32 = 500;
 
-    struct Place {
+    struct TestEngine {
         _directory: tempfile::TempDir,
         incarnations: Arc<Incarnations>,
         engine: Fjall,
     }
 
-    fn open_new() -> Place {
+    fn open_new() -> TestEngine {
         open_at(tempfile::tempdir().unwrap())
     }
 
-    fn open_at(directory: tempfile::TempDir) -> Place {
+    fn open_at(directory: tempfile::TempDir) -> TestEngine {
         let (options, incarnations) = (StorageOptions::default(), Arc::new(Incarnations::default()));
         prepare(directory.path(), &options).unwrap();
-        let moments = Arc::new(Moments::default());
+        let moments = Arc::new(SnapshotRegistry::default());
         let rules = CompactionRules { incarnations: incarnations.clone(), moments: moments.clone() };
         let database = open_database(directory.path(), &options, Some(rules)).unwrap();
         let rows = rows_keyspace(&database).unwrap();
         let engine =
             Fjall { changing: Arc::default(), rows, database, directory: directory.path().into(), moments };
-        Place { _directory: directory, incarnations, engine }
+        TestEngine { _directory: directory, incarnations, engine }
     }
 
-    impl Place {
+    impl TestEngine {
         /// Writes rows for all these incarnations in one ingestion. Every tenth value is large.
         fn ingest(&self, incarnations: &[Arc<Incarnation>]) {
             let mut ingestion = self.engine.begin().unwrap();
@@ -419,7 +419,7 @@ mod tests {
     #[test]
     fn every_moment_from_the_first_on_can_be_read_for_as_long_as_somebody_does() {
         // A store that was closed without a row reopens at the lowest sequence number.
-        let Place { _directory: directory, engine, .. } = open_new();
+        let TestEngine { _directory: directory, engine, .. } = open_new();
         drop(engine);
         let place = open_at(directory);
         let held: Vec<_> = (1..=12).map(|number| place.incarnations.keep(number)).collect();

@@ -8,12 +8,12 @@ use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::ring::ALL_SLOTS;
 use dkc_kv::quota::{Policy, Quota};
 use dkc_kv::{Operations, Read, Reply, VALUE_MAX_BYTES_DEFAULT, Write};
-use dkc_tablet::eviction::Hand;
+use dkc_tablet::eviction::EvictionHand;
 use dkc_tablet::rows::{KIND_DATA, KIND_ELEMENT, KIND_EXPIRY, KIND_GARBAGE};
 use dkc_tablet::{Batch, Changes, Item, Rows, Tablet};
 use futures::FutureExt;
 
-use crate::{Reclaimed, Storage, StorageOptions, TabletStore};
+use crate::{ReclaimOutcome, Storage, StorageOptions, TabletStore};
 
 const KEYS: u64 = 20_000;
 /// So much live data that the size of the files never calls for a merge.
@@ -107,7 +107,7 @@ impl Node {
             let reply = tablet.read(store, &scan, 1).unwrap();
             assert!(matches!(reply, Some(Reply::Keys { keys, next: None }) if keys.len() == live_keys));
             let quota = Quota { bytes_max: 1, policy: Policy::Lru };
-            tablet.victims(store, (&namespace(), quota), &mut Hand::default(), &|_| 0).unwrap();
+            tablet.victims(store, (&namespace(), quota), &mut EvictionHand::default(), &|_| 0).unwrap();
         })
     }
 
@@ -124,7 +124,7 @@ impl Node {
         if self.is_flush_due() {
             self.flush().await;
         }
-        while self.storage.reclaim(LIVE_BYTES).await.unwrap() != Reclaimed::Enough {}
+        while self.storage.reclaim(LIVE_BYTES).await.unwrap() != ReclaimOutcome::Enough {}
     }
 }
 

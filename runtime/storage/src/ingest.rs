@@ -18,10 +18,10 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 
 use crate::engine::{IngestedRow, Ingestion};
-use crate::memtable::Frozen;
+use crate::memtable::FrozenMemtable;
 use crate::row::SYSTEM_KIND;
-use crate::row_prefix::{SharedRows, Stretch};
-use crate::split::Birth;
+use crate::row_prefix::{KindRange, SharedRows};
+use crate::split::PendingTablet;
 use crate::{Storage, StorageError, TabletStore, incarnation};
 
 /// The bytes of rows that one step writes.
@@ -31,7 +31,7 @@ pub(super) const MANIFEST_ROOM_BYTES: u64 = 4 << 20;
 
 /// The frozen rows of all groups, each as of one commit.
 pub struct Generation {
-    pub tablets: Vec<(TabletStore, Arc<Frozen>)>,
+    pub tablets: Vec<(TabletStore, Arc<FrozenMemtable>)>,
     /// The parts to write, in key order.
     parts: Vec<GenerationPart>,
 }
@@ -39,18 +39,18 @@ pub struct Generation {
 /// A set of rows that are adjacent in the engine's key order.
 enum GenerationPart {
     /// The rows of one key range. Several tablets contribute if they share the range after a split.
-    Rows { stretch: Stretch, tablets: Vec<usize> },
+    Rows { stretch: KindRange, tablets: Vec<usize> },
     /// The applied position and membership of a tablet, which sort after its other rows.
     Position { tablet: usize },
     /// The private rows and the position of a tablet that a split creates.
-    Birth(Arc<Birth>),
+    Birth(Arc<PendingTablet>),
 }
 
-/// The ingestion of a frozen generation, which [`Ingesting::step`] advances.
-pub struct Ingesting {
+/// The ingestion of a frozen generation, which [`IngestionJob::step`] advances.
+pub struct IngestionJob {
     /// The ingestion lock, held until the last step has ended. Otherwise an abandoned ingestion could
     /// register late and put older rows over newer ones.
-    _turn: Turn,
+    _turn: IngestionGuard,
     storage: Storage,
     generation: Arc<Generation>,
     stage: Stage,
@@ -68,7 +68,7 @@ enum Stage {
 }
 
 /// The guard of the ingestion lock.
-pub type Turn = tokio::sync::OwnedMutexGuard<()>;
+pub type IngestionGuard = tokio::sync::OwnedMutexGuard<()>;
 
 impl Storage {
     /// Makes applied rows durable, while commits continue. If an earlier call left a frozen generation
@@ -132,7 +132,7 @@ impl Storage {
 
     /// Starts an ingestion. Freezes the growing generation, unless an earlier generation is still frozen.
     /// Returns `None` if there is nothing to ingest.
-    pub fn begin_ingesting(&self, turn: Turn) -> Result<Option<Ingesting>, StorageError> {
+    pub fn begin_ingesting(&self, turn: IngestionGuard) -> Result<Option<IngestionJob>, StorageError> {
         let generation = {
             let mut current = self.generation.lock();
             if current.is_none() {
@@ -152,7 +152,7 @@ impl Storage {
         }
         let ingestion = self.shared.engine.begin()?;
         let stage = Stage::Rows { ingestion, part: 0, after: None };
-        Ok(Some(Ingesting { _turn: turn, storage: self.clone(), generation, stage }))
+        Ok(Some(IngestionJob { _turn: turn, storage: self.clone(), generation, stage }))
     }
 
     fn freeze(&self) -> Option<Generation> {
@@ -178,7 +178,7 @@ impl Storage {
     }
 }
 
-impl Ingesting {
+impl IngestionJob {
     /// Runs one step and returns whether more remain. After an error the generation stays frozen and
     /// readable, and the next ingestion starts over.
     pub fn step(&mut self) -> Result<bool, StorageError> {
@@ -251,7 +251,7 @@ impl Ingesting {
         })
     }
 
-    fn births(&self) -> impl Iterator<Item = &Arc<Birth>> {
+    fn births(&self) -> impl Iterator<Item = &Arc<PendingTablet>> {
         self.generation.tablets.iter().flat_map(|(_, frozen)| &frozen.births)
     }
 
@@ -301,7 +301,7 @@ impl Ingesting {
 
 /// Returns the parts of a generation in key order, which is by incarnation and then by row kind. Tablets that
 /// result from a split share one part for the rows of their slots.
-fn parts_of(tablets: &[(TabletStore, Arc<Frozen>)]) -> Vec<GenerationPart> {
+fn parts_of(tablets: &[(TabletStore, Arc<FrozenMemtable>)]) -> Vec<GenerationPart> {
     let mut ordered: BTreeMap<(u64, u8, u8), GenerationPart> = BTreeMap::new();
     for (tablet, (_, frozen)) in tablets.iter().enumerate() {
         for stretch in frozen.home.stretches() {
@@ -323,7 +323,7 @@ fn parts_of(tablets: &[(TabletStore, Arc<Frozen>)]) -> Vec<GenerationPart> {
 /// returns the last row, after which the next step continues.
 fn some_rows(
     generation: &Generation,
-    stretch: &Stretch,
+    stretch: &KindRange,
     tablets: &[usize],
     after: Option<&[u8]>,
 ) -> (Vec<IngestedRow>, Option<Vec<u8>>) {
@@ -350,7 +350,7 @@ fn some_rows(
     (rows, last.map(|row| row.to_vec()))
 }
 
-fn rows_of_birth(birth: &Birth) -> Vec<IngestedRow> {
+fn rows_of_birth(birth: &PendingTablet) -> Vec<IngestedRow> {
     let mut rows: Vec<IngestedRow> =
         birth.rows.iter().map(|(row, value)| (birth.home.key(row), value.clone())).collect();
     rows.extend(birth.home.position_rows(&birth.position));

@@ -13,13 +13,13 @@ use crate::StorageError;
 use crate::engine::Ingestion;
 use crate::position::Position;
 use crate::row::check_row;
-use crate::row_prefix::Home;
+use crate::row_prefix::RowLocation;
 use crate::tablet::TabletStore;
 
 /// The installation of an incoming snapshot. It has no effect if it is dropped before [`Install::finish`].
 pub struct Install {
     store: TabletStore,
-    home: Home,
+    home: RowLocation,
     ingestion: Option<Box<dyn Ingestion>>,
     last_row: Option<Bytes>,
     is_state: bool,
@@ -32,7 +32,7 @@ impl Install {
         let home = if mutant::is_active(Mutant::InstallUnderOldIncarnation) {
             old
         } else {
-            Home::whole(store.shared().new_incarnation()?)
+            RowLocation::whole(store.shared().new_incarnation()?)
         };
         let ingestion = Some(store.shared().engine.begin()?);
         Ok(Install { store, home, ingestion, last_row: None, is_state: false })

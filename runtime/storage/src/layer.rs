@@ -48,7 +48,7 @@ impl<'l> Iterator for LayerRows<'l> {
 
 impl Layer {
     pub fn get(&self, row: &[u8]) -> Option<&Option<Bytes>> {
-        self.rows.get(&Sought::new(row) as &dyn Ordered).map(|entry| &entry.value)
+        self.rows.get(&LookupKey::new(row) as &dyn Ordered).map(|entry| &entry.value)
     }
 
     /// Writes a row, or removes it with `None`. If the layer does not have the row, it calls `is_new`, which
@@ -78,7 +78,7 @@ impl Layer {
     }
 
     pub fn rows_from(&self, from: Bound<&[u8]>) -> LayerRows<'_> {
-        let sought = from.map(Sought::new);
+        let sought = from.map(LookupKey::new);
         let from = sought.as_ref().map(|sought| sought as &dyn Ordered);
         LayerRows(self.rows.range::<dyn Ordered, _>((from, Bound::Unbounded)))
     }
@@ -123,14 +123,14 @@ impl std::ops::Deref for Row {
 }
 
 /// A borrowed key for lookups.
-struct Sought<'r> {
+struct LookupKey<'r> {
     head: u64,
     bytes: &'r [u8],
 }
 
-impl Sought<'_> {
-    fn new(bytes: &[u8]) -> Sought<'_> {
-        Sought { head: head_of(bytes), bytes }
+impl LookupKey<'_> {
+    fn new(bytes: &[u8]) -> LookupKey<'_> {
+        LookupKey { head: head_of(bytes), bytes }
     }
 }
 
@@ -147,7 +147,7 @@ fn head_of(row: &[u8]) -> u64 {
     }
 }
 
-/// The ordering that [`Row`] and [`Sought`] share, so that a lookup does not have to copy its key.
+/// The ordering that [`Row`] and [`LookupKey`] share, so that a lookup does not have to copy its key.
 trait Ordered {
     fn head(&self) -> u64;
     fn bytes(&self) -> &[u8];
@@ -163,7 +163,7 @@ impl Ordered for Row {
     }
 }
 
-impl Ordered for Sought<'_> {
+impl Ordered for LookupKey<'_> {
     fn head(&self) -> u64 {
         self.head
     }

@@ -31,7 +31,7 @@
 //!
 //! - *D1:* no acknowledged write is lost. A write that is not yet ingested is in the Raft log, which is
 //!   purged only up to [`TabletStore::durable_applied`]. That position advances only after the ingestion is
-//!   durable (`Ingesting::step`).
+//!   durable (`IngestionJob::step`).
 //! - *D3:* a directory opens only if it has every commit that the catalog counts (`open_stores`).
 //! - *D5:* a group's rows (including its sessions and clock), applied position and membership are frozen
 //!   under one lock and written in one atomic ingestion (`TabletStore::freeze`).
@@ -65,6 +65,8 @@ pub mod engine;
 #[cfg(not(feature = "simulation"))]
 mod entries;
 mod error;
+#[cfg(not(feature = "simulation"))]
+mod format_migration;
 #[cfg(all(test, not(feature = "simulation")))]
 mod full_disk_tests;
 #[cfg(all(test, not(feature = "simulation")))]
@@ -90,8 +92,6 @@ mod split;
 #[cfg(all(test, not(feature = "simulation")))]
 mod split_tests;
 mod tablet;
-#[cfg(not(feature = "simulation"))]
-mod takeover;
 #[cfg(all(test, not(feature = "simulation")))]
 mod tests;
 mod timed;
@@ -117,13 +117,13 @@ use incarnation::{Incarnation, Incarnations, Part};
 use ingest::Generation;
 pub use install::Install;
 use parking_lot::Mutex;
-pub use reclaim::Reclaimed;
+pub use reclaim::ReclaimOutcome;
 pub use row::{ROW_MAX_BYTES, SYSTEM_KIND};
-use row_prefix::Home;
+use row_prefix::RowLocation;
 pub use snapshot::{Chunk, TabletSnapshot};
 pub use split::NewTablet;
 pub use tablet::TabletStore;
-pub use timed::{TimedRows, WhenLong};
+pub use timed::{LongWorkPolicy, TimedRows};
 
 /// A generation is also full when its replay cost reaches this multiple of its memory limit. A row that is
 /// overwritten takes memory only once, but each write must be replayed after a crash.
@@ -175,7 +175,7 @@ struct Shared {
     turn: Arc<tokio::sync::Mutex<()>>,
     /// Signals that there may be space to reclaim.
     ingested: tokio::sync::Notify,
-    reclaiming: Mutex<reclaim::Run>,
+    reclaiming: Mutex<reclaim::ReclaimRun>,
     /// The size of all engine files when [`Storage::reclaim`] last measured it.
     files_bytes: AtomicU64,
     tables_bytes: AtomicU64,
@@ -201,7 +201,7 @@ impl Storage {
         let catalog = Catalog::parse(&disk::prepare(directory, &options)?, directory)?;
         let incarnations = Arc::new(Incarnations::default());
         // Register the live incarnations before the engine opens, because it may start to compact at once.
-        let kept: Vec<(GroupId, Home)> =
+        let kept: Vec<(GroupId, RowLocation)> =
             catalog.groups.iter().map(|(group, entry)| (*group, home_of(entry, &incarnations))).collect();
         incarnations.end_gaps(catalog.incarnations);
         let generation_bytes = (options.memtable_bytes / GENERATION_PART).max(1);
@@ -243,7 +243,7 @@ impl Storage {
         }
         let incarnation = self.shared.new_incarnation()?;
         self.shared.name_in_catalog(group, incarnation.number(), 0)?;
-        let store = TabletStore::open(Arc::clone(&self.shared), group, Home::whole(incarnation))?;
+        let store = TabletStore::open(Arc::clone(&self.shared), group, RowLocation::whole(incarnation))?;
         stores.insert(group, store.clone());
         Ok(store)
     }
@@ -335,7 +335,7 @@ impl Storage {
 /// Opens every group in the catalog, and fails if one has fewer commits than the catalog counts (D3).
 fn open_stores(
     shared: &Arc<Shared>,
-    kept: Vec<(GroupId, Home)>,
+    kept: Vec<(GroupId, RowLocation)>,
 ) -> Result<BTreeMap<GroupId, TabletStore>, StorageError> {
     let catalog = shared.catalog.lock().clone();
     let mut stores = BTreeMap::new();
@@ -361,10 +361,10 @@ fn open_stores(
     Ok(stores)
 }
 
-fn home_of(entry: &CatalogEntry, incarnations: &Arc<Incarnations>) -> Home {
+fn home_of(entry: &CatalogEntry, incarnations: &Arc<Incarnations>) -> RowLocation {
     match &entry.rows {
-        None => Home::whole(incarnations.keep(entry.incarnation)),
-        Some(rows) => Home::shared(
+        None => RowLocation::whole(incarnations.keep(entry.incarnation)),
+        Some(rows) => RowLocation::shared(
             incarnations.keep_part(entry.incarnation, Part::Own),
             incarnations.keep_part(rows.incarnation, Part::Slots(rows.slots.clone())),
         ),

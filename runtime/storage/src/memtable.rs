@@ -20,8 +20,8 @@ use dkc_tablet::Changes;
 use crate::cache::RowCache;
 use crate::layer::{Layer, LayerRows, Row, WriteEffect};
 use crate::position::Position;
-use crate::row_prefix::Home;
-use crate::split::Birth;
+use crate::row_prefix::RowLocation;
+use crate::split::PendingTablet;
 
 /// The memory of a row apart from its bytes: its entry in the map and the headers of two allocations.
 const ROW_OVERHEAD_BYTES: usize = 128;
@@ -35,27 +35,27 @@ const SEALED_MAX: usize = 4;
 
 /// The effects of splits that take place when their generation is ingested.
 #[derive(Default)]
-pub struct SplitHere {
+pub struct PendingSplits {
     pub narrowed_to: Option<RangeInclusive<SlotId>>,
-    pub births: Vec<Arc<Birth>>,
+    pub births: Vec<Arc<PendingTablet>>,
 }
 
 /// The immutable, frozen generation of one group.
-pub struct Frozen {
+pub struct FrozenMemtable {
     pub group: GroupId,
-    pub home: Home,
+    pub home: RowLocation,
     pub position: Position,
     /// The slots that the tablet keeps, if it was split in this generation.
     pub narrowed_to: Option<RangeInclusive<SlotId>>,
     /// The tablets that those splits create on this server.
-    pub births: Vec<Arc<Birth>>,
+    pub births: Vec<Arc<PendingTablet>>,
     layers: Vec<Arc<Layer>>,
 }
 
-impl Frozen {
+impl FrozenMemtable {
     /// Returns the rows from `from` on, in order.
-    pub fn rows_after(&self, from: Bound<&[u8]>) -> Merged<'_> {
-        Merged::new(&self.layers, from)
+    pub fn rows_after(&self, from: Bound<&[u8]>) -> MergedRows<'_> {
+        MergedRows::new(&self.layers, from)
     }
 
     /// Returns the rows that were written repeatedly, and so are likely to be read again soon.
@@ -70,7 +70,7 @@ pub struct Memtables {
     growing: Layer,
     /// Older parts of the growing generation that snapshots read, the newest first.
     sealed: Vec<Arc<Layer>>,
-    frozen: Option<Arc<Frozen>>,
+    frozen: Option<Arc<FrozenMemtable>>,
     growing_bytes: u64,
 }
 
@@ -123,10 +123,10 @@ impl Memtables {
     }
 
     /// Returns the rows and tombstones of all layers from `from` on, in order.
-    pub fn rows_from(&self, from: &[u8]) -> Merged<'_> {
+    pub fn rows_from(&self, from: &[u8]) -> MergedRows<'_> {
         let older = self.sealed.iter().chain(self.frozen.iter().flat_map(|frozen| &frozen.layers));
         let layers = std::iter::once(&self.growing).chain(older.map(Arc::as_ref));
-        Merged::of(layers, Bound::Included(from))
+        MergedRows::of(layers, Bound::Included(from))
     }
 
     /// Returns the current rows as immutable layers, the newest first.
@@ -141,7 +141,7 @@ impl Memtables {
             self.sealed.insert(0, Arc::new(std::mem::take(&mut self.growing)));
         }
         if self.sealed.len() > SEALED_MAX {
-            self.sealed = vec![Arc::new(Merged::new(&self.sealed, Bound::Unbounded).collect())];
+            self.sealed = vec![Arc::new(MergedRows::new(&self.sealed, Bound::Unbounded).collect())];
         }
     }
 
@@ -150,20 +150,20 @@ impl Memtables {
     pub fn freeze(
         &mut self,
         group: GroupId,
-        home: Home,
+        home: RowLocation,
         position: Position,
-        split: SplitHere,
-    ) -> Arc<Frozen> {
+        split: PendingSplits,
+    ) -> Arc<FrozenMemtable> {
         debug_assert!(self.frozen.is_none(), "two frozen generations");
         self.seal();
         let mut layers = std::mem::take(&mut self.sealed);
         if mutant::is_active(Mutant::TombstoneLostAtFreezing) {
-            let values = Merged::new(&layers, Bound::Unbounded).filter(|(_, value)| value.is_some());
+            let values = MergedRows::new(&layers, Bound::Unbounded).filter(|(_, value)| value.is_some());
             layers = vec![Arc::new(values.collect())];
         }
         self.growing_bytes = 0;
-        let SplitHere { narrowed_to, births } = split;
-        let frozen = Arc::new(Frozen { group, home, position, narrowed_to, births, layers });
+        let PendingSplits { narrowed_to, births } = split;
+        let frozen = Arc::new(FrozenMemtable { group, home, position, narrowed_to, births, layers });
         if !mutant::is_active(Mutant::FrozenNotRead) {
             self.frozen = Some(frozen.clone());
         }
@@ -171,7 +171,7 @@ impl Memtables {
     }
 
     /// Drops a frozen generation after it was ingested.
-    pub fn thaw(&mut self, frozen: &Arc<Frozen>) {
+    pub fn thaw(&mut self, frozen: &Arc<FrozenMemtable>) {
         if self.frozen.as_ref().is_some_and(|held| Arc::ptr_eq(held, frozen)) {
             self.frozen = None;
         }
@@ -189,22 +189,22 @@ fn size_of_value(value: &Option<Bytes>) -> usize {
 
 /// An iterator that merges layers. It yields rows in order, each with its value from the newest layer that
 /// has it.
-pub struct Merged<'l> {
+pub struct MergedRows<'l> {
     layers: Vec<Peekable<LayerRows<'l>>>,
 }
 
-impl<'l> Merged<'l> {
+impl<'l> MergedRows<'l> {
     /// Merges `layers`, which must be ordered newest first.
-    pub fn new(layers: &'l [Arc<Layer>], from: Bound<&[u8]>) -> Merged<'l> {
-        Merged::of(layers.iter().map(Arc::as_ref), from)
+    pub fn new(layers: &'l [Arc<Layer>], from: Bound<&[u8]>) -> MergedRows<'l> {
+        MergedRows::of(layers.iter().map(Arc::as_ref), from)
     }
 
-    fn of(layers: impl Iterator<Item = &'l Layer>, from: Bound<&[u8]>) -> Merged<'l> {
-        Merged { layers: layers.map(|layer| layer.rows_from(from).peekable()).collect() }
+    fn of(layers: impl Iterator<Item = &'l Layer>, from: Bound<&[u8]>) -> MergedRows<'l> {
+        MergedRows { layers: layers.map(|layer| layer.rows_from(from).peekable()).collect() }
     }
 }
 
-impl<'l> Iterator for Merged<'l> {
+impl<'l> Iterator for MergedRows<'l> {
     type Item = (&'l Row, &'l Option<Bytes>);
 
     fn next(&mut self) -> Option<Self::Item> {

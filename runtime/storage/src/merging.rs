@@ -44,14 +44,14 @@ const EMPTY_LEVELS: (u8, u8) = (1, 2);
 
 /// The registry of open engine snapshots, which the code calls moments. All other reads see the newest rows.
 #[derive(Default)]
-pub struct Moments {
+pub struct SnapshotRegistry {
     /// The number of open snapshots at each sequence number.
     open: Mutex<BTreeMap<u64, usize>>,
     spares_files: AtomicBool,
     is_large: AtomicBool,
 }
 
-impl Moments {
+impl SnapshotRegistry {
     pub fn open(&self, database: &Database) -> fjall::Snapshot {
         // Take the lock first, so that `earliest` cannot return a later number than a snapshot that is being
         // opened.
@@ -125,7 +125,7 @@ pub fn files_bytes(rows: &Keyspace) -> Result<u64, StorageError> {
 }
 
 /// Compacts tables, so that replaced and deleted rows are dropped.
-pub fn merge(database: &Database, rows: &Keyspace, moments: &Moments) -> fjall::Result<()> {
+pub fn merge(database: &Database, rows: &Keyspace, moments: &SnapshotRegistry) -> fjall::Result<()> {
     if table_bytes(rows) <= MERGED_AT_ONCE_BYTES {
         rows.tree.major_compact(TABLE_BYTES, moments.earliest(database))?;
         return Ok(());
@@ -150,7 +150,7 @@ pub fn is_front_due(rows: &Keyspace) -> bool {
 }
 
 /// Compacts level 0 into the small front level, and moves that level's excess into the next one.
-pub fn compact_front(database: &Database, rows: &Keyspace, moments: &Moments) -> fjall::Result<()> {
+pub fn compact_front(database: &Database, rows: &Keyspace, moments: &SnapshotRegistry) -> fjall::Result<()> {
     let strategy = Leveled::default()
         .with_l0_threshold(FRONT_TABLES)
         .with_table_target_size(FRONT_TABLE_BYTES)
@@ -168,7 +168,7 @@ fn compact_by(
     strategy: Leveled,
     database: &Database,
     rows: &Keyspace,
-    moments: &Moments,
+    moments: &SnapshotRegistry,
 ) -> fjall::Result<()> {
     let strategy = Arc::new(strategy);
     for _ in 0..STEPS_MAX {
@@ -183,7 +183,7 @@ fn compact_by(
 
 /// Removes obsolete files by running two empty compactions. The first drops the old manifest versions and
 /// takes dead blob files out of the manifest. The second drops the version that still listed those files.
-pub fn release(database: &Database, rows: &Keyspace, moments: &Moments) -> fjall::Result<()> {
+pub fn release(database: &Database, rows: &Keyspace, moments: &SnapshotRegistry) -> fjall::Result<()> {
     for _ in 0..2 {
         let nothing = Arc::new(PullDown(EMPTY_LEVELS.0, EMPTY_LEVELS.1));
         rows.tree.compact(nothing, moments.earliest(database))?;

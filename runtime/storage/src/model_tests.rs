@@ -9,7 +9,7 @@ use dkc_base::ids::TabletId;
 use dkc_tablet::{Changes, Rows};
 use proptest::prelude::*;
 
-use crate::ingest::Ingesting;
+use crate::ingest::IngestionJob;
 use crate::{Install, Storage, StorageError, StorageOptions, TabletSnapshot, TabletStore};
 
 type Model = BTreeMap<Vec<u8>, Bytes>;
@@ -54,7 +54,7 @@ struct Known {
 struct World {
     directory: tempfile::TempDir,
     storage: Option<Storage>,
-    ingesting: Option<Ingesting>,
+    ingesting: Option<IngestionJob>,
     tablets: Vec<Known>,
     snapshots: Vec<(TabletSnapshot, Model)>,
     values: u64,

@@ -2,7 +2,7 @@
 //! live values of one key range again, unchanged, into new files. The old files then have no live value left
 //! and can be deleted.
 //!
-//! *Invariant:* the ingestion lock ([`Turn`]) is held from reading the rows until they are registered.
+//! *Invariant:* the ingestion lock ([`IngestionGuard`]) is held from reading the rows until they are registered.
 //! Otherwise older rows could be written over newer ones. Only the location of rows changes, so a crash at
 //! any point loses nothing.
 
@@ -12,7 +12,7 @@ use dkc_base::mutant::Mutant;
 
 use crate::engine::{IngestedRow, Ingestion};
 use crate::incarnation::PREFIX_BYTES;
-use crate::ingest::Turn;
+use crate::ingest::IngestionGuard;
 use crate::{Shared, Storage, StorageError};
 
 /// Values of at least this size go into blob files, which a compaction of the keys does not copy. A store
@@ -43,7 +43,10 @@ struct StepOutput {
 
 impl Storage {
     /// Moves the next batch of values. Returns the ingestion lock, unless the runtime is shutting down.
-    pub(super) async fn move_values(&self, turn: Option<Turn>) -> Result<Option<Turn>, StorageError> {
+    pub(super) async fn move_values(
+        &self,
+        turn: Option<IngestionGuard>,
+    ) -> Result<Option<IngestionGuard>, StorageError> {
         let turn = turn.filter(|_| !mutant::is_active(Mutant::ValuesMovedOutOfTurn));
         let shared = self.shared.clone();
         // The blocking task owns the lock, because the task keeps running if this future is dropped.

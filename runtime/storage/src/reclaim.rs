@@ -15,7 +15,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::engine::Sizes;
-use crate::ingest::{MANIFEST_ROOM_BYTES, Turn};
+use crate::ingest::{IngestionGuard, MANIFEST_ROOM_BYTES};
 use crate::moving::{SMALLER, STEP_BYTES};
 use crate::{Storage, StorageError};
 
@@ -48,7 +48,7 @@ const MERGE_BYTES_MAX: u64 = 50 * (64 << 20);
 
 /// The outcome of one call of [`Storage::reclaim`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reclaimed {
+pub enum ReclaimOutcome {
     /// There is nothing to do for now.
     Enough,
     /// A task ran, and more work may remain. The caller should pause before the next call, unless `is_urgent`
@@ -66,7 +66,7 @@ enum Task {
 
 /// The progress of a reclaim run.
 #[derive(Debug, Default)]
-pub struct Run {
+pub struct ReclaimRun {
     is_on: bool,
     /// The bytes moved since the last merge, or `None` if no move has run since.
     moved_bytes: Option<u64>,
@@ -85,7 +85,7 @@ fn part_of(live_bytes: u64, percent: u64) -> u64 {
     live_bytes.saturating_mul(percent) / 100
 }
 
-impl Run {
+impl ReclaimRun {
     fn is_due(&self, live_bytes: u64, sizes: Sizes) -> bool {
         let percent = BEGIN_PERCENT.max(self.needed_percent.unwrap_or(0) * 5 / 4);
         self.is_on || sizes.files_bytes > part_of(live_bytes, percent) + SPARED_BYTES
@@ -138,7 +138,7 @@ impl Run {
 
 /// The next task, with the measurements that led to it.
 #[derive(Debug, Clone, Copy)]
-struct Chosen {
+struct ReclaimDecision {
     task: Task,
     sizes: Sizes,
     is_urgent: bool,
@@ -147,7 +147,7 @@ struct Chosen {
 impl Storage {
     /// Runs one task if the files are much larger than `live_bytes`, or hold too many tombstones. Only one
     /// task may call this at a time.
-    pub async fn reclaim(&self, live_bytes: u64) -> Result<Reclaimed, StorageError> {
+    pub async fn reclaim(&self, live_bytes: u64) -> Result<ReclaimOutcome, StorageError> {
         let mut turn = None;
         loop {
             let (storage, has_turn) = (self.clone(), turn.is_some());
@@ -160,8 +160,10 @@ impl Storage {
                     .map_or_else(|| storage.choose_for_scans(), |chosen| Ok(Some(chosen)))
             });
             // An error means that the runtime is shutting down.
-            let Ok(chosen) = choosing.await else { return Ok(Reclaimed::Enough) };
-            let Some(Chosen { task, sizes, is_urgent }) = chosen? else { return Ok(Reclaimed::Enough) };
+            let Ok(chosen) = choosing.await else { return Ok(ReclaimOutcome::Enough) };
+            let Some(ReclaimDecision { task, sizes, is_urgent }) = chosen? else {
+                return Ok(ReclaimOutcome::Enough);
+            };
             let since = tokio::time::Instant::now();
             // Make the next ingestion wait for a short merge. Otherwise the writers of a small store would
             // create garbage faster than it is reclaimed.
@@ -181,12 +183,12 @@ impl Storage {
                 "reclaiming space"
             );
             if !is_short || !self.shared.reclaiming.lock().is_merge_due() {
-                return Ok(Reclaimed::Some { is_urgent });
+                return Ok(ReclaimOutcome::Some { is_urgent });
             }
         }
     }
 
-    async fn merge(&self, turn: Option<Turn>, is_awaited: bool) -> Result<(), StorageError> {
+    async fn merge(&self, turn: Option<IngestionGuard>, is_awaited: bool) -> Result<(), StorageError> {
         let shared = self.shared.clone();
         let merging = dkc_platform::task::spawn_blocking(move || {
             let _turn = turn;
@@ -218,19 +220,19 @@ impl Storage {
     }
 
     /// Chooses a merge if dead entries slow down scans, even though the merge frees little space.
-    fn choose_for_scans(&self) -> Result<Option<Chosen>, StorageError> {
+    fn choose_for_scans(&self) -> Result<Option<ReclaimDecision>, StorageError> {
         let engine = &self.shared.engine;
         let is_due = self.shared.dead_entries.is_merge_due(engine.entry_counts())
             && !engine.is_pinned()
             && engine.free_bytes()? >= self.reclaim_room_bytes() + ROOM_KEPT_BYTES;
         Ok(if is_due {
-            Some(Chosen { task: Task::Merge, sizes: self.sizes()?, is_urgent: false })
+            Some(ReclaimDecision { task: Task::Merge, sizes: self.sizes()?, is_urgent: false })
         } else {
             None
         })
     }
 
-    fn choose(&self, live_bytes: u64) -> Result<Option<Chosen>, StorageError> {
+    fn choose(&self, live_bytes: u64) -> Result<Option<ReclaimDecision>, StorageError> {
         let (engine, mut run) = (&self.shared.engine, self.shared.reclaiming.lock());
         let mut sizes = self.sizes()?;
         let is_pressed = engine.free_bytes()? < self.reclaim_room_bytes() + PRESSED_BYTES;
@@ -253,7 +255,7 @@ impl Storage {
             return Ok(None);
         }
         let is_urgent = sizes.files_bytes > part_of(live_bytes, URGENT_PERCENT) + SPARED_BYTES;
-        Ok(run.next(live_bytes, sizes, room_bytes).map(|task| Chosen { task, sizes, is_urgent }))
+        Ok(run.next(live_bytes, sizes, room_bytes).map(|task| ReclaimDecision { task, sizes, is_urgent }))
     }
 }
 
@@ -269,15 +271,16 @@ mod tests {
         Sizes { files_bytes, tables_bytes: files_bytes - values_bytes.min(files_bytes), values_bytes }
     }
 
-    fn is_due(run: &Run, percent: u64) -> bool {
+    fn is_due(run: &ReclaimRun, percent: u64) -> bool {
         run.is_due(LIVE_BYTES, sizes(percent, 0))
     }
 
     #[test]
     fn values_move_a_part_at_a_time_until_it_is_enough() {
-        let mut run = Run::default();
+        let mut run = ReclaimRun::default();
         assert!(!is_due(&run, BEGIN_PERCENT) && is_due(&run, BEGIN_PERCENT + 1));
-        let next = |run: &mut Run, percent| run.next(LIVE_BYTES, sizes(percent, LIVE_BYTES), ROOM_BYTES);
+        let next =
+            |run: &mut ReclaimRun, percent| run.next(LIVE_BYTES, sizes(percent, LIVE_BYTES), ROOM_BYTES);
         assert_eq!(next(&mut run, 180), Some(Task::Merge));
         assert_eq!(next(&mut run, 180), Some(Task::Move));
         run.moved(LIVE_BYTES / 8, Some(vec![1]));
@@ -293,12 +296,12 @@ mod tests {
     #[test]
     fn what_does_not_go_is_not_tried_for_again_until_there_is_more() {
         // Small rows are stored in tables, so one merge is all that can be done.
-        let mut small = Run::default();
+        let mut small = ReclaimRun::default();
         assert_eq!(small.next(LIVE_BYTES, sizes(300, 0), ROOM_BYTES), Some(Task::Merge));
         assert_eq!(small.next(LIVE_BYTES, sizes(300, 0), ROOM_BYTES), None);
         // Large values are moved in two passes, unless new rows arrive meanwhile.
-        let mut large = Run::default();
-        let next = |run: &mut Run| run.next(LIVE_BYTES, sizes(300, 2 * LIVE_BYTES), ROOM_BYTES);
+        let mut large = ReclaimRun::default();
+        let next = |run: &mut ReclaimRun| run.next(LIVE_BYTES, sizes(300, 2 * LIVE_BYTES), ROOM_BYTES);
         assert_eq!(next(&mut large), Some(Task::Merge));
         large.moved(1, None);
         large.ingested();

@@ -20,7 +20,7 @@ const BEHIND_SLOTS: u8 = KIND_GARBAGE + 1;
 
 /// The incarnations that hold a group's rows. Compaction keeps those rows for as long as this value exists.
 #[derive(Clone)]
-pub struct Home {
+pub struct RowLocation {
     own: Arc<Incarnation>,
     /// The incarnation with the rows of the group's slots. It is the same as `own` unless those rows are
     /// shared.
@@ -36,19 +36,19 @@ pub struct SharedRows {
 
 /// A range of row kinds, `from..to`, within one incarnation. A group's rows consist of three such ranges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stretch {
+pub struct KindRange {
     pub incarnation: u64,
     pub from: u8,
     pub to: u8,
 }
 
-impl Home {
-    pub fn whole(own: Arc<Incarnation>) -> Home {
-        Home { slots: own.clone(), own }
+impl RowLocation {
+    pub fn whole(own: Arc<Incarnation>) -> RowLocation {
+        RowLocation { slots: own.clone(), own }
     }
 
-    pub fn shared(own: Arc<Incarnation>, slots: Arc<Incarnation>) -> Home {
-        Home { own, slots }
+    pub fn shared(own: Arc<Incarnation>, slots: Arc<Incarnation>) -> RowLocation {
+        RowLocation { own, slots }
     }
 
     /// Returns the group's own incarnation number, which distinguishes this state from its earlier and later
@@ -92,12 +92,12 @@ impl Home {
 
     /// Returns the group's key ranges in row order: private rows, rows of slots, and the remaining private
     /// rows.
-    pub fn stretches(&self) -> [Stretch; 3] {
+    pub fn stretches(&self) -> [KindRange; 3] {
         let (own, slots) = (self.own.number(), self.slots.number());
         [
-            Stretch { incarnation: own, from: 0, to: FIRST_OF_SLOTS },
-            Stretch { incarnation: slots, from: FIRST_OF_SLOTS, to: BEHIND_SLOTS },
-            Stretch { incarnation: own, from: BEHIND_SLOTS, to: SYSTEM_KIND },
+            KindRange { incarnation: own, from: 0, to: FIRST_OF_SLOTS },
+            KindRange { incarnation: slots, from: FIRST_OF_SLOTS, to: BEHIND_SLOTS },
+            KindRange { incarnation: own, from: BEHIND_SLOTS, to: SYSTEM_KIND },
         ]
     }
 
@@ -109,7 +109,7 @@ impl Home {
         to: &[u8],
         visit: VisitEntry<'_>,
     ) -> Result<(), StorageError> {
-        let whole = [Stretch { incarnation: self.own.number(), from: 0, to: SYSTEM_KIND }];
+        let whole = [KindRange { incarnation: self.own.number(), from: 0, to: SYSTEM_KIND }];
         let stretches = if self.own.number() == self.slots.number() { &whole[..] } else { &self.stretches() };
         let mut goes_on = true;
         for stretch in stretches {
@@ -126,7 +126,7 @@ impl Home {
     }
 }
 
-impl Stretch {
+impl KindRange {
     /// Returns whether a row of the group belongs to this range.
     pub fn holds(&self, row: &[u8]) -> bool {
         row.first().is_some_and(|kind| (self.from..self.to).contains(kind))

@@ -38,7 +38,7 @@ pub fn open(
 ) -> Result<Arc<dyn Engine>, StorageError> {
     let process = Process::current().expect("a state store belongs to a process");
     let disk = world().disk(&process.host);
-    Ok(Arc::new(Simulated { process, disk, incarnations, replaced_bytes: Arc::default() }))
+    Ok(Arc::new(SimulatedEngine { process, disk, incarnations, replaced_bytes: Arc::default() }))
 }
 
 /// Returns whether the disk has an ingested position for the group.
@@ -50,7 +50,7 @@ pub fn has_position_of(state: &StateDisk, group: GroupId) -> bool {
 }
 
 #[derive(Clone)]
-struct Simulated {
+struct SimulatedEngine {
     process: Arc<Process>,
     disk: Arc<Disk>,
     incarnations: Arc<Incarnations>,
@@ -58,15 +58,15 @@ struct Simulated {
     replaced_bytes: Arc<AtomicU64>,
 }
 
-impl Simulated {
+impl SimulatedEngine {
     fn rows(&self) -> RowsImage {
         self.disk.lock().state.rows.clone()
     }
 }
 
-struct Moment(RowsImage);
+struct SimulatedSnapshot(RowsImage);
 
-impl View for Moment {
+impl View for SimulatedSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         Ok(self.0.get(key).cloned())
     }
@@ -81,23 +81,23 @@ impl View for Moment {
     }
 }
 
-impl View for Simulated {
+impl View for SimulatedEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        Moment(self.rows()).get(key)
+        SimulatedSnapshot(self.rows()).get(key)
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
-        Moment(self.rows()).scan(from, to, visit)
+        SimulatedSnapshot(self.rows()).scan(from, to, visit)
     }
 }
 
-impl Engine for Simulated {
+impl Engine for SimulatedEngine {
     fn view(&self) -> Box<dyn View> {
-        Box::new(Moment(self.rows()))
+        Box::new(SimulatedSnapshot(self.rows()))
     }
 
     fn begin(&self) -> Result<Box<dyn Ingestion>, StorageError> {
-        Ok(Box::new(Loading { engine: self.clone(), rows: Vec::new() }))
+        Ok(Box::new(SimulatedIngestion { engine: self.clone(), rows: Vec::new() }))
     }
 
     fn forget(&self, from: &[u8], to: &[u8]) -> Result<(), StorageError> {
@@ -146,12 +146,12 @@ impl Engine for Simulated {
     }
 }
 
-struct Loading {
-    engine: Simulated,
+struct SimulatedIngestion {
+    engine: SimulatedEngine,
     rows: Vec<IngestedRow>,
 }
 
-impl Ingestion for Loading {
+impl Ingestion for SimulatedIngestion {
     fn write(&mut self, rows: Vec<IngestedRow>) -> Result<(), StorageError> {
         for (key, value) in rows {
             let is_behind = self.rows.last().is_none_or(|(last, _)| *last < key);

@@ -11,10 +11,10 @@ use dkc_tablet::{OwnRows, Rows};
 use crate::StorageError;
 use crate::engine::View;
 use crate::layer::Layer;
-use crate::memtable::Merged;
+use crate::memtable::MergedRows;
 use crate::position::Position;
 use crate::row::SYSTEM_KIND;
-use crate::row_prefix::Home;
+use crate::row_prefix::RowLocation;
 
 /// The limit on the buffer size that is reserved for a chunk in advance.
 const RESERVED_MAX_BYTES: usize = 1 << 20;
@@ -27,7 +27,7 @@ pub struct TabletSnapshot {
 
 struct Inner {
     /// Keeps the rows from being removed, even if the group is dropped or replaced.
-    home: Home,
+    home: RowLocation,
     layers: Vec<Arc<Layer>>,
     view: Box<dyn View>,
     position: Position,
@@ -44,7 +44,7 @@ pub struct Chunk {
 
 impl TabletSnapshot {
     pub(super) fn new(
-        home: Home,
+        home: RowLocation,
         layers: Vec<Arc<Layer>>,
         view: Box<dyn View>,
         position: Position,
@@ -121,7 +121,7 @@ impl Rows for TabletSnapshot {
         to: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        let rows = Merged::new(&self.inner.layers, Bound::Included(from));
+        let rows = MergedRows::new(&self.inner.layers, Bound::Included(from));
         scan_merged(&*self.inner.view, &self.inner.home, rows, (from, to), visit).map(drop)
     }
 }
@@ -141,8 +141,8 @@ pub(super) struct ScanSteps {
 /// advance together, one entry at a time, so neither runs ahead of the row at which the visitor stops.
 pub(super) fn scan_merged(
     engine: &dyn View,
-    home: &Home,
-    newer: Merged<'_>,
+    home: &RowLocation,
+    newer: MergedRows<'_>,
     (from, to): (&[u8], &[u8]),
     visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
 ) -> Result<ScanSteps, StorageError> {

@@ -94,7 +94,7 @@ impl Load {
     }
 
     async fn reclaim(&mut self) {
-        while let Reclaimed::Some { .. } = self.storage.reclaim(self.live_bytes()).await.unwrap() {
+        while let ReclaimOutcome::Some { .. } = self.storage.reclaim(self.live_bytes()).await.unwrap() {
             self.look();
         }
         self.look();
@@ -318,7 +318,7 @@ async fn the_child_that_reclaims() {
         store.commit(of_commit(&noise, number), number.to_string().into(), None).unwrap();
         storage.ingest().await.unwrap();
         println!("ingested {number}");
-        while let Reclaimed::Some { .. } =
+        while let ReclaimOutcome::Some { .. } =
             storage.reclaim(CHILD_KEYS * CHILD_VALUE_BYTES as u64).await.unwrap()
         {
             println!("reclaimed");

@@ -19,7 +19,7 @@ use dkc_tablet::Changes;
 use crate::catalog::CatalogEntry;
 use crate::incarnation::Part;
 use crate::position::Position;
-use crate::row_prefix::Home;
+use crate::row_prefix::RowLocation;
 use crate::{Shared, StorageError, TabletStore};
 
 /// The initial state of a tablet that a split creates.
@@ -33,22 +33,22 @@ pub struct NewTablet {
 }
 
 /// A new tablet that has its incarnation, but is not durable yet.
-pub struct Birth {
+pub struct PendingTablet {
     pub group: GroupId,
-    pub home: Home,
+    pub home: RowLocation,
     pub rows: Changes,
     pub position: Position,
     shared: Arc<Shared>,
 }
 
-impl Birth {
+impl PendingTablet {
     /// Allocates an incarnation for the new tablet and claims its slots. Returns `None` if this server
     /// already has a replica of that tablet, or had one before.
     pub(super) fn begin(
         shared: &Arc<Shared>,
-        parent: &Home,
+        parent: &RowLocation,
         new: NewTablet,
-    ) -> Result<Option<Arc<Birth>>, StorageError> {
+    ) -> Result<Option<Arc<PendingTablet>>, StorageError> {
         let NewTablet { group, slots, rows, applied, membership } = new;
         {
             let catalog = shared.catalog.lock();
@@ -65,8 +65,8 @@ impl Birth {
             shared.incarnations.let_go_of(&data);
         }
         let position = Position { commits: 1, applied: Some(applied), membership: Some(membership) };
-        let home = Home::shared(own, data);
-        Ok(Some(Arc::new(Birth { group, home, rows, position, shared: shared.clone() })))
+        let home = RowLocation::shared(own, data);
+        Ok(Some(Arc::new(PendingTablet { group, home, rows, position, shared: shared.clone() })))
     }
 
     /// Returns the tablet's catalog entry. The entry is written before the rows, so that the tablet exists as

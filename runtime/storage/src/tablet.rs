@@ -22,12 +22,12 @@ use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
 use crate::cache::RowCache;
 use crate::engine::View;
 use crate::incarnation::Part;
-use crate::memtable::{Frozen, Memtables, SplitHere};
+use crate::memtable::{FrozenMemtable, Memtables, PendingSplits};
 use crate::position::Position;
 use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, check_row, decode_applied};
-use crate::row_prefix::{Home, SharedRows};
+use crate::row_prefix::{RowLocation, SharedRows};
 use crate::snapshot::{TabletSnapshot, scan_merged};
-use crate::split::{Birth, NewTablet};
+use crate::split::{NewTablet, PendingTablet};
 use crate::{Shared, StorageError};
 
 /// A handle to the state of one group.
@@ -47,17 +47,21 @@ struct Inner {
 
 struct State {
     /// The location of the group's rows, or `None` once the group is dropped.
-    home: Option<Home>,
+    home: Option<RowLocation>,
     memtable: Memtables,
     position: Position,
     durable: Position,
     /// The effects of the splits that were applied in the growing generation.
-    split: SplitHere,
+    split: PendingSplits,
 }
 
 impl TabletStore {
     /// Opens the group's state as it was last ingested.
-    pub(super) fn open(shared: Arc<Shared>, group: GroupId, home: Home) -> Result<TabletStore, StorageError> {
+    pub(super) fn open(
+        shared: Arc<Shared>,
+        group: GroupId,
+        home: RowLocation,
+    ) -> Result<TabletStore, StorageError> {
         let read = |row| shared.engine.get(&home.key(row));
         let (commits, applied) = match read(APPLIED_ROW)? {
             Some(value) => {
@@ -70,7 +74,7 @@ impl TabletStore {
         let position = Position { commits, applied, membership: read(MEMBERSHIP_ROW)? };
         let durable = position.clone();
         let memtable = Memtables::default();
-        let split = SplitHere::default();
+        let split = PendingSplits::default();
         let state = LongRwLock::new(State { home: Some(home), memtable, position, durable, split });
         let cache = Mutex::new(RowCache::new(shared.row_cache.clone()));
         Ok(TabletStore {
@@ -131,7 +135,7 @@ impl TabletStore {
         let mut state = self.write();
         let home = self.live(&state)?.clone();
         if let Some(new) = new {
-            let born = Birth::begin(&self.inner.shared, &home, new)?;
+            let born = PendingTablet::begin(&self.inner.shared, &home, new)?;
             state.split.births.extend(born);
         }
         state.split.narrowed_to = Some(slots);
@@ -215,7 +219,7 @@ impl TabletStore {
         let own = incarnations.keep_part(old.number(), Part::Own);
         let data = incarnations.keep_part(old.slots_number(), Part::Slots(slots));
         old.forget();
-        state.home = Some(Home::shared(own, data));
+        state.home = Some(RowLocation::shared(own, data));
     }
 
     /// Waits until the memory budget allows more commits, which it does not while two generations are full.
@@ -259,13 +263,13 @@ impl TabletStore {
         self.read().position.clone()
     }
 
-    pub(super) fn home(&self) -> Result<Home, StorageError> {
+    pub(super) fn home(&self) -> Result<RowLocation, StorageError> {
         self.live(&self.read()).cloned()
     }
 
     /// Freezes the group's growing memtable. Returns the frozen rows and their memory in bytes, or `None` if
     /// the group is dropped or has no commits that are not durable.
-    pub(super) fn freeze(&self) -> Option<(Arc<Frozen>, u64)> {
+    pub(super) fn freeze(&self) -> Option<(Arc<FrozenMemtable>, u64)> {
         let mut state = self.write();
         let home = state.home.clone().filter(|_| state.position != state.durable)?;
         let (bytes, position) = (state.memtable.growing_bytes(), state.position.clone());
@@ -275,7 +279,7 @@ impl TabletStore {
 
     /// Drops a frozen generation after it was ingested. Rows that were written repeatedly move into the
     /// cache.
-    pub(super) fn thaw(&self, frozen: &Arc<Frozen>) {
+    pub(super) fn thaw(&self, frozen: &Arc<FrozenMemtable>) {
         for row in frozen.rewritten_rows() {
             // Take the lock for each row, so that commits can continue meanwhile.
             let state = self.read();
@@ -288,7 +292,7 @@ impl TabletStore {
 
     /// Records that `frozen` is durable, so that the Raft log may be purged up to its position. Does nothing
     /// if a snapshot has replaced the state meanwhile.
-    pub(super) fn durable(&self, frozen: &Frozen) {
+    pub(super) fn durable(&self, frozen: &FrozenMemtable) {
         let mut state = self.write();
         if state.home.as_ref().is_some_and(|home| home.number() == frozen.home.number()) {
             state.durable = frozen.position.clone();
@@ -296,7 +300,7 @@ impl TabletStore {
     }
 
     /// Makes the rows of a finished install the group's state. The write to the catalog is the commit point.
-    pub(super) fn switch_to(&self, home: Home, position: Position) -> Result<(), StorageError> {
+    pub(super) fn switch_to(&self, home: RowLocation, position: Position) -> Result<(), StorageError> {
         let mut state = self.write();
         self.live(&state)?;
         self.inner.shared.name_in_catalog(self.inner.group, home.number(), position.commits)?;
@@ -348,7 +352,7 @@ impl TabletStore {
         Ok(value)
     }
 
-    fn live<'s>(&self, state: &'s State) -> Result<&'s Home, StorageError> {
+    fn live<'s>(&self, state: &'s State) -> Result<&'s RowLocation, StorageError> {
         state.home.as_ref().ok_or_else(|| {
             StorageError::Dropped(match self.inner.group.tablet() {
                 Some(tablet) => format!("tablet {tablet}"),

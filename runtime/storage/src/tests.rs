@@ -457,12 +457,12 @@ async fn work_on_a_million_rows_leaves_the_thread_of_the_runtime() {
     commit(&store, 1);
     let row = numbered(1).into_keys().next().unwrap();
     let work = tokio::spawn(async move {
-        let reading = TimedRows::new(&store, WhenLong::GiveUp);
+        let reading = TimedRows::new(&store, LongWorkPolicy::GiveUp);
         assert!(matches!((0..1_000_000).find_map(|_| reading.get(&row).err()), Some(StorageError::TooLong)));
         let heartbeat = tokio::spawn(async {});
         // Repeat, in case the machine is so busy that no thread took over in time.
         (0..20).any(|_| {
-            let applying = TimedRows::new(&store, WhenLong::LeaveRuntime);
+            let applying = TimedRows::new(&store, LongWorkPolicy::LeaveRuntime);
             (0..1_000_000).any(|_| applying.get(&row).is_ok() && heartbeat.is_finished())
         })
     });

@@ -15,7 +15,7 @@ const ROWS_UNTIMED: u32 = 64;
 
 /// The action to take when work turns out to be long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WhenLong {
+pub enum LongWorkPolicy {
     /// Fail with [`StorageError::TooLong`]. This suits a task that has other work too.
     GiveUp,
     LeaveRuntime,
@@ -23,16 +23,16 @@ pub enum WhenLong {
     GoOn,
 }
 
-/// A view of a tablet's newest rows that applies a [`WhenLong`] action when reading takes too long.
+/// A view of a tablet's newest rows that applies a [`LongWorkPolicy`] action when reading takes too long.
 pub struct TimedRows<'s> {
     store: &'s TabletStore,
-    when_long: Cell<WhenLong>,
+    when_long: Cell<LongWorkPolicy>,
     began: Instant,
     rows: Cell<u32>,
 }
 
 impl<'s> TimedRows<'s> {
-    pub fn new(store: &'s TabletStore, when_long: WhenLong) -> Self {
+    pub fn new(store: &'s TabletStore, when_long: LongWorkPolicy) -> Self {
         TimedRows { store, when_long: Cell::new(when_long), began: Instant::now(), rows: Cell::new(0) }
     }
 
@@ -48,11 +48,11 @@ impl<'s> TimedRows<'s> {
     fn check(&self, is_long: bool) -> Result<(), StorageError> {
         if is_long && has_threads() {
             match self.when_long.get() {
-                WhenLong::GiveUp => return Err(StorageError::TooLong),
-                WhenLong::LeaveRuntime => leave_runtime(),
-                WhenLong::GoOn => {}
+                LongWorkPolicy::GiveUp => return Err(StorageError::TooLong),
+                LongWorkPolicy::LeaveRuntime => leave_runtime(),
+                LongWorkPolicy::GoOn => {}
             }
-            self.when_long.set(WhenLong::GoOn);
+            self.when_long.set(LongWorkPolicy::GoOn);
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use std::cell::Cell;
 use bytes::Bytes;
 use dkc_kv::{Fault, OPERATIONS_ROOM_BYTES, Value};
 
-use crate::stop::Stop;
+use crate::stop::EarlyExit;
 
 /// The maximum number of elements that one operation reads or changes, so that no entry blocks its tablet for
 /// long.
@@ -80,7 +80,7 @@ impl Meter {
     }
 
     /// Counts bytes like `count_answer`, and fails if the budget is exceeded.
-    pub fn reserve_answer<E>(&self, bytes: usize) -> Result<(), Stop<E>> {
+    pub fn reserve_answer<E>(&self, bytes: usize) -> Result<(), EarlyExit<E>> {
         self.count_answer(bytes);
         self.check()
     }
@@ -90,26 +90,26 @@ impl Meter {
             && (self.answer_bytes.get() > self.answer_max_bytes || self.loaded_bytes.get() > WORK_MAX_BYTES)
     }
 
-    pub fn check<E>(&self) -> Result<(), Stop<E>> {
+    pub fn check<E>(&self) -> Result<(), EarlyExit<E>> {
         if !self.is_exceeded() {
             Ok(())
         } else if self.answer_bytes.get() > self.answer_max_bytes {
-            Err(Stop::Fault(Fault::AnswerTooLarge))
+            Err(EarlyExit::Fault(Fault::AnswerTooLarge))
         } else {
-            Err(Stop::Refused(too_much_work()))
+            Err(EarlyExit::Refused(too_much_work()))
         }
     }
 
     /// Turns the result of an operation into its answer. Only a failure of the storage stays an error.
-    pub fn answer<E>(&self, ran: Result<Value, Stop<E>>) -> Result<Value, E> {
+    pub fn answer<E>(&self, ran: Result<Value, EarlyExit<E>>) -> Result<Value, E> {
         match ran {
             Ok(value) if value.size_bytes() > self.answer_max_bytes => {
                 Ok(Value::Fault(Fault::AnswerTooLarge))
             }
             Ok(value) => Ok(value),
-            Err(Stop::Fault(fault)) => Ok(Value::Fault(fault)),
-            Err(Stop::Refused(words)) => Ok(Value::error(words)),
-            Err(Stop::Rows(error)) => Err(error),
+            Err(EarlyExit::Fault(fault)) => Ok(Value::Fault(fault)),
+            Err(EarlyExit::Refused(words)) => Ok(Value::error(words)),
+            Err(EarlyExit::Rows(error)) => Err(error),
         }
     }
 }

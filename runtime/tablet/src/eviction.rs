@@ -49,7 +49,7 @@ pub struct Usage {
 
 /// The progress of the search for keys to evict. The caller keeps it between steps.
 #[derive(Debug, Default)]
-pub struct Hand {
+pub struct EvictionHand {
     /// The data row at which the next step starts. It is empty at the beginning of a round.
     from: Vec<u8>,
     /// This round's sample of ranks by key fingerprint. Keeping the lowest fingerprints makes it uniform.
@@ -67,7 +67,7 @@ pub struct Victims {
     pub bytes: u64,
 }
 
-impl Hand {
+impl EvictionHand {
     /// Whether the last round found no key that may be evicted.
     pub fn has_found_none(&self) -> bool {
         self.ranks.as_ref().is_some_and(Vec::is_empty)
@@ -95,7 +95,7 @@ impl Hand {
     fn end_round(&mut self) {
         let mut ranks: Vec<u64> = self.sample.values().copied().collect();
         ranks.sort_unstable();
-        *self = Hand { ranks: Some(ranks), ..Hand::default() };
+        *self = EvictionHand { ranks: Some(ranks), ..EvictionHand::default() };
     }
 }
 
@@ -122,7 +122,7 @@ impl Tablet {
         &self,
         rows: &R,
         (namespace, quota): (&Namespace, Quota),
-        hand: &mut Hand,
+        hand: &mut EvictionHand,
         read_ms: &dyn Fn(u64) -> u64,
     ) -> Result<Victims, R::Error> {
         let mut victims = Victims::default();

@@ -97,7 +97,7 @@ use rows::{
 };
 use sessions::Sessions;
 pub use sessions::{KEEP_MIN_MS, REPLIES_PER_SESSION_MAX, SESSIONS_MAX};
-pub use split::{Birth, Split};
+pub use split::{ChildTablet, Split};
 
 /// One write in a log entry, with the session data that makes a retry safe.
 #[derive(Debug, Clone, PartialEq, Eq)]

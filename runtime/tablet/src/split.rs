@@ -46,7 +46,7 @@ pub struct Split {
 
 /// The initial state of the child, which is identical on every replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Birth {
+pub struct ChildTablet {
     /// The child's slots: the upper part of the parent's range.
     pub slots: RangeInclusive<SlotId>,
     /// The child's system and session rows. Its records are already in the store.
@@ -116,14 +116,14 @@ impl Range {
 impl Tablet {
     /// Applies a split. Returns the parent's changed rows and the child's initial state. Returns `None` if
     /// `first_slot` does not divide the tablet's range, for example because the split was already applied.
-    pub fn split(&mut self, split: &Split) -> Option<(Changes, Birth)> {
+    pub fn split(&mut self, split: &Split) -> Option<(Changes, ChildTablet)> {
         let (first, last) = (*self.slots.start(), *self.slots.end());
         if split.first_slot <= first || split.first_slot > last {
             return None;
         }
         let (lower, upper) = (first..=SlotId(split.first_slot.0 - 1), split.first_slot..=last);
         let since_epoch = split.epoch + 1;
-        let birth = Birth { rows: self.rows_of_child(&upper, since_epoch), slots: upper.clone() };
+        let birth = ChildTablet { rows: self.rows_of_child(&upper, since_epoch), slots: upper.clone() };
         let mut changes = Changes::new();
         for (namespace, state) in &mut self.namespaces {
             *state = share(state, &lower, &self.slots);

@@ -4,7 +4,7 @@ use dkc_kv::Fault;
 
 use crate::Rows;
 
-pub enum Stop<E> {
+pub enum EarlyExit<E> {
     /// An error with a fixed text.
     Fault(Fault),
     /// An error with its own text.
@@ -13,11 +13,11 @@ pub enum Stop<E> {
     Rows(E),
 }
 
-impl<E> From<E> for Stop<E> {
-    fn from(error: E) -> Stop<E> {
-        Stop::Rows(error)
+impl<E> From<E> for EarlyExit<E> {
+    fn from(error: E) -> EarlyExit<E> {
+        EarlyExit::Rows(error)
     }
 }
 
 /// The result of an operation on the rows `R`.
-pub type Ran<T, R> = Result<T, Stop<<R as Rows>::Error>>;
+pub type ActResult<T, R> = Result<T, EarlyExit<<R as Rows>::Error>>;

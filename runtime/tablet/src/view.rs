@@ -8,7 +8,7 @@ use crate::cursors::Cursors;
 use crate::head::Head;
 use crate::overlay::Overlay;
 use crate::rows::{data_row, decode_record};
-use crate::stop::Ran;
+use crate::stop::ActResult;
 use crate::{Rows, Tablet};
 
 /// Read access to a tablet. The files in `operations` add the Redis reads as methods.
@@ -106,7 +106,7 @@ impl<R: Rows> View<'_, R> {
         prefix: &[u8],
         from: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> Ran<(), R> {
+    ) -> ActResult<(), R> {
         self.scan_unmetered(prefix, from, &mut |name, value| {
             visit(name, value) && !self.meter.is_exceeded()
         })?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, Namespace, NodeUuid};
 use dkc_cluster::certificate;
-use dkc_cluster::certificate::{Holder, LEAF_DAYS};
+use dkc_cluster::certificate::{CertificateRole, LEAF_DAYS};
 use dkc_cluster::config::layout;
 use dkc_net::NodeRole;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType};
@@ -49,8 +49,8 @@ impl Authority {
         fs::create_dir_all(directory.join(layout::TLS_DIR)).expect("a folder");
         let write = |name: &str, text: String| fs::write(directory.join(name), text).expect("a file");
         let holder = match role {
-            NodeRole::Server => Holder::Server,
-            NodeRole::Slave => Holder::Slave,
+            NodeRole::Server => CertificateRole::Server,
+            NodeRole::Slave => CertificateRole::Slave,
         };
         let bound = match role {
             NodeRole::Server => Vec::new(),
@@ -60,7 +60,7 @@ impl Authority {
         write(layout::TLS_CA, self.ca_pem.clone());
         write(layout::TLS_CERT, self.sign(uris, IsCa::ExplicitNoCa, self.leaf_lifetime));
         if role == NodeRole::Server && self.has_issuers {
-            let uri = certificate::holder_uri(self.cluster, Holder::Issuer, node);
+            let uri = certificate::holder_uri(self.cluster, CertificateRole::Issuer, node);
             let is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
             write(layout::TLS_ISSUER, self.sign([uri], is_ca, DAY * 1000));
         }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dkc_base::ids::{GroupId, SlaveId};
 use dkc_cluster::control::{CertificateStatus, ControlReply, ControlRequest, RoleStatus, ServerLink};
 use dkc_cluster::meta::MemberChange;
-use dkc_cluster::wire::{Certified, Kind};
+use dkc_cluster::wire::{CertifyOutcome, Kind};
 use dkc_kv::{Command, Read, Reply, Write};
 use dkc_net::{Client, Tls};
 use rcgen::{CertificateParams, KeyPair};
@@ -286,7 +286,7 @@ fn a_signing_request_renews_the_same_identity_and_nothing_else() {
             let limit = Duration::from_secs(60);
             let answer =
                 client.request(Kind::Certify, GroupId::META, request, limit).await.expect("an answer");
-            Certified::decode(&answer.body).expect("an answer")
+            CertifyOutcome::decode(&answer.body).expect("an answer")
         };
         // It asks to be a server, a CA, and for every namespace.
         let mut wanted = CertificateParams::new(vec!["dkc".to_owned()]).expect("names");
@@ -296,15 +296,15 @@ fn a_signing_request_renews_the_same_identity_and_nothing_else() {
         wanted.subject_alt_names.push(other);
         let key = KeyPair::generate().expect("a key");
         let signed = certify(wanted.serialize_request(&key).expect("a request").der()).await;
-        let Certified::Chain(chain) = signed else { panic!("{signed:?}") };
+        let CertifyOutcome::Chain(chain) = signed else { panic!("{signed:?}") };
         let chain: Vec<_> = dkc_net::tls::certificates(chain.as_bytes()).expect("certificates");
         let own = tls.check_own(&chain).expect("good for the slave that asked");
         assert_eq!(own.namespaces.as_deref(), Some(&[dkc_base::ids::Namespace::default()][..]));
         assert_eq!(own.issuer, Some(lab.servers[0].entry.node_uuid));
 
         let check = async |request: &[u8], want: &str| match certify(request).await {
-            Certified::Refused(why) => assert!(why.contains(want), "{why}"),
-            Certified::Chain(_) => panic!("signed"),
+            CertifyOutcome::Refused(why) => assert!(why.contains(want), "{why}"),
+            CertifyOutcome::Chain(_) => panic!("signed"),
         };
         check(b"", "Could not parse").await;
         check(&[0x30; 5000], "a signing request of 5000 bytes").await;

@@ -12,7 +12,7 @@ use dkc_cluster::control::{ControlReply, ControlRequest, TokensView};
 use dkc_cluster::meta::{ENROLLED_ID_FIRST, NewToken, PAGE_SLAVES, TokenEnd, TokenView};
 use dkc_cluster::token::{JoinToken, Secret, SecretHash, TokenId};
 use dkc_kv::{Command, Key, Read};
-use dkc_net::enrol::{EnrolError, Enrolled, enrol};
+use dkc_net::enrol::{EnrolError, EnrolmentGrant, enrol};
 use dkc_net::tls::certificates;
 use dkc_net::{Identity, NodeRole, Tls};
 use futures::StreamExt;
@@ -70,7 +70,7 @@ fn run<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Runtime::new().expect("a runtime").block_on(future)
 }
 
-fn try_enrol(token: &JoinToken, at: usize, key: &KeyPair) -> Result<Enrolled, EnrolError> {
+fn try_enrol(token: &JoinToken, at: usize, key: &KeyPair) -> Result<EnrolmentGrant, EnrolError> {
     run(enrol(token, &token.servers[at], &signing_request(key)))
 }
 

@@ -20,7 +20,7 @@ use dkc_router::{RouteError, Router, RouterOptions};
 use uuid::Uuid;
 
 use crate::cluster::{Cluster, pick};
-use crate::record::{Expiring, ExpiringCall, Record};
+use crate::record::{ExpiringCall, ExpiryEvent, Record};
 
 /// Keys by what is done with them.
 pub const REGISTERS: std::ops::Range<u32> = 0..3;
@@ -212,7 +212,7 @@ impl Clients {
             Ok(Reply::NotFound) => ExpiringCall::NotFound,
             _ => return,
         };
-        self.record.expiring.borrow_mut().push(Expiring { key: number, begin, end, what });
+        self.record.expiring.borrow_mut().push(ExpiryEvent { key: number, begin, end, what });
     }
 }
 

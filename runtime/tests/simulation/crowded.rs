@@ -8,7 +8,7 @@ use dkc_cluster::wire::Answer;
 use dkc_kv::{Command, Expiry, Read, Reply, StoreMode, Write};
 use dkc_platform::simulation;
 use dkc_platform::simulation::{Mutant, set_active, world};
-use dkc_raft::{QueuedWrite, Respond};
+use dkc_raft::{QueuedWrite, ReplySender};
 use dkc_tablet::{Item, SESSIONS_MAX};
 use tokio::time::{Instant, sleep};
 
@@ -33,7 +33,7 @@ async fn crowd(leader: &Member) {
     for sessions in Vec::from_iter(1..=SESSIONS_MAX as u64).chunks(256) {
         let answers = sessions.iter().map(|&session| {
             let item = Item { session, sequence: 1, answered_below: 1, is_retry: false, write: zero() };
-            let ((respond, answered), until) = (Respond::task(), Instant::now() + PHASE);
+            let ((respond, answered), until) = (ReplySender::task(), Instant::now() + PHASE);
             let _inside = process.enter();
             group.write(QueuedWrite { item, epoch, until, reply_is_bounded: false, respond });
             answered

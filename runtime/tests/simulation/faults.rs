@@ -33,7 +33,7 @@ const CLOCK_JUMP_MAX_MS: u64 = 5_000;
 const ISOLATED_FOR: Duration = Duration::from_millis(1_500);
 
 /// The action that ends a fault.
-enum Ending {
+enum FaultRecovery {
     Start(Rc<Member>),
     Resume(Rc<Member>),
     Heal,
@@ -42,7 +42,7 @@ enum Ending {
 
 /// Injects faults until the given time. Faults that are still active then are left for `healing::repair`.
 pub async fn run(cluster: &Cluster, record: &Record, until: Instant) {
-    let mut due: Vec<(Instant, Ending)> = Vec::new();
+    let mut due: Vec<(Instant, FaultRecovery)> = Vec::new();
     let mut next = Instant::now() + pause(PAUSE_MAX_MS);
     while Instant::now() < until {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -67,22 +67,22 @@ fn in_time(max_ms: u64) -> Instant {
     Instant::now() + pause(max_ms)
 }
 
-impl Ending {
+impl FaultRecovery {
     async fn carry_out(self) {
         match self {
-            Ending::Start(member) => member.start().await,
-            Ending::Resume(member) => {
+            FaultRecovery::Start(member) => member.start().await,
+            FaultRecovery::Resume(member) => {
                 if let Some(process) = member.process() {
                     process.resume();
                 }
             }
-            Ending::Heal => world().network().heal(),
-            Ending::FastDisk(member) => world().disk(member.host()).set_slowness_ms(0),
+            FaultRecovery::Heal => world().network().heal(),
+            FaultRecovery::FastDisk(member) => world().disk(member.host()).set_slowness_ms(0),
         }
     }
 }
 
-async fn begin(cluster: &Cluster, record: &Record) -> Vec<(Instant, Ending)> {
+async fn begin(cluster: &Cluster, record: &Record) -> Vec<(Instant, FaultRecovery)> {
     let Some(member) = cluster.any_running() else { return Vec::new() };
     let world = world();
     match world.draw(100) {
@@ -103,44 +103,44 @@ async fn begin(cluster: &Cluster, record: &Record) -> Vec<(Instant, Ending)> {
             if let Some(process) = member.process() {
                 process.pause();
             }
-            vec![(in_time(PAUSED_MAX_MS), Ending::Resume(member))]
+            vec![(in_time(PAUSED_MAX_MS), FaultRecovery::Resume(member))]
         }
         49..=53 => {
             record.count("suspends");
             if let Some(process) = member.process() {
                 process.suspend();
             }
-            vec![(in_time(PAUSED_MAX_MS), Ending::Resume(member))]
+            vec![(in_time(PAUSED_MAX_MS), FaultRecovery::Resume(member))]
         }
         54..=57 => {
             record.count("clients cut off from one server");
             cut_off_clients(&member);
-            vec![(in_time(CUT_MAX_MS), Ending::Heal)]
+            vec![(in_time(CUT_MAX_MS), FaultRecovery::Heal)]
         }
         58..=67 => {
             record.count("one-way cuts");
             cut_one_way(cluster, &member);
-            vec![(in_time(CUT_MAX_MS), Ending::Heal)]
+            vec![(in_time(CUT_MAX_MS), FaultRecovery::Heal)]
         }
         68..=77 => {
             record.count("isolations");
             isolate(&member, cluster);
-            vec![(in_time(CUT_MAX_MS), Ending::Heal)]
+            vec![(in_time(CUT_MAX_MS), FaultRecovery::Heal)]
         }
         78..=80 => {
             record.count("isolations with a change of members");
             change_while_isolated(cluster, record, &member).await;
-            vec![(in_time(CUT_MAX_MS), Ending::Heal)]
+            vec![(in_time(CUT_MAX_MS), FaultRecovery::Heal)]
         }
         81..=87 => {
             record.count("slow ways");
             slow_ways(cluster, &member);
-            vec![(in_time(CUT_MAX_MS), Ending::Heal)]
+            vec![(in_time(CUT_MAX_MS), FaultRecovery::Heal)]
         }
         88..=94 => {
             record.count("slow disks");
             world.disk(member.host()).set_slowness_ms(1 + world.draw(DISK_SLOW_MAX_MS));
-            vec![(in_time(CUT_MAX_MS), Ending::FastDisk(member))]
+            vec![(in_time(CUT_MAX_MS), FaultRecovery::FastDisk(member))]
         }
         _ if world.chance(50)
             && cluster.has_no_other_clock_error(&member)
@@ -161,9 +161,9 @@ async fn begin(cluster: &Cluster, record: &Record) -> Vec<(Instant, Ending)> {
     }
 }
 
-fn down(member: Rc<Member>, how: CrashKind) -> Vec<(Instant, Ending)> {
+fn down(member: Rc<Member>, how: CrashKind) -> Vec<(Instant, FaultRecovery)> {
     member.end(how);
-    vec![(in_time(DOWN_MAX_MS), Ending::Start(member))]
+    vec![(in_time(DOWN_MAX_MS), FaultRecovery::Start(member))]
 }
 
 fn hosts_but(cluster: &Cluster, member: &Member) -> Vec<String> {

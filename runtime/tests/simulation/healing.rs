@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::meta::{MemberChange, Merge};
-use dkc_cluster::ring::{ActionProgress, InRing, MemberAction, RingMap};
+use dkc_cluster::ring::{ActionProgress, MemberAction, RingMap, ServiceState};
 use dkc_platform::simulation::world;
 use dkc_server::server::Server;
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Fate, Member, pick};
 use crate::operators::{newest_ring, notice_removals};
-use crate::record::{Comeback, Last, Record, Replica};
+use crate::record::{Comeback, FinalState, Record, Replica};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// What an operator does by hand is looked at this often.
@@ -74,7 +74,9 @@ async fn operate(cluster: &Cluster, record: &Record) {
     let is_stuck = |merge: &Merge| !merge.is_completing() && lost.iter().any(|lost| waits_for(merge, lost));
     let is_staying = |lost: &Rc<Member>| {
         let node = meta.node(lost.id());
-        node.is_some_and(|node| node.in_ring == InRing::ServiceIn && node.action != MemberAction::Delete)
+        node.is_some_and(|node| {
+            node.in_ring == ServiceState::ServiceIn && node.action != MemberAction::Delete
+        })
     };
     if meta.merge().is_some_and(is_stuck) {
         member.change(None, MemberChange::AbortMerge).await;
@@ -90,10 +92,10 @@ async fn operate(cluster: &Cluster, record: &Record) {
     for lost in cluster.of_fate(Fate::Lost) {
         let Some(ring) = newest_ring(cluster) else { return };
         match ring.node(lost.id()).map(|node| node.in_ring) {
-            Some(InRing::ServiceIn) => {
+            Some(ServiceState::ServiceIn) => {
                 drop(member.change(None, MemberChange::ServiceOut { node: lost.id() }).await)
             }
-            Some(InRing::ServiceOut) => {
+            Some(ServiceState::ServiceOut) => {
                 drop(member.change(None, MemberChange::RemoveNode { node: lost.id() }).await);
             }
             None => {}
@@ -179,9 +181,9 @@ fn leaderless(cluster: &Cluster, tablet: TabletId, listed: &BTreeSet<NodeId>) ->
 }
 
 /// How everything stands at this moment.
-pub fn look(cluster: &Cluster, ring: &RingMap) -> Last {
-    let mut last = Last::default();
-    let in_service = ring.nodes.iter().filter(|node| node.in_ring == InRing::ServiceIn).count();
+pub fn look(cluster: &Cluster, ring: &RingMap) -> FinalState {
+    let mut last = FinalState::default();
+    let in_service = ring.nodes.iter().filter(|node| node.in_ring == ServiceState::ServiceIn).count();
     last.replicas_wanted = in_service.min(ring.replicas as usize);
     for member in cluster.running() {
         let Some(server) = member.server() else { continue };

@@ -7,7 +7,7 @@ use dkc_platform::simulation::world;
 use dkc_router::{RouteError, Router};
 
 use crate::clients::{Client, Clients, number_of};
-use crate::record::{Flushable, FlushableCall};
+use crate::record::{FlushEvent, FlushableCall};
 
 const KEYS: u64 = 6;
 /// Keys of one page, so that a listing takes several.
@@ -91,7 +91,7 @@ impl Clients {
         let result = calling.await;
         let end = self.record.now();
         let Some(what) = told(result) else { return };
-        self.record.flushable.borrow_mut().push(Flushable { begin, end, what });
+        self.record.flushable.borrow_mut().push(FlushEvent { begin, end, what });
     }
 }
 

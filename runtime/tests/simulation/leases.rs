@@ -14,7 +14,7 @@ use dkc_platform::simulation;
 use dkc_platform::simulation::process::CrashKind;
 use dkc_platform::simulation::task::spawn_in;
 use dkc_platform::simulation::{Mutant, set_active, world};
-use dkc_raft::{Group, QueuedRead, QueuedWrite, Respond};
+use dkc_raft::{Group, QueuedRead, QueuedWrite, ReplySender};
 use dkc_tablet::Item;
 use tokio::time::Instant;
 
@@ -63,7 +63,7 @@ pub async fn write(member: &Member, value: &str) -> bool {
         value: value.to_owned().into(),
     };
     let item = Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write };
-    let (respond, answered) = Respond::task();
+    let (respond, answered) = ReplySender::task();
     let until = Instant::now() + ASK_MAX;
     {
         let _inside = process.enter();
@@ -76,7 +76,7 @@ pub async fn write(member: &Member, value: &str) -> bool {
 async fn read(member: &Member) -> Option<String> {
     let (process, group) = (member.process()?, tablet_of(member)?);
     let epoch = member.server()?.ring().map()?.place_of(TabletId(0))?.epoch;
-    let (respond, answered) = Respond::task();
+    let (respond, answered) = ReplySender::task();
     let until = Instant::now() + Duration::from_millis(100);
     let read = QueuedRead { read: Read::Get { key: key(1) }, epoch, reply_is_bounded: false, until, respond };
     drop(spawn_in(&process, async move { group.read(vec![read]).await }));

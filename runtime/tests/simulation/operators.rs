@@ -8,7 +8,7 @@ use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::config::ServerEntry;
 use dkc_cluster::control::ControlReply;
 use dkc_cluster::meta::{MemberChange, OperationId};
-use dkc_cluster::ring::{InRing, MemberAction, RingMap};
+use dkc_cluster::ring::{MemberAction, RingMap, ServiceState};
 use dkc_platform::simulation::process::CrashKind;
 use dkc_platform::simulation::world;
 use tokio::time::Instant;
@@ -97,8 +97,12 @@ pub fn register(entry: &ServerEntry) -> MemberChange {
 
 async fn shrink(cluster: &Cluster, record: &Record) {
     let Some(ring) = newest_ring(cluster) else { return };
-    let serving: Vec<NodeId> =
-        ring.nodes.iter().filter(|node| node.in_ring == InRing::ServiceIn).map(|node| node.node_id).collect();
+    let serving: Vec<NodeId> = ring
+        .nodes
+        .iter()
+        .filter(|node| node.in_ring == ServiceState::ServiceIn)
+        .map(|node| node.node_id)
+        .collect();
     if serving.len() < 2 {
         return;
     }
@@ -119,7 +123,7 @@ pub async fn remove(cluster: &Cluster, record: &Record) {
     let out: Vec<NodeId> = ring
         .nodes
         .iter()
-        .filter(|node| node.in_ring == InRing::ServiceOut)
+        .filter(|node| node.in_ring == ServiceState::ServiceOut)
         .map(|node| node.node_id)
         .collect();
     let Some(node) = pick(&out) else { return };
@@ -163,7 +167,7 @@ pub fn outvotes_each(cluster: &Cluster, serving_min: usize) -> bool {
     let serving = ring
         .nodes
         .iter()
-        .filter(|node| node.in_ring == InRing::ServiceIn && node.action == MemberAction::None);
+        .filter(|node| node.in_ring == ServiceState::ServiceIn && node.action == MemberAction::None);
     let has_others = serving.count() >= serving_min
         && ring.tablets.iter().all(|place| place.voters.len() >= OUTVOTED_MIN)
         && servers.iter().all(|server| server.meta().group().voters().len() >= OUTVOTED_MIN);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dkc_base::ids::TabletId;
 use dkc_cluster::control::ControlReply;
 use dkc_cluster::meta::{MemberChange, MetaState};
-use dkc_cluster::ring::{InRing, MemberAction, RingMap};
+use dkc_cluster::ring::{MemberAction, RingMap, ServiceState};
 use dkc_kv::{Command, Write};
 use dkc_platform::simulation;
 use dkc_platform::simulation::process::CrashKind;
@@ -115,7 +115,8 @@ async fn longest_write_during_a_shrink() -> Duration {
     let shrink = async {
         let (began, node) = (Instant::now(), last.id());
         assert_eq!(first.change(None, MemberChange::ServiceOut { node }).await, Some(ControlReply::Ok));
-        let is_out = |ring: Arc<RingMap>| ring.node(node).is_some_and(|it| it.in_ring == InRing::ServiceOut);
+        let is_out =
+            |ring: Arc<RingMap>| ring.node(node).is_some_and(|it| it.in_ring == ServiceState::ServiceOut);
         while !newest_ring(&cluster).is_some_and(is_out) {
             assert!(began.elapsed() < CHANGE_MAX, "not out in time");
             sleep(Duration::from_millis(2)).await;

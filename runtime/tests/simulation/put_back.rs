@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::cluster::{Cluster, Fate, Member, pick};
 use crate::leases::{founded, seeds_with, write_surely};
 use crate::operators::can_spare_one;
-use crate::record::{PutBack, Record};
+use crate::record::{DiskRollback, Record};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Worlds in which it happens, in percent.
@@ -143,7 +143,7 @@ pub async fn put_back(cluster: &Cluster, record: &Record) {
     let is_still = |before: &std::sync::Arc<Process>| {
         cast.witness.process().is_some_and(|now| std::sync::Arc::ptr_eq(before, &now))
     };
-    record.put_backs.borrow_mut().push(PutBack {
+    record.put_backs.borrow_mut().push(DiskRollback {
         node: cast.old.id(),
         has_forgotten: copied_count < remembered_count,
         has_lost_nothing: copied_count == last_count,

@@ -6,7 +6,7 @@ use dkc_kv::{Command, Operation, Operations, Read, Reply, Value, Write};
 use dkc_platform::simulation::world;
 
 use crate::clients::{Client, Clients, key, number_of};
-use crate::record::{QueueCall, Queued};
+use crate::record::{QueueCall, QueueEvent};
 
 /// The list's key.
 const QUEUE: u32 = 40;
@@ -75,7 +75,7 @@ impl Clients {
             Err(_) => return,
         };
         if let Some(what) = what {
-            self.record.queue.borrow_mut().push(Queued { begin, end, what });
+            self.record.queue.borrow_mut().push(QueueEvent { begin, end, what });
         }
     }
 }

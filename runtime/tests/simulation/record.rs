@@ -8,24 +8,24 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_history::Operation;
-use dkc_raft::observe::Applied;
+use dkc_raft::observe::ObservedBatch;
 
 #[derive(Default)]
 pub struct Record {
     events: Cell<u64>,
     pub history: RefCell<Vec<Operation>>,
-    pub expiring: RefCell<Vec<Expiring>>,
-    pub queue: RefCell<Vec<Queued>>,
-    pub flushable: RefCell<Vec<Flushable>>,
+    pub expiring: RefCell<Vec<ExpiryEvent>>,
+    pub queue: RefCell<Vec<QueueEvent>>,
+    pub flushable: RefCell<Vec<FlushEvent>>,
     pub journal: RefCell<Journal>,
     pub pipelines: RefCell<Pipelines>,
     pub locks: RefCell<Vec<Lock>>,
     pub isolated_changes: RefCell<Vec<IsolatedChange>>,
     pub comebacks: RefCell<Vec<Comeback>>,
-    pub newcomers: RefCell<Vec<Newcomer>>,
-    pub put_backs: RefCell<Vec<PutBack>>,
-    pub applied: RefCell<Vec<Applied>>,
-    pub last: RefCell<Option<Last>>,
+    pub newcomers: RefCell<Vec<NewVoter>>,
+    pub put_backs: RefCell<Vec<DiskRollback>>,
+    pub applied: RefCell<Vec<ObservedBatch>>,
+    pub last: RefCell<Option<FinalState>>,
     /// The reason why the run did not complete, for example because the cluster did not converge after the
     /// faults.
     pub unrest: RefCell<Option<String>>,
@@ -48,7 +48,7 @@ impl Record {
 
 /// A call on a key whose values expire. Each value is written only once.
 #[derive(Debug, Clone)]
-pub struct Expiring {
+pub struct ExpiryEvent {
     pub key: u32,
     pub begin: u64,
     pub end: u64,
@@ -105,7 +105,7 @@ impl PipelineStep {
 
 /// A call on the list that serves as a queue.
 #[derive(Debug, Clone)]
-pub struct Queued {
+pub struct QueueEvent {
     pub begin: u64,
     pub end: u64,
     pub what: QueueCall,
@@ -122,7 +122,7 @@ pub enum QueueCall {
 
 /// A call in the namespace that is flushed.
 #[derive(Debug, Clone)]
-pub struct Flushable {
+pub struct FlushEvent {
     pub begin: u64,
     pub end: u64,
     pub what: FlushableCall,
@@ -186,7 +186,7 @@ pub enum Comeback {
 
 /// The start of a server whose disk was rolled back to an older image.
 #[derive(Debug, Clone)]
-pub struct PutBack {
+pub struct DiskRollback {
     pub node: NodeId,
     /// The image lacks synced writes that another server, the witness, has had time to learn about.
     pub has_forgotten: bool,
@@ -202,7 +202,7 @@ pub struct PutBack {
 
 /// A replica that became a voter, and whether it had any data of the tablet at that moment.
 #[derive(Debug, Clone)]
-pub struct Newcomer {
+pub struct NewVoter {
     pub tablet: TabletId,
     pub node: NodeId,
     pub has_state: bool,
@@ -210,7 +210,7 @@ pub struct Newcomer {
 
 /// The state of the cluster after all faults were repaired.
 #[derive(Debug, Clone, Default)]
-pub struct Last {
+pub struct FinalState {
     /// The replicas of each tablet.
     pub tablets: BTreeMap<TabletId, Vec<Replica>>,
     pub replicas_wanted: usize,

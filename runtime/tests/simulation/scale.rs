@@ -10,7 +10,7 @@ use std::time::Duration;
 use dkc_base::ids::NodeId;
 use dkc_cluster::control::{ControlReply, RoleStatus, ServerStatus};
 use dkc_cluster::meta::MemberChange;
-use dkc_cluster::ring::{InRing, MemberAction, RingMap};
+use dkc_cluster::ring::{MemberAction, RingMap, ServiceState};
 use dkc_kv::{Command, Expiry, Read, Reply, StoreMode, Write};
 use dkc_platform::simulation;
 use dkc_platform::simulation::process::{CrashKind, Traffic};
@@ -150,9 +150,9 @@ impl Ring {
     }
 
     /// Only what must move does, at a few entries of the meta group each.
-    async fn serves(&self, node: NodeId, wanted: InRing) -> u64 {
+    async fn serves(&self, node: NodeId, wanted: ServiceState) -> u64 {
         let (before, entries) = (self.map(), self.meta_entries());
-        let is_in = wanted == InRing::ServiceIn;
+        let is_in = wanted == ServiceState::ServiceIn;
         self.change(if is_in { MemberChange::ServiceIn { node } } else { MemberChange::ServiceOut { node } })
             .await;
         let is_done = || {
@@ -289,12 +289,12 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
     let node = entry.node_id;
     ring.change(register(&entry)).await;
     ring.cluster.deploy(entry).start().await;
-    ring.serves(node, InRing::ServiceIn).await;
+    ring.serves(node, ServiceState::ServiceIn).await;
     assert_eq!(server(&last).meta().state().format_version(), 6, "the leader has computed the placement");
     ring.counts(1).await;
     ring.routes(1).await;
     // Of the same zone.
-    ring.with_slaves(slaves, ring.serves(NodeId(node.0 - 3), InRing::ServiceOut)).await;
+    ring.with_slaves(slaves, ring.serves(NodeId(node.0 - 3), ServiceState::ServiceOut)).await;
     ring.relays(slaves + 2).await;
     let child = ring.map().next_tablet(0);
     // Of 10,000 some have one slot.

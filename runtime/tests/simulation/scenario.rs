@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::clients::{CLIENTS, Client, Clients};
 use crate::cluster::Cluster;
-use crate::record::{Newcomer, Record};
+use crate::record::{NewVoter, Record};
 use crate::{faults, healing, operators, put_back};
 
 /// The minimum length of the safety phase, in simulated milliseconds. The seed adds up to `SAFETY_MORE_MS`.
@@ -185,5 +185,5 @@ fn look_at_newcomer(cluster: &Cluster, record: &Record, tablet: TabletId, node: 
         disk.has_log_of(tablet.group()) || has_position_of(&disk.state, tablet.group())
     };
     record.count("replicas that got a vote");
-    record.newcomers.borrow_mut().push(Newcomer { tablet, node, has_state });
+    record.newcomers.borrow_mut().push(NewVoter { tablet, node, has_state });
 }

@@ -9,14 +9,14 @@ use rusty_s3::actions::ListObjectsV2;
 use super::super::ArchiveError;
 use super::access::Access;
 use super::object::{ObjectReader, ObjectWriter};
-use super::remote::{Remote, unexpected};
+use super::remote::{S3Client, unexpected};
 use super::{NewFile, Store, join_path};
 
 /// Maximum number of pages in one listing. A page has up to a thousand names.
 const PAGES_MAX: usize = 10_000;
 
 pub struct BucketStore {
-    remote: Arc<Remote>,
+    remote: Arc<S3Client>,
     /// The key prefix, which is empty or ends with a slash.
     prefix: String,
     shown: PathBuf,
@@ -25,7 +25,7 @@ pub struct BucketStore {
 impl BucketStore {
     pub fn new(access: &Access, bucket: &str, prefix: &str, shown: &Path) -> Result<BucketStore, String> {
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
-        Ok(BucketStore { remote: Arc::new(Remote::new(access, bucket)?), prefix, shown: shown.into() })
+        Ok(BucketStore { remote: Arc::new(S3Client::new(access, bucket)?), prefix, shown: shown.into() })
     }
 
     fn key(&self, file: &str) -> String {

@@ -1,10 +1,10 @@
 //! Abstracts over the locations of backups: a directory on this machine or on another host, or a prefix of an
 //! S3 bucket.
 //!
-//! A [`Place`] names a location, and can be written as text and parsed again, for example in a plan. Opening
+//! A [`BackupLocation`] names a location, and can be written as text and parsed again, for example in a plan. Opening
 //! it returns a [`Store`], which reads and writes files by name.
 //!
-//! *Invariant:* a [`Place`] contains no secrets.
+//! *Invariant:* a [`BackupLocation`] contains no secrets.
 
 mod access;
 #[cfg(test)]
@@ -41,9 +41,9 @@ const BUCKET_NAME_BYTES: std::ops::RangeInclusive<usize> = 3..=63;
 /// and the file.
 const PREFIX_MAX_BYTES: usize = 512;
 
-/// The location of a set of backups or, after [`Place::join`], of one backup.
+/// The location of a set of backups or, after [`BackupLocation::join`], of one backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum BackupLocation {
     Directory(PathBuf),
     /// A prefix of an S3 bucket. The prefix has no leading or trailing slash.
     Bucket {
@@ -59,64 +59,72 @@ pub enum Place {
     },
 }
 
-impl Place {
+impl BackupLocation {
     /// Parses a directory, `file:///DIR`, `ssh://[USER@]HOST[:PORT]/DIR` or `s3://BUCKET/PREFIX`.
-    pub fn parse(word: &str) -> Result<Place, String> {
+    pub fn parse(word: &str) -> Result<BackupLocation, String> {
         match word.split_once("://") {
             None if word.is_empty() => Err(format!("a place for backups is {PLACES}")),
-            None => Ok(Place::Directory(PathBuf::from(word))),
-            Some(("file", path)) if path.starts_with('/') => Ok(Place::Directory(PathBuf::from(path))),
+            None => Ok(BackupLocation::Directory(PathBuf::from(word))),
+            Some(("file", path)) if path.starts_with('/') => {
+                Ok(BackupLocation::Directory(PathBuf::from(path)))
+            }
             Some((S3_SCHEME, rest)) => parse_bucket(rest),
             Some((SSH_SCHEME, rest)) => parse_host(rest),
             Some((scheme, _)) => Err(format!("{scheme}:// is not a place for backups here; give {PLACES}")),
         }
     }
 
-    pub fn join(&self, name: &str) -> Place {
+    pub fn join(&self, name: &str) -> BackupLocation {
         match self {
-            Place::Directory(path) => Place::Directory(path.join(name)),
-            Place::Bucket { bucket, prefix } => {
+            BackupLocation::Directory(path) => BackupLocation::Directory(path.join(name)),
+            BackupLocation::Bucket { bucket, prefix } => {
                 let prefix = if prefix.is_empty() { name.to_owned() } else { format!("{prefix}/{name}") };
-                Place::Bucket { bucket: bucket.clone(), prefix }
+                BackupLocation::Bucket { bucket: bucket.clone(), prefix }
             }
-            Place::Host { host, path } => Place::Host { host: host.clone(), path: path.join(name) },
+            BackupLocation::Host { host, path } => {
+                BackupLocation::Host { host: host.clone(), path: path.join(name) }
+            }
         }
     }
 
     /// Returns the location of another backup in the same parent location.
-    pub fn beside(&self, name: &str) -> Place {
+    pub fn beside(&self, name: &str) -> BackupLocation {
         match self {
-            Place::Directory(path) => Place::Directory(path.with_file_name(name)),
-            Place::Bucket { bucket, prefix } => {
+            BackupLocation::Directory(path) => BackupLocation::Directory(path.with_file_name(name)),
+            BackupLocation::Bucket { bucket, prefix } => {
                 let parent = prefix.rsplit_once('/').map_or("", |(parent, _)| parent);
-                Place::Bucket { bucket: bucket.clone(), prefix: parent.into() }.join(name)
+                BackupLocation::Bucket { bucket: bucket.clone(), prefix: parent.into() }.join(name)
             }
-            Place::Host { host, path } => Place::Host { host: host.clone(), path: path.with_file_name(name) },
+            BackupLocation::Host { host, path } => {
+                BackupLocation::Host { host: host.clone(), path: path.with_file_name(name) }
+            }
         }
     }
 
-    /// Returns the location as errors and plans show it. [`Place::parse`] accepts this form.
+    /// Returns the location as errors and plans show it. [`BackupLocation::parse`] accepts this form.
     pub fn shown(&self) -> PathBuf {
         match self {
-            Place::Directory(path) => path.clone(),
-            Place::Bucket { bucket, prefix } => {
+            BackupLocation::Directory(path) => path.clone(),
+            BackupLocation::Bucket { bucket, prefix } => {
                 let slash = if prefix.is_empty() { "" } else { "/" };
                 PathBuf::from(format!("{S3_SCHEME}://{bucket}{slash}{prefix}"))
             }
-            Place::Host { host, path } => PathBuf::from(format!("{SSH_SCHEME}://{host}{}", path.display())),
+            BackupLocation::Host { host, path } => {
+                PathBuf::from(format!("{SSH_SCHEME}://{host}{}", path.display()))
+            }
         }
     }
 
     /// Opens the location. For a bucket, this resolves the AWS settings and credentials.
     pub fn open(&self) -> Result<Box<dyn Store>, ArchiveError> {
         match self {
-            Place::Directory(path) => Ok(Box::new(DirectoryStore::new(path))),
-            Place::Bucket { bucket, prefix } => {
+            BackupLocation::Directory(path) => Ok(Box::new(DirectoryStore::new(path))),
+            BackupLocation::Bucket { bucket, prefix } => {
                 let access = Access::of_environment().map_err(|why| self.unusable(why))?;
                 let store = BucketStore::new(&access, bucket, prefix, &self.shown());
                 Ok(Box::new(store.map_err(|why| self.unusable(why))?))
             }
-            Place::Host { host, path } => Ok(Box::new(HostStore::new(host, path, &self.shown()))),
+            BackupLocation::Host { host, path } => Ok(Box::new(HostStore::new(host, path, &self.shown()))),
         }
     }
 
@@ -125,13 +133,13 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for BackupLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.shown().display().fmt(f)
     }
 }
 
-fn parse_host(rest: &str) -> Result<Place, String> {
+fn parse_host(rest: &str) -> Result<BackupLocation, String> {
     let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let is_of_host = |byte: u8| byte.is_ascii_alphanumeric() || b".-_@:[]%".contains(&byte);
     let name = host.rsplit('@').next().unwrap_or_default();
@@ -143,13 +151,13 @@ fn parse_host(rest: &str) -> Result<Place, String> {
         |part: &str| !part.is_empty() && part != "." && part != ".." && !part.contains(char::is_control);
     match path.strip_prefix('/') {
         Some(parts) if parts.split('/').all(is_sound) => {
-            Ok(Place::Host { host: host.into(), path: path.into() })
+            Ok(BackupLocation::Host { host: host.into(), path: path.into() })
         }
         _ => Err(format!("'{path}' is not a directory for backups; use an absolute path other than /")),
     }
 }
 
-fn parse_bucket(rest: &str) -> Result<Place, String> {
+fn parse_bucket(rest: &str) -> Result<BackupLocation, String> {
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     let is_of_bucket =
         |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'.');
@@ -174,7 +182,7 @@ fn parse_bucket(rest: &str) -> Result<Place, String> {
              at most {PREFIX_MAX_BYTES} bytes"
         ));
     }
-    Ok(Place::Bucket { bucket: bucket.into(), prefix: prefix.into() })
+    Ok(BackupLocation::Bucket { bucket: bucket.into(), prefix: prefix.into() })
 }
 
 /// A file that is being written. It is complete and durable once `finish` has returned. In a bucket, it is
@@ -228,37 +236,49 @@ fn join_path(path: &Path, file: &str) -> PathBuf {
     if file.is_empty() { path.to_owned() } else { path.join(file) }
 }
 
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::BackupLocation as Place;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_place_is_what_it_is_written_as() {
-        let bucket =
-            |bucket: &str, prefix: &str| Place::Bucket { bucket: bucket.into(), prefix: prefix.into() };
-        let host = |host: &str, path: &str| Place::Host { host: host.into(), path: path.into() };
+        let bucket = |bucket: &str, prefix: &str| BackupLocation::Bucket {
+            bucket: bucket.into(),
+            prefix: prefix.into(),
+        };
+        let host = |host: &str, path: &str| BackupLocation::Host { host: host.into(), path: path.into() };
         for (word, place, shown) in [
-            ("b/c", Place::Directory("b/c".into()), "b/c"),
-            ("file:///b", Place::Directory("/b".into()), "/b"),
+            ("b/c", BackupLocation::Directory("b/c".into()), "b/c"),
+            ("file:///b", BackupLocation::Directory("/b".into()), "/b"),
             ("s3://backups", bucket("backups", ""), "s3://backups"),
             ("s3://my.backups/", bucket("my.backups", ""), "s3://my.backups"),
             ("s3://backups/dkc/c0/", bucket("backups", "dkc/c0"), "s3://backups/dkc/c0"),
             ("ssh://nas/srv/my backups/", host("nas", "/srv/my backups"), "ssh://nas/srv/my backups"),
             ("ssh://ann@[fd00::1]:2222/b", host("ann@[fd00::1]:2222", "/b"), "ssh://ann@[fd00::1]:2222/b"),
         ] {
-            assert_eq!(Place::parse(word), Ok(place.clone()));
+            assert_eq!(BackupLocation::parse(word), Ok(place.clone()));
             assert_eq!(place.to_string(), shown);
-            assert_eq!(Place::parse(shown), Ok(place));
+            assert_eq!(BackupLocation::parse(shown), Ok(place));
         }
-        assert_eq!(Place::parse("s3://backups").unwrap().join("one").to_string(), "s3://backups/one");
-        assert_eq!(Place::parse("s3://backups/a").unwrap().join("one").to_string(), "s3://backups/a/one");
+        assert_eq!(
+            BackupLocation::parse("s3://backups").unwrap().join("one").to_string(),
+            "s3://backups/one"
+        );
+        assert_eq!(
+            BackupLocation::parse("s3://backups/a").unwrap().join("one").to_string(),
+            "s3://backups/a/one"
+        );
         for (word, beside) in [
             ("/b/one", "/b/two"),
             ("s3://backups/one", "s3://backups/two"),
             ("s3://backups/a/one", "s3://backups/a/two"),
             ("ssh://nas/b/one", "ssh://nas/b/two"),
         ] {
-            assert_eq!(Place::parse(word).unwrap().beside("two").to_string(), beside);
+            assert_eq!(BackupLocation::parse(word).unwrap().beside("two").to_string(), beside);
         }
         for bad in [
             "",
@@ -283,8 +303,8 @@ mod tests {
             "ssh://nas/srv/../etc",
             "ssh://nas/srv\n",
         ] {
-            assert!(Place::parse(bad).is_err(), "{bad}");
+            assert!(BackupLocation::parse(bad).is_err(), "{bad}");
         }
-        assert!(Place::parse(&format!("s3://abc/{}", "a".repeat(513))).is_err());
+        assert!(BackupLocation::parse(&format!("s3://abc/{}", "a".repeat(513))).is_err());
     }
 }

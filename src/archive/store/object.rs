@@ -12,7 +12,7 @@ use std::sync::Arc;
 use ureq::BodyReader;
 
 use super::NewFile;
-use super::remote::{Remote, Upload, header, unexpected};
+use super::remote::{S3Client, Upload, header, unexpected};
 use super::retry::{Backoff, Failure, FailureKind};
 
 /// Part size of a multipart upload. S3 allows 10,000 parts of at least 5 MiB each.
@@ -20,7 +20,7 @@ const PART_BYTES: usize = 16 * 1024 * 1024;
 const PARTS_MAX: usize = 10_000;
 
 pub struct ObjectWriter {
-    remote: Arc<Remote>,
+    remote: Arc<S3Client>,
     key: String,
     buffer: Vec<u8>,
     /// The multipart upload, which starts when the object outgrows one part.
@@ -28,7 +28,7 @@ pub struct ObjectWriter {
 }
 
 impl ObjectWriter {
-    pub fn new(remote: Arc<Remote>, key: String) -> ObjectWriter {
+    pub fn new(remote: Arc<S3Client>, key: String) -> ObjectWriter {
         ObjectWriter { remote, key, buffer: Vec::new(), upload: None }
     }
 
@@ -85,7 +85,7 @@ impl Drop for ObjectWriter {
 }
 
 pub struct ObjectReader {
-    remote: Arc<Remote>,
+    remote: Arc<S3Client>,
     key: String,
     body: BodyReader<'static>,
     /// The object's size. Some servers omit it for an empty object.
@@ -96,7 +96,7 @@ pub struct ObjectReader {
 
 impl ObjectReader {
     /// Opens an object. Returns `None` if it does not exist.
-    pub fn open(remote: Arc<Remote>, key: String) -> io::Result<Option<ObjectReader>> {
+    pub fn open(remote: Arc<S3Client>, key: String) -> io::Result<Option<ObjectReader>> {
         let response = match remote.get(&key, 0) {
             Err(failure) if failure.code == "NoSuchKey" => return Ok(None),
             response => response?,

@@ -35,7 +35,7 @@ const NAMESPACE_OF_OTHERS: &str = "http://doc.s3.amazonaws.com/2006-03-01/";
 /// The metadata header that holds `Upload::marker`.
 const MARKER_HEADER: &str = "x-amz-meta-dkc-upload";
 
-pub struct Remote {
+pub struct S3Client {
     agent: Agent,
     bucket: Bucket,
     keys: Keys,
@@ -53,13 +53,13 @@ pub struct Upload {
     pub etags: Vec<String>,
 }
 
-impl Remote {
-    pub fn new(access: &Access, bucket: &str) -> Result<Remote, String> {
+impl S3Client {
+    pub fn new(access: &Access, bucket: &str) -> Result<S3Client, String> {
         let (bucket, agent) = (access.bucket(bucket)?, agent(access)?);
         // Fetch the keys now, so that a failing `credential_process` is reported as an access error.
         access.keys.current()?;
         let has_responded = AtomicBool::new(false);
-        Ok(Remote { agent, bucket, keys: access.keys.clone(), retry: access.retry, has_responded })
+        Ok(S3Client { agent, bucket, keys: access.keys.clone(), retry: access.retry, has_responded })
     }
 
     /// Returns one page of the names directly below a prefix, as XML.

@@ -11,7 +11,7 @@ use time::macros::format_description;
 
 use self::retry::RetryArgs;
 use super::{DEFAULT_DIRECTORY, archive_error, from_words, location, parent, place_text, text_of, words};
-use crate::archive::{self, ArchiveError, Backup, Place, seal};
+use crate::archive::{self, ArchiveError, Backup, BackupLocation, seal};
 use crate::arguments::{CLUSTER, OfCluster};
 use crate::error::{CommandError, codes};
 use crate::operation::{self, InventoryChanges};
@@ -67,8 +67,8 @@ pub struct CreateArgs {
 pub struct HowArgs {
     /// Where the backup goes: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
     /// inventory)
-    #[arg(long, value_name = "PLACE", value_parser = Place::parse)]
-    pub to: Option<Place>,
+    #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse)]
+    pub to: Option<BackupLocation>,
     /// Encrypt to this age recipient (age1…) or to those in a file; repeatable
     #[arg(long, value_name = "RECIPIENT", value_parser = EncryptTo::parse, value_hint = clap::ValueHint::FilePath)]
     pub encrypt_to: Vec<EncryptTo>,
@@ -180,7 +180,7 @@ fn recipients(session: &Session, how: &HowArgs) -> Result<Vec<String>, CommandEr
 }
 
 /// Returns the location of a new backup called `name`, as a string for a plan. Fails if the name is taken.
-pub fn new_place(session: &Session, to: Option<&Place>, name: &str) -> Result<String, CommandError> {
+pub fn new_place(session: &Session, to: Option<&BackupLocation>, name: &str) -> Result<String, CommandError> {
     let place = location(session, to)?.join(name);
     if archive::is_taken(&place).map_err(archive_error)? {
         return Err(archive_error(ArchiveError::Exists { path: place.shown() }));

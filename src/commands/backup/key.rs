@@ -23,7 +23,7 @@ pub struct KeyArgs {
 }
 
 #[derive(Serialize)]
-struct Made {
+struct NewKeyOutput {
     recipient: String,
     identity: String,
 }
@@ -40,7 +40,7 @@ pub fn run(session: &Session, args: &KeyArgs) -> Result<(), CommandError> {
     })?;
     let mut listing = Listing::new(&["recipient", "identity"]);
     let identity = args.file.display().to_string();
-    listing.push(vec![recipient.clone(), identity.clone()], Made { recipient, identity });
+    listing.push(vec![recipient.clone(), identity.clone()], NewKeyOutput { recipient, identity });
     session.show(Format::Table, &listing);
     Ok(())
 }

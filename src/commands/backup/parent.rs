@@ -3,7 +3,7 @@
 use dkc_base::ids::ClusterName;
 
 use super::{archive_error, location};
-use crate::archive::{self, Backup, Manifest, Place};
+use crate::archive::{self, Backup, BackupLocation, Manifest};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 
@@ -11,7 +11,7 @@ use crate::session::Session;
 /// is none. Fails if `named` is not suitable.
 pub fn choose(
     session: &Session,
-    to: Option<&Place>,
+    to: Option<&BackupLocation>,
     cluster: &ClusterName,
     encrypt_to: &[String],
     named: Option<&str>,

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::{Location, archive_error, location, time_of};
 use crate::archive::retention::{Candidate, Rules, decide};
-use crate::archive::{self, ArchiveError, Found, Manifest};
+use crate::archive::{self, ArchiveError, BackupEntry, Manifest};
 use crate::arguments::OnlyCluster;
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
@@ -67,7 +67,7 @@ impl KeepArgs {
 
 /// The decision to keep or remove one backup, as a row of the output.
 #[derive(Serialize)]
-struct Judged {
+struct PruneDecision {
     backup: String,
     cluster: String,
     time: String,
@@ -131,10 +131,10 @@ const UNFINISHED_MAX_MS: u64 = 24 * 3_600_000;
 /// The result is sorted by cluster, newest first. Unreadable backups are kept and come last.
 fn judge(
     rules: &Rules,
-    found: Vec<Found>,
+    found: Vec<BackupEntry>,
     only: Option<&ClusterName>,
     held: &BTreeSet<String>,
-) -> Result<Vec<Judged>, CommandError> {
+) -> Result<Vec<PruneDecision>, CommandError> {
     let (mut candidates, mut unread) = (Vec::new(), Vec::new());
     for (name, read) in found {
         match read {
@@ -148,7 +148,7 @@ fn judge(
             Ok(_) => {}
             // A later release wrote this backup, so we cannot know which other backups it depends on.
             Err(error @ ArchiveError::Newer { .. }) => return Err(archive_error(error)),
-            Err(error) => unread.push(Judged {
+            Err(error) => unread.push(PruneDecision {
                 backup: name,
                 cluster: String::new(),
                 time: String::new(),
@@ -161,7 +161,7 @@ fn judge(
     }
     candidates.sort_by(|a, b| (&a.cluster, b.taken_at_ms).cmp(&(&b.cluster, a.taken_at_ms)));
     let reasons = decide(rules, &candidates, held);
-    let judged = candidates.into_iter().zip(reasons).map(|(backup, reasons)| Judged {
+    let judged = candidates.into_iter().zip(reasons).map(|(backup, reasons)| PruneDecision {
         backup: backup.name,
         cluster: backup.cluster,
         time: time_of(backup.taken_at_ms),
@@ -178,15 +178,15 @@ fn judge(
 fn judge_unfinished(
     begun: Vec<(String, Manifest)>,
     only: Option<&ClusterName>,
-    whole: &[Judged],
-) -> Vec<Judged> {
+    whole: &[PruneDecision],
+) -> Vec<PruneDecision> {
     let wanted = begun.into_iter().filter(|(_, manifest)| only.is_none_or(|only| *only == manifest.cluster));
     let judge = |(name, manifest): (String, Manifest)| {
         let cluster = manifest.cluster.to_string();
         let until = manifest.taken_at_ms.saturating_add(UNFINISHED_MAX_MS);
         let is_given_up = !manifest.is_recovery()
             && whole.iter().any(|one| one.cluster == cluster && one.taken_at_ms > until);
-        Judged {
+        PruneDecision {
             backup: name,
             cluster,
             time: time_of(manifest.taken_at_ms),
@@ -199,7 +199,7 @@ fn judge_unfinished(
     wanted.map(judge).collect()
 }
 
-fn show(session: &Session, judged: Vec<Judged>) {
+fn show(session: &Session, judged: Vec<PruneDecision>) {
     let mut listing = Listing::new(&["backup", "cluster", "time", "decision", "why"]);
     for one in judged {
         let row = [one.backup.as_str(), &one.cluster, &one.time, one.decision, &one.why].map(str::to_owned);

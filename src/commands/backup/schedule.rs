@@ -304,7 +304,7 @@ fn check_time(every: &str) -> Result<(), CommandError> {
 
 /// One line of `backup schedule list`.
 #[derive(Serialize)]
-struct Listed {
+struct ScheduleRow {
     cluster: String,
     every: String,
     commands: Vec<String>,
@@ -326,7 +326,7 @@ fn list(session: &Session, units: &Units) -> Result<(), CommandError> {
         let Some(UnitFiles { every, environment, commands }) = units.read(&cluster)? else { continue };
         let row = vec![cluster.to_string(), every.clone(), commands.join("; ")];
         let unit = units.path(&units::timer_name(&cluster)).display().to_string();
-        listing.push(row, Listed { cluster: cluster.to_string(), every, commands, environment, unit });
+        listing.push(row, ScheduleRow { cluster: cluster.to_string(), every, commands, environment, unit });
     }
     session.show(Format::Table, &listing);
     Ok(())

@@ -5,27 +5,27 @@ use dkc_base::ids::{ClusterName, Namespace};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Restoration;
 
-use super::{Unlock, absolute_text, archive_error, check_whole, open, parameters, place_text, unlock};
-use crate::archive::{Backup, Place, Selection};
+use super::{IdentityArgs, absolute_text, archive_error, check_whole, open, parameters, place_text, unlock};
+use crate::archive::{Backup, BackupLocation, Selection};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 
 /// A backup and the selection of its records, as given on the command line.
 pub struct Source<'a> {
     pub backup: &'a str,
-    pub from: Option<&'a Place>,
-    pub key: &'a Unlock,
+    pub from: Option<&'a BackupLocation>,
+    pub key: &'a IdentityArgs,
     pub selection: Selection<'a>,
 }
 
 /// A backup that has the requested namespace and, if it is encrypted, has been unlocked.
-pub struct Opened<'a> {
+pub struct OpenedBackup<'a> {
     source: Source<'a>,
     backup: Backup,
 }
 
 /// A backup that was read completely and fits the target cluster.
-pub struct Checked {
+pub struct CheckedBackup {
     pub records: Restoration,
     /// Lines for the plan about the parameters of the two clusters.
     pub notes: Vec<String>,
@@ -34,7 +34,7 @@ pub struct Checked {
 impl<'a> Source<'a> {
     /// Opens the backup and runs the checks that need no records: the namespace must exist and the key must
     /// fit.
-    pub fn open(self, session: &Session) -> Result<Opened<'a>, CommandError> {
+    pub fn open(self, session: &Session) -> Result<OpenedBackup<'a>, CommandError> {
         let mut backup = open(session, self.backup, self.from)?;
         let namespaces = backup.manifest.namespaces();
         if let Some(namespace) = self.selection.namespace.filter(|wanted| !namespaces.contains(wanted)) {
@@ -45,21 +45,21 @@ impl<'a> Source<'a> {
         }
         unlock(&mut backup, self.key)?;
         if backup.is_readable() {
-            Ok(Opened { source: self, backup })
+            Ok(OpenedBackup { source: self, backup })
         } else {
             Err(archive_error(backup.locked()))
         }
     }
 }
 
-impl Opened<'_> {
+impl OpenedBackup<'_> {
     /// Reads the whole backup, and checks that the selected records fit into the cluster `into`.
     pub fn check(
         &self,
         session: &Session,
         inventory: &Inventory,
         into: &ClusterName,
-    ) -> Result<Checked, CommandError> {
+    ) -> Result<CheckedBackup, CommandError> {
         let Source { backup: name, key, selection, .. } = &self.source;
         let counted = check_whole(session, &self.backup, *selection)?;
         if counted.records == 0 && !selection.prefixes.is_empty() {
@@ -91,6 +91,6 @@ impl Opened<'_> {
             notes.extend(parameters::active_quotas(&target, &namespaces, into));
             notes
         });
-        Ok(Checked { records, notes: notes.unwrap_or_default() })
+        Ok(CheckedBackup { records, notes: notes.unwrap_or_default() })
     }
 }

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use dkc_base::units::Unit;
 use own_slave::OwnSlave;
-use place::{Place, run_on_host};
+use place::{LoadLocation, run_on_host};
 use serde::Serialize;
 
 use crate::arguments::OfCluster;
-use crate::bench::{self, Figures, Load, Protocol, Ran};
+use crate::bench::{self, Figures, Load, LoadResult, Protocol};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
@@ -114,7 +114,7 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
     let place = match &args.address {
         Some(address) => {
             let (target, protocol) = parse_target(address);
-            Place::Here { target, protocol }
+            LoadLocation::Here { target, protocol }
         }
         None => {
             let name = session.cluster_name(args.of.name.as_ref())?;
@@ -128,12 +128,12 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
         None => Vec::new(),
     };
     let (target, ran) = match place {
-        Place::Here { target, protocol } => {
+        LoadLocation::Here { target, protocol } => {
             let load = args.load(target.clone(), protocol);
             (target, run_here(&load).await?)
         }
-        Place::Hosts(slaves) => run_on_host(session, &args, &slaves).await?,
-        Place::OwnSlave(name) => {
+        LoadLocation::Hosts(slaves) => run_on_host(session, &args, &slaves).await?,
+        LoadLocation::OwnSlave(name) => {
             let slave = OwnSlave::start(session, &name).await?;
             let ran = run_here(&args.load(slave.listen.clone(), Protocol::Memcache)).await;
             slave.end().await;
@@ -163,7 +163,7 @@ impl Args {
     }
 }
 
-async fn run_here(load: &Load) -> Result<Ran, CommandError> {
+async fn run_here(load: &Load) -> Result<LoadResult, CommandError> {
     bench::run(load).await.map_err(|cause| {
         failed(format!("bench of {}", load.target))
             .cause(cause.to_string())
@@ -176,7 +176,7 @@ fn failed(what: String) -> CommandError {
     CommandError::new(&codes::FAILED_BENCH, what)
 }
 
-fn report(session: &Session, args: &Args, target: &str, ran: &Ran) -> Result<(), CommandError> {
+fn report(session: &Session, args: &Args, target: &str, ran: &LoadResult) -> Result<(), CommandError> {
     let figures = &ran.figures;
     session.show(Format::Table, &listing(args, target, figures));
     let Some(error) = &ran.first_error else { return Ok(()) };

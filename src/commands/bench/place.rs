@@ -8,7 +8,7 @@ use dkc_cluster::config::{Pair, Protocol as PairProtocol, layout};
 use dkc_inventory::model::{self, Inventory, NodeName};
 
 use super::{Args, failed};
-use crate::bench::{Protocol, Ran, elsewhere};
+use crate::bench::{LoadResult, Protocol, subprocess};
 use crate::error::{CommandError, Exit};
 use crate::session::Session;
 use crate::world::{Input, Script, WorldError};
@@ -23,7 +23,7 @@ const STATUS_USAGE: i32 = 2;
 const RUN: &str = r#"exec "$1" "$2" "$3""#;
 
 /// Where the load generator runs.
-pub(super) enum Place {
+pub(super) enum LoadLocation {
     /// On this machine, against an existing listener.
     Here { target: String, protocol: Protocol },
     /// On the first of these hosts that answers.
@@ -39,7 +39,11 @@ pub(super) struct SlaveOnHost {
     listen: String,
 }
 
-pub(super) fn of(inventory: &Inventory, name: &ClusterName, wants_own: bool) -> Result<Place, CommandError> {
+pub(super) fn of(
+    inventory: &Inventory,
+    name: &ClusterName,
+    wants_own: bool,
+) -> Result<LoadLocation, CommandError> {
     let cluster = inventory.clusters.get(name).ok_or_else(|| {
         failed(format!("bench of {name}: no such cluster")).now("no request was sent").next("list cluster")
     })?;
@@ -49,7 +53,7 @@ pub(super) fn of(inventory: &Inventory, name: &ClusterName, wants_own: bool) -> 
             .next(format!("start cluster -n {name}")));
     }
     if wants_own {
-        return Ok(Place::OwnSlave(name.clone()));
+        return Ok(LoadLocation::OwnSlave(name.clone()));
     }
     let slaves = inventory.slaves.iter().filter(|(_, slave)| &slave.cluster == name);
     let usable: Vec<(SlaveId, &model::Slave, &Pair)> = slaves
@@ -59,13 +63,13 @@ pub(super) fn of(inventory: &Inventory, name: &ClusterName, wants_own: bool) -> 
         slave.host.clone().filter(|host| !inventory.hosts.get(host).is_some_and(|known| known.local))
     };
     if let Some((_, _, pair)) = usable.iter().find(|(_, slave, _)| host_of(slave).is_none()) {
-        return Ok(Place::Here { target: pair.listen.clone(), protocol: Protocol::Memcache });
+        return Ok(LoadLocation::Here { target: pair.listen.clone(), protocol: Protocol::Memcache });
     }
     let on_hosts = usable.into_iter().filter_map(|(id, slave, pair)| {
         Some(SlaveOnHost { cluster: name.clone(), id, host: host_of(slave)?, listen: pair.listen.clone() })
     });
     let on_hosts: Vec<SlaveOnHost> = on_hosts.collect();
-    Ok(if on_hosts.is_empty() { Place::OwnSlave(name.clone()) } else { Place::Hosts(on_hosts) })
+    Ok(if on_hosts.is_empty() { LoadLocation::OwnSlave(name.clone()) } else { LoadLocation::Hosts(on_hosts) })
 }
 
 /// Returns whether the load generator can use the pair: memcached over TCP, without a password.
@@ -78,7 +82,7 @@ pub(super) async fn run_on_host(
     session: &mut Session,
     args: &Args,
     slaves: &[SlaveOnHost],
-) -> Result<(String, Ran), CommandError> {
+) -> Result<(String, LoadResult), CommandError> {
     let inventory = session.inventory()?;
     let is_asked = |host: &HostAddress| slaves.iter().any(|slave| &slave.host == host);
     session.world.expect(inventory.hosts.iter().filter(|(host, _)| is_asked(host)));
@@ -110,13 +114,13 @@ async fn run_beside(
     root: &str,
     args: &Args,
     slave: &SlaveOnHost,
-) -> Result<(String, Ran), CommandError> {
+) -> Result<(String, LoadResult), CommandError> {
     let dir = model::node_dir(root, &NodeName::Slave(slave.cluster.clone(), slave.id));
     let program = format!("{dir}/{}", layout::PROGRAM_LINK);
     let load = args.load(slave.listen.clone(), Protocol::Memcache);
     let limit = if args.fill || args.remove { FILL_LIMIT } else { load.duration + LOAD_EXTRA };
     let load = serde_json::to_string(&load).map_err(|error| CommandError::bug(error.to_string()))?;
-    let arguments = [program.as_str(), elsewhere::WORD, load.as_str()];
+    let arguments = [program.as_str(), subprocess::WORD, load.as_str()];
     let script = Script { what: "the load", text: RUN, arguments: &arguments, input: Input::Nothing, limit };
     let what = || failed(format!("bench next to slave {} on {}", slave.id, slave.host));
     let output = match host.must(script).await {

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use dkc_kv::{Fault, Record, Value};
 
-use super::sealed::{Decrypt, cipher_of};
+use super::sealed::{DecryptArgs, cipher_of};
 use super::server::{Server, fault};
 use super::values::{Style, document, shown};
 use super::{answer, companion, quoted, texts, words};
@@ -146,7 +146,7 @@ pub async fn print_history(
     server: &mut Server,
     key: &str,
     style: Style,
-    decrypt: Decrypt,
+    decrypt: DecryptArgs,
 ) -> Result<(), CommandError> {
     let mut opener = decrypt.opener(session)?;
     let name = companion::history(key)?;

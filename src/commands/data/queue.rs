@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use dkc_kv::Value;
 
-use super::sealed::{Decrypt, Encrypt};
+use super::sealed::{DecryptArgs, EncryptArgs};
 use super::server::{Server, fault};
 use super::values::{Style, of_word, print_elements};
 use super::{answer, quoted, texts, words};
@@ -35,7 +35,7 @@ pub enum QueueCommand {
         #[arg(required = true, value_name = "VALUE")]
         values: Vec<String>,
         #[command(flatten)]
-        encrypt: Encrypt,
+        encrypt: EncryptArgs,
     },
     /// Take elements out and print them
     Pop(Pop),
@@ -43,7 +43,7 @@ pub enum QueueCommand {
     #[command(visible_alias = "rm")]
     Remove(Remove),
     /// Print the number of elements
-    Length(OfQueue),
+    Length(QueueNameArgs),
     /// Print elements and leave them
     Dump(Dump),
 }
@@ -64,9 +64,9 @@ pub enum KeyQueueCommand {
         #[arg(value_name = "KEY")]
         element: String,
         #[command(flatten)]
-        given: super::values::Given,
+        given: super::values::ValueArgs,
         #[command(flatten)]
-        encrypt: Encrypt,
+        encrypt: EncryptArgs,
     },
     /// Take keys with their values out and print them
     Pop(Pop),
@@ -74,14 +74,14 @@ pub enum KeyQueueCommand {
     #[command(visible_alias = "rm")]
     Remove(Remove),
     /// Print the number of elements
-    Length(OfQueue),
+    Length(QueueNameArgs),
     /// Print elements and leave them
     Dump(Dump),
 }
 
 // The arguments of a command that takes only a queue's name.
 #[derive(Debug, clap::Args)]
-pub struct OfQueue {
+pub struct QueueNameArgs {
     #[arg(value_name = "NAME", add = crate::complete::keys())]
     queue: String,
 }
@@ -99,7 +99,7 @@ pub struct Pop {
     #[command(flatten)]
     style: Style,
     #[command(flatten)]
-    decrypt: Decrypt,
+    decrypt: DecryptArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -124,7 +124,7 @@ pub struct Dump {
     #[command(flatten)]
     style: Style,
     #[command(flatten)]
-    decrypt: Decrypt,
+    decrypt: DecryptArgs,
 }
 
 impl QueueCommand {

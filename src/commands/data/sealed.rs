@@ -38,7 +38,7 @@ const HEAD_BYTES: usize = MAGIC.len() + 4 + SALT_BYTES;
 
 // The options of commands that store a value.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub struct Encrypt {
+pub struct EncryptArgs {
     /// Encrypt the value with a passphrase, which is asked for and never leaves this machine
     #[arg(long)]
     pub encrypt: bool,
@@ -49,7 +49,7 @@ pub struct Encrypt {
 
 // The options of commands that print values.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub struct Decrypt {
+pub struct DecryptArgs {
     /// Decrypt values with their passphrase, which is asked for and never leaves this machine
     #[arg(long)]
     pub decrypt: bool,
@@ -58,7 +58,7 @@ pub struct Decrypt {
     pub passphrase_file: Option<PathBuf>,
 }
 
-impl Encrypt {
+impl EncryptArgs {
     /// Encrypts the values if the options ask for it. Otherwise returns them unchanged.
     pub fn sealed(&self, session: &Session, values: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, CommandError> {
         if self.passphrase_file.is_none() && !self.encrypt {
@@ -70,7 +70,7 @@ impl Encrypt {
     }
 }
 
-impl Decrypt {
+impl DecryptArgs {
     pub fn opener(&self, session: &Session) -> Result<Option<Opener>, CommandError> {
         if self.passphrase_file.is_none() && !self.decrypt {
             return Ok(None);

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use dkc_kv::{Fault, Value};
 
 use super::companion::{remove_key, sub_keys};
-use super::sealed::{Encrypt, Opener};
+use super::sealed::{EncryptArgs, Opener};
 use super::server::{Server, fault};
-use super::values::{Given, Style, document, shown};
+use super::values::{Style, ValueArgs, document, shown};
 use super::{answer, quoted, texts, words};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
@@ -39,9 +39,9 @@ pub enum SubCommand {
         #[arg(add = crate::complete::keys())]
         key: String,
         #[command(flatten)]
-        given: Given,
+        given: ValueArgs,
         #[command(flatten)]
-        encrypt: Encrypt,
+        encrypt: EncryptArgs,
     },
     /// Make keys sub-keys, whether or not they exist
     Add {

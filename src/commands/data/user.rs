@@ -39,7 +39,7 @@ pub enum UserCommand {
 }
 
 #[derive(Serialize)]
-struct Listed {
+struct UserRow {
     user: String,
     flags: Vec<&'static str>,
     rights: String,
@@ -100,7 +100,7 @@ async fn list(session: &Session, server: &mut Server) -> Result<(), CommandError
             (String::from_utf8_lossy(name).into_owned(), User::of_text(&String::from_utf8_lossy(rules)));
         listing.push(
             vec![name.clone(), user.flags().join(" "), user.rights()],
-            Listed { user: name, flags: user.flags(), rights: user.rights() },
+            UserRow { user: name, flags: user.flags(), rights: user.rights() },
         );
     }
     session.say_nothing_found(listing.rows.is_empty());

@@ -17,7 +17,7 @@ const VALUE_MAX_BYTES: u64 = 64 * 1024 * 1024;
 const HEX_LINE_BYTES: usize = 16;
 
 #[derive(Debug, clap::Args)]
-pub struct Given {
+pub struct ValueArgs {
     /// The value; - reads it from standard input
     #[arg(allow_hyphen_values = true, required_unless_present = "file", conflicts_with = "file")]
     pub value: Option<String>,
@@ -26,7 +26,7 @@ pub struct Given {
     pub file: Option<PathBuf>,
 }
 
-impl Given {
+impl ValueArgs {
     pub fn bytes(&self, session: &Session) -> Result<Vec<u8>, CommandError> {
         match (&self.value, &self.file) {
             (Some(value), _) => of_word(session, value),

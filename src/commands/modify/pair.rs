@@ -5,7 +5,9 @@ use dkc_cluster::config::{Protocol, UpstreamWrites};
 use dkc_inventory::edit::{self, ModifyPair};
 
 use super::change;
-use crate::commands::register::{Access, Near, NewPassword, edit_pair, protocol, upstream, upstream_writes};
+use crate::commands::register::{
+    NewPassword, ReadPolicyArgs, UpstreamAccessArgs, edit_pair, protocol, upstream, upstream_writes,
+};
 use crate::error::CommandError;
 use crate::session::Session;
 
@@ -39,9 +41,9 @@ pub struct Args {
     #[arg(long, value_name = "WHERE", value_parser = upstream_writes())]
     pub upstream_writes: Option<UpstreamWrites>,
     #[command(flatten)]
-    pub access: Access,
+    pub access: UpstreamAccessArgs,
     #[command(flatten)]
-    pub near: Near,
+    pub near: ReadPolicyArgs,
     /// Reset a field to its default; repeatable
     #[arg(long, value_name = "FIELD")]
     pub reset: Vec<Field>,

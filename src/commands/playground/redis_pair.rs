@@ -10,7 +10,7 @@ use std::path::Path;
 
 use dkc_base::ids::{Namespace, SlaveId};
 use dkc_cluster::config::{Pair, Protocol};
-use dkc_inventory::edit::{self, EditError, Edited, RegisterPair};
+use dkc_inventory::edit::{self, EditError, EditOutcome, RegisterPair};
 use dkc_inventory::model::Inventory;
 
 /// The file beside a playground's inventory that holds the address of the built-in pair.
@@ -65,13 +65,13 @@ impl RedisPair {
     pub fn edit_around(
         &self,
         inventory: &Inventory,
-        edit: impl Fn(&Inventory) -> Result<Edited, EditError>,
-    ) -> Result<Edited, EditError> {
+        edit: impl Fn(&Inventory) -> Result<EditOutcome, EditError>,
+    ) -> Result<EditOutcome, EditError> {
         let Some(without) = self.remove_from(inventory) else { return edit(inventory) };
         let mut edited = match edit(&without) {
             Err(EditError::UnknownPair { .. }) => return edit(inventory),
             Ok(edited) if !edited.is_changed => {
-                return Ok(Edited { lines: edited.lines, ..Edited::nothing(inventory) });
+                return Ok(EditOutcome { lines: edited.lines, ..EditOutcome::nothing(inventory) });
             }
             result => result?,
         };
@@ -84,7 +84,7 @@ impl RedisPair {
             }
         }
         edited.inventory.generation = inventory.generation;
-        Ok(Edited::nothing(inventory).and(edited))
+        Ok(EditOutcome::nothing(inventory).and(edited))
     }
 }
 
@@ -110,7 +110,7 @@ mod tests {
         (pair, plain, with_pair)
     }
 
-    fn addresses(edited: &Edited) -> Vec<&str> {
+    fn addresses(edited: &EditOutcome) -> Vec<&str> {
         edited.inventory.slaves[&SLAVE].pairs.iter().map(|pair| pair.listen.as_str()).collect()
     }
 

@@ -9,7 +9,8 @@ mod slave;
 
 pub use config::{parse_config, parse_parameters, target as config_target};
 pub use pair::{
-    Access, Near, NewPassword, edit_pair, one_slot, print_password, protocol, upstream, upstream_writes,
+    NewPassword, ReadPolicyArgs, UpstreamAccessArgs, edit_pair, one_slot, print_password, protocol, upstream,
+    upstream_writes,
 };
 
 use crate::error::CommandError;

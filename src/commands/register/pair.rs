@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use dkc_base::ids::{Namespace, NodeAddress, SlaveId};
 use dkc_cluster::config::{PairCache, PasswordHash, Protocol, UpstreamAccess, UpstreamWrites, password_text};
-use dkc_inventory::edit::{self, Change, EditError, Edited, RegisterPair};
+use dkc_inventory::edit::{self, Change, EditError, EditOutcome, RegisterPair};
 use dkc_inventory::model::Inventory;
 use serde::Serialize;
 
@@ -52,14 +52,14 @@ pub struct Args {
     #[arg(long, value_name = "WHERE", value_parser = upstream_writes())]
     pub upstream_writes: Option<UpstreamWrites>,
     #[command(flatten)]
-    pub access: Access,
+    pub access: UpstreamAccessArgs,
     #[command(flatten)]
-    pub near: Near,
+    pub near: ReadPolicyArgs,
 }
 
 /// How the slave connects to an upstream.
 #[derive(Debug, clap::Args)]
-pub struct Access {
+pub struct UpstreamAccessArgs {
     /// File on the slave's host with the upstream's password
     #[arg(long, value_name = "PATH")]
     upstream_password_file: Option<String>,
@@ -89,8 +89,8 @@ pub struct Access {
     upstream_sentinel_user: Option<String>,
 }
 
-impl From<Access> for UpstreamAccess {
-    fn from(given: Access) -> UpstreamAccess {
+impl From<UpstreamAccessArgs> for UpstreamAccess {
+    fn from(given: UpstreamAccessArgs) -> UpstreamAccess {
         UpstreamAccess {
             user: given.upstream_user,
             password_file: given.upstream_password_file,
@@ -107,7 +107,7 @@ impl From<Access> for UpstreamAccess {
 
 /// Reads that need not go to the leader.
 #[derive(Debug, clap::Args)]
-pub struct Near {
+pub struct ReadPolicyArgs {
     /// Which replica answers reads (default: leader)
     #[arg(long, value_name = "REPLICA")]
     pub read: Option<ReadBy>,
@@ -142,7 +142,7 @@ fn whole_ms(time: Duration) -> u32 {
     u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
 }
 
-impl Near {
+impl ReadPolicyArgs {
     pub fn staleness_max_ms(&self) -> Change<u32> {
         match self.read {
             None => Change::Keep,
@@ -271,7 +271,7 @@ impl NewPassword {
 pub fn edit_pair(
     session: &Session,
     password: Option<NewPassword>,
-    edit: impl Fn(&Inventory) -> Result<Edited, EditError>,
+    edit: impl Fn(&Inventory) -> Result<EditOutcome, EditError>,
 ) -> Result<(), CommandError> {
     let mut is_changed = false;
     session.edit(|inventory| {
@@ -291,13 +291,13 @@ pub fn edit_pair(
 /// Prints a new password. This is the only place where a password is output.
 pub fn print_password(session: &Session, password: &str) {
     #[derive(Serialize)]
-    struct Made<'a> {
+    struct PasswordOutput<'a> {
         password: &'a str,
     }
     if session.settings.output.is_none() {
         return session.ui.data_line(password);
     }
     let mut listing = Listing::new(&["password"]);
-    listing.push(vec![password.to_owned()], Made { password });
+    listing.push(vec![password.to_owned()], PasswordOutput { password });
     session.show(Format::Table, &listing);
 }

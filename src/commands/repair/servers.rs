@@ -5,7 +5,7 @@ use std::time::Duration;
 use dkc_base::ids::{ClusterName, MemberNo, TabletId};
 use dkc_cluster::control::{ControlReply, ControlRequest, ReplicaRequest};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::Observed;
+use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::Target;
 use dkc_inventory::replicas::TabletReplicas;
 use dkc_inventory::ring_facts::RingFacts;
@@ -23,7 +23,7 @@ pub struct Servers {
     pub cluster: ClusterName,
     verb: &'static str,
     inventory: Inventory,
-    observed: Observed,
+    observed: ObservedState,
 }
 
 impl Servers {

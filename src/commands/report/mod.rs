@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use archive::Archive;
 use dkc_base::ids::HostAddress;
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{HostView, Observed};
+use dkc_inventory::observed::{HostView, ObservedState};
 use dkc_inventory::secrets::MASK;
 use dkc_inventory::{check, yaml};
 use serde::Serialize;
@@ -131,7 +131,7 @@ fn without_keys(line: &str) -> String {
 fn add_hosts(
     archive: &mut Archive,
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     hosts: &BTreeSet<HostAddress>,
 ) {
     for (host, view) in &observed.hosts {
@@ -149,7 +149,7 @@ async fn add_nodes(
     session: &Session,
     archive: &mut Archive,
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     nodes: &[NodeName],
     lines: u32,
 ) -> Result<(), CommandError> {

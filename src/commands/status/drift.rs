@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::ClusterName;
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::plan::{Cause, DriftRequest, FileDrift, drift, drift_text};
+use dkc_inventory::plan::{DriftCause, DriftRequest, FileDrift, drift, drift_text};
 
 use super::super::deploy::{authorities_of, own_program};
 use super::{Args, hosts_of, wanted};
@@ -75,7 +75,7 @@ fn show(session: &Session, inventory: &Inventory, found: &[FileDrift]) {
 
 /// Chooses the exit status. A file that could not be checked takes precedence over a file that differs.
 fn ended(session: &Session, args: &Args, found: &[FileDrift]) -> Result<(), CommandError> {
-    if found.iter().any(|drift| drift.cause == Cause::Unknown) {
+    if found.iter().any(|drift| drift.cause == DriftCause::Unknown) {
         return Err(CommandError::silent(Exit::Unreachable));
     }
     let is_asked = session.settings.exit_code || args.quiet;

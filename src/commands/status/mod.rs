@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
 use dkc_inventory::enrolled::{UnknownSlave, unknown_slaves};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{HostView, Observed};
+use dkc_inventory::observed::{HostView, ObservedState};
 use dkc_inventory::plan::Target;
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::status::{ClusterReport, JoinedSlave, SlaveReport, State, joined_slaves};
@@ -22,7 +22,7 @@ use crate::arguments::{Noun, OfCluster, OnlyCluster};
 use crate::error::{CommandError, Exit};
 use crate::observe::{DOWN_TIMEOUT, OnView, Scope};
 use crate::operation;
-use crate::selector::Selected;
+use crate::selector::SelectorMatches;
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
 
@@ -235,7 +235,7 @@ async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
 }
 
 fn wanted(inventory: &Inventory, args: &Args) -> Result<StatusScope, CommandError> {
-    let selected = Selected::parse(inventory, &args.selectors)?;
+    let selected = SelectorMatches::parse(inventory, &args.selectors)?;
     check_names(inventory, args)?;
     let is_everything = args.selectors.is_empty() && args.of.name.is_none() && args.id.is_empty();
     let wants = |noun: Noun| args.noun.is_none_or(|asked| asked == noun);
@@ -302,7 +302,7 @@ fn hosts_of(inventory: &Inventory, wanted: &StatusScope) -> BTreeSet<HostAddress
 }
 
 /// Prints the short form for scripts, in the format of dkc's predecessor: `c0: running`, `slave 0: stopped`.
-fn show_short(session: &Session, reports: &Reports, observed: &Observed, wanted: &StatusScope) {
+fn show_short(session: &Session, reports: &Reports, observed: &ObservedState, wanted: &StatusScope) {
     let format = session.settings.output.filter(|format| *format != Format::Table);
     let mut listing = Listing::default();
     let mut line = |name: &str, state: State| match format {
@@ -322,7 +322,7 @@ fn show_short(session: &Session, reports: &Reports, observed: &Observed, wanted:
     }
 }
 
-fn show(session: &Session, args: &Args, reports: &Reports, observed: &Observed, wanted: &StatusScope) {
+fn show(session: &Session, args: &Args, reports: &Reports, observed: &ObservedState, wanted: &StatusScope) {
     let usual = if args.noun.is_some_and(|noun| noun != Noun::Host) { Format::Yaml } else { Format::Table };
     if args.noun == Some(Noun::Host) {
         return show_hosts(session, observed, wanted);
@@ -364,7 +364,7 @@ fn show(session: &Session, args: &Args, reports: &Reports, observed: &Observed, 
     session.show(usual, &listing);
 }
 
-fn show_hosts(session: &Session, observed: &Observed, wanted: &StatusScope) {
+fn show_hosts(session: &Session, observed: &ObservedState, wanted: &StatusScope) {
     let mut listing = Listing::new(&["host", "status", "system", "free", "clock", "service", "nodes"]);
     for address in &wanted.hosts {
         match observed.hosts.get(address) {

@@ -20,8 +20,8 @@ use dkc_kv::quota::Policy;
 use super::StepError;
 use super::servers::Servers;
 use crate::archive::{
-    ArchiveError, Backup, BlocksKey, Counted, Form, Manifest, Place, Progress, Selection, TabletWriter,
-    Unfinished,
+    ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, ChunkOptions, Manifest, RecordCounts,
+    Selection, TabletWriter, UnfinishedBackup,
 };
 use crate::world::ControlClient;
 
@@ -56,7 +56,7 @@ impl From<ArchiveError> for StepError {
 }
 
 /// The parameters of a backup step.
-pub struct BackUp<'a> {
+pub struct BackupStep<'a> {
     pub cluster: &'a ClusterName,
     pub name: &'a str,
     pub description: &'a str,
@@ -70,9 +70,9 @@ pub struct BackUp<'a> {
     pub blocks_key: Option<&'a str>,
 }
 
-impl<'a> BackUp<'a> {
+impl<'a> BackupStep<'a> {
     /// Borrows the parameters of a [`ClusterAction::BackUp`]. Panics for any other action.
-    pub fn of(action: &'a ClusterAction) -> BackUp<'a> {
+    pub fn of(action: &'a ClusterAction) -> BackupStep<'a> {
         let ClusterAction::BackUp {
             cluster,
             name,
@@ -87,25 +87,25 @@ impl<'a> BackUp<'a> {
             unreachable!("the caller has matched a backup action");
         };
         let (parent, blocks_key) = (parent.as_deref(), blocks_key.as_deref());
-        BackUp { cluster, name, description, directory, operation, encrypt_to, parent, blocks_key }
+        BackupStep { cluster, name, description, directory, operation, encrypt_to, parent, blocks_key }
     }
 }
 
-enum Copied {
+enum CopyOutcome {
     Whole,
     /// A server no longer has the snapshot, so the backup must start over.
     MomentLost,
 }
 
 impl Servers<'_> {
-    pub async fn back_up(&self, backup: BackUp<'_>) -> Result<(), StepError> {
+    pub async fn back_up(&self, backup: BackupStep<'_>) -> Result<(), StepError> {
         let whole = place(backup.directory)?;
-        let Some(unfinished) = Unfinished::open(&whole, backup.operation)? else {
+        let Some(unfinished) = UnfinishedBackup::open(&whole, backup.operation)? else {
             return Ok(());
         };
         let key = backup.blocks_key.map(|path| BlocksKey::read_or_make(Path::new(path))).transpose()?;
         let parent = backup.parent.map(|name| Backup::open(&whole.beside(name))).transpose()?;
-        let form = Form {
+        let form = ChunkOptions {
             cluster: backup.cluster,
             recipients: backup.encrypt_to,
             key: key.as_ref(),
@@ -117,11 +117,11 @@ impl Servers<'_> {
                 None => self.begin_backup(&backup, &unfinished).await?,
             };
             match self.copy(&unfinished, &mut progress, form).await? {
-                Copied::Whole => {
+                CopyOutcome::Whole => {
                     unfinished.finish(&progress.manifest)?;
                     return self.end_cut(progress.cut).await;
                 }
-                Copied::MomentLost => {
+                CopyOutcome::MomentLost => {
                     (self.on_words)("a server has lost the moment: beginning again with another one");
                     self.end_cut(progress.cut).await?;
                     unfinished.begin_again()?;
@@ -137,9 +137,9 @@ impl Servers<'_> {
     /// discarded.
     async fn begin_backup(
         &self,
-        backup: &BackUp<'_>,
-        unfinished: &Unfinished,
-    ) -> Result<Progress, StepError> {
+        backup: &BackupStep<'_>,
+        unfinished: &UnfinishedBackup,
+    ) -> Result<BackupProgress, StepError> {
         let status = self.any_status().await?;
         let request = uuid::Uuid::new_v4().as_u64_pair().0 >> (u64::BITS - CUT_BITS);
         let (cut, parts, ring_version, taken_at_ms) =
@@ -166,17 +166,17 @@ impl Servers<'_> {
             parameters: Manifest::parameters_of(self.inventory, backup.cluster),
             chunks: Vec::new(),
         };
-        let progress = Progress { cut, parts, done: Vec::new(), manifest };
+        let progress = BackupProgress { cut, parts, done: Vec::new(), manifest };
         unfinished.save(&progress)?;
         Ok(progress)
     }
 
     async fn copy(
         &self,
-        unfinished: &Unfinished,
-        progress: &mut Progress,
-        form: Form<'_>,
-    ) -> Result<Copied, StepError> {
+        unfinished: &UnfinishedBackup,
+        progress: &mut BackupProgress,
+        form: ChunkOptions<'_>,
+    ) -> Result<CopyOutcome, StepError> {
         let keepers = self.keepers().await;
         let parts = progress.parts.clone();
         for part in
@@ -190,25 +190,25 @@ impl Servers<'_> {
             };
             let mut client = self.client(endpoint).await?;
             let mut tablet = TabletWriter::begin(unfinished.store(), part.tablet, form)?;
-            if let Copied::MomentLost =
+            if let CopyOutcome::MomentLost =
                 self.copy_tablet(&mut client, progress, part.tablet, &mut tablet).await?
             {
-                return Ok(Copied::MomentLost);
+                return Ok(CopyOutcome::MomentLost);
             }
             progress.manifest.chunks.extend(tablet.finish()?);
             progress.done.push(part.tablet);
             unfinished.save(progress)?;
         }
-        Ok(Copied::Whole)
+        Ok(CopyOutcome::Whole)
     }
 
     async fn copy_tablet(
         &self,
         client: &mut ControlClient,
-        progress: &Progress,
+        progress: &BackupProgress,
         tablet: TabletId,
         to: &mut TabletWriter<'_>,
-    ) -> Result<Copied, StepError> {
+    ) -> Result<CopyOutcome, StepError> {
         let (tablets, before) = (progress.parts.len(), progress.manifest.records());
         let (mut records, mut cursor) = (0, None);
         loop {
@@ -216,7 +216,7 @@ impl Servers<'_> {
             let request = ControlRequest::CutPage { id: progress.cut, tablet, cursor };
             let page = match client.ask(&request, PAGE_LIMIT).await? {
                 ControlReply::CutPage(Some(page)) => page,
-                ControlReply::CutPage(None) => return Ok(Copied::MomentLost),
+                ControlReply::CutPage(None) => return Ok(CopyOutcome::MomentLost),
                 other => return Err(unexpected("a page of a backup", &other)),
             };
             records += page.records.len() as u64;
@@ -225,7 +225,7 @@ impl Servers<'_> {
             (self.on_words)(&format!("{} records, {done} of {tablets} tablets", before + records));
             match page.next {
                 Some(next) => cursor = Some(next),
-                None => return Ok(Copied::Whole),
+                None => return Ok(CopyOutcome::Whole),
             }
         }
     }
@@ -260,7 +260,7 @@ impl Servers<'_> {
         backup: &Backup,
         selection: Selection<'_>,
     ) -> Result<(), StepError> {
-        let mut counted: BTreeMap<&Namespace, Counted> = BTreeMap::new();
+        let mut counted: BTreeMap<&Namespace, RecordCounts> = BTreeMap::new();
         let mut checked = Vec::new();
         for chunk in backup.manifest.chunks.iter().filter(|chunk| selection.is_in(chunk)) {
             self.stop_if_asked()?;
@@ -270,7 +270,7 @@ impl Servers<'_> {
             checked.push((chunk, pieces));
         }
         let total = counted.values().map(|counted| counted.records).sum();
-        let mut restored = Restored { steps: self, client: None, stored: 0, total };
+        let mut restored = BatchImporter { steps: self, client: None, stored: 0, total };
         for (chunk, pieces) in checked {
             let mut reader = backup.chunk(chunk, Some(pieces))?;
             let (mut batch, mut batch_bytes) = (Vec::new(), 0);
@@ -377,14 +377,14 @@ fn is_repeatable(batch: &[ExportedRecord]) -> bool {
 }
 
 /// Sends the batches of a restore to the cluster and tracks the progress.
-struct Restored<'s, 'a> {
+struct BatchImporter<'s, 'a> {
     steps: &'s Servers<'a>,
     client: Option<ControlClient>,
     stored: u64,
     total: u64,
 }
 
-impl Restored<'_, '_> {
+impl BatchImporter<'_, '_> {
     /// Stores one batch. If an endpoint fails and the batch is repeatable, it is retried at the next
     /// endpoint.
     async fn store(&mut self, namespace: &Namespace, records: Vec<ExportedRecord>) -> Result<(), StepError> {
@@ -442,8 +442,8 @@ impl Restored<'_, '_> {
 }
 
 /// Parses a backup's location from the text in a plan.
-pub(super) fn place(text: &str) -> Result<Place, StepError> {
-    Place::parse(text).map_err(StepError::Illegal)
+pub(super) fn place(text: &str) -> Result<BackupLocation, StepError> {
+    BackupLocation::parse(text).map_err(StepError::Illegal)
 }
 
 pub(super) fn unexpected(to: &str, reply: &ControlReply) -> StepError {

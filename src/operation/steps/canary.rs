@@ -30,7 +30,7 @@ const KEYS_MAX: usize = 64;
 const CANDIDATES_MAX: usize = 65_536;
 
 /// A function that checks a reply, given the value that was written.
-type IsGood = fn(&Reply, &str) -> bool;
+type ReplyCheck = fn(&Reply, &str) -> bool;
 
 impl Servers<'_> {
     /// Retries the canary until it succeeds or [`CANARY_LIMIT`] has passed. It uses only the first endpoint,
@@ -70,7 +70,7 @@ impl Servers<'_> {
             let (mode, expiry) = (StoreMode::Set, Expiry::After(EXPIRY_MS));
             let store =
                 Write::Store { key: key.clone(), mode, flags: 0, expiry, value: value.clone().into() };
-            let commands: [(Command, IsGood); 3] = [
+            let commands: [(Command, ReplyCheck); 3] = [
                 (Command::Write(store), |reply, _| matches!(reply, Reply::Stored { .. })),
                 (
                     Command::Read(Read::Get { key: key.clone() }),

@@ -10,13 +10,13 @@ use std::time::Duration;
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::control::{ControlReply, ControlRequest, MetaView, NodeStatus};
 use dkc_cluster::meta::{MemberChange, OperationId};
-use dkc_cluster::ring::{InRing, MemberAction};
+use dkc_cluster::ring::{MemberAction, ServiceState};
 use dkc_inventory::plan::ClusterAction;
 use dkc_inventory::ring_facts::RingFacts;
 
 use super::StepError;
-use super::backup::BackUp;
-use super::salvage::Salvage;
+use super::backup::BackupStep;
+use super::salvage::SalvageStep;
 use super::servers::Servers;
 
 /// The timeout for one change, including all retries. It allows for several elections and a host that times
@@ -33,9 +33,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(400);
 const ENDPOINT_PAUSE: Duration = Duration::from_millis(500);
 
 /// The answers of all reachable endpoints at one moment.
-pub(super) struct Answers(Vec<(Box<MetaView>, Box<NodeStatus>)>);
+pub(super) struct EndpointViews(Vec<(Box<MetaView>, Box<NodeStatus>)>);
 
-impl Answers {
+impl EndpointViews {
     pub(super) fn facts(&self) -> Option<RingFacts<'_>> {
         RingFacts::from_answers(self.0.iter().map(|(view, status)| (Some(&**view), &**status)))
     }
@@ -72,9 +72,9 @@ impl Servers<'_> {
                 self.change(&ControlRequest::RevokeToken { id: *id, by: by.clone() }).await
             }
             ClusterAction::WaitSplit { tablets } => self.wait_split(tablets).await,
-            ClusterAction::BackUp { .. } => self.back_up(BackUp::of(action)).await,
+            ClusterAction::BackUp { .. } => self.back_up(BackupStep::of(action)).await,
             ClusterAction::Restore(records) => self.restore(records).await,
-            ClusterAction::Salvage { .. } => self.salvage(Salvage::of(action)).await,
+            ClusterAction::Salvage { .. } => self.salvage(SalvageStep::of(action)).await,
             ClusterAction::RestoreSalvaged { directory, operation } => {
                 self.restore_salvaged(directory, operation).await
             }
@@ -123,7 +123,7 @@ impl Servers<'_> {
     }
 
     /// Queries all endpoints concurrently, and omits the ones that do not answer.
-    pub(super) async fn look(&self) -> Answers {
+    pub(super) async fn look(&self) -> EndpointViews {
         let each = self.endpoints.iter().map(|endpoint| async move {
             let status =
                 match self.ask(endpoint, &ControlRequest::Status { is_brief: true }, ANSWER_LIMIT).await {
@@ -135,7 +135,7 @@ impl Servers<'_> {
                 _ => None,
             }
         });
-        Answers(futures::future::join_all(each).await.into_iter().flatten().collect())
+        EndpointViews(futures::future::join_all(each).await.into_iter().flatten().collect())
     }
 
     /// Waits until the new tablets are in the ring map. The cluster completes splits automatically.
@@ -261,9 +261,10 @@ impl Servers<'_> {
 fn is_at(view: &MetaView, come: &[NodeId], leave: &[NodeId]) -> bool {
     let has_come = |id: &NodeId| {
         let node = view.ring.node(*id);
-        node.is_some_and(|node| node.in_ring == InRing::ServiceIn && node.action == MemberAction::None)
+        node.is_some_and(|node| node.in_ring == ServiceState::ServiceIn && node.action == MemberAction::None)
     };
-    let has_left = |id: &NodeId| view.ring.node(*id).is_none_or(|node| node.in_ring == InRing::ServiceOut);
+    let has_left =
+        |id: &NodeId| view.ring.node(*id).is_none_or(|node| node.in_ring == ServiceState::ServiceOut);
     view.merge.is_none() && come.iter().all(has_come) && leave.iter().all(has_left)
 }
 

@@ -4,7 +4,7 @@
 //! ends at another position.
 
 use dkc_base::ids::{ClusterId, ClusterName, RingVersion};
-use dkc_cluster::control::{ControlReply, ControlRequest, CutPart};
+use dkc_cluster::control::{ControlReply, ControlRequest, SnapshotPart};
 use dkc_cluster::salvage::SalvagePart;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{ClusterAction, Endpoint, SalvageSource};
@@ -12,11 +12,13 @@ use dkc_inventory::plan::{ClusterAction, Endpoint, SalvageSource};
 use super::StepError;
 use super::backup::{PAGE_LIMIT, place, unexpected};
 use super::servers::Servers;
-use crate::archive::{Backup, Form, Manifest, Progress, Selection, TabletWriter, Unfinished};
+use crate::archive::{
+    Backup, BackupProgress, ChunkOptions, Manifest, Selection, TabletWriter, UnfinishedBackup,
+};
 use crate::world::salvage::Salvager;
 
 /// The parameters of a salvage step.
-pub struct Salvage<'a> {
+pub struct SalvageStep<'a> {
     pub cluster: &'a ClusterName,
     pub cluster_id: ClusterId,
     pub name: &'a str,
@@ -27,9 +29,9 @@ pub struct Salvage<'a> {
     pub missing: &'a [String],
 }
 
-impl<'a> Salvage<'a> {
+impl<'a> SalvageStep<'a> {
     /// Borrows the parameters of a [`ClusterAction::Salvage`]. Panics for any other action.
-    pub fn of(action: &'a ClusterAction) -> Salvage<'a> {
+    pub fn of(action: &'a ClusterAction) -> SalvageStep<'a> {
         let ClusterAction::Salvage {
             cluster,
             cluster_id,
@@ -44,15 +46,15 @@ impl<'a> Salvage<'a> {
             unreachable!("the caller has matched a salvage action");
         };
         let cluster_id = *cluster_id;
-        Salvage { cluster, cluster_id, name, description, directory, operation, sources, missing }
+        SalvageStep { cluster, cluster_id, name, description, directory, operation, sources, missing }
     }
 }
 
 impl Servers<'_> {
     /// Writes the data of the stopped servers into a backup. After an interruption, it continues with the
     /// remaining tablets.
-    pub async fn salvage(&self, salvage: Salvage<'_>) -> Result<(), StepError> {
-        if let Some(unfinished) = Unfinished::open(&place(salvage.directory)?, salvage.operation)? {
+    pub async fn salvage(&self, salvage: SalvageStep<'_>) -> Result<(), StepError> {
+        if let Some(unfinished) = UnfinishedBackup::open(&place(salvage.directory)?, salvage.operation)? {
             let mut progress = match unfinished.progress()? {
                 Some(begun) => begun,
                 None => {
@@ -72,9 +74,9 @@ impl Servers<'_> {
     async fn salvage_from(
         &self,
         endpoint: &Endpoint,
-        salvage: &Salvage<'_>,
-        unfinished: &Unfinished,
-        progress: &mut Progress,
+        salvage: &SalvageStep<'_>,
+        unfinished: &UnfinishedBackup,
+        progress: &mut BackupProgress,
     ) -> Result<(), StepError> {
         let is_left = |source: &&SalvageSource| {
             source.endpoint == *endpoint && !progress.done.contains(&source.part.tablet)
@@ -101,8 +103,8 @@ impl Servers<'_> {
         &self,
         salvager: &mut Salvager,
         part: &SalvagePart,
-        unfinished: &Unfinished,
-        progress: &mut Progress,
+        unfinished: &UnfinishedBackup,
+        progress: &mut BackupProgress,
     ) -> Result<(), StepError> {
         let found = salvager.found.tablets.iter().find(|found| found.tablet == part.tablet);
         if salvager.found.node_id != part.node || found.is_none_or(|found| found.replica.end != part.end) {
@@ -113,7 +115,7 @@ impl Servers<'_> {
         }
         let cluster = progress.manifest.cluster.clone();
         // The old cluster is gone, so no incremental backup will use this one as its parent.
-        let form = Form { cluster: &cluster, recipients: &[], key: None, parent: None };
+        let form = ChunkOptions { cluster: &cluster, recipients: &[], key: None, parent: None };
         let mut copy = TabletWriter::begin(unfinished.store(), part.tablet, form)?;
         let (mut cursor, mut records) = (None, progress.manifest.records());
         loop {
@@ -157,7 +159,7 @@ impl Servers<'_> {
 
 /// Returns the initial progress of a salvage. The tablets were last written at different times, and the
 /// manifest records the latest.
-fn begin(salvage: &Salvage<'_>, servers: usize, inventory: &Inventory) -> Progress {
+fn begin(salvage: &SalvageStep<'_>, servers: usize, inventory: &Inventory) -> BackupProgress {
     let parts = salvage.sources.iter().map(|source| &source.part);
     let manifest = Manifest {
         format: Manifest::format_of(&[], None),
@@ -176,6 +178,6 @@ fn begin(salvage: &Salvage<'_>, servers: usize, inventory: &Inventory) -> Progre
         parameters: Manifest::parameters_of(inventory, salvage.cluster),
         chunks: Vec::new(),
     };
-    let parts = parts.map(|part| CutPart { tablet: part.tablet, node: part.node }).collect();
-    Progress { cut: 0, parts, done: Vec::new(), manifest }
+    let parts = parts.map(|part| SnapshotPart { tablet: part.tablet, node: part.node }).collect();
+    BackupProgress { cut: 0, parts, done: Vec::new(), manifest }
 }

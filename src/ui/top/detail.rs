@@ -1,7 +1,7 @@
 //! Draws the full-screen details of one server, tablet or slave.
 
 use dkc_cluster::control::{Latency, NodeStatus, RoleStatus, ServerStatus, SlaveStatus};
-use dkc_inventory::live::{Picture, ServerLine, SlaveLine, TabletLine};
+use dkc_inventory::live::{Dashboard, ServerLine, SlaveLine, TabletLine};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout};
 use ratatui::style::Modifier;
@@ -27,7 +27,7 @@ impl Fields {
     }
 }
 
-pub fn draw(frame: &mut Frame<'_>, picture: &Picture, view: &View, palette: Palette) {
+pub fn draw(frame: &mut Frame<'_>, picture: &Dashboard, view: &View, palette: Palette) {
     let [all, keys] = Layout::vertical([Constraint::Min(3), Constraint::Length(1)]).areas(frame.area());
     let mut fields = Fields(Vec::new());
     let title = match view.subject(picture) {
@@ -45,7 +45,7 @@ pub fn draw(frame: &mut Frame<'_>, picture: &Picture, view: &View, palette: Pale
     frame.render_widget(Paragraph::new("Esc back  Up/Down next row  q end"), keys);
 }
 
-fn server_fields(fields: &mut Fields, server: &ServerLine, picture: &Picture) -> String {
+fn server_fields(fields: &mut Fields, server: &ServerLine, picture: &Dashboard) -> String {
     fields.say("state", format!("{} {}", server.state, server.ring));
     fields.say("why", &server.what);
     fields.say("address", &server.address);
@@ -79,7 +79,7 @@ fn quantiles(of: &Latency) -> String {
     format!("p50 {p50}  p90 {p90}  p99 {p99}  p99.9 {p999}")
 }
 
-fn held(fields: &mut Fields, said: &ServerStatus, picture: &Picture) {
+fn held(fields: &mut Fields, said: &ServerStatus, picture: &Dashboard) {
     fields.say("disk free", bytes(said.disk_free_bytes));
     let sent = |transfer: &dkc_cluster::control::Transfer| {
         let share = transfer.bytes_sent * 100 / transfer.bytes_total.max(1);
@@ -110,7 +110,7 @@ fn held(fields: &mut Fields, said: &ServerStatus, picture: &Picture) {
     }
 }
 
-fn tablet_fields(fields: &mut Fields, tablet: &TabletLine, picture: &Picture) -> String {
+fn tablet_fields(fields: &mut Fields, tablet: &TabletLine, picture: &Dashboard) -> String {
     let (first, count) = tablet.slots;
     fields.say("slots", format!("{first} to {} ({count})", first + count.saturating_sub(1)));
     fields.say("leader", tablet.leader.map_or("none known".into(), |number| format!("server {number}")));

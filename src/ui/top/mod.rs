@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use dkc_inventory::live::Live;
+use dkc_inventory::live::ClusterMonitor;
 use ratatui::backend::CrosstermBackend;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 use ratatui::crossterm::{cursor, execute, terminal};
@@ -53,7 +53,7 @@ impl Screen {
         execute!(io::stdout(), terminal::EnterAlternateScreen, cursor::Hide, all).map(|()| screen)
     }
 
-    pub fn draw(&mut self, live: &Live, view: &View, has_color: bool) -> io::Result<()> {
+    pub fn draw(&mut self, live: &ClusterMonitor, view: &View, has_color: bool) -> io::Result<()> {
         self.terminal.draw(|frame| draw(frame, live, view, has_color)).map(|_| ())
     }
 }
@@ -72,7 +72,7 @@ impl Drop for Screen {
     }
 }
 
-fn draw(frame: &mut Frame<'_>, live: &Live, view: &View, has_color: bool) {
+fn draw(frame: &mut Frame<'_>, live: &ClusterMonitor, view: &View, has_color: bool) {
     let palette = overview::Palette { has_color };
     match live.picture.as_ref() {
         _ if view.is_past => {

@@ -3,7 +3,7 @@
 
 use dkc_base::ids::MemberNo;
 use dkc_cluster::ring::SLOTS;
-use dkc_inventory::live::{Event, Live, Picture, Rates, TabletLine};
+use dkc_inventory::live::{ClusterMonitor, Dashboard, Event, Rates, TabletLine};
 use dkc_inventory::status::State;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -63,7 +63,13 @@ impl Palette {
     }
 }
 
-pub fn draw(frame: &mut Frame<'_>, live: &Live, picture: &Picture, view: &View, palette: Palette) {
+pub fn draw(
+    frame: &mut Frame<'_>,
+    live: &ClusterMonitor,
+    picture: &Dashboard,
+    view: &View,
+    palette: Palette,
+) {
     let moving = moving_rows(picture);
     let events = if view.pane == Pane::Events { 0 } else { EVENTS_SHOWN };
     let [head, ring, curves, moves, tabs, list, below, keys] = Layout::vertical([
@@ -89,7 +95,7 @@ pub fn draw(frame: &mut Frame<'_>, live: &Live, picture: &Picture, view: &View, 
     frame.render_widget(Paragraph::new(key_line(view)), keys);
 }
 
-fn heading(picture: &Picture, palette: Palette) -> [Line<'static>; 2] {
+fn heading(picture: &Dashboard, palette: Palette) -> [Line<'static>; 2] {
     let state = palette.state(picture.state).add_modifier(Modifier::BOLD);
     let ring = picture.ring_version.map(|version| format!("  ring {version}")).unwrap_or_default();
     let rates = rates_words(picture.rates.as_ref());
@@ -167,7 +173,7 @@ fn tablet_marks(columns: &[Option<&TabletLine>]) -> String {
     marks.chars().take(columns.len()).collect()
 }
 
-fn draw_curves(frame: &mut Frame<'_>, live: &Live, area: Rect, palette: Palette) {
+fn draw_curves(frame: &mut Frame<'_>, live: &ClusterMonitor, area: Rect, palette: Palette) {
     let [left, right] = Layout::horizontal([Constraint::Fill(1), Constraint::Fill(1)]).areas(area);
     let now = |numbers: &std::collections::VecDeque<u64>| numbers.back().copied();
     let operations = format!(" operations/s {} ", rate(now(&live.operations)));
@@ -182,11 +188,11 @@ fn draw_curves(frame: &mut Frame<'_>, live: &Live, area: Rect, palette: Palette)
     }
 }
 
-fn moving_rows(picture: &Picture) -> u16 {
+fn moving_rows(picture: &Dashboard) -> u16 {
     u16::from(picture.merge.is_some()) + u16::from(!picture.splits.is_empty())
 }
 
-fn draw_moves(frame: &mut Frame<'_>, picture: &Picture, area: Rect, palette: Palette) {
+fn draw_moves(frame: &mut Frame<'_>, picture: &Dashboard, area: Rect, palette: Palette) {
     let mut rows = area.rows();
     if let Some(merge) = &picture.merge
         && let Some(row) = rows.next()
@@ -206,7 +212,7 @@ fn draw_moves(frame: &mut Frame<'_>, picture: &Picture, area: Rect, palette: Pal
     }
 }
 
-fn tab_line(live: &Live, picture: &Picture, view: &View) -> Line<'static> {
+fn tab_line(live: &ClusterMonitor, picture: &Dashboard, view: &View) -> Line<'static> {
     let tab = |pane: Pane| {
         let (name, count) = match pane {
             Pane::Servers => ("servers", picture.servers.len()),
@@ -223,8 +229,8 @@ fn tab_line(live: &Live, picture: &Picture, view: &View) -> Line<'static> {
 
 fn draw_list(
     frame: &mut Frame<'_>,
-    live: &Live,
-    picture: &Picture,
+    live: &ClusterMonitor,
+    picture: &Dashboard,
     view: &View,
     palette: Palette,
     area: Rect,
@@ -342,7 +348,7 @@ fn slave_row(slave: &dkc_inventory::live::SlaveLine, palette: Palette) -> Row<'s
 }
 
 /// Formats an event with its age.
-fn event_line(event: &Event, live: &Live, palette: Palette) -> Line<'static> {
+fn event_line(event: &Event, live: &ClusterMonitor, palette: Palette) -> Line<'static> {
     let newest = live.events.back().map_or(event.at_ms, |newest| newest.at_ms);
     let ago = match (live.now_ms().unwrap_or(newest).saturating_sub(event.at_ms)) / 1_000 {
         0 => "now".into(),

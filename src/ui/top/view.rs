@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dkc_inventory::live::{Live, Picture, ServerLine, SlaveLine, TabletLine};
+use dkc_inventory::live::{ClusterMonitor, Dashboard, ServerLine, SlaveLine, TabletLine};
 
 /// Bounds of the refresh interval.
 pub const INTERVAL_MIN: Duration = Duration::from_millis(500);
@@ -78,7 +78,7 @@ impl View {
     }
 
     /// Applies a key press. The caller must handle `Quit` and `Interrupt`.
-    pub fn press(&mut self, key: Key, live: &Live) {
+    pub fn press(&mut self, key: Key, live: &ClusterMonitor) {
         if std::mem::take(&mut self.is_help) {
             return;
         }
@@ -106,11 +106,11 @@ impl View {
         (self.row, self.is_open) = (0, false);
     }
 
-    fn rows(&self, live: &Live) -> usize {
+    fn rows(&self, live: &ClusterMonitor) -> usize {
         if let Some(past) = live.past.as_ref().filter(|_| self.is_past) {
             return crate::ui::past::lines(past).len();
         }
-        let count = |picture: &Picture| match self.pane {
+        let count = |picture: &Dashboard| match self.pane {
             Pane::Servers => picture.servers.len(),
             Pane::Tablets => picture.tablets.len(),
             Pane::Slaves => picture.slaves.len(),
@@ -120,7 +120,7 @@ impl View {
     }
 
     /// Returns the selected row. If the list has become shorter than the selection, returns its last row.
-    pub fn subject<'a>(&self, picture: &'a Picture) -> Option<Subject<'a>> {
+    pub fn subject<'a>(&self, picture: &'a Dashboard) -> Option<Subject<'a>> {
         fn row<T>(all: &[T], row: usize) -> Option<&T> {
             all.get(row.min(all.len().saturating_sub(1)))
         }
@@ -139,7 +139,7 @@ mod tests {
 
     fn pressed(keys: &[Key]) -> View {
         let mut view = View::new(Duration::from_secs(2));
-        keys.iter().for_each(|key| view.press(*key, &Live::default()));
+        keys.iter().for_each(|key| view.press(*key, &ClusterMonitor::default()));
         view
     }
 

@@ -6,7 +6,7 @@ use std::fmt;
 
 use crate::operation::{Call, Operation, Reply};
 use crate::violation::{Kind, Verdict, Violation};
-use crate::{register, steps};
+use crate::{register, sequence};
 
 /// The result of checking a history. Undecided keys prove nothing, so the caller must decide how many are
 /// acceptable.
@@ -80,8 +80,8 @@ pub fn check_key(operations: &[&Operation]) -> Verdict {
     match (is_counter, is_list) {
         (false, false) => register::check(operations),
         _ if replaces => Verdict::Undecided("a counter or list that is also replaced"),
-        (true, false) => steps::check_counter(operations),
-        (false, true) => steps::check_list(operations),
+        (true, false) => sequence::check_counter(operations),
+        (false, true) => sequence::check_list(operations),
         (true, true) => Verdict::Undecided("both a counter and a list"),
     }
 }

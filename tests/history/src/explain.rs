@@ -8,8 +8,8 @@ use crate::violation::{Kind, Violation};
 pub(crate) fn explain(facts: &Facts<'_>, at: usize) -> Violation {
     let operation = facts.operations[at];
     let (kind, why) = match seen(facts, operation) {
-        Some(Seen::Value(value)) => value_seen(facts, operation, value),
-        Some(Seen::Absent) => absent_seen(facts, operation),
+        Some(ReadObservation::Value(value)) => value_seen(facts, operation, value),
+        Some(ReadObservation::Absent) => absent_seen(facts, operation),
         None => (Kind::NoOrder, String::new()),
     };
     let told = format!(
@@ -20,16 +20,18 @@ pub(crate) fn explain(facts: &Facts<'_>, at: usize) -> Violation {
     Violation { key: operation.key, kind, why }
 }
 
-enum Seen {
+enum ReadObservation {
     Value(u64),
     Absent,
 }
 
-fn seen(facts: &Facts<'_>, operation: &Operation) -> Option<Seen> {
+fn seen(facts: &Facts<'_>, operation: &Operation) -> Option<ReadObservation> {
     match (&operation.call, operation.reply()?) {
-        (_, Reply::Value { value, .. }) => Some(Seen::Value(*value)),
-        (Call::Cas { version, .. }, Reply::Stored) => facts.versions.get(version).copied().map(Seen::Value),
-        (_, Reply::NotFound) | (Call::Add { .. }, Reply::Stored) => Some(Seen::Absent),
+        (_, Reply::Value { value, .. }) => Some(ReadObservation::Value(*value)),
+        (Call::Cas { version, .. }, Reply::Stored) => {
+            facts.versions.get(version).copied().map(ReadObservation::Value)
+        }
+        (_, Reply::NotFound) | (Call::Add { .. }, Reply::Stored) => Some(ReadObservation::Absent),
         _ => None,
     }
 }

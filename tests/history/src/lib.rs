@@ -31,7 +31,7 @@ mod exact;
 mod explain;
 mod operation;
 mod register;
-mod steps;
+mod sequence;
 mod text;
 mod violation;
 

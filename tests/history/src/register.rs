@@ -28,7 +28,7 @@ const STATES_MAX: usize = 2_000_000;
 
 /// The content of the register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Now {
+enum RegisterContent {
     Absent,
     Value(u64),
     /// The key is present, with a value that was never read.
@@ -37,7 +37,7 @@ enum Now {
 
 /// The precondition that the register must meet for an operation to give its recorded reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Need {
+enum RegisterCondition {
     Anything,
     Absent,
     Present,
@@ -45,14 +45,16 @@ enum Need {
     PresentAndNot(u64),
 }
 
-impl Need {
-    fn is_met(self, now: Now) -> bool {
+impl RegisterCondition {
+    fn is_met(self, now: RegisterContent) -> bool {
         match self {
-            Need::Anything => true,
-            Need::Absent => now == Now::Absent,
-            Need::Present => now != Now::Absent,
-            Need::Is(value) => now == Now::Value(value),
-            Need::PresentAndNot(value) => now != Now::Absent && now != Now::Value(value),
+            RegisterCondition::Anything => true,
+            RegisterCondition::Absent => now == RegisterContent::Absent,
+            RegisterCondition::Present => now != RegisterContent::Absent,
+            RegisterCondition::Is(value) => now == RegisterContent::Value(value),
+            RegisterCondition::PresentAndNot(value) => {
+                now != RegisterContent::Absent && now != RegisterContent::Value(value)
+            }
         }
     }
 }
@@ -63,9 +65,9 @@ struct Step {
     at: usize,
     begin: u64,
     end: u64,
-    need: Need,
+    need: RegisterCondition,
     /// The register's content after the operation. It is `None` if the operation changes nothing.
-    leaves: Option<Now>,
+    leaves: Option<RegisterContent>,
 }
 
 /// A write with an unknown outcome whose effect was never read. It may take effect at any time after `begin`,
@@ -85,7 +87,7 @@ enum SpareKind {
 }
 
 /// The numbers of spare deletes, sets and adds that a state has consumed.
-type Used = [u32; 3];
+type SpareCounts = [u32; 3];
 
 /// Indexes over the operations of one key.
 pub(crate) struct Facts<'a> {
@@ -112,8 +114,8 @@ pub(crate) fn check(operations: &[&Operation]) -> Verdict {
     }
     match sweep(&steps, &spares) {
         Ok(()) => Verdict::Fine,
-        Err(Stuck::At(at)) => Verdict::Violated(explain(&facts, at)),
-        Err(Stuck::TooMuch(why)) => Verdict::Undecided(why),
+        Err(SweepFailure::At(at)) => Verdict::Violated(explain(&facts, at)),
+        Err(SweepFailure::TooMuch(why)) => Verdict::Undecided(why),
     }
 }
 
@@ -220,7 +222,7 @@ impl Facts<'_> {
             }
             Outcome::Done(reply) => {
                 let (need, leaves) = self.done(&operation.call, reply)?;
-                if need == Need::Present
+                if need == RegisterCondition::Present
                     && matches!(operation.call, Call::Cas { .. })
                     && *reply == Reply::Stored
                 {
@@ -233,27 +235,36 @@ impl Facts<'_> {
         }
     }
 
-    fn done(&self, call: &Call, reply: &Reply) -> Result<(Need, Option<Now>), Verdict> {
+    fn done(
+        &self,
+        call: &Call,
+        reply: &Reply,
+    ) -> Result<(RegisterCondition, Option<RegisterContent>), Verdict> {
         let named = |version: &u64| self.versions.get(version).copied();
         // All values that were never read are equivalent.
         let written = |value: &u64| {
-            if self.first_seen.contains_key(value) { Now::Value(*value) } else { Now::Nameless }
+            if self.first_seen.contains_key(value) {
+                RegisterContent::Value(*value)
+            } else {
+                RegisterContent::Nameless
+            }
         };
         Ok(match (call, reply) {
             (Call::Get, Reply::NotFound)
             | (Call::Cas { .. }, Reply::NotFound)
-            | (Call::Delete, Reply::NotFound) => (Need::Absent, None),
-            (Call::Get, Reply::Value { value, .. }) => (Need::Is(*value), None),
-            (Call::Set { value }, Reply::Stored) => (Need::Anything, Some(written(value))),
-            (Call::Add { value }, Reply::Stored) => (Need::Absent, Some(written(value))),
-            (Call::Add { .. }, Reply::NotStored) => (Need::Present, None),
-            (Call::Cas { version, value }, Reply::Stored) => {
-                (named(version).map_or(Need::Present, Need::Is), Some(written(value)))
-            }
+            | (Call::Delete, Reply::NotFound) => (RegisterCondition::Absent, None),
+            (Call::Get, Reply::Value { value, .. }) => (RegisterCondition::Is(*value), None),
+            (Call::Set { value }, Reply::Stored) => (RegisterCondition::Anything, Some(written(value))),
+            (Call::Add { value }, Reply::Stored) => (RegisterCondition::Absent, Some(written(value))),
+            (Call::Add { .. }, Reply::NotStored) => (RegisterCondition::Present, None),
+            (Call::Cas { version, value }, Reply::Stored) => (
+                named(version).map_or(RegisterCondition::Present, RegisterCondition::Is),
+                Some(written(value)),
+            ),
             (Call::Cas { version, .. }, Reply::Exists) => {
-                (named(version).map_or(Need::Present, Need::PresentAndNot), None)
+                (named(version).map_or(RegisterCondition::Present, RegisterCondition::PresentAndNot), None)
             }
-            (Call::Delete, Reply::Deleted) => (Need::Present, Some(Now::Absent)),
+            (Call::Delete, Reply::Deleted) => (RegisterCondition::Present, Some(RegisterContent::Absent)),
             _ => return Err(Verdict::Undecided("an answer that does not belong to its call")),
         })
     }
@@ -270,14 +281,20 @@ impl Facts<'_> {
         let seen = operation.written().and_then(|value| Some((value, *self.first_seen.get(&value)?)));
         if let Some((value, seen)) = seen {
             let need = match (&operation.call, expected) {
-                (Call::Add { .. }, _) => Need::Absent,
-                (Call::Cas { .. }, Some(expected)) => Need::Is(expected),
+                (Call::Add { .. }, _) => RegisterCondition::Absent,
+                (Call::Cas { .. }, Some(expected)) => RegisterCondition::Is(expected),
                 // No read returned this version, so the cas cannot have succeeded. Use a precondition that is
                 // never met.
-                (Call::Cas { .. }, None) => Need::Is(value),
-                _ => Need::Anything,
+                (Call::Cas { .. }, None) => RegisterCondition::Is(value),
+                _ => RegisterCondition::Anything,
             };
-            steps.push(Step { at, begin, end: seen.max(begin), need, leaves: Some(Now::Value(value)) });
+            steps.push(Step {
+                at,
+                begin,
+                end: seen.max(begin),
+                need,
+                leaves: Some(RegisterContent::Value(value)),
+            });
             return;
         }
         let kind = match (&operation.call, expected) {
@@ -291,7 +308,7 @@ impl Facts<'_> {
     }
 }
 
-enum Stuck {
+enum SweepFailure {
     /// No order explains the reply of the operation at this index.
     At(usize),
     TooMuch(&'static str),
@@ -307,14 +324,14 @@ enum Event {
 /// The possible states, each with the spare writes consumed to reach it. A path to a state is dropped if
 /// another path consumes no more spares of any kind.
 #[derive(Default)]
-struct States(HashMap<(Now, u64), Vec<Used>>);
+struct States(HashMap<(RegisterContent, u64), Vec<SpareCounts>>);
 
 impl States {
     /// Adds a state. Returns `false` if the state is already known with the same or lower consumption of
     /// spares.
-    fn insert(&mut self, now: Now, taken: u64, used: Used) -> bool {
+    fn insert(&mut self, now: RegisterContent, taken: u64, used: SpareCounts) -> bool {
         let ways = self.0.entry((now, taken)).or_default();
-        let is_within = |a: &Used, b: &Used| a.iter().zip(b).all(|(a, b)| a <= b);
+        let is_within = |a: &SpareCounts, b: &SpareCounts| a.iter().zip(b).all(|(a, b)| a <= b);
         if ways.iter().any(|way| is_within(way, &used)) {
             return false;
         }
@@ -323,7 +340,7 @@ impl States {
         true
     }
 
-    fn each(&self) -> impl Iterator<Item = (Now, u64, Used)> {
+    fn each(&self) -> impl Iterator<Item = (RegisterContent, u64, SpareCounts)> {
         self.0.iter().flat_map(|((now, taken), ways)| ways.iter().map(|used| (*now, *taken, *used)))
     }
 }
@@ -337,12 +354,12 @@ struct Sweep<'a> {
     /// effect first.
     before: [u64; UNDER_WAY_MAX],
     /// The numbers of spare deletes, sets and adds whose calls have begun.
-    spare: Used,
+    spare: SpareCounts,
     spare_cas: HashSet<u64>,
     looked_at: usize,
 }
 
-fn sweep(steps: &[Step], spares: &[Spare]) -> Result<(), Stuck> {
+fn sweep(steps: &[Step], spares: &[Spare]) -> Result<(), SweepFailure> {
     // At equal times, begins sort before ends, because only a strict order in time constrains two calls.
     let mut events: Vec<(u64, Event)> = Vec::with_capacity(steps.len() * 2 + spares.len());
     events.extend(spares.iter().enumerate().map(|(i, spare)| (spare.begin, Event::Spare(i))));
@@ -351,7 +368,7 @@ fn sweep(steps: &[Step], spares: &[Spare]) -> Result<(), Stuck> {
     }
     events.sort_unstable();
     let mut states = States::default();
-    states.insert(Now::Absent, 0, [0; 3]);
+    states.insert(RegisterContent::Absent, 0, [0; 3]);
     let mut sweep = Sweep {
         steps,
         states,
@@ -381,9 +398,9 @@ impl Sweep<'_> {
         }
     }
 
-    fn begin(&mut self, step: usize) -> Result<(), Stuck> {
+    fn begin(&mut self, step: usize) -> Result<(), SweepFailure> {
         let free = self.places.iter().position(Option::is_none);
-        let free = free.ok_or(Stuck::TooMuch("more than 64 calls under way at once"))?;
+        let free = free.ok_or(SweepFailure::TooMuch("more than 64 calls under way at once"))?;
         self.places[free] = Some(step);
         let new = self.steps[step];
         for other in (0..UNDER_WAY_MAX).filter(|place| *place != free) {
@@ -399,7 +416,7 @@ impl Sweep<'_> {
     /// Handles the end of a step, which must have taken effect by now. In each state where it has not, the
     /// search applies it, possibly after other in-flight calls. States in which that is impossible are
     /// dropped.
-    fn end(&mut self, step: usize) -> Result<(), Stuck> {
+    fn end(&mut self, step: usize) -> Result<(), SweepFailure> {
         let place = self.places.iter().position(|held| *held == Some(step));
         let bit = 1u64 << place.expect("a step ends after it began");
         let mut next = States::default();
@@ -419,7 +436,7 @@ impl Sweep<'_> {
         while let Some((now, taken, used)) = open.pop() {
             self.looked_at += 1;
             if self.looked_at > STATES_MAX {
-                return Err(Stuck::TooMuch("too many states to decide"));
+                return Err(SweepFailure::TooMuch("too many states to decide"));
             }
             if wanted.need.is_met(now) {
                 let after = wanted.leaves.unwrap_or(now);
@@ -436,7 +453,7 @@ impl Sweep<'_> {
             });
         }
         if next.0.is_empty() {
-            return Err(Stuck::At(wanted.at));
+            return Err(SweepFailure::At(wanted.at));
         }
         self.states = next;
         let place = bit.trailing_zeros() as usize;
@@ -448,7 +465,7 @@ impl Sweep<'_> {
 
     /// Marks every in-flight read-only call whose precondition holds as done. Delaying such a call never
     /// helps.
-    fn take_reads(&self, now: Now, taken: u64) -> u64 {
+    fn take_reads(&self, now: RegisterContent, taken: u64) -> u64 {
         let mut all = taken;
         for (place, step) in self.under_way() {
             if step.leaves.is_none() && step.need.is_met(now) {
@@ -464,7 +481,14 @@ impl Sweep<'_> {
 
     /// Calls `put` for each state that one more write leads to. The write is a spare, or an in-flight step
     /// other than the one whose bit is `but`.
-    fn successors(&self, now: Now, taken: u64, used: Used, but: u64, mut put: impl FnMut(Now, u64, Used)) {
+    fn successors(
+        &self,
+        now: RegisterContent,
+        taken: u64,
+        used: SpareCounts,
+        but: u64,
+        mut put: impl FnMut(RegisterContent, u64, SpareCounts),
+    ) {
         for (place, step) in self.under_way() {
             let bit = 1 << place;
             if let (Some(after), true) = (step.leaves, step.need.is_met(now))
@@ -478,33 +502,38 @@ impl Sweep<'_> {
         if !self.is_spare_wanted(now, taken) {
             return;
         }
-        let mut by_spare = |which: usize, after: Now| {
+        let mut by_spare = |which: usize, after: RegisterContent| {
             if used[which] < self.spare[which] {
                 let mut used = used;
                 used[which] += 1;
                 put(after, self.take_reads(after, taken), used);
             }
         };
-        if now != Now::Absent {
-            by_spare(0, Now::Absent);
+        if now != RegisterContent::Absent {
+            by_spare(0, RegisterContent::Absent);
         }
-        if now != Now::Nameless {
-            by_spare(1, Now::Nameless);
+        if now != RegisterContent::Nameless {
+            by_spare(1, RegisterContent::Nameless);
         }
-        if now == Now::Absent {
-            by_spare(2, Now::Nameless);
+        if now == RegisterContent::Absent {
+            by_spare(2, RegisterContent::Nameless);
         }
-        if let Now::Value(value) = now
+        if let RegisterContent::Value(value) = now
             && self.spare_cas.contains(&value)
         {
-            put(Now::Nameless, self.take_reads(Now::Nameless, taken), used);
+            put(RegisterContent::Nameless, self.take_reads(RegisterContent::Nameless, taken), used);
         }
     }
 
     /// Returns whether an in-flight call has an unmet precondition that a spare write could meet. Spare
     /// writes can always be delayed until then.
-    fn is_spare_wanted(&self, now: Now, taken: u64) -> bool {
-        let is_meant = |need| matches!(need, Need::Absent | Need::Present | Need::PresentAndNot(_));
+    fn is_spare_wanted(&self, now: RegisterContent, taken: u64) -> bool {
+        let is_meant = |need| {
+            matches!(
+                need,
+                RegisterCondition::Absent | RegisterCondition::Present | RegisterCondition::PresentAndNot(_)
+            )
+        };
         self.under_way()
             .any(|(place, step)| taken & (1 << place) == 0 && is_meant(step.need) && !step.need.is_met(now))
     }

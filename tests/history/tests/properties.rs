@@ -6,8 +6,8 @@ use dkc_history::{Call, Operation, Outcome, Reply, Verdict, check, check_key, is
 use proptest::prelude::*;
 
 /// A small pseudo-random number generator, so that a seed determines a history.
-struct Chance(u64);
-impl Chance {
+struct HistoryRng(u64);
+impl HistoryRng {
     fn next(&mut self) -> u64 {
         // splitmix64 (Steele, Lea, Flood 2014)
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -47,7 +47,7 @@ struct Model {
 }
 
 impl Model {
-    fn call(&mut self, usage: Use, chance: &mut Chance) -> Call {
+    fn call(&mut self, usage: Use, chance: &mut HistoryRng) -> Call {
         let is_write = !chance.one_in(3);
         self.values += 1;
         let value = self.values;
@@ -116,7 +116,7 @@ struct Plan {
     is_first: bool,
 }
 
-fn plans(count: usize, clients: u64, unknown_one_in: u64, chance: &mut Chance) -> Vec<Plan> {
+fn plans(count: usize, clients: u64, unknown_one_in: u64, chance: &mut HistoryRng) -> Vec<Plan> {
     let mut free_at = vec![10; clients as usize];
     let mut plans =
         vec![Plan { client: 0, begin: 0, effect: Some(1), end: 2, is_unknown: false, is_first: true }];
@@ -146,7 +146,7 @@ fn history(
     unknown_one_in: u64,
     seed: u64,
 ) -> Vec<Operation> {
-    let mut chance = Chance(seed);
+    let mut chance = HistoryRng(seed);
     let mut plans = plans(count, clients, unknown_one_in, &mut chance);
     plans.sort_by_key(|plan| plan.effect.unwrap_or(plan.begin));
     let mut model = Model { state: State::Absent, version: 0, versions_read: Vec::new(), values: 0 };
@@ -188,7 +188,7 @@ fn without_version(usage: Use, outcome: Outcome) -> Outcome {
 }
 
 /// Replaces one reply with another reply that is valid for the same kind of call.
-fn mutate(operations: &mut [Operation], usage: Use, chance: &mut Chance) {
+fn mutate(operations: &mut [Operation], usage: Use, chance: &mut HistoryRng) {
     let values: Vec<u64> = operations.iter().filter_map(Operation::written).collect();
     if values.is_empty() {
         return;
@@ -227,7 +227,7 @@ fn mutate(operations: &mut [Operation], usage: Use, chance: &mut Chance) {
     operation.outcome = Outcome::Done(reply);
 }
 
-fn mutated(mut pieces: Vec<u64>, chance: &mut Chance) -> Vec<u64> {
+fn mutated(mut pieces: Vec<u64>, chance: &mut HistoryRng) -> Vec<u64> {
     let at = chance.below(pieces.len() as u64) as usize;
     match chance.below(3) {
         0 => drop(pieces.remove(at)),
@@ -259,7 +259,7 @@ proptest! {
     ) {
         let mut operations = history(1, Use::Register, count, clients, unknown, seed);
         prop_assert!(is_fine(&operations) && exact(&operations), "the simulation is linearizable: {operations:?}");
-        let mut chance = Chance(seed);
+        let mut chance = HistoryRng(seed);
         for _ in 0..mutations {
             mutate(&mut operations, Use::Register, &mut chance);
         }
@@ -272,7 +272,7 @@ proptest! {
     ) {
         let mut operations = history(1, Use::Counter, count, clients, unknown, seed);
         if is_mutated {
-            mutate(&mut operations[1..], Use::Counter, &mut Chance(seed));
+            mutate(&mut operations[1..], Use::Counter, &mut HistoryRng(seed));
         }
         prop_assert_eq!(is_fine(&operations), exact(&operations), "{:?}", operations);
     }
@@ -283,7 +283,7 @@ proptest! {
     ) {
         let mut operations = history(1, Use::List, count, clients, unknown, seed);
         if is_mutated {
-            mutate(&mut operations[..], Use::List, &mut Chance(seed));
+            mutate(&mut operations[..], Use::List, &mut HistoryRng(seed));
         }
         prop_assert_eq!(is_fine(&operations), exact(&operations), "{:?}", operations);
     }
@@ -296,7 +296,7 @@ fn a_lost_piece_is_found_by_the_pieces_after_it() {
     let seed = 5_045_533_455_522_446_332;
     let mut operations = history(1, Use::List, 5, 3, 4, seed);
     assert!(is_fine(&operations) && exact(&operations));
-    mutate(&mut operations[..], Use::List, &mut Chance(seed));
+    mutate(&mut operations[..], Use::List, &mut HistoryRng(seed));
     assert!(!is_fine(&operations) && !exact(&operations), "{operations:?}");
 }
 

@@ -6,7 +6,7 @@ use std::fmt;
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::versions::ProgramVersions;
 
-use super::UpgradeTo;
+use super::UpgradeTarget;
 use crate::observed::HostFacts;
 use crate::plan::steps::ObservedNode;
 use crate::plan::{Refusal, Refused};
@@ -31,31 +31,33 @@ impl fmt::Display for Goal {
 /// Returns the target of each node, in the order of `places`.
 pub(super) fn of(
     cluster: &ClusterName,
-    to: &UpgradeTo,
+    to: &UpgradeTarget,
     places: &[ObservedNode<'_>],
 ) -> Result<Vec<Goal>, Refused> {
     match to {
-        UpgradeTo::Program { program, versions, .. } => {
+        UpgradeTarget::Program { program, versions, .. } => {
             let goal = |place: &ObservedNode<'_>| Goal {
                 digest: program.for_host(place.facts).digest.clone(),
                 versions: Some(versions.clone()),
             };
             Ok(places.iter().map(goal).collect())
         }
-        UpgradeTo::Kept { digest } => {
+        UpgradeTarget::Kept { digest } => {
             let goals = places.iter().map(|place| kept(place, digest));
             collect(goals)
         }
-        UpgradeTo::Before => collect(before(cluster, places)?.iter().zip(places).map(|(digest, place)| {
-            match digest {
-                Some(digest) => kept(place, digest),
-                // The node keeps its current program. A node without one is refused later as not installed.
-                None => {
-                    let digest = place.facts.node(&place.node).program.unwrap_or_default();
-                    Ok(Goal { versions: versions_of(place.facts, &digest), digest })
+        UpgradeTarget::Before => {
+            collect(before(cluster, places)?.iter().zip(places).map(|(digest, place)| {
+                match digest {
+                    Some(digest) => kept(place, digest),
+                    // The node keeps its current program. A node without one is refused later as not installed.
+                    None => {
+                        let digest = place.facts.node(&place.node).program.unwrap_or_default();
+                        Ok(Goal { versions: versions_of(place.facts, &digest), digest })
+                    }
                 }
-            }
-        })),
+            }))
+        }
     }
 }
 

@@ -4,20 +4,20 @@
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::versions::ProgramVersions;
 
-use super::{Turn, UpgradeRequest, UpgradeTo, of_node};
+use super::{NodeUpgrade, UpgradeRequest, UpgradeTarget, of_node};
 use crate::model::{Inventory, NodeName, Server};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::plan::Refusal;
-use crate::plan::standing::{members_up, tolerated};
+use crate::plan::cluster_state::{members_up, tolerated};
 use crate::ring_facts::RingFacts;
 
 pub(super) fn of(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &UpgradeRequest,
-    turns: &[Turn<'_>],
+    turns: &[NodeUpgrade<'_>],
 ) -> Vec<Refusal> {
-    let not_installed = |turn: &&Turn<'_>| turn.view().identity.is_none();
+    let not_installed = |turn: &&NodeUpgrade<'_>| turn.view().identity.is_none();
     let refusal = |turn| of_node(turn, |host, node| Refusal::not_installed(&host, &node));
     let mut refusals: Vec<Refusal> = turns.iter().filter(not_installed).map(refusal).collect();
     refusals.extend(turns.iter().filter_map(untold));
@@ -30,7 +30,7 @@ pub(super) fn of(
 
 /// Refuses a program that does not report its versions. It might be unable to open the node's directory,
 /// which would show only after the node has stopped.
-fn untold(turn: &Turn<'_>) -> Option<Refusal> {
+fn untold(turn: &NodeUpgrade<'_>) -> Option<Refusal> {
     if turn.goal.versions.is_some() {
         return None;
     }
@@ -43,7 +43,7 @@ fn untold(turn: &Turn<'_>) -> Option<Refusal> {
     Some(refuse_program_silent(&cluster, &digest))
 }
 
-fn unreadable(turn: &Turn<'_>) -> Option<Refusal> {
+fn unreadable(turn: &NodeUpgrade<'_>) -> Option<Refusal> {
     let disk = turn.view().status.as_ref()?.program.as_ref()?.disk?;
     let why = turn.goal.versions.as_ref()?.cannot_read(&disk)?;
     Some(of_node(turn, |host, node| refuse_disk_format(&host, &node, &why)))
@@ -52,10 +52,10 @@ fn unreadable(turn: &Turn<'_>) -> Option<Refusal> {
 /// Refuses incompatible wire versions. During a rolling upgrade, each target program must communicate with
 /// every running program, including the slaves' programs.
 fn speechless(
-    observed: &Observed,
+    observed: &ObservedState,
     request: &UpgradeRequest,
     inventory: &Inventory,
-    turns: &[Turn<'_>],
+    turns: &[NodeUpgrade<'_>],
 ) -> Option<Refusal> {
     let nodes = inventory.nodes_of(&request.cluster);
     let running = nodes.iter().filter_map(|node| observed.node(node)?.status.as_ref()?.program.as_ref());
@@ -69,9 +69,9 @@ fn speechless(
 /// the upgrade includes them.
 fn quorum(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &UpgradeRequest,
-    turns: &[Turn<'_>],
+    turns: &[NodeUpgrade<'_>],
 ) -> Option<Refusal> {
     let name = &request.cluster;
     let cluster = inventory.clusters.get(name)?;
@@ -91,11 +91,11 @@ fn quorum(
 /// is usually a response to such a problem.
 fn unhealthy(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     request: &UpgradeRequest,
-    turns: &[Turn<'_>],
+    turns: &[NodeUpgrade<'_>],
 ) -> Option<Refusal> {
-    if request.to == UpgradeTo::Before {
+    if request.to == UpgradeTarget::Before {
         return None;
     }
     let cluster = request.cluster.clone();
@@ -105,7 +105,7 @@ fn unhealthy(
     }
     // Restarting servers does not fix a missing leader. The exception is a server that is down, because its
     // program may be the cause.
-    let all_run = facts.down().is_empty() && !turns.iter().any(Turn::is_server_down);
+    let all_run = facts.down().is_empty() && !turns.iter().any(NodeUpgrade::is_server_down);
     facts.trouble().filter(|_| all_run).map(|why| Refusal::not_serving(&cluster, &why))
 }
 

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use super::{Change, Moved, NodeConfig, PARAMETERS, Pair, Role, ServerEntry, SlaveRole};
+use super::{Change, MovedAddresses, NodeConfig, PARAMETERS, Pair, Role, ServerEntry, SlaveRole};
 
 /// The name under which a [`ConfigChange`] lists a change of a slave's pairs.
 const PAIRS: &str = "pairs";
@@ -39,7 +39,7 @@ impl ConfigChange {
 }
 
 impl NodeConfig {
-    fn servers_after(&self, moved: &Moved) -> Vec<ServerEntry> {
+    fn servers_after(&self, moved: &MovedAddresses) -> Vec<ServerEntry> {
         let after = |server: &ServerEntry| ServerEntry {
             address: moved.get(&server.node_uuid).unwrap_or(&server.address).clone(),
             ..server.clone()

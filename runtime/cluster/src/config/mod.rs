@@ -24,7 +24,7 @@ mod vocabulary;
 pub use change::ConfigChange;
 pub use pair::{Pair, PairCache, Upstream, UpstreamAccess, UpstreamWrites};
 pub use parameters::{
-    Change, LogFormat, PARAMETERS, Parameter, Parameters, RETIRED, Range, ReadPolicy, Retired,
+    Change, LogFormat, PARAMETERS, Parameter, Parameters, RETIRED, Range, ReadPolicy, RetiredParameter,
     SERVICEOUT_AFTER_MIN_MS, Switch,
 };
 pub use parse::BadConfig;
@@ -56,13 +56,13 @@ pub struct NodeConfig {
     /// The new addresses of servers that have moved. The node tries them as well as the addresses in the ring
     /// map.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub moved: Moved,
+    pub moved: MovedAddresses,
     /// The parameters. Any that the file omits have their default values.
     pub parameters: Parameters,
 }
 
 /// The new addresses of servers, by UUID.
-pub type Moved = BTreeMap<NodeUuid, NodeAddress>;
+pub type MovedAddresses = BTreeMap<NodeUuid, NodeAddress>;
 
 /// The two kinds of node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -61,7 +61,7 @@ pub enum Range {
 }
 
 /// A parameter of an earlier release that files may still contain. It has no effect.
-pub struct Retired {
+pub struct RetiredParameter {
     /// The name that is used in files.
     pub name: &'static str,
     /// The parameter that replaces it.
@@ -70,7 +70,8 @@ pub struct Retired {
 
 /// The retired parameters. The value of `cache_bytes` is not carried over, because it sized a single cache
 /// and would be far too small as the whole memory budget.
-pub const RETIRED: [Retired; 1] = [Retired { name: "cache_bytes", instead: "memory_bytes" }];
+pub const RETIRED: [RetiredParameter; 1] =
+    [RetiredParameter { name: "cache_bytes", instead: "memory_bytes" }];
 
 /// The moment at which a changed parameter takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -387,9 +388,9 @@ impl Parameter {
     }
 }
 
-impl Retired {
+impl RetiredParameter {
     /// Returns the retired parameter with this name.
-    pub fn named(name: &str) -> Option<&'static Retired> {
+    pub fn named(name: &str) -> Option<&'static RetiredParameter> {
         RETIRED.iter().find(|retired| retired.name == name)
     }
 }
@@ -621,7 +622,7 @@ fn is_unit(name: &str) -> bool {
 }
 
 fn unknown(name: &str) -> String {
-    if let Some(retired) = Retired::named(name) {
+    if let Some(retired) = RetiredParameter::named(name) {
         return format!("'{name}' is not a parameter any more; {} has its place", retired.instead);
     }
     let names: Vec<&str> = PARAMETERS.iter().map(|parameter| parameter.name).collect();

@@ -261,18 +261,18 @@ pub enum ControlReply {
     },
     /// The reply to `Cut`, which describes the new consistent snapshot.
     Cut {
-        /// The snapshot's id, for `CutPage` and `EndCut`.
+        /// The snapshot's id, for `SnapshotPage` and `EndCut`.
         id: u64,
         /// For each tablet, the server that keeps its part of the snapshot.
-        parts: Vec<CutPart>,
+        parts: Vec<SnapshotPart>,
         /// The ring version at which the snapshot was taken.
         ring_version: RingVersion,
         /// The time of the snapshot at the server that took it, in milliseconds since the Unix epoch.
         taken_at_ms: u64,
     },
-    /// The reply to `CutPage` and `SalvagePage`. It is `None` if this node does not have, or no longer has,
+    /// The reply to `SnapshotPage` and `SalvagePage`. It is `None` if this node does not have, or no longer has,
     /// that snapshot of the tablet.
-    CutPage(Option<CutPage>),
+    CutPage(Option<SnapshotPage>),
     /// The reply to `Salvage`.
     Salvaged(Box<SalvagedServer>),
     /// The reply to `Import`. All records were written, except for the keys in `kept`.
@@ -289,7 +289,7 @@ pub enum ControlReply {
     /// The reply to `Tokens`.
     Tokens(Box<TokensView>),
     /// The reply to `RollCall`, with one entry for each server that answered.
-    Roll(Vec<Present>),
+    Roll(Vec<RollCallAnswer>),
     /// The reply to [`ReplicaRequest::ReadEntry`].
     FailedEntry(FailedEntry),
     /// The reply to [`ReplicaRequest::Compare`].
@@ -348,7 +348,7 @@ pub struct TokensView {
 /// A server answers only if it is supervised, its previous process did not fail, and the certificate on its
 /// disk is usable. Otherwise the shell inspects the host itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Present {
+pub struct RollCallAnswer {
     /// The server's brief status, without `config_in_use`.
     pub status: NodeStatus,
     /// The server's brief reply to `Tokens`.
@@ -370,7 +370,7 @@ pub struct ProgramView {
 
 /// The location of one tablet's part of a consistent snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CutPart {
+pub struct SnapshotPart {
     /// The tablet.
     pub tablet: TabletId,
     /// The server that keeps the part. It was the tablet's leader when the snapshot was taken.
@@ -379,7 +379,7 @@ pub struct CutPart {
 
 /// A page of records from a consistent snapshot. All belong to one tablet and one namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CutPage {
+pub struct SnapshotPage {
     /// The namespace of the records.
     pub namespace: Namespace,
     /// The page's records. The list may be empty even if more pages follow.
@@ -537,7 +537,7 @@ pub struct ServerStatus {
     pub transfers: Vec<Transfer>,
     /// The requests that this server has received since the process started.
     #[serde(default)]
-    pub served: Served,
+    pub served: RequestCounters,
     /// The server's disk, clock and network measurements. Earlier releases do not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
@@ -583,7 +583,7 @@ pub struct QuotaStatus {
 
 /// A server's request counters since its process started.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Served {
+pub struct RequestCounters {
     /// The number of read requests received.
     pub reads: u64,
     /// The number of write requests received.

@@ -5,7 +5,7 @@ use dkc_base::ids::{Namespace, SlaveId};
 use dkc_kv::{Command, Expiry, Fault, Key, Read, Recache, Record, StoreMode, Value, Write};
 
 use super::*;
-use crate::ring::{ActionProgress, InRing, MemberAction};
+use crate::ring::{ActionProgress, MemberAction, ServiceState};
 
 /// Checks a value against its JSON, which must never change.
 fn check<T>(value: T, want: &str)
@@ -146,7 +146,7 @@ fn the_json_of_a_status_never_changes() {
         number: MemberNo(1),
         address: "10.77.0.11:8020".parse().unwrap(),
         zone: None,
-        in_ring: InRing::ServiceIn,
+        in_ring: ServiceState::ServiceIn,
         action: MemberAction::None,
         operate: ActionProgress::Nothing,
     };

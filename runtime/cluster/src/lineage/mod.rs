@@ -51,7 +51,7 @@ pub struct LogEnd(pub u64);
 
 /// One start of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Run {
+pub struct ServerRun {
     /// The number of this start of the data directory, counted from 1.
     pub number: u64,
     /// A random id. Two copies of a directory would use the same `number` for different runs.
@@ -62,10 +62,10 @@ pub struct Run {
 
 /// The record that one server keeps of another: its latest reported run and its synced log position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
-    /// The [`Run::number`] of the latest reported run.
+pub struct RunMark {
+    /// The [`ServerRun::number`] of the latest reported run.
     pub number: u64,
-    /// The [`Run::id`] of that run.
+    /// The [`ServerRun::id`] of that run.
     pub id: u64,
     /// The end of the synced log.
     pub end: LogEnd,
@@ -73,16 +73,16 @@ pub struct Mark {
 
 /// The report of its own runs that a server sends to other servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tell {
+pub struct LineageReport {
     /// The server's runs, oldest first. The last one is the current run.
-    pub runs: Vec<Run>,
+    pub runs: Vec<ServerRun>,
     /// The end of the synced log.
     pub end: LogEnd,
 }
 
 /// The evidence that a data directory was rolled back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum WentBack {
+pub enum RollbackEvidence {
     /// Another server remembers the run with this number, but the directory does not have it.
     #[error("start {0} of this server, which this directory knows nothing of")]
     Unknown(u64),
@@ -102,7 +102,7 @@ pub enum WentBack {
 
 /// The effect of another server's report on the record of that server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Heard {
+pub enum ReportOutcome {
     /// The record is unchanged, because the report is a duplicate, is older, or does not continue it.
     Nothing,
     /// The run is the same, and its log has grown.
@@ -114,24 +114,24 @@ pub enum Heard {
 /// This server's own runs, and its records of other servers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lineage {
-    runs: Vec<Run>,
-    others: BTreeMap<NodeUuid, Mark>,
+    runs: Vec<ServerRun>,
+    others: BTreeMap<NodeUuid, RunMark>,
 }
 
 /// Checks that `runs` contain the history that `mark` records. `end` is the synced position of the last run.
-fn judge(runs: &[Run], end: LogEnd, mark: &Mark) -> Result<(), WentBack> {
+fn judge(runs: &[ServerRun], end: LogEnd, mark: &RunMark) -> Result<(), RollbackEvidence> {
     let Some(at) = runs.iter().position(|run| (run.number, run.id) == (mark.number, mark.id)) else {
         return match runs.first() {
             // The recorded run is older than all runs that are kept.
             Some(oldest) if mark.number < oldest.number && mark.end <= oldest.begins => Ok(()),
-            _ => Err(WentBack::Unknown(mark.number)),
+            _ => Err(RollbackEvidence::Unknown(mark.number)),
         };
     };
     let here = runs.get(at + 1).map_or(end, |next| next.begins);
     if here >= mark.end || mutant::is_active(Mutant::ShorterLogAdmitted) {
         Ok(())
     } else {
-        Err(WentBack::Shorter { number: mark.number, end: mark.end.0, here: here.0 })
+        Err(RollbackEvidence::Shorter { number: mark.number, end: mark.end.0, here: here.0 })
     }
 }
 
@@ -139,37 +139,41 @@ impl Lineage {
     /// Starts a new run. `begins` is the end of the log, which must be fully synced.
     pub fn begin(&mut self, id: u64, begins: LogEnd) {
         let number = self.runs.last().map_or(1, |run| run.number + 1);
-        self.runs.push(Run { number, id, begins });
+        self.runs.push(ServerRun { number, id, begins });
         let surplus = self.runs.len().saturating_sub(RUNS_MAX);
         self.runs.drain(..surplus);
     }
 
     /// Returns the report for other servers. `end` is the end of the synced log.
-    pub fn tell(&self, end: LogEnd) -> Tell {
-        Tell { runs: self.runs.clone(), end }
+    pub fn tell(&self, end: LogEnd) -> LineageReport {
+        LineageReport { runs: self.runs.clone(), end }
     }
 
     /// Checks another server's record of this server against the local runs. An error means a rollback.
-    pub fn check(&self, remembered: &Mark, end: LogEnd) -> Result<(), WentBack> {
+    pub fn check(&self, remembered: &RunMark, end: LogEnd) -> Result<(), RollbackEvidence> {
         judge(&self.runs, end, remembered)
     }
 
     /// Returns this server's record of another server.
-    pub fn remembered(&self, node: NodeUuid) -> Option<Mark> {
+    pub fn remembered(&self, node: NodeUuid) -> Option<RunMark> {
         self.others.get(&node).copied()
     }
 
     /// Updates the record of `node` from its report, provided that the report continues the record.
-    pub fn hear(&mut self, node: NodeUuid, told: &Tell) -> Heard {
-        let Some(run) = told.runs.last() else { return Heard::Nothing };
-        let mark = Mark { number: run.number, id: run.id, end: told.end };
+    pub fn hear(&mut self, node: NodeUuid, told: &LineageReport) -> ReportOutcome {
+        let Some(run) = told.runs.last() else { return ReportOutcome::Nothing };
+        let mark = RunMark { number: run.number, id: run.id, end: told.end };
         let before = self.remembered(node);
         let follows = before.is_none_or(|before| judge(&told.runs, told.end, &before).is_ok());
         if before == Some(mark) || !follows {
-            return Heard::Nothing;
+            return ReportOutcome::Nothing;
         }
         self.others.insert(node, mark);
-        if before.is_some_and(|before| before.id == mark.id) { Heard::Further } else { Heard::NewRun }
+        if before.is_some_and(|before| before.id == mark.id) {
+            ReportOutcome::Further
+        } else {
+            ReportOutcome::NewRun
+        }
     }
 
     /// Discards the records of the servers that `is_kept` rejects, such as removed members.
@@ -178,26 +182,26 @@ impl Lineage {
     }
 }
 
-impl Tell {
+impl LineageReport {
     /// Encodes the report as a format version followed by postcard.
     pub fn encode(&self) -> Vec<u8> {
         encode_versioned(self)
     }
 
     /// Decodes a report. Other format versions and trailing bytes are errors.
-    pub fn decode(bytes: &[u8]) -> Result<Tell, BadBytes> {
+    pub fn decode(bytes: &[u8]) -> Result<LineageReport, BadBytes> {
         decode_versioned("runs of a server", bytes)
     }
 }
 
-impl Mark {
-    /// Encodes the reply to a [`Tell`], which is the receiver's record from before that report.
-    pub fn encode_answer(mark: Option<Mark>) -> Vec<u8> {
+impl RunMark {
+    /// Encodes the reply to a [`LineageReport`], which is the receiver's record from before that report.
+    pub fn encode_answer(mark: Option<RunMark>) -> Vec<u8> {
         encode_versioned(&mark)
     }
 
-    /// Decodes the reply to a [`Tell`]. Other format versions and trailing bytes are errors.
-    pub fn decode_answer(bytes: &[u8]) -> Result<Option<Mark>, BadBytes> {
+    /// Decodes the reply to a [`LineageReport`]. Other format versions and trailing bytes are errors.
+    pub fn decode_answer(bytes: &[u8]) -> Result<Option<RunMark>, BadBytes> {
         decode_versioned("what is remembered of a server", bytes)
     }
 }

@@ -19,7 +19,7 @@ impl Server {
     }
 
     /// Reports to another server, and checks that server's previous record of this one.
-    fn tell(&self, other: &mut Server) -> Result<(), WentBack> {
+    fn tell(&self, other: &mut Server) -> Result<(), RollbackEvidence> {
         let remembered = other.lineage.remembered(node(1));
         other.lineage.hear(node(1), &self.lineage.tell(LogEnd(self.end)));
         remembered.map_or(Ok(()), |mark| self.lineage.check(&mark, LogEnd(self.end)))
@@ -58,19 +58,19 @@ fn a_copy_of_an_earlier_run_is_refused_by_its_run_or_by_its_log() {
     one.tell(&mut other).unwrap();
     let mut back = copy.clone();
     back.start(8);
-    assert_eq!(back.tell(&mut other), Err(WentBack::Shorter { number: 1, end: 130, here: 100 }));
+    assert_eq!(back.tell(&mut other), Err(RollbackEvidence::Shorter { number: 1, end: 130, here: 100 }));
     // The rollback is still detected after the new run has written past the recorded position.
     back.end = 500;
-    assert_eq!(back.tell(&mut other), Err(WentBack::Shorter { number: 1, end: 130, here: 100 }));
+    assert_eq!(back.tell(&mut other), Err(RollbackEvidence::Shorter { number: 1, end: 130, here: 100 }));
     back.start(9);
-    assert_eq!(back.tell(&mut other), Err(WentBack::Shorter { number: 1, end: 130, here: 100 }));
+    assert_eq!(back.tell(&mut other), Err(RollbackEvidence::Shorter { number: 1, end: 130, here: 100 }));
 
     one.start(10);
     one.tell(&mut other).unwrap();
     let mut back = copy;
     back.end = 500;
     back.start(11);
-    assert_eq!(back.tell(&mut other), Err(WentBack::Unknown(2)));
+    assert_eq!(back.tell(&mut other), Err(RollbackEvidence::Unknown(2)));
     // The original directory is still accepted.
     one.tell(&mut other).unwrap();
 }
@@ -81,7 +81,7 @@ fn a_virtual_machine_that_goes_back_while_it_runs_is_refused() {
     let mut snapshot = one.clone();
     one.end = 130;
     one.tell(&mut other).unwrap();
-    assert_eq!(snapshot.tell(&mut other), Err(WentBack::Shorter { number: 1, end: 130, here: 100 }));
+    assert_eq!(snapshot.tell(&mut other), Err(RollbackEvidence::Shorter { number: 1, end: 130, here: 100 }));
     snapshot.end = 130;
     snapshot.tell(&mut other).unwrap();
 }
@@ -90,9 +90,9 @@ fn a_virtual_machine_that_goes_back_while_it_runs_is_refused() {
 fn a_directory_without_a_history_is_refused_where_one_is_remembered() {
     let (_, mut other) = started();
     let mut wiped = Server::default();
-    assert_eq!(wiped.tell(&mut other), Err(WentBack::Unknown(1)));
+    assert_eq!(wiped.tell(&mut other), Err(RollbackEvidence::Unknown(1)));
     wiped.start(8);
-    assert_eq!(wiped.tell(&mut other), Err(WentBack::Unknown(1)));
+    assert_eq!(wiped.tell(&mut other), Err(RollbackEvidence::Unknown(1)));
 }
 
 #[test]
@@ -112,14 +112,17 @@ fn what_is_older_or_foreign_changes_nothing() {
     let (mut one, mut other) = started();
     let late = one.lineage.tell(LogEnd(99));
     one.end = 130;
-    assert_eq!(other.lineage.hear(node(1), &one.lineage.tell(LogEnd(130))), Heard::Further);
-    assert_eq!(other.lineage.hear(node(1), &one.lineage.tell(LogEnd(130))), Heard::Nothing);
-    assert_eq!(other.lineage.hear(node(1), &late), Heard::Nothing);
+    assert_eq!(other.lineage.hear(node(1), &one.lineage.tell(LogEnd(130))), ReportOutcome::Further);
+    assert_eq!(other.lineage.hear(node(1), &one.lineage.tell(LogEnd(130))), ReportOutcome::Nothing);
+    assert_eq!(other.lineage.hear(node(1), &late), ReportOutcome::Nothing);
     one.start(8);
-    assert_eq!(other.lineage.hear(node(1), &one.lineage.tell(LogEnd(130))), Heard::NewRun);
-    assert_eq!(other.lineage.hear(node(1), &late), Heard::Nothing);
-    assert_eq!(other.lineage.hear(node(1), &Tell { runs: Vec::new(), end: LogEnd(900) }), Heard::Nothing);
-    assert_eq!(other.lineage.remembered(node(1)), Some(Mark { number: 2, id: 8, end: LogEnd(130) }));
+    assert_eq!(other.lineage.hear(node(1), &one.lineage.tell(LogEnd(130))), ReportOutcome::NewRun);
+    assert_eq!(other.lineage.hear(node(1), &late), ReportOutcome::Nothing);
+    assert_eq!(
+        other.lineage.hear(node(1), &LineageReport { runs: Vec::new(), end: LogEnd(900) }),
+        ReportOutcome::Nothing
+    );
+    assert_eq!(other.lineage.remembered(node(1)), Some(RunMark { number: 2, id: 8, end: LogEnd(130) }));
     other.lineage.retain(|one| one != node(1));
     assert_eq!(other.lineage.remembered(node(1)), None);
 }
@@ -149,13 +152,13 @@ fn the_file_reads_back_as_written_and_nothing_else_is_read() {
 fn messages_read_back_as_written_and_nothing_shorter_does() {
     let (one, other) = started();
     let bytes = one.lineage.tell(LogEnd(130)).encode();
-    assert_eq!(Tell::decode(&bytes).unwrap(), one.lineage.tell(LogEnd(130)));
+    assert_eq!(LineageReport::decode(&bytes).unwrap(), one.lineage.tell(LogEnd(130)));
     for cut in 0..bytes.len() {
-        assert!(Tell::decode(&bytes[..cut]).is_err(), "cut at {cut}");
+        assert!(LineageReport::decode(&bytes[..cut]).is_err(), "cut at {cut}");
     }
     for mark in [None, other.lineage.remembered(node(1))] {
-        let bytes = Mark::encode_answer(mark);
-        assert_eq!(Mark::decode_answer(&bytes).unwrap(), mark);
-        assert!(Mark::decode_answer(&bytes[..bytes.len() - 1]).is_err());
+        let bytes = RunMark::encode_answer(mark);
+        assert_eq!(RunMark::decode_answer(&bytes).unwrap(), mark);
+        assert!(RunMark::decode_answer(&bytes[..bytes.len() - 1]).is_err());
     }
 }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Lineage, LogEnd, Mark, Run};
+use super::{Lineage, LogEnd, RunMark, ServerRun};
 
 /// The format version of the lineage file. It is the only version that can be read.
 pub const FORMAT_VERSION: u32 = 1;
@@ -28,11 +28,11 @@ impl Lineage {
     /// Returns the content of the lineage file.
     pub fn render(&self) -> String {
         let mut text = format!("{FIRST_WORDS} {FORMAT_VERSION}\n");
-        for Run { number, id, begins } in &self.runs {
+        for ServerRun { number, id, begins } in &self.runs {
             // Writing into a string cannot fail.
             let _ = writeln!(text, "run {number} {id:016x} begins {}", begins.0);
         }
-        for (node, Mark { number, id, end }) in &self.others {
+        for (node, RunMark { number, id, end }) in &self.others {
             let _ = writeln!(text, "node {node} run {number} {id:016x} end {}", end.0);
         }
         let checksum = xxh3_64(text.as_bytes());
@@ -63,11 +63,11 @@ fn parse_lines(body: &str) -> Option<Lineage> {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["run", number, run, "begins", begins] => {
                 let (number, begins) = (number.parse().ok()?, LogEnd(begins.parse().ok()?));
-                lineage.runs.push(Run { number, id: id(run)?, begins });
+                lineage.runs.push(ServerRun { number, id: id(run)?, begins });
             }
             ["node", node, "run", number, run, "end", end] => {
                 let (number, end) = (number.parse().ok()?, LogEnd(end.parse().ok()?));
-                lineage.others.insert(node.parse().ok()?, Mark { number, id: id(run)?, end });
+                lineage.others.insert(node.parse().ok()?, RunMark { number, id: id(run)?, end });
             }
             _ => return None,
         }

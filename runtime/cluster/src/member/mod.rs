@@ -7,21 +7,21 @@
 
 use std::fmt;
 
-use crate::ring::{ActionProgress, InRing, MemberAction, Node};
+use crate::ring::{ActionProgress, MemberAction, Node, ServiceState};
 
+mod command;
 #[cfg(test)]
 mod tests;
 mod text;
-mod word;
 
+pub use command::{BadControlWord, ControlWord};
 pub use text::{all_status, dump, self_status, status_text, version};
-pub use word::{BadControlWord, ControlWord};
 
 /// A member's state in CHMPX's terms. It combines the ring map with the member's liveness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberState {
     /// Whether the member is in service, according to the ring map.
-    pub in_ring: InRing,
+    pub in_ring: ServiceState,
     /// Whether the reporting node has heard from the member recently. The ring map does not store this.
     pub is_up: bool,
     /// Whether the member is joining or leaving.
@@ -44,8 +44,8 @@ impl MemberState {
     /// and 0x10000 (suspend).
     pub fn code(&self) -> u32 {
         let ring = match self.in_ring {
-            InRing::ServiceOut => 0x10,
-            InRing::ServiceIn => 0x20,
+            ServiceState::ServiceOut => 0x10,
+            ServiceState::ServiceIn => 0x20,
         };
         let action = match self.action {
             MemberAction::None => 0,
@@ -70,12 +70,12 @@ impl MemberState {
         use ActionProgress as O;
         use MemberAction as A;
         match (self.in_ring, self.is_up, self.action, self.operate) {
-            (InRing::ServiceOut, _, action, operate) => (action, operate) == (A::None, O::Nothing),
-            (InRing::ServiceIn, true, A::None, _) => true,
-            (InRing::ServiceIn, true, A::Add | A::Delete, operate) => operate != O::Nothing,
-            (InRing::ServiceIn, false, A::None, operate) => operate == O::Nothing,
-            (InRing::ServiceIn, false, A::Delete, operate) => matches!(operate, O::Pending | O::Done),
-            (InRing::ServiceIn, false, A::Add, _) => false,
+            (ServiceState::ServiceOut, _, action, operate) => (action, operate) == (A::None, O::Nothing),
+            (ServiceState::ServiceIn, true, A::None, _) => true,
+            (ServiceState::ServiceIn, true, A::Add | A::Delete, operate) => operate != O::Nothing,
+            (ServiceState::ServiceIn, false, A::None, operate) => operate == O::Nothing,
+            (ServiceState::ServiceIn, false, A::Delete, operate) => matches!(operate, O::Pending | O::Done),
+            (ServiceState::ServiceIn, false, A::Add, _) => false,
         }
     }
 

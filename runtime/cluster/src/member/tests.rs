@@ -15,7 +15,7 @@ fn node(n: u64) -> Node {
         number: MemberNo(n as u32),
         address: format!("10.77.0.{}:8020", 10 + n).parse().unwrap(),
         zone: (n == 2).then(|| "east".into()),
-        in_ring: InRing::ServiceIn,
+        in_ring: ServiceState::ServiceIn,
         action: MemberAction::None,
         operate: ActionProgress::Nothing,
     }
@@ -107,8 +107,8 @@ fn states_are_written_and_coded_as_chmpx_does() {
         assert_eq!(state.with_code(), want);
     };
     use ActionProgress as O;
-    use InRing::*;
     use MemberAction as A;
+    use ServiceState::*;
     check(
         ServiceIn,
         true,
@@ -164,7 +164,7 @@ fn states_are_written_and_coded_as_chmpx_does() {
 #[test]
 fn as_many_server_states_are_safe_as_in_chmpx() {
     let mut safe = 0;
-    for in_ring in [InRing::ServiceIn, InRing::ServiceOut] {
+    for in_ring in [ServiceState::ServiceIn, ServiceState::ServiceOut] {
         for is_up in [true, false] {
             for action in [MemberAction::None, MemberAction::Add, MemberAction::Delete] {
                 for operate in [

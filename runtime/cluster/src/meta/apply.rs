@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use super::{
-    Leaving, MemberChange, MembershipOperation, MetaCommand, MetaReply, MetaState, OperationId, Refused,
+    LeavingReplica, MemberChange, MembershipOperation, MetaCommand, MetaRefusal, MetaReply, MetaState,
+    OperationId,
 };
 use crate::ring::RingMap;
 
-pub(super) type Outcome = Result<MetaReply, Refused>;
+pub(super) type Outcome = Result<MetaReply, MetaRefusal>;
 
 impl MetaState {
     /// Applies one command from the meta group's log and returns its reply.
@@ -60,7 +61,7 @@ impl MetaState {
             MetaCommand::ConfirmMove { merge, tablet } => self.confirm_move(*merge, *tablet),
             MetaCommand::LeaveReplica { tablet, node } => self.leave_replica(*tablet, *node),
             MetaCommand::ReplicaDropped { tablet, node, since } => {
-                let leaving = Leaving { tablet: *tablet, node: *node, since: *since };
+                let leaving = LeavingReplica { tablet: *tablet, node: *node, since: *since };
                 self.leaving.retain(|one| *one != leaving);
                 Ok(MetaReply::Done)
             }
@@ -129,24 +130,24 @@ impl MetaState {
 
     /// Refuses a change unless it names the operation that holds the lock, or names none while the lock is
     /// free.
-    fn check_operation(&self, asked: Option<OperationId>) -> Result<(), Refused> {
+    fn check_operation(&self, asked: Option<OperationId>) -> Result<(), MetaRefusal> {
         match (&self.operation, asked) {
             (None, None) => Ok(()),
             (Some(running), Some(id)) if running.id == id => Ok(()),
             (Some(running), _) => Err(held_by(running)),
-            (None, Some(id)) => Err(Refused::NoSuchOperation(id)),
+            (None, Some(id)) => Err(MetaRefusal::NoSuchOperation(id)),
         }
     }
 
-    pub(super) fn founded_ring(&self) -> Result<&RingMap, Refused> {
-        self.ring().ok_or(Refused::NotFounded)
+    pub(super) fn founded_ring(&self) -> Result<&RingMap, MetaRefusal> {
+        self.ring().ok_or(MetaRefusal::NotFounded)
     }
 
-    pub(super) fn founded_ring_mut(&mut self) -> Result<&mut RingMap, Refused> {
-        self.ring.as_mut().map(Arc::make_mut).ok_or(Refused::NotFounded)
+    pub(super) fn founded_ring_mut(&mut self) -> Result<&mut RingMap, MetaRefusal> {
+        self.ring.as_mut().map(Arc::make_mut).ok_or(MetaRefusal::NotFounded)
     }
 }
 
-fn held_by(running: &MembershipOperation) -> Refused {
-    Refused::Held { id: running.id, holder: running.holder.clone(), what: running.what.clone() }
+fn held_by(running: &MembershipOperation) -> MetaRefusal {
+    MetaRefusal::Held { id: running.id, holder: running.holder.clone(), what: running.what.clone() }
 }

@@ -43,7 +43,7 @@ impl OperationId {
 
 /// An initial member of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Founder {
+pub struct InitialMember {
     /// The member's Raft id. It is assigned at registration and never reused.
     pub node_id: NodeId,
     /// The identity of the member's data directory.
@@ -55,9 +55,9 @@ pub struct Founder {
     /// The member's failure domain, used for placement.
     pub zone: Option<String>,
 }
-impl From<&ServerEntry> for Founder {
+impl From<&ServerEntry> for InitialMember {
     fn from(entry: &ServerEntry) -> Self {
-        Founder {
+        InitialMember {
             node_id: entry.node_id,
             uuid: entry.node_uuid,
             number: entry.number,
@@ -79,7 +79,7 @@ pub enum MetaCommand {
         /// The cluster's id, which the shell generates in `register cluster`.
         cluster: ClusterId,
         /// The initial members. There must be at least one, and all start in service.
-        nodes: Vec<Founder>,
+        nodes: Vec<InitialMember>,
         /// The initial number of tablets, from 1 to 16,384. Splits add more later.
         tablets: u16,
         /// The replicas per tablet, from 1 to `REPLICAS_MAX`. With fewer members, each holds every tablet.
@@ -324,7 +324,7 @@ pub enum MetaReply {
         node_id: NodeId,
     },
     /// The command was refused.
-    Refused(Refused),
+    Refused(MetaRefusal),
     /// The token was accepted, so the slave may be given a certificate.
     Enrolled {
         /// The slave's id. A retry returns the same id.
@@ -336,7 +336,7 @@ pub enum MetaReply {
 
 /// The reason why the meta group refused a command. The messages are written for operators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refused {
+pub enum MetaRefusal {
     /// The cluster has not been bootstrapped, so there is no ring map yet.
     #[error("the cluster is not founded yet; `dkc start cluster` founds it")]
     NotFounded,

@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::Outcome;
 use super::service::notation;
-use super::{Leaving, MemberChange, MergePlan, MetaCommand, MetaReply, MetaState, Refused};
+use super::{LeavingReplica, MemberChange, MergePlan, MetaCommand, MetaRefusal, MetaReply, MetaState};
 use crate::ring::{
-    ActionProgress, Assigned, Assignment, InRing, MemberAction, Node, RingMap, placement_after,
+    ActionProgress, Assignment, MemberAction, Node, RingMap, ServiceState, TabletAssignment, placement_after,
 };
 
 /// A running merge. It exists from MERGE until its last move is done or it is aborted.
@@ -157,12 +157,12 @@ impl MetaState {
 
     pub(super) fn move_started(&mut self, id: RingVersion, tablet: TabletId) -> Outcome {
         let Some(merge) = self.merge_of(id) else { return no_merge("starting a move") };
-        let one = merge.move_of(tablet).ok_or(Refused::NoSuchTablet(tablet))?;
+        let one = merge.move_of(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         if one.state == MoveState::Waiting {
             one.state = MoveState::CatchingUp;
             let learners = one.add.clone();
             let ring = self.founded_ring_mut()?;
-            ring.place_of_mut(tablet).ok_or(Refused::NoSuchTablet(tablet))?.learners = learners;
+            ring.place_of_mut(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?.learners = learners;
             ring.version.0 += 1;
         }
         Ok(MetaReply::Done)
@@ -170,7 +170,7 @@ impl MetaState {
 
     pub(super) fn caught_up(&mut self, id: RingVersion, tablet: TabletId) -> Outcome {
         let Some(merge) = self.merge_of(id) else { return no_merge("catching up") };
-        let one = merge.move_of(tablet).ok_or(Refused::NoSuchTablet(tablet))?;
+        let one = merge.move_of(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         match one.state {
             MoveState::Waiting => {
                 let state = format!("the move of tablet {tablet} has not started");
@@ -198,27 +198,27 @@ impl MetaState {
         if !merge.is_completing {
             return illegal("ending a move", merge.describe(), "COMPMERGE");
         }
-        let one = merge.move_of(tablet).ok_or(Refused::NoSuchTablet(tablet))?;
+        let one = merge.move_of(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         if one.state == MoveState::Done {
             return Ok(MetaReply::Done);
         }
         one.state = MoveState::Done;
         let given_up = one.remove.clone();
-        let assigned = self.assigned(tablet).cloned().ok_or(Refused::NoSuchTablet(tablet))?;
+        let assigned = self.assigned(tablet).cloned().ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         let ring = self.founded_ring_mut()?;
-        let place = ring.place_of_mut(tablet).ok_or(Refused::NoSuchTablet(tablet))?;
+        let place = ring.place_of_mut(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         (place.voters, place.preferred_leader) = (assigned.voters, assigned.preferred_leader);
         place.learners.clear();
         place.epoch += 1;
         ring.version.0 += 1;
         let since = ring.version;
-        self.leaving.extend(given_up.into_iter().map(|node| Leaving { tablet, node, since }));
+        self.leaving.extend(given_up.into_iter().map(|node| LeavingReplica { tablet, node, since }));
         self.finish_when_all_done()
     }
 
     pub(super) fn confirm_move(&mut self, id: RingVersion, tablet: TabletId) -> Outcome {
         let Some(merge) = self.merge_of(id) else { return no_merge("moving a tablet") };
-        let one = merge.move_of(tablet).ok_or(Refused::NoSuchTablet(tablet))?;
+        let one = merge.move_of(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         match one.state {
             MoveState::Done => {
                 illegal("moving a tablet", format!("tablet {tablet} has moved"), "the end of the merge")
@@ -242,7 +242,7 @@ impl MetaState {
     /// copy that tablet to the node.
     pub(super) fn leave_replica(&mut self, tablet: TabletId, node: NodeId) -> Outcome {
         let ring = self.founded_ring()?;
-        let place = ring.place_of(tablet).ok_or(Refused::NoSuchTablet(tablet))?;
+        let place = ring.place_of(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         let since = ring.version;
         let is_coming = self
             .merge
@@ -255,14 +255,14 @@ impl MetaState {
             return illegal("dropping a replica", state, "SERVICEOUT, then MERGE");
         }
         if !is_leaving {
-            self.leaving.push(Leaving { tablet, node, since });
+            self.leaving.push(LeavingReplica { tablet, node, since });
         }
         Ok(MetaReply::Done)
     }
 
     /// Returns the tablet's target placement in the running merge. The target is indexed by position in the
     /// ring map, and no position changes during a merge.
-    pub fn assigned(&self, tablet: TabletId) -> Option<&Assigned> {
+    pub fn assigned(&self, tablet: TabletId) -> Option<&TabletAssignment> {
         let at = self.ring.as_ref()?.tablets.iter().position(|place| place.tablet == tablet)?;
         self.merge.as_ref()?.target.tablets.get(at)
     }
@@ -285,7 +285,7 @@ impl MetaState {
         }
         for node in ring.nodes.iter_mut().filter(|node| node.operate == ActionProgress::Done) {
             if node.action == MemberAction::Delete {
-                node.in_ring = InRing::ServiceOut;
+                node.in_ring = ServiceState::ServiceOut;
             }
             (node.action, node.operate) = (MemberAction::None, ActionProgress::Nothing);
         }
@@ -318,7 +318,11 @@ impl MetaState {
         }
         ring.version.0 += 1;
         let since = ring.version;
-        self.leaving.extend(given_up.into_iter().map(|(tablet, node)| Leaving { tablet, node, since }));
+        self.leaving.extend(given_up.into_iter().map(|(tablet, node)| LeavingReplica {
+            tablet,
+            node,
+            since,
+        }));
         Ok(MetaReply::Done)
     }
 
@@ -432,7 +436,7 @@ fn merge_towards(ring: &RingMap, target: Assignment) -> Merge {
 }
 
 fn illegal(word: &str, state: String, next: &str) -> Outcome {
-    Err(Refused::Illegal { word: word.into(), state, next: next.into() })
+    Err(MetaRefusal::Illegal { word: word.into(), state, next: next.into() })
 }
 
 /// Refuses a driver's late command for a merge that has ended or was aborted.

@@ -21,10 +21,10 @@ use serde::{Deserialize, Serialize};
 use crate::ring::{Node, RingMap};
 
 mod apply;
+mod bootstrap;
 pub(crate) mod codec;
 mod command;
 mod enrolled;
-mod found;
 mod merge;
 mod overdue;
 mod plan;
@@ -42,12 +42,13 @@ mod tests_tokens;
 mod tokens;
 mod view;
 
+pub use bootstrap::first_nodes;
 pub use codec::{BadBytes, META_FORMAT_VERSION, META_ROW, META_STATE_NEWEST};
 pub use command::{
-    Founder, HOLDER_SILENT_MS, HOLDER_SPEAKS_MS, MemberChange, MetaCommand, MetaReply, OperationId, Refused,
+    HOLDER_SILENT_MS, HOLDER_SPEAKS_MS, InitialMember, MemberChange, MetaCommand, MetaRefusal, MetaReply,
+    OperationId,
 };
 pub use enrolled::{ENROLLED_MAX, EnrolledSlave, PAGE_SLAVES};
-pub use found::first_nodes;
 pub use merge::{Merge, MergeStep, Move, MoveState};
 pub use plan::MergePlan;
 pub use revoke::REVOKED_MAX;
@@ -72,7 +73,7 @@ pub struct MetaState {
     merge: Option<Merge>,
     /// The replicas that their nodes still have to drop. Until then, the node gets no new replica of that
     /// tablet, because acknowledgements from the old replica must not count for the new one.
-    leaving: Vec<Leaving>,
+    leaving: Vec<LeavingReplica>,
     operation: Option<MembershipOperation>,
     /// Whether MERGE and COMPMERGE follow automatically after SERVICEIN and SERVICEOUT.
     is_automerge: bool,
@@ -120,7 +121,7 @@ impl Default for MetaState {
 
 /// A replica that its node has to drop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Leaving {
+pub struct LeavingReplica {
     /// The replica's tablet.
     pub tablet: TabletId,
     /// The node that still has the replica's rows and log.
@@ -229,7 +230,7 @@ impl MetaState {
     }
 
     /// Returns the replicas that their nodes still have to drop.
-    pub fn leaving(&self) -> &[Leaving] {
+    pub fn leaving(&self) -> &[LeavingReplica] {
         &self.leaving
     }
     /// Returns the running merge, if any.

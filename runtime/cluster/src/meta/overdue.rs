@@ -49,12 +49,12 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::meta::{Founder, MemberChange, MetaCommand, OperationId};
+    use crate::meta::{InitialMember, MemberChange, MetaCommand, OperationId};
 
     const AFTER: Duration = Duration::from_secs(600);
 
     fn founded(servers: u64, replicas: u32) -> MetaState {
-        let founder = |n: u64| Founder {
+        let founder = |n: u64| InitialMember {
             node_id: NodeId(n),
             uuid: NodeUuid(Uuid::from_u128(n.into())),
             number: MemberNo(n as u32 - 1),

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{NodeId, RingVersion};
 use serde::{Deserialize, Serialize};
 
-use super::Refused;
-use crate::ring::{Assigned, Assignment, REPLICAS_MAX, RingMap, placement_after};
+use super::MetaRefusal;
+use crate::ring::{Assignment, REPLICAS_MAX, RingMap, TabletAssignment, placement_after};
 
 /// The target placement of a merge, expressed as changes to a ring map.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +17,7 @@ pub struct MergePlan {
     /// The version of the ring map from which the plan was computed.
     pub ring_version: RingVersion,
     /// The tablets that get other voters or another preferred leader, each with its position in the map.
-    pub changes: Vec<(u16, Assigned)>,
+    pub changes: Vec<(u16, TabletAssignment)>,
 }
 
 impl MergePlan {
@@ -29,22 +29,22 @@ impl MergePlan {
     }
 
     /// Returns the complete target placement. Refuses a plan that is outdated or invalid for `ring`.
-    pub(super) fn target(&self, ring: &RingMap) -> Result<Assignment, Refused> {
+    pub(super) fn target(&self, ring: &RingMap) -> Result<Assignment, MetaRefusal> {
         if ring.version != self.ring_version {
-            return Err(Refused::PlanOutdated);
+            return Err(MetaRefusal::PlanOutdated);
         }
         let mut target = Assignment::from(ring);
         for (at, assigned) in &self.changes {
-            target.tablets.get_mut(usize::from(*at)).ok_or(Refused::BadPlan)?.clone_from(assigned);
+            target.tablets.get_mut(usize::from(*at)).ok_or(MetaRefusal::BadPlan)?.clone_from(assigned);
         }
         let staying: BTreeSet<NodeId> =
             ring.nodes.iter().filter(|node| node.stays()).map(|node| node.node_id).collect();
-        let is_sound = |Assigned { voters, preferred_leader }: &Assigned| {
+        let is_sound = |TabletAssignment { voters, preferred_leader }: &TabletAssignment| {
             voters.len() <= REPLICAS_MAX as usize
                 && voters.is_sorted_by(|one, next| one < next)
                 && voters.contains(preferred_leader)
                 && voters.iter().all(|voter| staying.contains(voter))
         };
-        if target.tablets.iter().all(is_sound) { Ok(target) } else { Err(Refused::BadPlan) }
+        if target.tablets.iter().all(is_sound) { Ok(target) } else { Err(MetaRefusal::BadPlan) }
     }
 }

@@ -6,7 +6,7 @@
 use dkc_base::ids::{NodeUuid, SlaveId};
 
 use super::apply::Outcome;
-use super::{MetaReply, MetaState, Refused, RevokedSlave};
+use super::{MetaRefusal, MetaReply, MetaState, RevokedSlave};
 
 /// The maximum number of revoked identities. It is far above the expected number of lost slaves, and small
 /// enough to include in every snapshot.
@@ -17,7 +17,7 @@ impl MetaState {
     pub(super) fn revoke_slave(&mut self, uuid: NodeUuid, id: SlaveId, by: &str) -> Outcome {
         let ring = self.founded_ring()?;
         if let Some(node) = ring.nodes.iter().find(|node| node.uuid == uuid) {
-            return Err(Refused::Illegal {
+            return Err(MetaRefusal::Illegal {
                 word: "revoking".into(),
                 state: format!("{uuid} is No.{}, a server", node.number),
                 next: "shrink or replace takes a server out".into(),
@@ -27,7 +27,7 @@ impl MetaState {
             return Ok(MetaReply::Done);
         }
         if self.revoked.len() >= REVOKED_MAX {
-            return Err(Refused::Illegal {
+            return Err(MetaRefusal::Illegal {
                 word: "revoking".into(),
                 state: format!("{REVOKED_MAX} identities are revoked, as many as are remembered"),
                 next: "tls rotate --ca, which ends all certificates there are".into(),

@@ -7,8 +7,8 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 
 use super::apply::Outcome;
-use super::{MetaReply, MetaState, Refused, RemovedNode};
-use crate::ring::{ActionProgress, InRing, MemberAction, Node, SERVERS_MAX};
+use super::{MetaRefusal, MetaReply, MetaState, RemovedNode};
+use crate::ring::{ActionProgress, MemberAction, Node, SERVERS_MAX, ServiceState};
 
 impl MetaState {
     pub(super) fn register_node(
@@ -20,7 +20,7 @@ impl MetaState {
         zone: Option<&str>,
     ) -> Outcome {
         if let Some(gone) = self.removed.get(&uuid) {
-            return Err(Refused::RemovedForEver { uuid, number: gone.number });
+            return Err(MetaRefusal::RemovedForEver { uuid, number: gone.number });
         }
         let next_node_id = self.next_node_id;
         let ring = self.founded_ring_mut()?;
@@ -28,19 +28,19 @@ impl MetaState {
             return if (node.node_id, node.number) == (node_id, number) && node.address == *address {
                 Ok(MetaReply::Registered { node_id: node.node_id })
             } else {
-                Err(Refused::Taken { what: format!("UUID {uuid}"), number: node.number })
+                Err(MetaRefusal::Taken { what: format!("UUID {uuid}"), number: node.number })
             };
         }
         if let Some(node) = ring.nodes.iter().find(|node| node.number == number || node.address == *address) {
             let what =
                 if node.number == number { format!("No.{number}") } else { format!("address {address}") };
-            return Err(Refused::Taken { what, number: node.number });
+            return Err(MetaRefusal::Taken { what, number: node.number });
         }
         if node_id < next_node_id && !mutant::is_active(Mutant::NodeIdReused) {
-            return Err(Refused::NodeIdUsed { node_id, next: next_node_id });
+            return Err(MetaRefusal::NodeIdUsed { node_id, next: next_node_id });
         }
         if ring.nodes.len() >= SERVERS_MAX {
-            return Err(Refused::Illegal {
+            return Err(MetaRefusal::Illegal {
                 word: "registering a node".into(),
                 state: format!("the ring has {SERVERS_MAX} members, as many as it can have"),
                 next: "removing a node".into(),
@@ -52,7 +52,7 @@ impl MetaState {
             number,
             address: address.clone(),
             zone: zone.map(str::to_owned),
-            in_ring: InRing::ServiceOut,
+            in_ring: ServiceState::ServiceOut,
             action: MemberAction::None,
             operate: ActionProgress::Nothing,
         });
@@ -63,8 +63,11 @@ impl MetaState {
 
     pub(super) fn moved(&mut self, node_id: NodeId, address: &NodeAddress) -> Outcome {
         let ring = self.founded_ring_mut()?;
-        let node =
-            ring.nodes.iter_mut().find(|node| node.node_id == node_id).ok_or(Refused::NoSuchNode(node_id))?;
+        let node = ring
+            .nodes
+            .iter_mut()
+            .find(|node| node.node_id == node_id)
+            .ok_or(MetaRefusal::NoSuchNode(node_id))?;
         if node.address != *address {
             node.address = address.clone();
             ring.version.0 += 1;
@@ -75,16 +78,16 @@ impl MetaState {
     pub(super) fn service_in(&mut self, node_id: NodeId) -> Outcome {
         let node = self.known_node(node_id)?;
         match (node.in_ring, node.action) {
-            (InRing::ServiceIn, MemberAction::None | MemberAction::Add) => return Ok(MetaReply::Done),
+            (ServiceState::ServiceIn, MemberAction::None | MemberAction::Add) => return Ok(MetaReply::Done),
             _ => self.check_nothing_moves("SERVICEIN")?,
         }
         match node.in_ring {
-            InRing::ServiceOut => {
-                self.set_state(node_id, InRing::ServiceIn, MemberAction::Add, ActionProgress::Pending)
+            ServiceState::ServiceOut => {
+                self.set_state(node_id, ServiceState::ServiceIn, MemberAction::Add, ActionProgress::Pending)
             }
             // This cancels a pending SERVICEOUT. No data has moved, so the member just stays.
-            InRing::ServiceIn => {
-                self.set_state(node_id, InRing::ServiceIn, MemberAction::None, ActionProgress::Nothing)
+            ServiceState::ServiceIn => {
+                self.set_state(node_id, ServiceState::ServiceIn, MemberAction::None, ActionProgress::Nothing)
             }
         }
     }
@@ -92,12 +95,12 @@ impl MetaState {
     pub(super) fn service_out(&mut self, node_id: NodeId) -> Outcome {
         let node = self.known_node(node_id)?;
         match (node.in_ring, node.action) {
-            (InRing::ServiceOut, _) | (_, MemberAction::Delete) => return Ok(MetaReply::Done),
+            (ServiceState::ServiceOut, _) | (_, MemberAction::Delete) => return Ok(MetaReply::Done),
             _ => self.check_nothing_moves("SERVICEOUT")?,
         }
         let stays = |other: &&Node| other.node_id != node_id && other.stays();
         if self.founded_ring()?.nodes.iter().filter(stays).count() == 0 {
-            return Err(Refused::Illegal {
+            return Err(MetaRefusal::Illegal {
                 word: "SERVICEOUT".into(),
                 state: format!("{} and the last member in service", notation(&node)),
                 next: "SERVICEIN of another member".into(),
@@ -105,9 +108,14 @@ impl MetaState {
         }
         // This cancels a pending SERVICEIN. The member has no data yet, so no merge is needed.
         if node.action == MemberAction::Add {
-            return self.set_state(node_id, InRing::ServiceOut, MemberAction::None, ActionProgress::Nothing);
+            return self.set_state(
+                node_id,
+                ServiceState::ServiceOut,
+                MemberAction::None,
+                ActionProgress::Nothing,
+            );
         }
-        self.set_state(node_id, InRing::ServiceIn, MemberAction::Delete, ActionProgress::Pending)
+        self.set_state(node_id, ServiceState::ServiceIn, MemberAction::Delete, ActionProgress::Pending)
     }
 
     pub(super) fn remove_node(&mut self, node_id: NodeId) -> Outcome {
@@ -117,8 +125,8 @@ impl MetaState {
         let node = self.known_node(node_id)?;
         let holds_data =
             |place: &crate::ring::TabletPlace| place.replicas().any(|replica| replica == node_id);
-        if node.in_ring != InRing::ServiceOut || self.founded_ring()?.tablets.iter().any(holds_data) {
-            return Err(Refused::Illegal {
+        if node.in_ring != ServiceState::ServiceOut || self.founded_ring()?.tablets.iter().any(holds_data) {
+            return Err(MetaRefusal::Illegal {
                 word: "removing a node".into(),
                 state: notation(&node),
                 next: next_towards_out(&node).into(),
@@ -133,12 +141,12 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    fn known_node(&self, node_id: NodeId) -> Result<Node, Refused> {
-        self.founded_ring()?.node(node_id).cloned().ok_or(Refused::NoSuchNode(node_id))
+    fn known_node(&self, node_id: NodeId) -> Result<Node, MetaRefusal> {
+        self.founded_ring()?.node(node_id).cloned().ok_or(MetaRefusal::NoSuchNode(node_id))
     }
 
     /// Refuses the command `word` during a merge, as CHMPX does.
-    fn check_nothing_moves(&self, word: &str) -> Result<(), Refused> {
+    fn check_nothing_moves(&self, word: &str) -> Result<(), MetaRefusal> {
         let Some(merge) = &self.merge else { return Ok(()) };
         let next = if merge.is_completing() {
             "wait until COMPMERGE has ended"
@@ -147,13 +155,13 @@ impl MetaState {
         } else {
             "wait until all is Done, or ABORTMERGE"
         };
-        Err(Refused::Illegal { word: word.into(), state: merge.describe(), next: next.into() })
+        Err(MetaRefusal::Illegal { word: word.into(), state: merge.describe(), next: next.into() })
     }
 
     fn set_state(
         &mut self,
         node_id: NodeId,
-        in_ring: InRing,
+        in_ring: ServiceState,
         action: MemberAction,
         operate: ActionProgress,
     ) -> Outcome {

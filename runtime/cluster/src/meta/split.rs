@@ -18,7 +18,7 @@ use dkc_base::mutant::Mutant;
 use serde::{Deserialize, Serialize};
 
 use super::apply::Outcome;
-use super::{MetaReply, MetaState, Refused};
+use super::{MetaRefusal, MetaReply, MetaState};
 use crate::ring::{RingMap, SLOTS, SlotId, TabletPlace};
 
 /// A split in progress.
@@ -72,7 +72,7 @@ impl MetaState {
     pub(super) fn split_tablet(&mut self, tablet: TabletId, child: TabletId) -> Outcome {
         let word = "splitting a tablet";
         let ring = self.founded_ring()?;
-        let place = ring.place_of(tablet).ok_or(Refused::NoSuchTablet(tablet))?;
+        let place = ring.place_of(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         let is_retry = self.splits.pending.iter().any(|one| (one.tablet, one.child) == (tablet, child));
         let is_done = ring.place_of(child).is_some_and(|after| {
             child.0 > tablet.0 && after.first_slot.0 == place.last_slot.0.wrapping_add(1)
@@ -80,8 +80,9 @@ impl MetaState {
         if is_retry || is_done {
             return Ok(MetaReply::Done);
         }
-        let refused =
-            |state: String, next: &str| Err(Refused::Illegal { word: word.into(), state, next: next.into() });
+        let refused = |state: String, next: &str| {
+            Err(MetaRefusal::Illegal { word: word.into(), state, next: next.into() })
+        };
         let next = ring.next_tablet(self.splits.pending.len());
         if child != next {
             return refused(
@@ -118,13 +119,13 @@ impl MetaState {
         let Some(at) = self.splits.pending.iter().position(|one| one.child == child) else {
             return match self.founded_ring()?.place_of(child) {
                 Some(_) => Ok(MetaReply::Done),
-                None => Err(Refused::NoSuchTablet(child)),
+                None => Err(MetaRefusal::NoSuchTablet(child)),
             };
         };
         let Split { tablet, first_slot, .. } = self.splits.pending.remove(at);
         let ring = self.founded_ring_mut()?;
         let at = ring.tablets.iter().position(|place| place.tablet == tablet);
-        let at = at.ok_or(Refused::NoSuchTablet(tablet))?;
+        let at = at.ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         let parent = &mut ring.tablets[at];
         parent.epoch += 1;
         let mut place = TabletPlace { tablet: child, first_slot, learners: Vec::new(), ..parent.clone() };
@@ -137,10 +138,10 @@ impl MetaState {
     }
 
     /// Refuses the command `word` while a split is pending, because a merge moves whole tablets.
-    pub(super) fn check_nothing_splits(&self, word: &str) -> Result<(), Refused> {
+    pub(super) fn check_nothing_splits(&self, word: &str) -> Result<(), MetaRefusal> {
         match self.splits.pending.first() {
             None => Ok(()),
-            Some(one) => Err(Refused::Illegal {
+            Some(one) => Err(MetaRefusal::Illegal {
                 word: word.into(),
                 state: format!("tablet {} is being split", one.tablet),
                 next: "wait until that has ended".into(),

@@ -19,8 +19,14 @@ fn address(n: u64) -> NodeAddress {
     format!("10.77.{}.{}:8020", (10 + n) / 256, (10 + n) % 256).parse().unwrap()
 }
 
-fn founder(n: u64) -> Founder {
-    Founder { node_id: NodeId(n), uuid: uuid(n), number: MemberNo(n as u32), address: address(n), zone: None }
+fn founder(n: u64) -> InitialMember {
+    InitialMember {
+        node_id: NodeId(n),
+        uuid: uuid(n),
+        number: MemberNo(n as u32),
+        address: address(n),
+        zone: None,
+    }
 }
 
 fn found(members: u64) -> MetaCommand {
@@ -74,7 +80,7 @@ pub(super) fn node_out(n: u64) -> MemberChange {
 /// Acts as the merge driver. It reports each step as done until no steps remain.
 pub(super) fn drive(state: &mut MetaState) {
     for _ in 0..10_000 {
-        for Leaving { tablet, node, since } in state.leaving().to_vec() {
+        for LeavingReplica { tablet, node, since } in state.leaving().to_vec() {
             let dropped = MetaCommand::ReplicaDropped { tablet, node, since };
             assert_eq!(state.apply(&dropped), MetaReply::Done);
         }
@@ -248,7 +254,7 @@ fn a_replica_that_was_given_up_comes_back_only_after_it_was_dropped() {
     state.apply(&MetaCommand::MoveStarted { merge, tablet });
     assert_eq!(state.leaving(), []);
     change(&mut state, MemberChange::AbortMerge);
-    let left = Leaving { tablet, node: NodeId(4), since: state.ring().unwrap().version };
+    let left = LeavingReplica { tablet, node: NodeId(4), since: state.ring().unwrap().version };
     assert_eq!(state.leaving(), [left]);
     assert_eq!(
         words(&state.apply(&confirm)),
@@ -472,7 +478,7 @@ fn revoke(number: u8) -> MetaCommand {
 #[test]
 fn a_revoked_identity_is_never_given_back_and_every_server_looks_at_its_connections() {
     let mut state = MetaState::default();
-    assert!(matches!(state.apply(&revoke(9)), MetaReply::Refused(Refused::NotFounded)));
+    assert!(matches!(state.apply(&revoke(9)), MetaReply::Refused(MetaRefusal::NotFounded)));
     state = founded(3);
     let version = state.ring().unwrap().version;
     assert_eq!(state.apply(&revoke(9)), MetaReply::Done);

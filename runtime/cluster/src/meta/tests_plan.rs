@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::tests::{change, drive, founded, node_in, node_out, register, words};
 use super::*;
-use crate::ring::Assigned;
+use crate::ring::TabletAssignment;
 
 fn planned(plan: MergePlan) -> MetaCommand {
     MetaCommand::PlannedMerge { operation: None, plan }
@@ -88,7 +88,7 @@ fn a_plan_that_would_break_the_ring_is_refused() {
     let check = |at: u16, voters: &[u64], leader: u64| {
         let mut plan = plan_of(&state);
         let voters = voters.iter().copied().map(NodeId).collect();
-        plan.changes.push((at, Assigned { voters, preferred_leader: NodeId(leader) }));
+        plan.changes.push((at, TabletAssignment { voters, preferred_leader: NodeId(leader) }));
         check_refused(state.clone(), plan, "does not fit the ring");
     };
     check(12, &[1, 2, 3], 1);
@@ -114,7 +114,7 @@ fn the_first_planned_merge_raises_the_format_for_good() {
 
 #[test]
 fn the_bytes_of_a_planned_merge_never_change() {
-    let assigned = Assigned { voters: vec![NodeId(1), NodeId(4)], preferred_leader: NodeId(4) };
+    let assigned = TabletAssignment { voters: vec![NodeId(1), NodeId(4)], preferred_leader: NodeId(4) };
     let command = planned(MergePlan { ring_version: RingVersion(7), changes: vec![(300, assigned)] });
     let want = [1, 20, 0, 7, 1, 0xac, 0x02, 2, 1, 4, 4];
     assert_eq!((command.encode(), MetaCommand::decode(&want)), (want.to_vec(), Ok(command)));

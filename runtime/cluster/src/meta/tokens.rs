@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::Outcome;
 use super::enrolled::{EnrolledSlave, PAGE_SLAVES, Page, Pages};
-use super::{MetaReply, MetaState, Refused};
+use super::{MetaRefusal, MetaReply, MetaState};
 use crate::token::{SecretHash, TokenId};
 
 /// The maximum number of stored tokens, including ended ones. At the limit, a new token replaces the oldest
@@ -234,16 +234,16 @@ impl MetaState {
     pub(super) fn issue_token(&mut self, new: &NewToken, now_ms: u64) -> Outcome {
         self.founded_ring()?;
         if let Some(why) = new.flaw() {
-            return Err(Refused::BadToken { why });
+            return Err(MetaRefusal::BadToken { why });
         }
         self.tokens.expire(now_ms);
         match self.tokens.tokens.get(&new.id) {
             Some(known) if known.new == *new => return Ok(MetaReply::Done),
-            Some(_) => return Err(Refused::BadToken { why: "another token has its id".into() }),
+            Some(_) => return Err(MetaRefusal::BadToken { why: "another token has its id".into() }),
             None => {}
         }
         if !self.tokens.make_room() {
-            return Err(Refused::BadToken {
+            return Err(MetaRefusal::BadToken {
                 why: format!("{TOKENS_MAX} tokens are alive, as many as are remembered; revoke some"),
             });
         }
@@ -255,7 +255,7 @@ impl MetaState {
     /// Marks a token as revoked, even if it has already expired or is used up. Idempotent.
     pub(super) fn revoke_token(&mut self, id: TokenId, by: &str) -> Outcome {
         self.founded_ring()?;
-        let token = self.tokens.tokens.get_mut(&id).ok_or(Refused::NoSuchToken)?;
+        let token = self.tokens.tokens.get_mut(&id).ok_or(MetaRefusal::NoSuchToken)?;
         if !matches!(token.end, Some(TokenEnd::Revoked(_))) {
             token.end = Some(TokenEnd::Revoked(by.to_owned()));
         }
@@ -288,15 +288,15 @@ impl MetaState {
         let is_full = !is_paged && self.tokens.enrolled.len() >= ENROLLED_IN_STATE_MAX;
         // An unknown token and a wrong secret get the same refusal, so that ids cannot be probed.
         let token = self.tokens.tokens.get_mut(&id).filter(|token| token.new.hash.is_equal(hash));
-        let token = token.ok_or(Refused::NoSuchToken)?;
-        let end = |why: &str| Err(Refused::TokenEnded { id, why: why.into() });
+        let token = token.ok_or(MetaRefusal::NoSuchToken)?;
+        let end = |why: &str| Err(MetaRefusal::TokenEnded { id, why: why.into() });
         match (&token.end, enrolled_before) {
             (Some(TokenEnd::Revoked(by)), _) => return end(&format!("was revoked by {by}")),
             (_, Some(before)) if before.token == id => {
                 return Ok(MetaReply::Enrolled { slave: before.id, namespaces: before.namespaces });
             }
             (_, Some(_)) => {
-                return Err(Refused::BadToken { why: "another token enrolled this key".into() });
+                return Err(MetaRefusal::BadToken { why: "another token enrolled this key".into() });
             }
             (Some(TokenEnd::UsedUp), _) => return end("is used up"),
             (Some(TokenEnd::Expired), _) => return end("has expired"),
@@ -307,7 +307,7 @@ impl MetaState {
         }
         if is_full {
             let why = format!("{ENROLLED_IN_STATE_MAX} slaves are enrolled; for more, upgrade all servers");
-            return Err(Refused::BadToken { why });
+            return Err(MetaRefusal::BadToken { why });
         }
         token.uses_left -= 1;
         if token.uses_left == 0 {
@@ -325,11 +325,11 @@ impl MetaState {
     }
 
     /// Refuses the identity of a server, a removed member or a revoked slave.
-    fn check_newcomer(&self, slave: NodeUuid) -> Result<(), Refused> {
+    fn check_newcomer(&self, slave: NodeUuid) -> Result<(), MetaRefusal> {
         let ring = self.founded_ring()?;
         let is_server = ring.nodes.iter().any(|node| node.uuid == slave);
         if is_server || self.removed.contains_key(&slave) || self.revoked.contains_key(&slave) {
-            return Err(Refused::BadToken {
+            return Err(MetaRefusal::BadToken {
                 why: "the identity of this key belongs to a server or was taken back; make a new key".into(),
             });
         }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use dkc_base::ids::{NodeId, NodeUuid};
 use serde::{Deserialize, Serialize};
 
-use super::{Leaving, MembershipOperation, Merge, MetaState, RemovedNode, RevokedSlave, Splits, Tokens};
+use super::{
+    LeavingReplica, MembershipOperation, Merge, MetaState, RemovedNode, RevokedSlave, Splits, Tokens,
+};
 use crate::ring::RingMap;
 
 /// One server's copy of the meta state, without the tokens. It may lag behind the meta group's leader.
@@ -18,7 +20,7 @@ pub struct MetaView {
     pub merge: Option<Merge>,
     /// The replicas that their servers still have to drop.
     #[serde(default)]
-    pub leaving: Vec<Leaving>,
+    pub leaving: Vec<LeavingReplica>,
     /// The membership operation that holds the lock, if any.
     pub operation: Option<MembershipOperation>,
     /// Whether merges start and complete automatically.

@@ -3,7 +3,7 @@
 
 use dkc_base::ids::NodeId;
 
-use super::{Assignment, InRing, MemberAction, Node, PlaceNode, RingMap, place};
+use super::{Assignment, MemberAction, Node, PlaceNode, RingMap, ServiceState, place};
 
 /// A cluster with at most this many servers needs this many tablets. More would only add Raft rounds.
 const FEW_SERVERS: usize = 3;
@@ -22,7 +22,7 @@ impl Node {
     /// Returns whether the member is in service and not leaving, so that the next merge places replicas on
     /// it.
     pub fn stays(&self) -> bool {
-        self.in_ring == InRing::ServiceIn && self.action != MemberAction::Delete
+        self.in_ring == ServiceState::ServiceIn && self.action != MemberAction::Delete
     }
 }
 

@@ -109,7 +109,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::ring::{ActionProgress, InRing, MemberAction, tablet_ranges};
+    use crate::ring::{ActionProgress, MemberAction, ServiceState, tablet_ranges};
 
     fn ring(servers: impl IntoIterator<Item = u64>, tablets: u16) -> RingMap {
         let node = |id: u64| Node {
@@ -118,7 +118,7 @@ mod tests {
             number: MemberNo(id as u32),
             address: format!("server-{id}.example:8020").parse().unwrap(),
             zone: None,
-            in_ring: InRing::ServiceIn,
+            in_ring: ServiceState::ServiceIn,
             action: MemberAction::None,
             operate: ActionProgress::Nothing,
         };

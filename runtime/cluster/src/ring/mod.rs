@@ -12,18 +12,18 @@ use serde::{Deserialize, Serialize};
 
 mod change;
 mod difference;
+mod invariants;
 mod load;
 mod place;
 #[cfg(test)]
 mod place_tests;
 mod route;
 mod slot;
-mod sound;
 
 pub use change::{members_after, placement_after, tablets_wanted};
 pub use difference::RingDifference;
 pub use load::{ClusterLoad, TabletLoad, is_worth_a_split};
-pub use place::{Assigned, Assignment, PlaceNode, next_voters_of_meta, place, voters_of_meta};
+pub use place::{Assignment, PlaceNode, TabletAssignment, next_voters_of_meta, place, voters_of_meta};
 pub use slot::{companion, founding_slots, routing_part, slot_of, tablet_range, tablet_ranges};
 
 /// The number of slots into which keys are hashed. It can never change.
@@ -45,7 +45,7 @@ pub const ALL_SLOTS: std::ops::RangeInclusive<SlotId> = SlotId(0)..=SlotId(SLOTS
 /// Whether a member is in service. The names and their display form come from CHMPX, the cluster layer of
 /// k2hdkc.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum InRing {
+pub enum ServiceState {
     /// The member holds replicas, or will hold them after the merge that adds it.
     ServiceIn,
     /// The member is registered but holds no replicas.
@@ -88,7 +88,7 @@ pub struct Node {
     /// The failure domain that the operator registered for the member's host.
     pub zone: Option<String>,
     /// Whether the member is in service.
-    pub in_ring: InRing,
+    pub in_ring: ServiceState,
     /// Whether the member is joining or leaving.
     pub action: MemberAction,
     /// The progress of `action`.
@@ -133,11 +133,11 @@ pub struct RingMap {
     pub tablets: Vec<TabletPlace>,
 }
 
-impl std::fmt::Display for InRing {
+impl std::fmt::Display for ServiceState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            InRing::ServiceIn => "[SERVICE IN]",
-            InRing::ServiceOut => "[SERVICE OUT]",
+            ServiceState::ServiceIn => "[SERVICE IN]",
+            ServiceState::ServiceOut => "[SERVICE OUT]",
         })
     }
 }

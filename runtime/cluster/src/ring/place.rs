@@ -43,7 +43,7 @@ impl From<&Node> for PlaceNode {
 
 /// The placement of one tablet: its voters and its preferred leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Assigned {
+pub struct TabletAssignment {
     /// The nodes that hold a replica, in ascending order and without duplicates.
     pub voters: Vec<NodeId>,
     /// The voter that should lead. Preferred leaders are balanced across the nodes.
@@ -55,11 +55,11 @@ pub struct Assigned {
 pub struct Assignment {
     /// One entry per tablet, in the order of [`RingMap::tablets`]. After a split, the index is not the tablet
     /// id.
-    pub tablets: Vec<Assigned>,
+    pub tablets: Vec<TabletAssignment>,
 }
 impl From<&RingMap> for Assignment {
     fn from(map: &RingMap) -> Self {
-        let assigned = |place: &super::TabletPlace| Assigned {
+        let assigned = |place: &super::TabletPlace| TabletAssignment {
             voters: place.voters.clone(),
             preferred_leader: place.preferred_leader,
         };
@@ -69,7 +69,7 @@ impl From<&RingMap> for Assignment {
 impl Assignment {
     /// Counts the replicas that must be copied to get from `previous` to this assignment.
     pub fn moved_from(&self, previous: &Assignment) -> usize {
-        let added = |(new, old): (&Assigned, &Assigned)| {
+        let added = |(new, old): (&TabletAssignment, &TabletAssignment)| {
             new.voters.iter().filter(|node| !old.voters.contains(node)).count()
         };
         self.tablets.iter().zip(&previous.tablets).map(added).sum()
@@ -431,7 +431,7 @@ impl Placement {
         };
         let before: Vec<Option<usize>> = (0..self.holders.len()).map(led_before).collect();
         let leaders = choose_leaders(&self.holders, self.nodes.len(), &before);
-        let assigned = |(holders, leader): (&BTreeSet<usize>, usize)| Assigned {
+        let assigned = |(holders, leader): (&BTreeSet<usize>, usize)| TabletAssignment {
             voters: holders.iter().map(|node| self.nodes[*node]).collect(),
             preferred_leader: self.nodes[leader],
         };

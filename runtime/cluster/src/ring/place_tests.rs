@@ -246,7 +246,7 @@ fn one_more_of_many_servers_gets_its_share_and_no_more() {
             [0, 1 + tablet / servers, 50 + tablet / servers]
                 .map(|apart| NodeId(1 + (tablet + apart) % servers))
         };
-        let assigned = |tablet| Assigned {
+        let assigned = |tablet| TabletAssignment {
             voters: Vec::from_iter(BTreeSet::from(ids(tablet))),
             preferred_leader: ids(tablet)[0],
         };

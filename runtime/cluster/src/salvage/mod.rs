@@ -121,7 +121,7 @@ pub struct SalvagePart {
 
 /// The plan of a recovery: the replicas to read and the slots that are lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Salvage {
+pub struct SalvagePlan {
     /// The replicas to read, sorted by tablet id. Each slot appears at most once.
     pub parts: Vec<SalvagePart>,
     /// The slots that no surviving server has.
@@ -131,7 +131,7 @@ pub struct Salvage {
 }
 
 /// Chooses the replicas that a recovery reads from the surviving servers.
-pub fn choose(servers: &[SalvagedServer]) -> Salvage {
+pub fn choose(servers: &[SalvagedServer]) -> SalvagePlan {
     let trusted: BTreeSet<NodeId> =
         servers.iter().filter(|server| !server.is_put_back).map(|server| server.node_id).collect();
     let best = best_replicas(servers);
@@ -159,7 +159,7 @@ pub fn choose(servers: &[SalvagedServer]) -> Salvage {
     let groups = best.values().map(|(_, best)| &best.replica).chain(meta);
     let has_majorities =
         groups.flat_map(|replica| &replica.voters).all(|voters| is_majority(voters, &trusted));
-    Salvage { parts, has_quorum: lost.is_empty() && meta.is_some() && has_majorities, lost }
+    SalvagePlan { parts, has_quorum: lost.is_empty() && meta.is_some() && has_majorities, lost }
 }
 
 /// Returns the most up-to-date replica of each tablet. A tablet that exists only as a split entry counts only

@@ -32,7 +32,7 @@ const ALL: (u16, u16) = (0, 16_383);
 /// Node and tablet of a part, its slots, and whether it is complete.
 type Shown = (u64, u16, Vec<(u16, u16)>, bool);
 
-fn shown(salvage: &Salvage) -> Vec<Shown> {
+fn shown(salvage: &SalvagePlan) -> Vec<Shown> {
     let slots = |part: &SalvagePart| part.slots.iter().map(|slots| (slots.first.0, slots.last.0)).collect();
     salvage.parts.iter().map(|part| (part.node.0, part.tablet.0, slots(part), part.is_complete)).collect()
 }

@@ -22,7 +22,7 @@
 //! RingWatch  u64 ring version: asks for the map once it is newer than this
 //! ```
 //!
-//! The bodies `Hello`, `Refusal`, `Certified`, `Enrol`, `EnrolAnswer`, `RingIs` and `RingDiffers` consist of
+//! The bodies `Hello`, `Refusal`, `CertifyOutcome`, `EnrolRequest`, `EnrolAnswer`, `RingIs` and `RingDiffers` consist of
 //! a format version byte and postcard.
 //!
 //! *Invariant:* decoding consumes the whole body or fails. Decoded keys and values are slices of the frame,
@@ -33,8 +33,8 @@ use dkc_base::ids::{NodeId, RingVersion};
 use dkc_kv::{Command, codec};
 
 use super::{
-    Answer, Certified, Enrol, EnrolAnswer, Hello, Progress, READS_MAX, RUN_MAX, ReadAny, Reads, Refusal,
-    Relay, Request, Run,
+    Answer, CertifyOutcome, EnrolAnswer, EnrolRequest, Hello, Progress, READS_MAX, RUN_MAX, ReadAny, Reads,
+    Refusal, Relay, Request, Run,
 };
 use crate::meta::codec::{decode_versioned, encode_versioned};
 use crate::ring::{RingDifference, RingMap};
@@ -398,8 +398,8 @@ macro_rules! versioned {
 }
 versioned!(Hello, "hello");
 versioned!(Refusal, "refusal");
-versioned!(Certified, "answer to a signing request");
-versioned!(Enrol, "request to enrol");
+versioned!(CertifyOutcome, "answer to a signing request");
+versioned!(EnrolRequest, "request to enrol");
 versioned!(EnrolAnswer, "answer to a request to enrol");
 
 /// Encodes the body of `Kind::RingWatch`.

@@ -115,12 +115,12 @@ pub enum Kind {
     RingIs = 13,
     /// A slave's request to renew its certificate. The body is a signing request (PKCS#10, DER).
     Certify = 14,
-    /// The answer to `Certify`. The body is a `Certified`.
+    /// The answer to `Certify`. The body is a `CertifyOutcome`.
     CertifyAnswer = 15,
     /// The first frame to a peer without a certificate. It holds the cluster's CA certificates (PEM), which
     /// the peer checks against its token.
     AnchorsAre = 16,
-    /// An `Enrol`, which is the only request that a peer without a certificate may send.
+    /// An `EnrolRequest`, which is the only request that a peer without a certificate may send.
     Enrol = 17,
     /// An `EnrolAnswer`, after which the connection is closed.
     EnrolAnswer = 18,
@@ -237,7 +237,7 @@ pub enum Refusal {
 
 /// The outcome of a slave's signing request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Certified {
+pub enum CertifyOutcome {
     /// The new certificate and its issuer's certificate, in PEM.
     Chain(String),
     /// The request was not signed, for the given reason.
@@ -246,7 +246,7 @@ pub enum Certified {
 
 /// A machine's request to enrol as a slave with a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Enrol {
+pub struct EnrolRequest {
     /// The cluster that the token names.
     pub cluster: ClusterId,
     /// The token's id.
@@ -276,7 +276,7 @@ pub struct Enrolment {
     pub parameters: String,
 }
 
-/// The outcome of an `Enrol`.
+/// The outcome of an `EnrolRequest`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EnrolAnswer {
     /// The machine is now enrolled as a slave.

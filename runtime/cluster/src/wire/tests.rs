@@ -218,12 +218,12 @@ fn these_bytes_of_hello_and_refusal_never_change() {
     check(Refusal::WireVersion { ours: 1 }, "010301");
     check(Refusal::Full { connections_max: 5 }, "010405");
     check(Refusal::Other("no".into()), "0105026e6f");
-    let check = |certified: Certified, want: &str| {
+    let check = |certified: CertifyOutcome, want: &str| {
         assert_eq!(hex(&certified.encode()), want);
-        assert_eq!(Certified::decode(&certified.encode()), Ok(certified));
+        assert_eq!(CertifyOutcome::decode(&certified.encode()), Ok(certified));
     };
-    check(Certified::Chain("x".into()), "01000178");
-    check(Certified::Refused("no".into()), "0101026e6f");
+    check(CertifyOutcome::Chain("x".into()), "01000178");
+    check(CertifyOutcome::Refused("no".into()), "0101026e6f");
 }
 
 fn ring(tablets: Vec<TabletPlace>) -> RingMap {
@@ -336,7 +336,7 @@ proptest! {
         let whole = Bytes::from(bytes);
         let _ = (Relay::decode(whole.clone()), Request::decode(whole.clone()), Answer::decode(whole.clone()), decode_ring_watch(whole.clone()));
         let _ = (Reads::decode(whole.clone()), decode_invalidate(whole.clone()));
-        let _ = (Hello::decode(&whole), Refusal::decode(&whole), decode_ring(&whole), Certified::decode(&whole));
+        let _ = (Hello::decode(&whole), Refusal::decode(&whole), decode_ring(&whole), CertifyOutcome::decode(&whole));
         let with_version = [&[1][..], &whole].concat();
         let _ = (Hello::decode(&with_version), Refusal::decode(&with_version), decode_ring(&with_version));
     }
@@ -356,10 +356,14 @@ proptest! {
 fn a_request_to_enrol_and_its_answers_are_read_as_they_were_written() {
     use crate::token::{Secret, TokenId};
     let cluster = "11111111-1111-4111-8111-111111111111".parse().unwrap();
-    let enrol =
-        Enrol { cluster, token: TokenId(uuid::Uuid::nil()), secret: Secret([1; 32]), request: vec![7] };
-    assert_eq!(Enrol::decode(&enrol.encode()), Ok(enrol.clone()));
-    assert!(Enrol::decode(&enrol.encode()[..20]).is_err());
+    let enrol = EnrolRequest {
+        cluster,
+        token: TokenId(uuid::Uuid::nil()),
+        secret: Secret([1; 32]),
+        request: vec![7],
+    };
+    assert_eq!(EnrolRequest::decode(&enrol.encode()), Ok(enrol.clone()));
+    assert!(EnrolRequest::decode(&enrol.encode()[..20]).is_err());
     let enrolment = Enrolment {
         cluster: "c0".parse().unwrap(),
         node: NodeUuid(uuid::Uuid::nil()),

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dkc_kv::Value;
 use dkc_kv::operation::Script;
 use dkc_script::{Interpreter, digest};
-use dkc_tablet::evaluation::{Ended, Host};
+use dkc_tablet::evaluation::{Host, ScriptAbort};
 use libfuzzer_sys::fuzz_target;
 
 const SOURCE: &[u8] = b"
@@ -31,7 +31,7 @@ impl Host for NoCommands {
         Value::Boolean(false)
     }
 
-    fn call(&mut self, _: &[Bytes]) -> Result<Value, Ended> {
+    fn call(&mut self, _: &[Bytes]) -> Result<Value, ScriptAbort> {
         unreachable!("the script calls none")
     }
 

@@ -5,9 +5,9 @@
 
 use bytes::{Bytes, BytesMut};
 use dkc_cluster::wire::{
-    Answer, Enrol, EnrolAnswer, Frame, FrameDecoder, Hello, ReadAny, Reads, Refusal, Relay, Request, Run,
-    WIRE_VERSION, decode_answers, decode_invalidate, decode_read_index, decode_ring, decode_ring_difference,
-    decode_ring_watch,
+    Answer, EnrolAnswer, EnrolRequest, Frame, FrameDecoder, Hello, ReadAny, Reads, Refusal, Relay, Request,
+    Run, WIRE_VERSION, decode_answers, decode_invalidate, decode_read_index, decode_ring,
+    decode_ring_difference, decode_ring_watch,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -61,6 +61,6 @@ fn read(body: Bytes) {
     let _ = decode_ring_difference(&body);
     let _ = Hello::decode(&body);
     let _ = Refusal::decode(&body);
-    let _ = Enrol::decode(&body);
+    let _ = EnrolRequest::decode(&body);
     let _ = EnrolAnswer::decode(&body);
 }

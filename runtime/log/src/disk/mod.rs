@@ -35,7 +35,7 @@ const PAYLOAD_MAX_BYTES: usize = 1 << 30;
 /// dropped.
 #[derive(Clone)]
 pub struct SharedLog {
-    open: Arc<Open>,
+    open: Arc<OpenLog>,
 }
 
 /// A handle to one group's part of the shared log.
@@ -43,11 +43,11 @@ pub struct SharedLog {
 pub struct GroupLog {
     group: GroupId,
     tail: Arc<Mutex<Tail>>,
-    open: Arc<Open>,
+    open: Arc<OpenLog>,
 }
 
 /// An open log with its threads. Dropping it closes the log.
-struct Open {
+struct OpenLog {
     shared: Arc<Shared>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -134,7 +134,7 @@ impl SharedLog {
             spawn("log-filler", Box::new(move || filler.fill()))?,
             spawn("log-writer", Box::new(move || writer.run()))?,
         ];
-        Ok(SharedLog { open: Arc::new(Open { shared, threads: Mutex::new(threads) }) })
+        Ok(SharedLog { open: Arc::new(OpenLog { shared, threads: Mutex::new(threads) }) })
     }
 
     /// Returns the handle of a group. A group without records has an empty log.
@@ -400,7 +400,7 @@ impl Locations {
     }
 }
 
-impl Open {
+impl OpenLog {
     fn close(&self) {
         self.shared.queue.lock().is_closing = true;
         self.shared.has_work.notify_one();
@@ -416,7 +416,7 @@ impl Open {
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenLog {
     fn drop(&mut self) {
         self.close();
     }

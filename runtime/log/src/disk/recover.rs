@@ -128,9 +128,9 @@ fn first_segment(
 type Replays = BTreeMap<GroupId, Replay>;
 /// The newest segment, if any, and the offset at which writing continues. The offset is `None` if the segment
 /// is sealed.
-type Last = Option<(Arc<SegmentFile>, Option<u32>)>;
+type NewestSegment = Option<(Arc<SegmentFile>, Option<u32>)>;
 
-fn read_segments(paths: &[(u64, PathBuf)]) -> Result<(Locations, Replays, Last), LogError> {
+fn read_segments(paths: &[(u64, PathBuf)]) -> Result<(Locations, Replays, NewestSegment), LogError> {
     let (mut locations, mut replays, mut last) = (Locations::default(), Replays::new(), None);
     let mut bytes = Vec::new();
     for (place_in_order, (generation, path)) in paths.iter().enumerate() {

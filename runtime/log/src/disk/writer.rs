@@ -25,7 +25,7 @@ use super::{LiveSegment, Request, Shared, Submission, closed, end_of, format};
 use crate::Done;
 
 /// The newest unwritten commit position of each group.
-type Committed = Vec<(GroupId, Bytes)>;
+type CommitPositions = Vec<(GroupId, Bytes)>;
 
 /// The size above which the buffer is written to the file. Larger writes are not faster.
 const BUFFER_BYTES: usize = 4 << 20;
@@ -42,14 +42,14 @@ const MARK_AFTER: Duration = Duration::from_millis(5);
 const EXIT_DISK: i32 = 74;
 
 enum Work {
-    Round(Vec<Request>, Committed),
+    Round(Vec<Request>, CommitPositions),
     /// The last round has no successor, so it needs a `Mark` record.
     Quiet,
     End,
 }
 
 /// The error for a log that was closed while the writer waited for disk space.
-struct Closed;
+struct LogClosedError;
 
 /// A live entry that has been copied to the newest segment.
 struct Move {
@@ -138,7 +138,7 @@ impl Writer {
         Work::Round(work.0, work.1.into_iter().collect())
     }
 
-    fn do_round(&mut self, requests: Vec<Request>, committed: Committed) -> Result<(), Closed> {
+    fn do_round(&mut self, requests: Vec<Request>, committed: CommitPositions) -> Result<(), LogClosedError> {
         let (mut written, mut result) = (Vec::with_capacity(requests.len()), Ok(()));
         let mut dones: Vec<Done> = Vec::with_capacity(requests.len());
         for Request { group, tail, operation, done } in requests {
@@ -165,7 +165,7 @@ impl Writer {
         Ok(())
     }
 
-    fn finish_round(&mut self, committed: Committed) -> Result<(), Closed> {
+    fn finish_round(&mut self, committed: CommitPositions) -> Result<(), LogClosedError> {
         for (group, position) in committed {
             self.put(RecordKind::Committed, group, 0, &position)?;
             self.shared.locations.lock().indexes.entry(group).or_default().committed = Some(position);
@@ -180,7 +180,7 @@ impl Writer {
         Ok(())
     }
 
-    fn put_request(&mut self, group: GroupId, operation: Submission) -> Result<(), Closed> {
+    fn put_request(&mut self, group: GroupId, operation: Submission) -> Result<(), LogClosedError> {
         match operation {
             Submission::Append { entries, .. } => {
                 self.shared.entries.fetch_add(entries.len() as u64, Ordering::Relaxed);
@@ -228,7 +228,7 @@ impl Writer {
         group: GroupId,
         index: u64,
         payload: &[u8],
-    ) -> Result<RecordPosition, Closed> {
+    ) -> Result<RecordPosition, LogClosedError> {
         let bytes = record_bytes(payload.len());
         if u64::from(self.at) + (bytes + SEAL_BYTES) as u64 > self.file.header.segment_bytes {
             self.begin_next_segment(bytes)?;
@@ -253,7 +253,7 @@ impl Writer {
         position
     }
 
-    fn begin_next_segment(&mut self, bytes_wanted: usize) -> Result<(), Closed> {
+    fn begin_next_segment(&mut self, bytes_wanted: usize) -> Result<(), LogClosedError> {
         self.put_here(RecordKind::Seal, GroupId::META, 0, &[]);
         self.write_buffer()?;
         self.sync();
@@ -270,7 +270,7 @@ impl Writer {
         self.put_state_of_groups()
     }
 
-    fn wait_for_segment(&self, header: SegmentHeader) -> Result<SegmentFile, Closed> {
+    fn wait_for_segment(&self, header: SegmentHeader) -> Result<SegmentFile, LogClosedError> {
         self.until_there_is_space("make the next log segment", || self.shared.pool.next_segment(header))
     }
 
@@ -284,7 +284,7 @@ impl Writer {
         of_indexes.sum()
     }
 
-    fn put_state_of_groups(&mut self) -> Result<(), Closed> {
+    fn put_state_of_groups(&mut self) -> Result<(), LogClosedError> {
         let mut records = Vec::new();
         for (group, group_index) in &self.shared.locations.lock().indexes {
             records.extend(group_index.vote.clone().map(|vote| (RecordKind::Vote, *group, 0, vote)));
@@ -302,7 +302,7 @@ impl Writer {
         Ok(())
     }
 
-    fn write_buffer(&mut self) -> Result<(), Closed> {
+    fn write_buffer(&mut self) -> Result<(), LogClosedError> {
         let from = self.at - self.buffer.len() as u32;
         self.until_there_is_space("write", || self.file.write_at(&self.buffer, from))?;
         self.buffer.clear();
@@ -311,7 +311,11 @@ impl Writer {
 
     /// Runs `work`, and retries for as long as the disk is full. Any other error ends the process, because
     /// the disk can no longer be trusted.
-    fn until_there_is_space<T>(&self, step: &str, work: impl Fn() -> io::Result<T>) -> Result<T, Closed> {
+    fn until_there_is_space<T>(
+        &self,
+        step: &str,
+        work: impl Fn() -> io::Result<T>,
+    ) -> Result<T, LogClosedError> {
         let pool = &self.shared.pool;
         let mut has_waited = false;
         loop {
@@ -327,7 +331,7 @@ impl Writer {
             }
             has_waited = true;
             if !pool.wait_to_retry() {
-                return Err(Closed);
+                return Err(LogClosedError);
             }
         }
     }
@@ -346,7 +350,7 @@ impl Writer {
     /// Writes an empty record which proves that the last round is durable. Without it, recovery could not
     /// distinguish damage to that round from a torn write. The record is not synced here, and counts as the
     /// first record of the next round.
-    fn mark(&mut self) -> Result<(), Closed> {
+    fn mark(&mut self) -> Result<(), LogClosedError> {
         self.is_marked = true;
         if u64::from(self.at) + 2 * SEAL_BYTES as u64 <= self.file.header.segment_bytes {
             self.put_here(RecordKind::Mark, GroupId::META, 0, &[]);
@@ -357,7 +361,7 @@ impl Writer {
 
     /// Copies some live entries out of the oldest segment, if that is worthwhile. Readers keep using the old
     /// positions until [`Writer::carry_out`] switches them.
-    fn rewrite_some(&mut self) -> Result<Vec<Move>, Closed> {
+    fn rewrite_some(&mut self) -> Result<Vec<Move>, LogClosedError> {
         let mut moves = Vec::new();
         let Some(oldest) = self.segment_to_rewrite() else { return Ok(moves) };
         if self.rewriting.as_ref().is_none_or(|(generation, _)| *generation != oldest) {

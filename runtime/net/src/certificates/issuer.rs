@@ -10,7 +10,7 @@
 use std::path::{Path, PathBuf};
 
 use dkc_cluster::certificate;
-use dkc_cluster::certificate::Holder;
+use dkc_cluster::certificate::CertificateRole;
 use dkc_cluster::config::layout;
 use rcgen::{Issuer, KeyPair, PublicKeyData};
 use rustls::pki_types::CertificateDer;
@@ -75,7 +75,7 @@ impl LeafIssuer {
         let certificate_pem = certificate_part(text).ok_or("no certificate in it")?;
         let der = CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(|e| e.to_string())?;
         let (_, parsed) = X509Certificate::from_der(&der).map_err(|error| error.to_string())?;
-        let uri = certificate::holder_uri(server.cluster, Holder::Issuer, server.node);
+        let uri = certificate::holder_uri(server.cluster, CertificateRole::Issuer, server.node);
         if !uris(&parsed).any(|found| found == uri) {
             return Err(format!("it belongs to another server ({uri})"));
         }
@@ -143,7 +143,7 @@ mod tests {
         let server = Identity { cluster, role: NodeRole::Server, node };
         let mut own = params(Validity::days(now_s, 1000)).unwrap();
         own.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        add_uris(&mut own, &[certificate::holder_uri(cluster, Holder::Issuer, node)]).unwrap();
+        add_uris(&mut own, &[certificate::holder_uri(cluster, CertificateRole::Issuer, node)]).unwrap();
         let key = KeyPair::generate().unwrap();
         let text = key.serialize_pem() + &own.self_signed(&key).unwrap().pem();
         let issuer = LeafIssuer::read(&text, server).unwrap();

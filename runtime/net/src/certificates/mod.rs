@@ -20,7 +20,7 @@ use std::time::Duration;
 use dkc_base::ids::{Namespace, NodeUuid};
 use dkc_cluster::certificate::{LEAF_DAYS, REQUEST_MAX_BYTES, Validity};
 use dkc_cluster::control::CertificateStatus;
-use dkc_cluster::wire::Certified;
+use dkc_cluster::wire::CertifyOutcome;
 use dkc_platform::clock;
 pub use issuer::CertificateError;
 use issuer::LeafIssuer;
@@ -111,15 +111,15 @@ impl Certificates {
 
     /// Signs a slave's renewal request. The new certificate copies the identity, namespaces and addresses
     /// from the slave's current certificate. Only the public key comes from the request.
-    pub fn certify(&self, peer: &Peer, request: &[u8]) -> Certified {
+    pub fn certify(&self, peer: &Peer, request: &[u8]) -> CertifyOutcome {
         match self.sign_for_slave(peer, request) {
             Ok(chain) => {
                 tracing::info!(%peer, "slave certificate renewed");
-                Certified::Chain(chain)
+                CertifyOutcome::Chain(chain)
             }
             Err(error) => {
                 tracing::warn!(%peer, %error, "slave certificate not renewed");
-                Certified::Refused(error.to_string())
+                CertifyOutcome::Refused(error.to_string())
             }
         }
     }

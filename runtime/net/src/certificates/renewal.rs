@@ -7,7 +7,7 @@ use std::time::Duration;
 use dkc_base::ids::{GroupId, NodeId, RingVersion};
 use dkc_cluster::certificate::shown;
 use dkc_cluster::config::layout;
-use dkc_cluster::wire::{Certified, Hello, Kind};
+use dkc_cluster::wire::{CertifyOutcome, Hello, Kind};
 use dkc_platform::{clock, durable_file};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 
@@ -73,9 +73,9 @@ impl Certificates {
     async fn ask(&self, server: &Target, request: &[u8]) -> Result<String, CertificateError> {
         let client = Client::connect(&self.tls, Alpn::Slave, server, &self.hello()).await?;
         let answer = client.request(Kind::Certify, GroupId::META, request, ANSWER_MAX).await?;
-        match Certified::decode(&answer.body) {
-            Ok(Certified::Chain(chain)) => Ok(chain),
-            Ok(Certified::Refused(why)) => {
+        match CertifyOutcome::decode(&answer.body) {
+            Ok(CertifyOutcome::Chain(chain)) => Ok(chain),
+            Ok(CertifyOutcome::Refused(why)) => {
                 Err(CertificateError::Refused(format!("{}: {why}", server.address)))
             }
             Err(error) => Err(CertificateError::Refused(format!("{}: {error}", server.address))),

@@ -32,15 +32,15 @@ const LEAP_MIN_MS: u64 = 60_000;
 /// The time that another server reported. `at_beginning_ms` is that time converted to the start of this
 /// [`AgreedClock`], and `passed_ms` says how long after that start the report arrived.
 #[derive(Clone, Copy)]
-struct Told {
+struct ClockReport {
     at_beginning_ms: i64,
     passed_ms: i64,
 }
 
 #[derive(Default)]
-struct Others {
+struct PeerClocks {
     /// The last report of each server. `None` means that its release does not report the time.
-    told: BTreeMap<NodeId, Option<Told>>,
+    told: BTreeMap<NodeId, Option<ClockReport>>,
     /// True once another server's clock has been near the agreed time. Until then, the agreed time is only
     /// this host's guess.
     has_confirmed: bool,
@@ -48,7 +48,7 @@ struct Others {
     leapt_at_ms: Option<i64>,
 }
 
-impl Others {
+impl PeerClocks {
     /// Returns the new agreed time. `before_ms` is the previous agreed time, advanced to the present.
     /// `own_ms` is this host's clock, and `passed_ms` is the monotonic time since the start.
     fn agree(&mut self, own_ms: i64, before_ms: i64, logged_ms: i64, passed_ms: i64) -> i64 {
@@ -77,7 +77,7 @@ impl Others {
 /// monotonic clock. Setting this host's clock therefore does not change what is known about the others.
 pub struct AgreedClock {
     began: Instant,
-    others: Mutex<Others>,
+    others: Mutex<PeerClocks>,
     agreed_ms: AtomicI64,
     /// The latest time that any log of this server has reached.
     logged_ms: AtomicI64,
@@ -118,8 +118,10 @@ impl AgreedClock {
     /// Records the time that another server has reported, and updates the agreed time.
     pub fn hear(&self, node: NodeId, now_ms: Option<u64>) {
         let (mut others, passed_ms) = (self.others.lock(), self.passed_ms());
-        let told =
-            |now_ms: u64| Told { at_beginning_ms: now_ms.min(i64::MAX as u64) as i64 - passed_ms, passed_ms };
+        let told = |now_ms: u64| ClockReport {
+            at_beginning_ms: now_ms.min(i64::MAX as u64) as i64 - passed_ms,
+            passed_ms,
+        };
         others.told.insert(node, now_ms.map(told));
         self.compare_at(&mut others, passed_ms);
     }
@@ -146,7 +148,7 @@ impl AgreedClock {
         self.compare_at(&mut self.others.lock(), self.passed_ms());
     }
 
-    fn compare_at(&self, others: &mut Others, passed_ms: i64) {
+    fn compare_at(&self, others: &mut PeerClocks, passed_ms: i64) {
         let (own_ms, before_ms) = (now_ms() as i64, self.agreed_ms.load(Ordering::Relaxed) + passed_ms);
         let agreed_ms = others.agree(own_ms, before_ms, self.logged_ms.load(Ordering::Relaxed), passed_ms);
         self.agreed_ms.store(agreed_ms - passed_ms, Ordering::Relaxed);
@@ -198,12 +200,14 @@ mod tests {
 
     #[test]
     fn a_leap_takes_a_majority_that_is_off_at_one_time() {
-        let (mut others, mut agreed_ms, mut passed_ms) = (Others::default(), NOW, 0);
+        let (mut others, mut agreed_ms, mut passed_ms) = (PeerClocks::default(), NOW, 0);
         // Each call is a second later. A server reports its time, while this host's clock is off by
         // `own_error`.
         let mut check = |node: u64, its_error: i64, own_error: i64, want_error: i64| {
             passed_ms += 1_000;
-            others.told.insert(NodeId(node), Some(Told { at_beginning_ms: NOW + its_error, passed_ms }));
+            others
+                .told
+                .insert(NodeId(node), Some(ClockReport { at_beginning_ms: NOW + its_error, passed_ms }));
             agreed_ms = others.agree(NOW + passed_ms + own_error, agreed_ms + 1_000, NOW, passed_ms);
             assert_eq!(agreed_ms - NOW - passed_ms, want_error, "after {passed_ms} ms");
         };

@@ -20,9 +20,9 @@ use super::ahead_us;
 const NOISE_US: u64 = 5_000;
 
 /// Watches the offset between the time of day and the monotonic clock.
-pub struct Standstill(Mutex<Seen>);
+pub struct Standstill(Mutex<ClockObservation>);
 
-struct Seen {
+struct ClockObservation {
     ahead_us: i64,
     /// When a change of the offset was last noticed. The standstill happened before that.
     noticed_at: Option<Instant>,
@@ -30,7 +30,7 @@ struct Seen {
 
 impl Default for Standstill {
     fn default() -> Self {
-        Standstill(Mutex::new(Seen { ahead_us: ahead_us(), noticed_at: None }))
+        Standstill(Mutex::new(ClockObservation { ahead_us: ahead_us(), noticed_at: None }))
     }
 }
 
@@ -41,7 +41,7 @@ impl Standstill {
         let ahead_us = ahead_us();
         let mut seen = self.0.lock();
         if ahead_us.abs_diff(seen.ahead_us) > NOISE_US {
-            *seen = Seen { ahead_us, noticed_at: Some(Instant::now()) };
+            *seen = ClockObservation { ahead_us, noticed_at: Some(Instant::now()) };
         }
         seen.noticed_at.is_some_and(|at| at.elapsed() <= last)
     }

@@ -36,7 +36,7 @@ pub use dkc_base::mutant::{Mutant, is_active, set_active};
 use network::Network;
 use parking_lot::Mutex;
 use process::Process;
-use random::Chance;
+use random::SeededRng;
 use tokio::time::Instant;
 
 /// The time of day at which every world begins, in milliseconds since the Unix epoch.
@@ -44,7 +44,7 @@ const BEGINNING_MS: u64 = 1_800_000_000_000;
 
 /// The whole simulated world.
 pub struct World {
-    chance: Mutex<Chance>,
+    chance: Mutex<SeededRng>,
     began: Instant,
     network: Network,
     disks: Mutex<BTreeMap<String, Arc<Disk>>>,
@@ -71,7 +71,7 @@ pub fn run<F: Future>(seed: u64, scenario: impl FnOnce() -> F) -> F::Output {
     let runtime = builder.build().expect("a runtime without input and output always starts");
     let output = runtime.block_on(scope::scope(seed, async {
         WORLD.set(Some(Arc::new(World {
-            chance: Mutex::new(Chance::new(seed)),
+            chance: Mutex::new(SeededRng::new(seed)),
             began: Instant::now(),
             network: Network::default(),
             disks: Mutex::default(),

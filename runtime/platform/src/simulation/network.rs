@@ -19,7 +19,7 @@ const DELAY_MAX_MS: u64 = 2;
 /// streams.
 pub(crate) type Acceptor = Arc<dyn Any + Send + Sync>;
 
-struct Listening {
+struct ListenerEntry {
     process: Arc<Process>,
     acceptor: Acceptor,
 }
@@ -47,7 +47,7 @@ impl Distance {
 
 #[derive(Default)]
 struct State {
-    listening: BTreeMap<String, Listening>,
+    listening: BTreeMap<String, ListenerEntry>,
     /// The newest process of each host.
     processes: BTreeMap<String, Arc<Process>>,
     /// The links that are cut, as pairs of sender and receiver.
@@ -62,7 +62,7 @@ struct State {
 }
 
 /// The result of trying to connect to an address.
-pub enum Found {
+pub enum ConnectOutcome {
     Listening(Acceptor),
     /// The host refuses the connection.
     Refused,
@@ -81,17 +81,17 @@ impl Network {
     }
 
     pub fn listen(&self, host: &str, process: Arc<Process>, acceptor: Acceptor) {
-        self.state.lock().listening.insert(host.to_owned(), Listening { process, acceptor });
+        self.state.lock().listening.insert(host.to_owned(), ListenerEntry { process, acceptor });
     }
 
-    pub fn find(&self, host: &str) -> Found {
+    pub fn find(&self, host: &str) -> ConnectOutcome {
         let state = self.state.lock();
         match (state.listening.get(host), state.processes.get(host)) {
             (Some(listening), _) if listening.process.is_alive() => {
-                Found::Listening(listening.acceptor.clone())
+                ConnectOutcome::Listening(listening.acceptor.clone())
             }
-            (_, Some(process)) if !process.is_without_power() => Found::Refused,
-            _ => Found::Silence,
+            (_, Some(process)) if !process.is_without_power() => ConnectOutcome::Refused,
+            _ => ConnectOutcome::Silence,
         }
     }
 

@@ -1,12 +1,12 @@
 //! Generates random numbers from a seed (SplitMix64, Steele et al. 2014).
 
 #[derive(Debug, Clone)]
-pub struct Chance(u64);
+pub struct SeededRng(u64);
 
-impl Chance {
-    pub fn new(seed: u64) -> Chance {
+impl SeededRng {
+    pub fn new(seed: u64) -> SeededRng {
         // Mix the seed, so that small seeds do not start with similar numbers.
-        let mut chance = Chance(seed ^ 0x5DEE_CE66_D1CE_4E5B);
+        let mut chance = SeededRng(seed ^ 0x5DEE_CE66_D1CE_4E5B);
         chance.next();
         chance
     }

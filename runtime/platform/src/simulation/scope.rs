@@ -7,16 +7,16 @@ use openraft_rt::deterministic_rng::DeterministicRng;
 
 use super::unique_u64;
 
-pub type Seeded = DeterministicRng<TokioRuntime>;
+pub type SeededRuntime = DeterministicRng<TokioRuntime>;
 
 /// A future inside which openraft may draw random numbers.
-pub type Scoped<F> = openraft_rt::task_local::TaskLocalFuture<Cell<u64>, F>;
+pub type ScopedFuture<F> = openraft_rt::task_local::TaskLocalFuture<Cell<u64>, F>;
 
-pub fn scope<F: Future>(seed: u64, future: F) -> Scoped<F> {
-    Seeded::scope(seed, future)
+pub fn scope<F: Future>(seed: u64, future: F) -> ScopedFuture<F> {
+    SeededRuntime::scope(seed, future)
 }
 
 /// Wraps the future of a new task in a scope that is seeded from the world.
-pub fn child_scope<F: Future>(future: F) -> Scoped<F> {
+pub fn child_scope<F: Future>(future: F) -> ScopedFuture<F> {
     scope(unique_u64(), future)
 }

@@ -8,19 +8,19 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 use super::process::Process;
-use super::scope::{Scoped, child_scope};
+use super::scope::{ScopedFuture, child_scope};
 use super::world;
 
 /// Longest duration of blocking work, in milliseconds.
 const BLOCKING_MAX_MS: u64 = 3;
 
 /// A future that belongs to a process, and is polled only while that process runs.
-pub struct OfProcess<F: Future> {
+pub struct ProcessFuture<F: Future> {
     process: Option<Arc<Process>>,
-    future: Option<Pin<Box<Scoped<F>>>>,
+    future: Option<Pin<Box<ScopedFuture<F>>>>,
 }
 
-impl<F: Future> Future for OfProcess<F> {
+impl<F: Future> Future for ProcessFuture<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
@@ -42,16 +42,16 @@ impl<F: Future> Future for OfProcess<F> {
     }
 }
 
-impl<F: Future> Drop for OfProcess<F> {
+impl<F: Future> Drop for ProcessFuture<F> {
     fn drop(&mut self) {
         let _entered = self.process.as_ref().map(Process::enter);
         self.future = None;
     }
 }
 
-pub fn of_this_node<F: Future>(future: F) -> OfProcess<F> {
+pub fn of_this_node<F: Future>(future: F) -> ProcessFuture<F> {
     let future = Some(Box::pin(child_scope(future)));
-    OfProcess { process: Process::current(), future }
+    ProcessFuture { process: Process::current(), future }
 }
 
 pub fn spawn<F>(future: F) -> JoinHandle<F::Output>

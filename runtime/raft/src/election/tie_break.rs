@@ -23,7 +23,7 @@ fn rank(request: &VoteRequest<Types>) -> Rank {
 
 /// The pre-vote tie-break of one group.
 #[derive(Default)]
-pub struct Rivals(Mutex<State>);
+pub struct PreVoteTieBreak(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -33,7 +33,7 @@ struct State {
     withheld_in: u64,
 }
 
-impl Rivals {
+impl PreVoteTieBreak {
     pub fn ask(&self, node: NodeId, request: &VoteRequest<Types>) {
         self.0.lock().asked.insert(node, rank(request));
     }

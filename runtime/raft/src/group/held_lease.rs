@@ -24,29 +24,29 @@ pub struct HeldLease(Mutex<State>);
 struct State {
     /// The term of the cached lease, and the time at which the cache entry expires.
     held: Option<(u64, Instant)>,
-    /// The number of [`Ending`] guards that exist now.
+    /// The number of [`LeaseCacheGuard`] guards that exist now.
     ending: usize,
-    /// The number of [`Ending`] guards that have been dropped.
+    /// The number of [`LeaseCacheGuard`] guards that have been dropped.
     ended: u64,
 }
 
 /// A token that is taken before the Raft task is asked for the lease. It shows whether the lease was ended
 /// while the request was pending.
 #[derive(Debug, Clone, Copy)]
-pub struct Question(u64);
+pub struct LeaseQuery(u64);
 
 /// A guard that keeps the cache empty for as long as it exists.
-pub struct Ending<'l>(&'l HeldLease);
+pub struct LeaseCacheGuard<'l>(&'l HeldLease);
 
 impl HeldLease {
     /// Returns the term of the cached lease. On a cache miss, returns the token to pass to [`Self::hold`].
-    pub fn term_at(&self, now: Instant) -> Result<u64, Question> {
+    pub fn term_at(&self, now: Instant) -> Result<u64, LeaseQuery> {
         let state = self.0.lock();
-        state.held.filter(|(_, until)| now < *until).map(|(term, _)| term).ok_or(Question(state.ended))
+        state.held.filter(|(_, until)| now < *until).map(|(term, _)| term).ok_or(LeaseQuery(state.ended))
     }
 
     /// Caches the lease, unless it was ended after `question` was taken.
-    pub fn hold(&self, question: Question, term: u64, until: Instant) {
+    pub fn hold(&self, question: LeaseQuery, term: u64, until: Instant) {
         let mut state = self.0.lock();
         if state.ending == 0 && state.ended == question.0 {
             state.held = Some((term, until));
@@ -55,14 +55,14 @@ impl HeldLease {
 
     /// Clears the cache. Keep the guard until the Raft task has received the message that may end the lease.
     #[must_use]
-    pub fn end(&self) -> Ending<'_> {
+    pub fn end(&self) -> LeaseCacheGuard<'_> {
         let mut state = self.0.lock();
         (state.held, state.ending) = (None, state.ending + 1);
-        Ending(self)
+        LeaseCacheGuard(self)
     }
 }
 
-impl Drop for Ending<'_> {
+impl Drop for LeaseCacheGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.0.0.lock();
         (state.ending, state.ended) = (state.ending - 1, state.ended + 1);
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn an_answer_that_may_be_older_than_the_end_is_not_held() {
         let (lease, now) = (HeldLease::default(), Types::now());
-        let held_after = |question: Question| {
+        let held_after = |question: LeaseQuery| {
             lease.hold(question, 7, now + HELD);
             lease.term_at(now).ok()
         };

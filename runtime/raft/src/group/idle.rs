@@ -9,7 +9,7 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 
 use super::Group;
-use crate::hibernate::Keeper;
+use crate::hibernate::LeaderProcess;
 use crate::types::LogId;
 
 impl Group {
@@ -34,7 +34,7 @@ impl Group {
 
     /// Handles a leader's request to hibernate, and returns whether this follower agreed. It agrees if it
     /// follows that leader in `term` and has applied its whole log, which must end at `last`.
-    pub fn rest_under(&self, keeper: Keeper, term: u64, last: LogId) -> bool {
+    pub fn rest_under(&self, keeper: LeaderProcess, term: u64, last: LogId) -> bool {
         let progress = self.progress();
         let is_follower = progress.leader == Some(keeper.leader) && keeper.leader != self.node;
         let lacks_nothing = progress.last_index == last.index && self.machine.applied() == Some(last);

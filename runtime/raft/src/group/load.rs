@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// One operation counter for each half of a tablet's slots.
 #[derive(Debug, Default)]
-pub struct Operations {
+pub struct OperationCounts {
     lower: AtomicU64,
     upper: AtomicU64,
 }
 
-impl Operations {
+impl OperationCounts {
     pub fn count(&self, is_upper: bool) {
         let half = if is_upper { &self.upper } else { &self.lower };
         half.fetch_add(1, Ordering::Relaxed);

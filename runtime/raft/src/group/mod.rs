@@ -33,7 +33,7 @@ use dkc_platform::clock::agreed::AgreedClock;
 use dkc_platform::clock::standstill::Standstill;
 use dkc_platform::histogram::Histogram;
 use dkc_services::quotas::Excess;
-use dkc_services::scripts::Rehearser;
+use dkc_services::scripts::ScriptEvaluator;
 use dkc_services::space::Space;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftLogStorage;
@@ -47,11 +47,11 @@ use tokio::time::Instant;
 pub use self::members::Members;
 use crate::codec;
 use crate::election::promise::Promise;
-use crate::election::tie_break::Rivals;
+use crate::election::tie_break::PreVoteTieBreak;
 use crate::election::vote_floor::{VoteFloor, later};
 use crate::group::freshness::Freshness;
 use crate::group::held_lease::HeldLease;
-use crate::group::load::Operations;
+use crate::group::load::OperationCounts;
 use crate::group::repair_state::RepairState;
 use crate::hibernate::Hibernation;
 use crate::machine::skipped::SkippedEntries;
@@ -62,10 +62,10 @@ use crate::replication::transport::{NetworkOfGroup, Transport};
 use crate::ring_version::RingVersionSource;
 use crate::service_host::ReplicaHost;
 use crate::tuning::{QUEUE_ROOM_MAX, Tuning};
-use crate::types::{Applied, LogId, Proposal, Types, Vote};
+use crate::types::{ApplyOutcome, LogId, Proposal, Types, Vote};
 use crate::write::entry_clock::EntryClock;
-use crate::write::pause::Hold;
-use crate::write::propose::{NotProposed, Proposer, Queued, propose};
+use crate::write::pause::WritePause;
+use crate::write::propose::{AdmittedWrite, ProposeError, Proposer, propose};
 use crate::write::split_fence::SplitFence;
 use crate::write::unlogged::ReadCheck;
 
@@ -115,10 +115,10 @@ pub struct Group {
     pub ring_version: RingVersionSource,
     pub hibernation: Arc<Hibernation>,
     /// Pauses writes while a consistent snapshot is taken.
-    pub hold: Arc<Hold>,
+    pub hold: Arc<WritePause>,
     /// Wakes the proposer when a read has found expired data.
     pub(super) overdue: Arc<Notify>,
-    pub operations: Operations,
+    pub operations: OperationCounts,
     /// Whether too many of the group's voters have a full disk.
     pub is_full: Arc<AtomicBool>,
     /// The namespaces from which keys are being evicted.
@@ -130,7 +130,7 @@ pub struct Group {
     pub clock: Arc<AgreedClock>,
     pub(super) standstill: Arc<Standstill>,
     pub(super) transport: Arc<Transport>,
-    pub(super) rivals: Arc<Rivals>,
+    pub(super) rivals: Arc<PreVoteTieBreak>,
     pub(super) freshness: Freshness,
     /// Whether this replica may campaign. [`elect_later`] sets it if it is false at first.
     pub(super) may_elect: Arc<AtomicBool>,
@@ -145,7 +145,7 @@ pub struct Group {
     pub(super) transferred_in: AtomicU64,
     pub(super) splitting: Arc<SplitFence>,
     pub(super) metrics: MetricsReceiver,
-    pub(super) writes: mpsc::Sender<Queued>,
+    pub(super) writes: mpsc::Sender<AdmittedWrite>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -219,7 +219,7 @@ impl Group {
             .await
             .map_err(|error| GroupError::Start { group: id, why: error.to_string() })?;
         let may_elect = floor.is_none() && promise.is_none() && *context.takes_part.borrow();
-        let rivals = Arc::<Rivals>::default();
+        let rivals = Arc::<PreVoteTieBreak>::default();
         let (raft, applier) = start_raft(context, &machine, log, &rivals, may_elect).await?;
         let metrics = raft.metrics();
         let (writes, queue) = mpsc::channel(QUEUE_ROOM_MAX);
@@ -244,9 +244,9 @@ impl Group {
             read_check: ReadCheck::default(),
             ring_version: context.ring_version.clone(),
             hibernation,
-            hold: Arc::new(Hold::default()),
+            hold: Arc::new(WritePause::default()),
             overdue: Arc::new(Notify::new()),
-            operations: Operations::default(),
+            operations: OperationCounts::default(),
             rivals,
             is_full: space.is_full.clone(),
             excess: space.excess.clone(),
@@ -271,7 +271,11 @@ impl Group {
     }
 
     /// Spawns the tasks that run beside openraft's own. The meta group has no proposer.
-    fn spawn_tasks(&self, context: &GroupContext, queue: mpsc::Receiver<Queued>) -> Vec<JoinHandle<()>> {
+    fn spawn_tasks(
+        &self,
+        context: &GroupContext,
+        queue: mpsc::Receiver<AdmittedWrite>,
+    ) -> Vec<JoinHandle<()>> {
         let following = follow_role(self.id, self.raft.clone(), self.machine.clone());
         let mut tasks = vec![dkc_platform::task::spawn(following)];
         if !self.may_elect.load(Ordering::Relaxed) {
@@ -299,7 +303,7 @@ impl Group {
             hold: self.hold.clone(),
             overdue: self.overdue.clone(),
             latency: context.write_latency.clone(),
-            rehearser: Rehearser::new(self.services.clone(), self.space.clone()),
+            rehearser: ScriptEvaluator::new(self.services.clone(), self.space.clone()),
             transport: self.transport.clone(),
             splitting: self.splitting.clone(),
             read_check: self.read_check.clone(),
@@ -358,11 +362,11 @@ impl Group {
         &self,
         command: &MetaCommand,
         timeout: Duration,
-    ) -> Result<MetaReply, NotProposed> {
+    ) -> Result<MetaReply, ProposeError> {
         self.hibernation.touch();
         let proposal = Proposal(Bytes::from(command.encode()));
         match propose(&self.raft, proposal, Instant::now() + timeout).await? {
-            Applied::Meta(reply) => Ok(reply),
+            ApplyOutcome::Meta(reply) => Ok(reply),
             other => panic!("unexpected outcome of a meta command: {other:?}"),
         }
     }
@@ -398,7 +402,7 @@ async fn start_raft(
     context: &GroupContext,
     machine: &Arc<Machine>,
     log: GroupLog,
-    rivals: &Arc<Rivals>,
+    rivals: &Arc<PreVoteTieBreak>,
     may_elect: bool,
 ) -> Result<(Raft, Arc<Applier>), GroupError> {
     let group = log.group();

@@ -59,12 +59,12 @@ pub struct ReplicaView {
 pub struct ReplicaMessage {
     pub group: u16,
     pub from: NodeId,
-    pub question: Question,
+    pub question: RepairQuery,
 }
 
 /// The request in a [`ReplicaMessage`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Question {
+pub enum RepairQuery {
     /// Carries the sender's status. The reply is the receiver's status.
     View(ReplicaView),
     /// Asks for the checksum at a marker. The reply is a `checksum::Progress`.

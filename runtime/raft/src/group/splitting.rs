@@ -13,8 +13,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
 
 use super::{Group, GroupError};
-use crate::types::{Applied, Proposal};
-use crate::write::propose::{NotProposed, propose};
+use crate::types::{ApplyOutcome, Proposal};
+use crate::write::propose::{ProposeError, propose};
 
 impl Group {
     /// Proposes a split and waits until it is applied. This node must be the leader, and the group's members
@@ -36,10 +36,10 @@ impl Group {
         // After a failure the fence stays closed, because this or an earlier attempt may be in the log. The
         // next successful attempt opens it.
         match propose(&self.raft, Proposal(split.encode()), Instant::now() + timeout).await {
-            Ok(Applied::Split) => *self.splitting.first_slot.lock() = None,
+            Ok(ApplyOutcome::Split) => *self.splitting.first_slot.lock() = None,
             Ok(_) => return Err(failed("its leader has stopped".into())),
-            Err(NotProposed::NotLeader(leader)) => return Err(failed(format!("the leader is {leader:?}"))),
-            Err(NotProposed::Unknown) => return Err(failed("it may have been proposed".into())),
+            Err(ProposeError::NotLeader(leader)) => return Err(failed(format!("the leader is {leader:?}"))),
+            Err(ProposeError::Unknown) => return Err(failed("it may have been proposed".into())),
         }
         Ok(())
     }

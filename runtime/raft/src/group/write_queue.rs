@@ -11,15 +11,15 @@ use dkc_kv::{Feature, NOT_EVERYWHERE, Write};
 
 use super::Group;
 use crate::limits::BATCH_BYTES_MAX;
-use crate::write::propose::{Queued, QueuedWrite, size_bytes};
-use crate::write_budget::Room;
+use crate::write::propose::{AdmittedWrite, QueuedWrite, size_bytes};
+use crate::write_budget::WriteReservation;
 
 impl Group {
     /// Queues a write for the next entry. If the queue is full, the answer is `Busy` at once. Every replica
     /// must apply the entry, so a write is refused if a server's release is too old for it.
     pub fn write(&self, write: QueuedWrite) {
         match self.admit(&write.item.write, 0) {
-            Ok(room) => self.enqueue(Queued { write, room, followers: Vec::new() }),
+            Ok(room) => self.enqueue(AdmittedWrite { write, room, followers: Vec::new() }),
             Err(answer) => write.respond.send(answer),
         }
     }
@@ -32,7 +32,7 @@ impl Group {
             bytes += size_bytes(&write.item.write);
             has_ended |= !run.is_empty() && bytes > BATCH_BYTES_MAX;
             match if has_ended { Err(Answer::Busy) } else { self.admit(&write.item.write, run.len()) } {
-                Ok(room) => run.push(Queued { write, room, followers: Vec::new() }),
+                Ok(room) => run.push(AdmittedWrite { write, room, followers: Vec::new() }),
                 Err(answer) => {
                     has_ended = true;
                     write.respond.send(answer);
@@ -46,13 +46,13 @@ impl Group {
         }
         if !run.is_empty() {
             let first = run.remove(0);
-            self.enqueue(Queued { followers: run, ..first });
+            self.enqueue(AdmittedWrite { followers: run, ..first });
         }
     }
 
     /// Reserves memory for a write that follows `before` others in its run. Returns the answer to send if the
     /// write is not admitted.
-    fn admit(&self, write: &Write, before: usize) -> Result<Room, Answer> {
+    fn admit(&self, write: &Write, before: usize) -> Result<WriteReservation, Answer> {
         if let Some(answer) = self.answer_while_stopped() {
             return Err(answer);
         }
@@ -70,7 +70,7 @@ impl Group {
         self.tuning.room.take(size_bytes(write)).filter(|_| self.tuning.has_room(queued)).ok_or(Answer::Busy)
     }
 
-    fn enqueue(&self, queued: Queued) {
+    fn enqueue(&self, queued: AdmittedWrite) {
         if let Err(error) = self.writes.try_send(queued) {
             error.into_inner().answer_all(&Answer::Busy);
         }

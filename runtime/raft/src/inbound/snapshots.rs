@@ -19,7 +19,7 @@ use crate::snapshot::{SnapshotData, answer, rows_of, step};
 use crate::types::{SnapshotMeta, Vote};
 
 /// A snapshot that is being received.
-struct Incoming {
+struct IncomingSnapshot {
     group: Arc<Group>,
     vote: Vote,
     meta: SnapshotMeta,
@@ -29,12 +29,12 @@ struct Incoming {
 
 /// The unfinished snapshots of one connection, by group. The peer may lead several groups and send their
 /// snapshots concurrently. The map has at most one entry for each group that is open here.
-type Unfinished = BTreeMap<GroupId, Incoming>;
+type IncomingSnapshots = BTreeMap<GroupId, IncomingSnapshot>;
 
 /// Serves one snapshot connection until it closes. The connection carries one snapshot per group at a time.
 /// The head of a new snapshot discards an unfinished snapshot of the same group.
 pub async fn receive(mut connection: Connection, group_of: impl Fn(GroupId) -> Option<Arc<Group>>) {
-    let mut unfinished = Unfinished::new();
+    let mut unfinished = IncomingSnapshots::new();
     while let Ok(batch) = connection.frames.next_batch().await {
         for frame in batch {
             let (id, group) = (frame.id, frame.group);
@@ -55,7 +55,7 @@ pub async fn receive(mut connection: Connection, group_of: impl Fn(GroupId) -> O
 }
 
 async fn take_step(
-    unfinished: &mut Unfinished,
+    unfinished: &mut IncomingSnapshots,
     frame: Frame,
     group_of: &impl Fn(GroupId) -> Option<Arc<Group>>,
 ) -> Result<Option<Vote>, String> {
@@ -73,7 +73,8 @@ async fn take_step(
             let begun = beginning.await.map_err(|error| error.to_string())?;
             let install = begun.map_err(|error| error.to_string())?;
             tracing::info!(group = %id, upto = ?meta.last_log_id, "receiving snapshot");
-            unfinished.insert(id, Incoming { group, vote, meta, install: Box::new(install), chunks: 0 });
+            unfinished
+                .insert(id, IncomingSnapshot { group, vote, meta, install: Box::new(install), chunks: 0 });
             Ok(None)
         }
         Ok(step::CHUNK) => {
@@ -89,7 +90,7 @@ async fn take_step(
 }
 
 /// Writes a chunk and waits for the disk.
-async fn add_chunk(mut incoming: Incoming, chunk: Bytes) -> Result<Incoming, String> {
+async fn add_chunk(mut incoming: IncomingSnapshot, chunk: Bytes) -> Result<IncomingSnapshot, String> {
     let rows = rows_of(chunk).ok_or("the chunk ends inside a row")?;
     let adding = dkc_platform::task::spawn_blocking(move || {
         incoming.install.add_chunk(rows)?;
@@ -99,7 +100,7 @@ async fn add_chunk(mut incoming: Incoming, chunk: Bytes) -> Result<Incoming, Str
     adding.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
-async fn install(incoming: Incoming, mut end: Bytes) -> Result<Vote, String> {
+async fn install(incoming: IncomingSnapshot, mut end: Bytes) -> Result<Vote, String> {
     let chunks = end.try_get_u64().map_err(|_| "the end does not say how many chunks there were")?;
     if chunks != incoming.chunks {
         return Err(format!("{} of {chunks} chunks arrived", incoming.chunks));

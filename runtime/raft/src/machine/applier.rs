@@ -28,7 +28,7 @@ use crate::machine::marker::Marker;
 use crate::machine::skipped::SkippedEntries;
 use crate::replication::log_store::LogStore;
 use crate::snapshot::SnapshotData;
-use crate::types::{Applied, Entry, Payload, SnapshotMeta, Types};
+use crate::types::{ApplyOutcome, Entry, Payload, SnapshotMeta, Types};
 
 /// Applies committed entries to a tablet's [`Machine`], and keeps the backlog while the replica is stopped.
 pub struct Applier {
@@ -45,7 +45,7 @@ struct Backlog {
     end: u64,
     /// The responders of entries in the backlog. Each has the answer to send if this replica never applies
     /// the entry.
-    waiting: BTreeMap<u64, (ApplyResponder<Types>, Applied)>,
+    waiting: BTreeMap<u64, (ApplyResponder<Types>, ApplyOutcome)>,
     /// The entries that skip markers in the backlog name.
     to_skip: BTreeSet<u64>,
     /// The entries that this server has skipped.
@@ -109,7 +109,7 @@ impl Applier {
         match (responder, unapplied(entry)) {
             // The batch stays unanswered, which keeps the backlog short. The proposer has at most two entries
             // in flight.
-            (Some(responder), batch @ Applied::Batch(_)) => {
+            (Some(responder), batch @ ApplyOutcome::Batch(_)) => {
                 backlog.waiting.insert(entry.log_id.index, (responder, batch));
             }
             (Some(responder), applied) => responder.send(applied),
@@ -124,7 +124,7 @@ impl Applier {
         backlog: &mut Backlog,
         entry: &Entry,
         is_proposed_here: bool,
-    ) -> io::Result<Option<Applied>> {
+    ) -> io::Result<Option<ApplyOutcome>> {
         let (machine, index, marker) = (&self.machine, entry.log_id.index, Marker::of(entry));
         machine.store.room().await;
         if backlog.to_skip.contains(&index) && backlog.skipped.insert(index) {
@@ -164,7 +164,7 @@ impl Applier {
             let (_, snapshot, slots) = machine.copy().map_err(|error| io_error(error.into()))?;
             machine.checksum.keep(index, snapshot, slots);
         }
-        Ok(Some(if marker.is_some() { Applied::Marker(index) } else { applied }))
+        Ok(Some(if marker.is_some() { ApplyOutcome::Marker(index) } else { applied }))
     }
 
     /// Applies the backlog. The replica runs again unless another entry fails.
@@ -240,13 +240,13 @@ impl Applier {
 }
 
 /// Returns the answer for the proposer of an entry that this replica does not apply.
-fn unapplied(entry: &Entry) -> Applied {
+fn unapplied(entry: &Entry) -> ApplyOutcome {
     match &entry.payload {
-        Payload::Normal(_) if Marker::of(entry).is_some() => Applied::Marker(entry.log_id.index),
+        Payload::Normal(_) if Marker::of(entry).is_some() => ApplyOutcome::Marker(entry.log_id.index),
         Payload::Normal(proposal) => match dkc_platform::contain::catch(|| Batch::decode(&proposal.0)) {
-            Ok(Ok(batch)) => Applied::Batch(vec![Outcome::Unknown; batch.items.len()]),
-            _ => Applied::Nothing,
+            Ok(Ok(batch)) => ApplyOutcome::Batch(vec![Outcome::Unknown; batch.items.len()]),
+            _ => ApplyOutcome::Nothing,
         },
-        Payload::Blank | Payload::Membership(_) => Applied::Nothing,
+        Payload::Blank | Payload::Membership(_) => ApplyOutcome::Nothing,
     }
 }

@@ -28,7 +28,7 @@ const BACKGROUND_PAUSE: Duration = Duration::from_millis(32);
 
 /// A replica's answer when it is asked for its checksum at a log index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Progress {
+pub enum ChecksumProgress {
     /// The replica has not reached the index yet.
     Behind,
     Hashing,
@@ -46,7 +46,7 @@ struct Job {
     /// `None` once hashing has begun.
     state: Option<(TabletSnapshot, Option<RangeInclusive<SlotId>>)>,
     /// Receives the result. Hashing ends early when this is dropped.
-    result: Arc<OnceLock<Progress>>,
+    result: Arc<OnceLock<ChecksumProgress>>,
     asked: Instant,
 }
 
@@ -59,9 +59,11 @@ impl Checksum {
     }
 
     /// Returns the progress of the checksum at this index. The first call starts the hashing.
-    pub fn poll(&self, index: u64, is_background: bool) -> Progress {
+    pub fn poll(&self, index: u64, is_background: bool) -> ChecksumProgress {
         let mut job = self.0.lock();
-        let Some(job) = job.as_mut().filter(|job| job.index == index) else { return Progress::Unavailable };
+        let Some(job) = job.as_mut().filter(|job| job.index == index) else {
+            return ChecksumProgress::Unavailable;
+        };
         job.asked = Instant::now();
         if let Some((snapshot, slots)) = job.state.take() {
             let pause = if is_background { BACKGROUND_PAUSE } else { Duration::ZERO };
@@ -69,7 +71,7 @@ impl Checksum {
                 PacedRows { snapshot, pause, bytes: Cell::new(0), result: Arc::downgrade(&job.result) };
             dkc_platform::task::spawn_blocking(move || rows.hash(slots));
         }
-        job.result.get().copied().unwrap_or(Progress::Hashing)
+        job.result.get().copied().unwrap_or(ChecksumProgress::Hashing)
     }
 
     pub fn release_if_idle(&self) {
@@ -87,17 +89,17 @@ struct PacedRows {
     pause: Duration,
     /// Bytes read since the last pause.
     bytes: Cell<usize>,
-    result: Weak<OnceLock<Progress>>,
+    result: Weak<OnceLock<ChecksumProgress>>,
 }
 
 impl PacedRows {
     fn hash(self, slots: Option<RangeInclusive<SlotId>>) {
         let hashed = dkc_platform::contain::catch(|| rows::state_hash(&OwnRows::new(&self, slots)));
         let progress = match hashed.and_then(|hashed| hashed.map_err(|error| error.to_string())) {
-            Ok(checksum) => Progress::Done(checksum),
+            Ok(checksum) => ChecksumProgress::Done(checksum),
             Err(error) => {
                 tracing::error!(error, "a replica cannot be read for its checksum");
-                Progress::Unavailable
+                ChecksumProgress::Unavailable
             }
         };
         if let Some(result) = self.result.upgrade() {

@@ -32,10 +32,10 @@ use dkc_platform::blocking::LongRwLock;
 use dkc_platform::contain::catch;
 use dkc_services::pubsub::Channels;
 use dkc_services::tracking::Tracking;
-use dkc_services::wait_queues::Lines;
-use dkc_storage::{Install, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows, WhenLong};
-use dkc_tablet::evaluation::{Ended, Leader, Rehearsal, Rehearsed};
-use dkc_tablet::eviction::{Hand, Usage, Victims};
+use dkc_services::wait_queues::WaitQueues;
+use dkc_storage::{Install, LongWorkPolicy, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows};
+use dkc_tablet::evaluation::{EvaluatedBatch, Evaluation, Leader, ScriptAbort};
+use dkc_tablet::eviction::{EvictionHand, Usage, Victims};
 use dkc_tablet::{Batch, Changes, EntryTerms, Layout, Outcome, Rows, Split, Tablet, rows};
 use futures::{Stream, TryStreamExt};
 use openraft::impls::EmptyNode;
@@ -49,7 +49,7 @@ use crate::machine::checksum::Checksum;
 use crate::respond::failed_read;
 use crate::snapshot::SnapshotData;
 use crate::types::{
-    Applied, Entry, LogId, Membership, Payload, SnapshotMeta, StoredMembership, Types, first_log_id,
+    ApplyOutcome, Entry, LogId, Membership, Payload, SnapshotMeta, StoredMembership, Types, first_log_id,
 };
 
 /// The maximum number of committed meta entries that are applied and stored together.
@@ -170,7 +170,7 @@ pub struct Machine {
     /// Publishes the meta state after every change. Tablets do not use it.
     meta: watch::Sender<Arc<MetaState>>,
     pub(crate) channels: Channels,
-    pub(crate) lines: Lines,
+    pub(crate) lines: WaitQueues,
     /// The key events of the last entry that must be published through another tablet.
     events: Mutex<Vec<Published>>,
     /// The newest feature that a write has used and that is not yet recorded in the store.
@@ -215,7 +215,7 @@ impl Machine {
             meta,
             channels,
             feature,
-            lines: Lines::default(),
+            lines: WaitQueues::default(),
             events: Mutex::default(),
             stop: Mutex::default(),
             checksum: Checksum::default(),
@@ -291,7 +291,7 @@ impl Machine {
         bytes_max: usize,
         now_ms: u64,
     ) -> ReadState {
-        self.read_rows(&self.read_state(), WhenLong::LeaveRuntime, reads, bytes_max, now_ms)
+        self.read_rows(&self.read_state(), LongWorkPolicy::LeaveRuntime, reads, bytes_max, now_ms)
             .unwrap_or_else(|error| dkc_platform::fatal::disk(&error))
     }
 
@@ -306,14 +306,14 @@ impl Machine {
         let at_once = self
             .state
             .try_read()
-            .map(|state| self.read_rows(&state, WhenLong::GiveUp, reads.clone(), bytes_max, now_ms));
+            .map(|state| self.read_rows(&state, LongWorkPolicy::GiveUp, reads.clone(), bytes_max, now_ms));
         let found = match at_once {
             None | Some(Err(StorageError::TooLong)) => {
                 let (machine, reads): (_, Vec<_>) =
                     (self.clone(), reads.map(|(read, epoch)| (read.clone(), epoch)).collect());
                 let reading = dkc_platform::task::spawn_blocking(move || {
                     let reads = reads.iter().map(|(read, epoch)| (read, *epoch));
-                    machine.read_rows(&machine.read_state(), WhenLong::GoOn, reads, bytes_max, now_ms)
+                    machine.read_rows(&machine.read_state(), LongWorkPolicy::GoOn, reads, bytes_max, now_ms)
                 });
                 // It fails only when the process ends.
                 let Ok(found) = reading.await else { return std::future::pending().await };
@@ -334,7 +334,7 @@ impl Machine {
     fn read_rows<'a>(
         &self,
         state: &State,
-        when_long: WhenLong,
+        when_long: LongWorkPolicy,
         reads: impl Iterator<Item = (&'a Read, u32)>,
         bytes_max: usize,
         now_ms: u64,
@@ -369,13 +369,16 @@ impl Machine {
 
     /// Evaluates a batch as if it were the next entry, without changing the state. Returns `None` if an entry
     /// was applied meanwhile.
-    pub(crate) fn rehearse(&self, batch: &Batch, leader: &dyn Leader) -> Option<Rehearsed> {
+    pub(crate) fn rehearse(&self, batch: &Batch, leader: &dyn Leader) -> Option<EvaluatedBatch> {
         let state = self.read_state();
         let index = state.next_index();
-        let rehearsal = Rehearsal::new(state.tablet()?, batch, index);
+        let rehearsal = Evaluation::new(state.tablet()?, batch, index);
         drop(state);
-        let rows =
-            RowsBefore { machine: self, rows: TimedRows::new(&self.store, WhenLong::LeaveRuntime), index };
+        let rows = RowsBefore {
+            machine: self,
+            rows: TimedRows::new(&self.store, LongWorkPolicy::LeaveRuntime),
+            index,
+        };
         match catch(|| rehearsal.run(&rows, batch, leader)) {
             Ok(Ok(rehearsed)) => Some(rehearsed),
             Ok(Err(StorageError::Dropped(_))) => None,
@@ -385,19 +388,19 @@ impl Machine {
     }
 
     /// Isolates the write that panicked by evaluating the first write alone. The senders of the others retry.
-    fn rehearse_after_panic(&self, batch: &Batch, leader: &dyn Leader, index: u64) -> Option<Rehearsed> {
+    fn rehearse_after_panic(&self, batch: &Batch, leader: &dyn Leader, index: u64) -> Option<EvaluatedBatch> {
         let first = batch.items.first()?;
         let only = |item| Batch { items: vec![item], ..*batch };
         if batch.items.len() > 1 {
             return self.rehearse(&only(first.clone()), leader);
         }
         let item = if first.write.needs_rehearsal() {
-            let Ended(why) = Ended::because("ran into a bug in the server");
+            let ScriptAbort(why) = ScriptAbort::because("ran into a bug in the server");
             first.with_effects(index, first.write.key()?, Vec::new(), Some(Value::error(why)))
         } else {
             first.clone()
         };
-        Some(Rehearsed { batch: only(item), ..Rehearsed::default() })
+        Some(EvaluatedBatch { batch: only(item), ..EvaluatedBatch::default() })
     }
 
     pub fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage> {
@@ -405,7 +408,12 @@ impl Machine {
     }
 
     /// Selects keys to evict, see [`Tablet::victims`]. This call blocks.
-    pub fn victims(&self, of: (&Namespace, Quota), hand: &mut Hand, read_ms: &dyn Fn(u64) -> u64) -> Victims {
+    pub fn victims(
+        &self,
+        of: (&Namespace, Quota),
+        hand: &mut EvictionHand,
+        read_ms: &dyn Fn(u64) -> u64,
+    ) -> Victims {
         let victims = |tablet: &Tablet| catch(|| tablet.victims(&self.store, of, hand, read_ms)).ok();
         match self.read_state().tablet().and_then(victims) {
             Some(Ok(victims)) => victims,
@@ -430,7 +438,10 @@ impl Machine {
 
     /// Applies the next entries of the meta group. The meta state is large in a ring with many tablets, so it
     /// is stored and published once for all these entries.
-    fn apply_meta<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> Result<Vec<Applied>, MachineError> {
+    fn apply_meta<'a>(
+        &self,
+        entries: impl Iterator<Item = &'a Entry>,
+    ) -> Result<Vec<ApplyOutcome>, MachineError> {
         let mut guard = self.write_state();
         let state = &mut *guard;
         let Kind::Meta(meta) = &mut state.kind else { panic!("group {} is a tablet", self.group) };
@@ -442,11 +453,11 @@ impl Machine {
                 "in order, each once"
             );
             results.push(match &entry.payload {
-                Payload::Blank => Applied::Nothing,
+                Payload::Blank => ApplyOutcome::Nothing,
                 Payload::Membership(members) => {
                     state.membership = StoredMembership::new(Some(entry.log_id), members.clone());
                     membership = Some(codec::encode_stored_membership(&state.membership));
-                    Applied::Nothing
+                    ApplyOutcome::Nothing
                 }
                 Payload::Normal(proposal) => {
                     let command = MetaCommand::decode(&proposal.0)
@@ -462,13 +473,13 @@ impl Machine {
                     if let MetaReply::Refused(why) = &reply {
                         tracing::info!(?command, %why, "meta command refused");
                     }
-                    Applied::Meta(reply)
+                    ApplyOutcome::Meta(reply)
                 }
             });
             state.applied = Some(entry.log_id);
         }
-        let is_changed =
-            results.iter().any(|result| matches!(result, Applied::Meta(_))) && **meta != **self.meta.borrow();
+        let is_changed = results.iter().any(|result| matches!(result, ApplyOutcome::Meta(_)))
+            && **meta != **self.meta.borrow();
         let rows = if is_changed { meta.rows_since(&self.meta.borrow()) } else { Changes::new() };
         self.store.commit(rows, codec::encode_log_id(state.applied.as_ref()), membership)?;
         if is_changed {
@@ -478,7 +489,7 @@ impl Machine {
     }
 
     /// Applies the next entry of the log.
-    pub(crate) fn apply(&self, entry: &Entry) -> Result<Applied, MachineError> {
+    pub(crate) fn apply(&self, entry: &Entry) -> Result<ApplyOutcome, MachineError> {
         if self.group == GroupId::META {
             return Ok(self.apply_meta(std::iter::once(entry))?.remove(0));
         }
@@ -508,7 +519,7 @@ impl Machine {
 
     /// Applies one entry of a tablet. Only panics in the tablet's own code are caught. A panic in the store,
     /// which all tablets share, ends the process.
-    fn apply_to(&self, state: &mut State, entry: &Entry) -> Result<Applied, MachineError> {
+    fn apply_to(&self, state: &mut State, entry: &Entry) -> Result<ApplyOutcome, MachineError> {
         debug_assert_eq!(
             state.next_index(),
             entry.log_id.index,
@@ -516,10 +527,10 @@ impl Machine {
             self.group
         );
         let (result, changes) = match &entry.payload {
-            Payload::Blank => (Applied::Nothing, Changes::new()),
+            Payload::Blank => (ApplyOutcome::Nothing, Changes::new()),
             Payload::Membership(membership) => {
                 state.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-                (Applied::Nothing, Changes::new())
+                (ApplyOutcome::Nothing, Changes::new())
             }
             Payload::Normal(proposal) => match Split::decode(&proposal.0) {
                 Some(split) => {
@@ -553,7 +564,7 @@ impl Machine {
         kind: &mut Kind,
         proposal: &Bytes,
         index: u64,
-    ) -> Result<(Applied, Changes), MachineError> {
+    ) -> Result<(ApplyOutcome, Changes), MachineError> {
         let Kind::Tablet(tablet) = kind else { panic!("group {} is not a tablet", self.group) };
         let (mut batch, terms) = Batch::decode_with_terms(proposal).map_err(StorageError::from)?;
         if mutant::is_active(Mutant::ExpiryByLocalClock) {
@@ -563,13 +574,13 @@ impl Machine {
         let features = batch.items.iter().map(|item| item.write.feature());
         *self.feature.lock() = features.chain(starts.map(Layout::feature)).max().unwrap_or_default();
         if batch.is_void_at(index) {
-            return Ok((Applied::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
+            return Ok((ApplyOutcome::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
         }
         let flushed = self.tracking.is_used().then(|| tablet.flushed());
         let value_max_bytes = self.bounds.value_max_bytes;
         tablet.set_terms(terms.unwrap_or(EntryTerms { value_max_bytes, has_budget: false, starts }));
         let (outcomes, changes) =
-            tablet.apply(&TimedRows::new(&self.store, WhenLong::LeaveRuntime), &batch)?;
+            tablet.apply(&TimedRows::new(&self.store, LongWorkPolicy::LeaveRuntime), &batch)?;
         #[cfg(debug_assertions)]
         let changes = crate::injected::after_apply(&batch, changes);
         // Restores this node's own limit, which its evaluations and the entries that it proposes use.
@@ -585,17 +596,17 @@ impl Machine {
             published.partition(|it| tablet.slots().contains(&slot_of(&it.namespace, &channels::KEY)));
         self.channels.add(here, tablet.position());
         *self.events.lock() = elsewhere;
-        Ok((Applied::Batch(outcomes), changes))
+        Ok((ApplyOutcome::Batch(outcomes), changes))
     }
 
     /// Splits the tablet. This node gets a replica of the child if it is one of the child's voters.
-    fn split(&self, state: &mut State, entry: &Entry, split: &Split) -> Result<Applied, MachineError> {
+    fn split(&self, state: &mut State, entry: &Entry, split: &Split) -> Result<ApplyOutcome, MachineError> {
         let Kind::Tablet(tablet) = &mut state.kind else { panic!("group {} is not a tablet", self.group) };
         state.applied = Some(entry.log_id);
         let applied = codec::encode_log_id(Some(&entry.log_id));
         let Some((changes, birth)) = catch(|| tablet.split(split)).map_err(MachineError::Entry)? else {
             self.store.commit(Changes::new(), applied, None)?;
-            return Ok(Applied::Split);
+            return Ok(ApplyOutcome::Split);
         };
         // The child does not know which keys the slaves have cached.
         self.tracking.changed_all();
@@ -616,12 +627,12 @@ impl Machine {
         });
         tracing::info!(group = %self.group, child = %split.child, first_slot = split.first_slot.0, "tablet split");
         self.store.commit_split(changes, applied, tablet.slots().clone(), new)?;
-        Ok(Applied::Split)
+        Ok(ApplyOutcome::Split)
     }
 
     #[cfg(feature = "simulation")]
-    fn observe(&self, entry: &Entry, applied: &Applied) -> Result<(), MachineError> {
-        if let (Payload::Normal(proposal), Applied::Batch(outcomes)) = (&entry.payload, applied) {
+    fn observe(&self, entry: &Entry, applied: &ApplyOutcome) -> Result<(), MachineError> {
+        if let (Payload::Normal(proposal), ApplyOutcome::Batch(outcomes)) = (&entry.payload, applied) {
             let batch = Batch::decode(&proposal.0).map_err(StorageError::from)?;
             crate::observe::applied(self.group, entry.log_id.index, batch.epoch, outcomes);
         }

@@ -25,14 +25,14 @@ use crate::write::pause::HOLD_MAX;
 
 /// The state of a tablet at one applied index. While it exists, it retains the memory of rows that had not
 /// been ingested yet, and the disk space of rows that have since been replaced.
-pub struct TabletCut {
+pub struct FrozenTablet {
     snapshot: TabletSnapshot,
     applied: LogId,
     bounds: TabletBounds,
 }
 
 /// A readable snapshot, which includes the in-memory state that a tablet needs to read its rows.
-pub struct OpenCut {
+pub struct FrozenTabletReader {
     tablet: Tablet,
     snapshot: TabletSnapshot,
 }
@@ -40,27 +40,27 @@ pub struct OpenCut {
 impl Group {
     /// Pauses writes and takes a snapshot. Returns `None` if this node is not the leader. The pause lasts
     /// until [`Group::is_still`] is called, or for [`HOLD_MAX`] at most.
-    pub async fn cut(&self) -> Result<Option<TabletCut>, StorageError> {
+    pub async fn cut(&self) -> Result<Option<FrozenTablet>, StorageError> {
         if !self.leads_for_certain().await {
             return Ok(None);
         }
         self.hold.begin();
         self.hold.drained().await;
         let (applied, snapshot, bounds) = self.machine.cut()?;
-        Ok(applied.map(|applied| TabletCut { snapshot, applied, bounds }))
+        Ok(applied.map(|applied| FrozenTablet { snapshot, applied, bounds }))
     }
 
     /// Takes a snapshot without pausing writes. It includes every write that this tablet acknowledged before
     /// the call. Returns `None` if this node is not the leader or a split is pending.
-    pub async fn snapshot_if_leader(&self) -> Result<Option<TabletCut>, StorageError> {
+    pub async fn snapshot_if_leader(&self) -> Result<Option<FrozenTablet>, StorageError> {
         if !self.leads_for_certain().await {
             return Ok(None);
         }
-        Ok(TabletCut::of(&self.machine)?.filter(|cut| !self.awaits_split(*cut.bounds.slots.end())))
+        Ok(FrozenTablet::of(&self.machine)?.filter(|cut| !self.awaits_split(*cut.bounds.slots.end())))
     }
 
     /// Returns whether the snapshot is still the tablet's latest state, and ends the write pause.
-    pub async fn is_still(&self, cut: &TabletCut) -> bool {
+    pub async fn is_still(&self, cut: &FrozenTablet) -> bool {
         let is_still = self.leads_for_certain().await
             && self.machine.applied() == Some(cut.applied)
             && !self.awaits_split(*cut.bounds.slots.end());
@@ -89,7 +89,7 @@ impl Group {
     }
 }
 
-impl TabletCut {
+impl FrozenTablet {
     /// Returns the slots that the tablet had when the snapshot was taken.
     pub fn slots(&self) -> RangeInclusive<SlotId> {
         self.bounds.slots.clone()
@@ -97,18 +97,18 @@ impl TabletCut {
 
     /// Takes a snapshot of a replica without any leadership check. Returns `None` if the replica has applied
     /// no entry.
-    pub(crate) fn of(machine: &Machine) -> Result<Option<TabletCut>, StorageError> {
+    pub(crate) fn of(machine: &Machine) -> Result<Option<FrozenTablet>, StorageError> {
         let (applied, snapshot, bounds) = machine.cut()?;
-        Ok(applied.map(|applied| TabletCut { snapshot, applied, bounds }))
+        Ok(applied.map(|applied| FrozenTablet { snapshot, applied, bounds }))
     }
 
-    pub fn open(&self) -> Result<OpenCut, StorageError> {
+    pub fn open(&self) -> Result<FrozenTabletReader, StorageError> {
         let tablet = Tablet::open(&self.snapshot, self.bounds.value_max_bytes, self.bounds.slots.clone())?;
-        Ok(OpenCut { tablet, snapshot: self.snapshot.clone() })
+        Ok(FrozenTabletReader { tablet, snapshot: self.snapshot.clone() })
     }
 }
 
-impl OpenCut {
+impl FrozenTabletReader {
     pub fn read(&self, read: &Read) -> Result<Reply, StorageError> {
         // The highest epoch is never too old, so the snapshot's own slots decide.
         let reply = self.tablet.read(&self.snapshot, read, u32::MAX)?;

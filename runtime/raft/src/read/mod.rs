@@ -43,7 +43,7 @@ use tokio::time::Instant;
 
 use crate::group::Group;
 use crate::machine::ReadState;
-use crate::respond::{Respond, bounded};
+use crate::respond::{ReplySender, bounded};
 use crate::types::{LogId, Types};
 
 /// The pause before a check is repeated, for example one that a new leader cannot pass yet.
@@ -72,7 +72,7 @@ pub struct QueuedRead {
     /// If true, a reply larger than `REPLY_BOUNDED_MAX_BYTES` is replaced by its size.
     pub reply_is_bounded: bool,
     pub until: Instant,
-    pub respond: Respond,
+    pub respond: ReplySender,
 }
 
 impl QueuedRead {
@@ -89,7 +89,7 @@ impl QueuedRead {
 }
 
 /// Why a read cannot be answered.
-enum NotReadable {
+enum ReadRefusal {
     /// Another node leads, or the leader is unknown.
     NotLeader(Option<NodeId>),
     /// This node is the leader or about to become it, but cannot answer yet. The read is retried.
@@ -135,23 +135,23 @@ impl Group {
             let took = if answers.is_ok() { Duration::ZERO } else { began.elapsed() };
             // The sender keeps waiting for a slow read, so the deadline is extended to leave time for
             // retries.
-            if !std::mem::replace(&mut has_read, true) && matches!(answers, Err(NotReadable::Overdue)) {
+            if !std::mem::replace(&mut has_read, true) && matches!(answers, Err(ReadRefusal::Overdue)) {
                 until += 2 * took;
             }
             match answers {
                 Ok(answers) => return answers,
-                Err(NotReadable::Overdue) if Instant::now() < until => {
+                Err(ReadRefusal::Overdue) if Instant::now() < until => {
                     tokio::time::sleep(took.clamp(AGAIN_PAUSE, SLOW_READ_PAUSE_MAX)).await;
                 }
-                Err(NotReadable::Overdue) => return vec![Answer::Busy; reads.len()],
-                Err(NotReadable::NotYet) if Instant::now() < until => tokio::time::sleep(AGAIN_PAUSE).await,
-                Err(NotReadable::NotYet) => return vec![self.not_leader(None); reads.len()],
-                Err(NotReadable::NotLeader(leader)) => return vec![self.not_leader(leader); reads.len()],
+                Err(ReadRefusal::Overdue) => return vec![Answer::Busy; reads.len()],
+                Err(ReadRefusal::NotYet) if Instant::now() < until => tokio::time::sleep(AGAIN_PAUSE).await,
+                Err(ReadRefusal::NotYet) => return vec![self.not_leader(None); reads.len()],
+                Err(ReadRefusal::NotLeader(leader)) => return vec![self.not_leader(leader); reads.len()],
             }
         }
     }
 
-    async fn try_read(&self, reads: &[QueuedRead], now_ms: u64) -> Result<Vec<Answer>, NotReadable> {
+    async fn try_read(&self, reads: &[QueuedRead], now_ms: u64) -> Result<Vec<Answer>, ReadRefusal> {
         self.check_is_leader()?;
         self.hibernation.touch();
         for read in reads.iter().filter(|read| read.may_be_use()) {
@@ -166,10 +166,10 @@ impl Group {
             self.check_leadership().await?
         };
         match applied {
-            _ if self.is_splitting(last_slot, reads) => Err(NotReadable::NotYet),
+            _ if self.is_splitting(last_slot, reads) => Err(ReadRefusal::NotYet),
             _ if is_overdue => {
                 self.overdue.notify_one();
-                Err(NotReadable::Overdue)
+                Err(ReadRefusal::Overdue)
             }
             Some(LogId { leader_id, .. }) if leader_id.term == leading_term => {
                 let answer = |(reply, read): (Option<Reply>, &QueuedRead)| match reply {
@@ -179,7 +179,7 @@ impl Group {
                 Ok(replies.into_iter().zip(reads).map(answer).collect())
             }
             // This leader was just elected and has not applied the first entry of its term.
-            _ => Err(NotReadable::NotYet),
+            _ => Err(ReadRefusal::NotYet),
         }
     }
 
@@ -204,15 +204,15 @@ impl Group {
 
     /// Fails early on a node that is not the leader, so that it reads no rows. This cheap check proves
     /// nothing about the lease.
-    fn check_is_leader(&self) -> Result<(), NotReadable> {
+    fn check_is_leader(&self) -> Result<(), ReadRefusal> {
         match self.leader() {
             Some(leader) if leader == self.node => Ok(()),
-            other => Err(NotReadable::NotLeader(other)),
+            other => Err(ReadRefusal::NotLeader(other)),
         }
     }
 
     /// Confirms that this node is the leader now, and returns its term.
-    async fn check_leadership(&self) -> Result<u64, NotReadable> {
+    async fn check_leadership(&self) -> Result<u64, ReadRefusal> {
         if self.tuning.read_policy() == ReadPolicy::Index {
             return self.confirm(Policy::ReadIndex.into()).await;
         }
@@ -226,7 +226,7 @@ impl Group {
         Ok(term)
     }
 
-    async fn check_lease(&self) -> Result<u64, NotReadable> {
+    async fn check_lease(&self) -> Result<u64, ReadRefusal> {
         let now = Types::now();
         let question = match self.held_lease.term_at(now) {
             Ok(term) => return Ok(term),
@@ -239,7 +239,7 @@ impl Group {
                 self.held_lease.hold(question, term, now + held);
                 Ok(term)
             }
-            Err(NotReadable::NotYet) => self.confirm(younger_than(self.read_lease)).await,
+            Err(ReadRefusal::NotYet) => self.confirm(younger_than(self.read_lease)).await,
             Err(why) => Err(why),
         }
     }
@@ -254,7 +254,7 @@ impl Group {
             && !mutant::is_active(Mutant::LeaseWithoutVote)
     }
 
-    async fn confirm(&self, option: LinearizerOption) -> Result<u64, NotReadable> {
+    async fn confirm(&self, option: LinearizerOption) -> Result<u64, ReadRefusal> {
         match self.raft.get_read_linearizer(option).await {
             Ok(linearizer) => Ok(linearizer.read_log_id().committed_leader_id().term),
             Err(error) => Err(not_readable(error)),
@@ -303,13 +303,13 @@ fn still_waited_for(reads: Vec<QueuedRead>) -> Vec<QueuedRead> {
     waited_for
 }
 
-fn not_readable(error: RaftError<Types, LinearizableReadError<Types>>) -> NotReadable {
+fn not_readable(error: RaftError<Types, LinearizableReadError<Types>>) -> ReadRefusal {
     match error {
         RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => match forward.reason {
-            ForwardReason::LeaseExpired => NotReadable::NotYet,
-            _ => NotReadable::NotLeader(forward.leader_id.map(NodeId)),
+            ForwardReason::LeaseExpired => ReadRefusal::NotYet,
+            _ => ReadRefusal::NotLeader(forward.leader_id.map(NodeId)),
         },
-        RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => NotReadable::NotYet,
-        RaftError::Fatal(_) => NotReadable::NotLeader(None),
+        RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => ReadRefusal::NotYet,
+        RaftError::Fatal(_) => ReadRefusal::NotLeader(None),
     }
 }

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use super::stopped::RepairError;
 use crate::group::Group;
-use crate::group::repair_state::Question;
-use crate::machine::checksum::Progress;
+use crate::group::repair_state::RepairQuery;
+use crate::machine::checksum::ChecksumProgress;
 use crate::machine::marker::Marker;
 
 /// The first pause between two requests for a checksum. The pause doubles up to [`POLL_MAX`].
@@ -61,13 +61,13 @@ impl Group {
             let progress = if node == self.node {
                 Some(self.checksum_at(index, is_background))
             } else {
-                self.ask_replica(node, Question::Checksum { index, is_background }).await
+                self.ask_replica(node, RepairQuery::Checksum { index, is_background }).await
             };
             failures = match progress {
-                Some(Progress::Done(checksum)) => return Some(checksum),
-                Some(Progress::Unavailable) => return None,
-                Some(Progress::Behind) if began.elapsed() > BEHIND_MAX => return None,
-                Some(Progress::Behind | Progress::Hashing) => 0,
+                Some(ChecksumProgress::Done(checksum)) => return Some(checksum),
+                Some(ChecksumProgress::Unavailable) => return None,
+                Some(ChecksumProgress::Behind) if began.elapsed() > BEHIND_MAX => return None,
+                Some(ChecksumProgress::Behind | ChecksumProgress::Hashing) => 0,
                 None => failures + 1,
             };
             tokio::time::sleep(pause).await;
@@ -77,11 +77,11 @@ impl Group {
     }
 
     /// Returns the progress of this replica's checksum at a marker, and starts the hashing if necessary.
-    pub(crate) fn checksum_at(&self, index: u64, is_background: bool) -> Progress {
+    pub(crate) fn checksum_at(&self, index: u64, is_background: bool) -> ChecksumProgress {
         // The snapshot is kept a moment after the marker is applied. Raft's metrics change later than both.
         let is_behind = self.progress().applied_index < index;
         match self.machine.checksum.poll(index, is_background) {
-            Progress::Unavailable if is_behind => Progress::Behind,
+            ChecksumProgress::Unavailable if is_behind => ChecksumProgress::Behind,
             progress => progress,
         }
     }

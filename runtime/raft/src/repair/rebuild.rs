@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::stopped::RepairError;
 use crate::codec;
 use crate::group::Group;
-use crate::group::repair_state::{OutgoingCopy, Question};
+use crate::group::repair_state::{OutgoingCopy, RepairQuery};
 use crate::snapshot::{SnapshotData, chunk_after, rows_of, step};
 use crate::types::{SnapshotMeta, Vote};
 
@@ -81,7 +81,7 @@ impl Group {
     ) -> Result<(SnapshotMeta, Box<Install>), RepairError> {
         let until = Instant::now() + STEP_MAX;
         let meta = loop {
-            let head = self.ask_source(source, Question::BeginCopy { next_index }).await?;
+            let head = self.ask_source(source, RepairQuery::BeginCopy { next_index }).await?;
             match codec::decode_snapshot_head(head) {
                 Ok((_, meta)) => break meta,
                 Err(_) if Instant::now() < until => tokio::time::sleep(POLL_INTERVAL).await,
@@ -93,7 +93,7 @@ impl Group {
         let mut install = off_runtime(move || machine.begin_install().map(Box::new)).await?;
         let mut after = None;
         loop {
-            let mut chunk = self.ask_source(source, Question::CopyRows { index, after }).await?;
+            let mut chunk = self.ask_source(source, RepairQuery::CopyRows { index, after }).await?;
             let pause = Duration::from_secs_f64(chunk.len() as f64 / bytes_per_s.max(1) as f64);
             let rows = match chunk.try_get_u8() {
                 Ok(step::END) => break,
@@ -117,7 +117,7 @@ impl Group {
 
     /// Sends a request to the source. It uses the connection for relayed requests, so that rows never delay a
     /// heartbeat.
-    async fn ask_source(&self, source: NodeId, question: Question) -> Result<Bytes, RepairError> {
+    async fn ask_source(&self, source: NodeId, question: RepairQuery) -> Result<Bytes, RepairError> {
         let link = self.transport.relay_link(source).ok_or_else(|| refused("the source is not a member"))?;
         let body = self.message(question);
         let asking =

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::group::Group;
-use crate::group::repair_state::{Question, ReplicaMessage, ReplicaView, json};
+use crate::group::repair_state::{RepairQuery, ReplicaMessage, ReplicaView, json};
 
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// How long a report of a stop stays valid. A stopped replica repeats its report far more often.
@@ -18,21 +18,21 @@ const STOP_REMEMBERED: Duration = Duration::from_secs(10);
 
 impl Group {
     /// Answers another replica. An empty answer is a refusal.
-    pub async fn answer_replica(&self, from: NodeId, question: Question) -> Bytes {
+    pub async fn answer_replica(&self, from: NodeId, question: RepairQuery) -> Bytes {
         match question {
-            Question::View(view) => {
+            RepairQuery::View(view) => {
                 self.hear(from, &view);
                 json(&self.view())
             }
-            Question::Checksum { index, is_background } => json(&self.checksum_at(index, is_background)),
-            Question::BeginCopy { next_index } => self.begin_copy(from, next_index).unwrap_or_default(),
-            Question::CopyRows { index, after } => {
+            RepairQuery::Checksum { index, is_background } => json(&self.checksum_at(index, is_background)),
+            RepairQuery::BeginCopy { next_index } => self.begin_copy(from, next_index).unwrap_or_default(),
+            RepairQuery::CopyRows { index, after } => {
                 self.copy_rows(from, index, after).await.unwrap_or_default()
             }
         }
     }
 
-    pub(crate) fn message(&self, question: Question) -> Bytes {
+    pub(crate) fn message(&self, question: RepairQuery) -> Bytes {
         ReplicaMessage { group: self.id.0, from: self.node, question }.encode()
     }
 
@@ -41,7 +41,7 @@ impl Group {
     pub(crate) async fn ask_replica<T: DeserializeOwned>(
         &self,
         node: NodeId,
-        question: Question,
+        question: RepairQuery,
     ) -> Option<T> {
         let body = self.message(question);
         let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, body, ANSWER_MAX);
@@ -51,7 +51,7 @@ impl Group {
     /// Sends this replica's status to all other replicas, and returns the status of each one that answers.
     pub async fn exchange_views(&self) -> Vec<(NodeId, ReplicaView)> {
         let exchange = async |node: NodeId| {
-            let view = self.ask_replica(node, Question::View(self.view())).await?;
+            let view = self.ask_replica(node, RepairQuery::View(self.view())).await?;
             self.hear(node, &view);
             Some((node, view))
         };

@@ -13,7 +13,7 @@ use dkc_tablet::Split;
 
 use crate::limits::READ_BYTES_MAX;
 use crate::machine::{Machine, MachineError};
-use crate::read::consistent_snapshot::TabletCut;
+use crate::read::consistent_snapshot::FrozenTablet;
 use crate::replication::log_store::LogStore;
 use crate::types::{Entry, Payload, first_log_id};
 
@@ -31,9 +31,9 @@ pub enum SalvageError {
 }
 
 /// A recovered tablet, with its description and a snapshot from which to read it.
-pub struct Found {
+pub struct RecoveredTablet {
     pub tablet: SalvagedTablet,
-    pub cut: TabletCut,
+    pub cut: FrozenTablet,
 }
 
 /// Applies the rest of the meta group's log. Returns `None` if the replica never had an entry.
@@ -49,7 +49,7 @@ pub fn replay_tablet(
     tablet: TabletId,
     log: GroupLog,
     has_state: impl Fn(TabletId) -> bool,
-) -> Result<Vec<Found>, SalvageError> {
+) -> Result<Vec<RecoveredTablet>, SalvageError> {
     let mut found = Vec::new();
     replay(machine, log, |entry| {
         if let Some(split) = split_of(entry).filter(|split| !has_state(split.child)) {
@@ -57,9 +57,10 @@ pub fn replay_tablet(
         }
         Ok(())
     })?;
-    if let (Some(cut), Some(slots)) = (TabletCut::of(machine)?, machine.slots()) {
+    if let (Some(cut), Some(slots)) = (FrozenTablet::of(machine)?, machine.slots()) {
         let slots = SlotRange { first: *slots.start(), last: *slots.end() };
-        found.push(Found { tablet: described(machine, tablet, slots, replica(machine), None), cut });
+        found
+            .push(RecoveredTablet { tablet: described(machine, tablet, slots, replica(machine), None), cut });
     }
     Ok(found)
 }
@@ -104,15 +105,22 @@ fn split_of(entry: &Entry) -> Option<Split> {
 }
 
 /// Returns the child of a split as a view of the parent's upper slots just before the split.
-fn child(machine: &Machine, parent: TabletId, split: &Split) -> Result<Option<Found>, SalvageError> {
+fn child(
+    machine: &Machine,
+    parent: TabletId,
+    split: &Split,
+) -> Result<Option<RecoveredTablet>, SalvageError> {
     let Some(slots) = machine.slots().filter(|slots| slots.contains(&split.first_slot)) else {
         return Ok(None);
     };
     let slots = SlotRange { first: split.first_slot, last: *slots.end() };
     let end = LogPosition { term: first_log_id().leader_id.term, index: first_log_id().index };
     let replica = SalvagedReplica { end, voters: vec![split.voters.iter().copied().collect()] };
-    let cut = TabletCut::of(machine)?;
-    Ok(cut.map(|cut| Found { tablet: described(machine, split.child, slots, replica, Some(parent)), cut }))
+    let cut = FrozenTablet::of(machine)?;
+    Ok(cut.map(|cut| RecoveredTablet {
+        tablet: described(machine, split.child, slots, replica, Some(parent)),
+        cut,
+    }))
 }
 
 fn described(
@@ -200,7 +208,7 @@ mod tests {
         receiver.recv().unwrap().unwrap();
     }
 
-    fn keys(found: &Found) -> Vec<Bytes> {
+    fn keys(found: &RecoveredTablet) -> Vec<Bytes> {
         let scan = Read::Scan { namespace: Default::default(), after: Bytes::new(), limit: 100 };
         match found.cut.open().unwrap().read(&scan).unwrap() {
             Reply::Keys { keys, .. } => keys,

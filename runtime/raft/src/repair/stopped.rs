@@ -14,7 +14,7 @@ use crate::codec;
 use crate::group::Group;
 use crate::group::repair_state::ReplicaView;
 use crate::machine::marker::Marker;
-use crate::types::{Applied, Payload};
+use crate::types::{ApplyOutcome, Payload};
 use crate::write::propose::propose;
 
 /// The timeout for committing a marker.
@@ -112,8 +112,8 @@ impl Group {
         self.hibernation.touch();
         let proposing = propose(&self.raft, marker.proposal(), Instant::now() + MARKER_MAX);
         match tokio::time::timeout(MARKER_MAX, proposing).await {
-            Ok(Ok(Applied::Marker(index))) => Ok(index),
-            Ok(Err(crate::write::propose::NotProposed::NotLeader(_))) => {
+            Ok(Ok(ApplyOutcome::Marker(index))) => Ok(index),
+            Ok(Err(crate::write::propose::ProposeError::NotLeader(_))) => {
                 Err(RepairError::Refused("the server does not lead the tablet".into()))
             }
             _ => Err(RepairError::Unconfirmed),

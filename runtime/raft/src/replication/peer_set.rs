@@ -23,7 +23,7 @@ pub fn patience(servers: usize) -> Duration {
 
 /// The peer set of a server. None of its sets contains the server itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Circle {
+pub struct PeerSet {
     /// The servers that rely on this server's acknowledgements.
     pub partners: BTreeSet<NodeId>,
     /// The voters of the meta group.
@@ -35,10 +35,10 @@ pub struct Circle {
     pub is_whole: bool,
 }
 
-impl Circle {
+impl PeerSet {
     /// Returns the peer set of a small ring, in which every other server is a partner.
-    pub fn of_all(others: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> Circle {
-        Circle { partners: others.clone(), voters: voters & others, watched: others.clone(), is_whole: true }
+    pub fn of_all(others: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> PeerSet {
+        PeerSet { partners: others.clone(), voters: voters & others, watched: others.clone(), is_whole: true }
     }
 
     /// Computes the peer set of the server `own`. `sharing` lists the servers that have a replica of one of
@@ -48,9 +48,9 @@ impl Circle {
         others: &BTreeSet<NodeId>,
         voters: &BTreeSet<NodeId>,
         sharing: &BTreeSet<NodeId>,
-    ) -> Circle {
+    ) -> PeerSet {
         if !is_large(others.len() + 1) {
-            return Circle::of_all(others, voters);
+            return PeerSet::of_all(others, voters);
         }
         let (is_voter, mut voters, mut partners) = (voters.contains(&own), voters & others, sharing & others);
         if is_voter {
@@ -59,7 +59,7 @@ impl Circle {
             voters.extend(others.iter().take(ALL_CONNECTED_MAX));
         }
         let watched = if is_voter { others.clone() } else { &partners | &voters };
-        Circle { is_whole: watched.len() == others.len(), partners, voters, watched }
+        PeerSet { is_whole: watched.len() == others.len(), partners, voters, watched }
     }
 
     /// Returns the partners and voters. They are a few dozen at most, however large the ring is.
@@ -80,9 +80,9 @@ mod tests {
         ids.into_iter().map(NodeId).collect()
     }
 
-    fn circle(own: u64, servers: u64, voters: &[u64], sharing: &[u64]) -> Circle {
+    fn circle(own: u64, servers: u64, voters: &[u64], sharing: &[u64]) -> PeerSet {
         let others = ids((1..=servers).filter(|id| *id != own));
-        Circle::new(NodeId(own), &others, &ids(voters.to_vec()), &ids(sharing.to_vec()))
+        PeerSet::new(NodeId(own), &others, &ids(voters.to_vec()), &ids(sharing.to_vec()))
     }
 
     #[test]

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::{GroupId, NodeId};
-use dkc_cluster::config::Moved;
+use dkc_cluster::config::MovedAddresses;
 use dkc_cluster::wire::{Kind, WIRE_VERSION, WIRE_VERSION_READ_ANY, decode_read_index};
 use dkc_net::{Client, Link, NetError, Peers, Target};
 use futures::future::BoxFuture;
@@ -32,8 +32,8 @@ use tokio::time::Instant;
 
 use super::log_ends::LogEnds;
 use super::pacing::{Append, AppendResult, Follower, replicate};
-use super::peer_set::Circle;
-use crate::election::tie_break::Rivals;
+use super::peer_set::PeerSet;
+use crate::election::tie_break::PreVoteTieBreak;
 use crate::heartbeat_timeout::APPEND_MAX;
 use crate::snapshot::SnapshotData;
 use crate::snapshot::sends::SnapshotSends;
@@ -63,7 +63,7 @@ pub struct Transport {
     /// Separate connections for relayed requests of slaves, so that they never delay Raft messages.
     relays: Peers,
     targets: RwLock<BTreeMap<NodeId, Target>>,
-    circle: watch::Sender<Arc<Circle>>,
+    circle: watch::Sender<Arc<PeerSet>>,
     /// The oldest wire version in the ring, as reported by a voter of the meta group.
     oldest_wire_heard: AtomicU8,
     pub sending: SnapshotSends,
@@ -91,22 +91,22 @@ impl Transport {
     }
 
     /// Sets the servers that have moved. Connections to them try both the old and the new address.
-    pub fn set_moved(&self, moved: &Moved) {
+    pub fn set_moved(&self, moved: &MovedAddresses) {
         for peers in [&self.messages, &self.snapshots, &self.relays] {
             peers.set_moved(moved);
         }
     }
 
     /// Returns the peer set, which lists the servers to which this server stays connected.
-    pub fn circle(&self) -> Arc<Circle> {
+    pub fn circle(&self) -> Arc<PeerSet> {
         self.circle.borrow().clone()
     }
 
-    pub fn circle_changes(&self) -> watch::Receiver<Arc<Circle>> {
+    pub fn circle_changes(&self) -> watch::Receiver<Arc<PeerSet>> {
         self.circle.subscribe()
     }
 
-    pub fn set_circle(&self, circle: Circle) {
+    pub fn set_circle(&self, circle: PeerSet) {
         if *self.circle() != circle {
             self.circle.send_replace(Arc::new(circle));
         }
@@ -233,7 +233,7 @@ impl Transport {
 /// The factory from which openraft gets one group's connections.
 pub struct NetworkOfGroup {
     pub ends: Arc<LogEnds>,
-    pub rivals: Arc<Rivals>,
+    pub rivals: Arc<PreVoteTieBreak>,
     pub transport: Arc<Transport>,
     pub group: GroupId,
 }
@@ -255,7 +255,7 @@ impl RaftNetworkFactory<Types> for NetworkOfGroup {
 /// One group's connection to one node.
 pub struct Network {
     ends: Arc<LogEnds>,
-    rivals: Arc<Rivals>,
+    rivals: Arc<PreVoteTieBreak>,
     transport: Arc<Transport>,
     group: GroupId,
     target: NodeId,
@@ -319,14 +319,14 @@ fn append_timeout(bytes: usize) -> Duration {
 }
 
 /// A follower of one group, reached over an established connection.
-struct Connected {
+struct ConnectedFollower {
     client: Client,
     transport: Arc<Transport>,
     group: GroupId,
     node: NodeId,
 }
 
-impl Follower for Connected {
+impl Follower for ConnectedFollower {
     type Answer = BoxFuture<'static, AppendResult>;
 
     async fn ready(&self) {
@@ -386,8 +386,12 @@ impl RaftNetworkV2<Types> for Network {
                 return Err(rpc_error(NetError::NotSent("a learner was just told the same".into())));
             }
             client.ready().await;
-            let follower =
-                Connected { client, transport: self.transport.clone(), group: self.group, node: self.target };
+            let follower = ConnectedFollower {
+                client,
+                transport: self.transport.clone(),
+                group: self.group,
+                node: self.target,
+            };
             Ok(replicate(first, input, follower, self.ends.clone()).boxed())
         })
     }

@@ -5,7 +5,7 @@ mod instant;
 
 use std::time::Duration;
 
-use dkc_platform::simulation::scope::Seeded;
+use dkc_platform::simulation::scope::SeededRuntime;
 use dkc_platform::simulation::task;
 use instant::HostInstant;
 use openraft::{AsyncRuntime, Instant, OptionalSend};
@@ -18,17 +18,17 @@ fn left(deadline: HostInstant) -> Duration {
 pub struct SimulatedRuntime;
 
 impl AsyncRuntime for SimulatedRuntime {
-    type JoinError = <Seeded as AsyncRuntime>::JoinError;
-    type JoinHandle<T: OptionalSend + 'static> = <Seeded as AsyncRuntime>::JoinHandle<T>;
-    type Sleep = <Seeded as AsyncRuntime>::Sleep;
+    type JoinError = <SeededRuntime as AsyncRuntime>::JoinError;
+    type JoinHandle<T: OptionalSend + 'static> = <SeededRuntime as AsyncRuntime>::JoinHandle<T>;
+    type Sleep = <SeededRuntime as AsyncRuntime>::Sleep;
     type Instant = HostInstant;
-    type TimeoutError = <Seeded as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = <Seeded as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = <Seeded as AsyncRuntime>::ThreadLocalRng;
-    type Mpsc = <Seeded as AsyncRuntime>::Mpsc;
-    type Watch = <Seeded as AsyncRuntime>::Watch;
-    type Oneshot = <Seeded as AsyncRuntime>::Oneshot;
-    type Mutex<T: OptionalSend + 'static> = <Seeded as AsyncRuntime>::Mutex<T>;
+    type TimeoutError = <SeededRuntime as AsyncRuntime>::TimeoutError;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = <SeededRuntime as AsyncRuntime>::Timeout<R, T>;
+    type ThreadLocalRng = <SeededRuntime as AsyncRuntime>::ThreadLocalRng;
+    type Mpsc = <SeededRuntime as AsyncRuntime>::Mpsc;
+    type Watch = <SeededRuntime as AsyncRuntime>::Watch;
+    type Oneshot = <SeededRuntime as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <SeededRuntime as AsyncRuntime>::Mutex<T>;
 
     fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
     where
@@ -39,33 +39,33 @@ impl AsyncRuntime for SimulatedRuntime {
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
-        Seeded::sleep(duration)
+        SeededRuntime::sleep(duration)
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        Seeded::sleep(left(deadline))
+        SeededRuntime::sleep(left(deadline))
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Seeded::timeout(duration, future)
+        SeededRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Seeded::timeout(left(deadline), future)
+        SeededRuntime::timeout(left(deadline), future)
     }
 
     fn is_panic(join_error: &Self::JoinError) -> bool {
-        Seeded::is_panic(join_error)
+        SeededRuntime::is_panic(join_error)
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        Seeded::thread_rng()
+        SeededRuntime::thread_rng()
     }
 
     fn new(_: usize) -> Self {

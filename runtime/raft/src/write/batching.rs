@@ -21,16 +21,16 @@ const WORTH_HOLDING: usize = 8;
 const HOLD: Duration = Duration::from_millis(1);
 
 /// The state from which the proposer decides when to start an entry.
-pub struct Pace {
+pub struct BatchPacer {
     under_way: usize,
     /// The number of writes that are waiting or likely to arrive at once.
     expected: usize,
     hold_until: Instant,
 }
 
-impl Pace {
-    pub fn new(now: Instant) -> Pace {
-        Pace { under_way: 0, expected: 0, hold_until: now }
+impl BatchPacer {
+    pub fn new(now: Instant) -> BatchPacer {
+        BatchPacer { under_way: 0, expected: 0, hold_until: now }
     }
 
     /// Returns whether an entry with the waiting writes should be proposed now.
@@ -68,9 +68,9 @@ impl Pace {
 mod tests {
     use super::*;
 
-    fn after_an_entry(answered: usize, waiting: usize) -> (Pace, Instant) {
+    fn after_an_entry(answered: usize, waiting: usize) -> (BatchPacer, Instant) {
         let now = Instant::now();
-        let mut pace = Pace::new(now);
+        let mut pace = BatchPacer::new(now);
         assert!(pace.may_begin(1, now), "the first write waits for nothing");
         pace.began();
         pace.ended(answered, waiting, now);
@@ -102,7 +102,7 @@ mod tests {
     #[test]
     fn a_second_entry_begins_only_when_it_is_large() {
         let (mut pace, now) = after_an_entry(1, 0);
-        let check = |pace: &Pace, waiting: usize, want: bool| {
+        let check = |pace: &BatchPacer, waiting: usize, want: bool| {
             assert_eq!(pace.may_begin(waiting, now), want, "{waiting} wait");
             assert_eq!(pace.look_again_at(waiting), None);
         };

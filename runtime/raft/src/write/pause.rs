@@ -13,19 +13,19 @@ use tokio::time::Instant;
 pub const HOLD_MAX: Duration = Duration::from_millis(1000);
 
 /// The write pause of one group, shared by its proposer and the task that takes a snapshot.
-pub struct Hold {
+pub struct WritePause {
     until: watch::Sender<Option<Instant>>,
     /// Whether the proposer has reported that no entry is in flight.
     is_drained: watch::Sender<bool>,
 }
 
-impl Default for Hold {
-    fn default() -> Hold {
-        Hold { until: watch::channel(None).0, is_drained: watch::channel(false).0 }
+impl Default for WritePause {
+    fn default() -> WritePause {
+        WritePause { until: watch::channel(None).0, is_drained: watch::channel(false).0 }
     }
 }
 
-impl Hold {
+impl WritePause {
     /// Pauses writes. The proposer starts no entry until [`Self::release`] is called or [`HOLD_MAX`] has
     /// passed.
     pub fn begin(&self) {
@@ -65,7 +65,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_hold_ends_when_it_is_released_or_by_itself() {
-        let hold = Hold::default();
+        let hold = WritePause::default();
         assert_eq!(hold.held_until(), None);
         hold.begin();
         assert!(hold.held_until().is_some());

@@ -18,8 +18,8 @@ use dkc_cluster::wire::Answer;
 use dkc_kv::{Reply, Value, Write};
 use dkc_platform::clock::grid;
 use dkc_platform::histogram::Histogram;
-use dkc_services::scripts::Rehearser;
-use dkc_tablet::evaluation::Rehearsed;
+use dkc_services::scripts::ScriptEvaluator;
+use dkc_tablet::evaluation::EvaluatedBatch;
 use dkc_tablet::{Batch, EntryTerms, Item, Outcome};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -29,20 +29,20 @@ use openraft::type_config::TypeConfigExt;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
-use super::batching::Pace;
+use super::batching::BatchPacer;
 use super::entry_clock::EntryClock;
 use super::layout_upgrade;
-use super::pause::Hold;
+use super::pause::WritePause;
 use super::split_fence::{Permit, SplitFence};
 use super::unlogged::ReadCheck;
 use crate::hibernate::Hibernation;
 use crate::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use crate::machine::{Machine, Raft};
 use crate::replication::transport::Transport;
-use crate::respond::{Respond, bounded};
+use crate::respond::{ReplySender, bounded};
 use crate::ring_version::RingVersionSource;
-use crate::types::{Applied, LogId, Proposal, Types};
-use crate::write_budget::Room;
+use crate::types::{ApplyOutcome, LogId, Proposal, Types};
+use crate::write_budget::WriteReservation;
 
 /// The maximum number of writes in one entry. Readers wait while an entry is applied, so it must stay small.
 const BATCH_ITEMS_MAX: usize = 4096;
@@ -58,7 +58,7 @@ const TICK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reason why a proposal returned no outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NotProposed {
+pub enum ProposeError {
     /// The entry was not appended because this node cannot act as leader. Holds the leader, if it is known.
     NotLeader(Option<NodeId>),
     /// The entry may have been applied, or may be applied later. Every meta command is safe to retry.
@@ -74,23 +74,23 @@ pub struct QueuedWrite {
     pub until: Instant,
     /// If true, a reply larger than `REPLY_BOUNDED_MAX_BYTES` is replaced by its size.
     pub reply_is_bounded: bool,
-    pub respond: Respond,
+    pub respond: ReplySender,
 }
 
 /// An admitted write, with its reservation in the memory budget.
-pub struct Queued {
+pub struct AdmittedWrite {
     pub write: QueuedWrite,
-    pub room: Room,
+    pub room: WriteReservation,
     /// The remaining writes of the run that this write begins.
-    pub followers: Vec<Queued>,
+    pub followers: Vec<AdmittedWrite>,
 }
 
-impl Queued {
-    fn all(&self) -> impl Iterator<Item = &Queued> {
+impl AdmittedWrite {
+    fn all(&self) -> impl Iterator<Item = &AdmittedWrite> {
         std::iter::once(self).chain(&self.followers)
     }
 
-    fn into_all(mut self) -> impl Iterator<Item = Queued> {
+    fn into_all(mut self) -> impl Iterator<Item = AdmittedWrite> {
         let followers = std::mem::take(&mut self.followers);
         std::iter::once(self).chain(followers)
     }
@@ -110,7 +110,7 @@ impl Queued {
     }
 }
 
-fn count_writes(waiting: &[Queued]) -> usize {
+fn count_writes(waiting: &[AdmittedWrite]) -> usize {
     waiting.iter().map(|queued| 1 + queued.followers.len()).sum()
 }
 
@@ -121,34 +121,34 @@ pub struct Proposer {
     pub clock: EntryClock,
     pub ring_version: RingVersionSource,
     pub hibernation: Arc<Hibernation>,
-    pub hold: Arc<Hold>,
+    pub hold: Arc<WritePause>,
     /// Signals that a read has found expired data, so the proposer should not wait for its next expiry check.
     pub overdue: Arc<Notify>,
     pub latency: Arc<Histogram>,
-    pub rehearser: Rehearser,
+    pub rehearser: ScriptEvaluator,
     pub transport: Arc<Transport>,
     pub splitting: Arc<SplitFence>,
     pub read_check: ReadCheck,
 }
 
-type PendingReplies = Vec<Waiting>;
+type PendingReplies = Vec<PendingWriteReply>;
 
 /// The caller that waits for one write of a proposed entry.
-struct Waiting {
-    respond: Respond,
+struct PendingWriteReply {
+    respond: ReplySender,
     until: Instant,
     reply_is_bounded: bool,
     /// Keeps the write's memory reserved until it is answered.
-    _room: Room,
+    _room: WriteReservation,
 }
 
 impl Proposer {
     /// Runs until the queue's senders are dropped.
-    pub async fn run(self, mut queue: mpsc::Receiver<Queued>) {
+    pub async fn run(self, mut queue: mpsc::Receiver<AdmittedWrite>) {
         let mut in_flight = FuturesUnordered::new();
         let mut look = grid::interval(EXPIRY_POLL_INTERVAL);
-        let mut waiting: Vec<Queued> = Vec::new();
-        let mut pace = Pace::new(Instant::now());
+        let mut waiting: Vec<AdmittedWrite> = Vec::new();
+        let mut pace = BatchPacer::new(Instant::now());
         let mut holds = self.hold.changes();
         // An entry that the leader evaluates must be the only one in flight. Another entry could change the
         // state between the evaluation and the application of its effects.
@@ -209,14 +209,14 @@ impl Proposer {
     /// `is_idle` means that no entry is in flight. Sets `is_alone` if the new entry must stay the only one.
     fn next_entry(
         &self,
-        waiting: &mut Vec<Queued>,
-        pace: &Pace,
+        waiting: &mut Vec<AdmittedWrite>,
+        pace: &BatchPacer,
         is_idle: bool,
         is_alone: &mut bool,
     ) -> Option<(Batch, PendingReplies, Option<Permit<'_>>)> {
         while pace.may_begin(count_writes(waiting), Instant::now()) {
             let needs_rehearsal =
-                waiting.iter().flat_map(Queued::all).any(|queued| queued.write.item.needs_rehearsal());
+                waiting.iter().flat_map(AdmittedWrite::all).any(|queued| queued.write.item.needs_rehearsal());
             if !is_idle && (*is_alone || needs_rehearsal) {
                 return None;
             }
@@ -235,11 +235,11 @@ impl Proposer {
 
     /// Returns the permit that runs on several slots need, and answers `Busy` to the runs that it does not
     /// cover.
-    fn fence_runs(&self, waiting: &mut Vec<Queued>) -> Option<Permit<'_>> {
-        waiting.iter().find_map(Queued::slot_range)?;
+    fn fence_runs(&self, waiting: &mut Vec<AdmittedWrite>) -> Option<Permit<'_>> {
+        waiting.iter().find_map(AdmittedWrite::slot_range)?;
         let permit = self.splitting.permit(&self.machine);
         let is_covered = |slot| permit.as_ref().is_some_and(|permit| permit.slots.contains(&slot));
-        let is_fenced = |queued: &mut Queued| {
+        let is_fenced = |queued: &mut AdmittedWrite| {
             queued.slot_range().is_some_and(|(lowest, highest)| !is_covered(lowest) || !is_covered(highest))
         };
         waiting.extract_if(.., is_fenced).for_each(|queued| queued.answer_all(&Answer::Busy));
@@ -284,7 +284,8 @@ impl Proposer {
         let (mut large_answers, mut unlogged) = (Vec::new(), None);
         if batch.items.iter().any(|item| item.needs_rehearsal()) {
             let first;
-            Rehearsed { first, batch, large_answers, unlogged } = self.rehearser.rehearse(batch, terms).await;
+            EvaluatedBatch { first, batch, large_answers, unlogged } =
+                self.rehearser.rehearse(batch, terms).await;
             let behind = taken.split_off(first + batch.items.len());
             taken.drain(..first).chain(behind).for_each(|left_out| left_out.respond.send(Answer::Busy));
             if taken.is_empty() {
@@ -297,13 +298,13 @@ impl Proposer {
             taken.iter().map(|waiting| waiting.until).max().unwrap_or_else(|| Instant::now() + TICK_TIMEOUT);
         let after = permit.as_ref().map(|permit| permit.applied);
         let applied = match self.read_check.confirm(unlogged).await {
-            Some(outcomes) => Ok(Applied::Batch(outcomes)),
+            Some(outcomes) => Ok(ApplyOutcome::Batch(outcomes)),
             None => {
                 propose_after(&self.raft, Proposal(batch.encode_with_terms(terms)), deadline, after).await
             }
         };
         let answers = match applied {
-            Ok(Applied::Batch(outcomes)) if outcomes.len() == count => {
+            Ok(ApplyOutcome::Batch(outcomes)) if outcomes.len() == count => {
                 self.latency.record(began.elapsed(), count as u64);
                 // The writes after the last applied one exceeded the entry's memory budget. `Busy` makes
                 // their senders retry them.
@@ -317,8 +318,8 @@ impl Proposer {
                     .collect()
             }
             Ok(other) => panic!("unexpected outcome of a batch of {count} writes: {other:?}"),
-            Err(NotProposed::Unknown) => vec![Answer::Unknown; count],
-            Err(NotProposed::NotLeader(leader)) => {
+            Err(ProposeError::Unknown) => vec![Answer::Unknown; count],
+            Err(ProposeError::NotLeader(leader)) => {
                 vec![Answer::NotLeader { leader, ring_version: self.ring_version.get() }; count]
             }
         };
@@ -340,7 +341,7 @@ impl Proposer {
 
 /// Proposes an entry and waits until it is applied. While the leader has no lease, the proposal is retried
 /// until `until`.
-pub async fn propose(raft: &Raft, proposal: Proposal, until: Instant) -> Result<Applied, NotProposed> {
+pub async fn propose(raft: &Raft, proposal: Proposal, until: Instant) -> Result<ApplyOutcome, ProposeError> {
     propose_after(raft, proposal, until, None).await
 }
 
@@ -350,7 +351,7 @@ async fn propose_after(
     proposal: Proposal,
     until: Instant,
     after: Option<LogId>,
-) -> Result<Applied, NotProposed> {
+) -> Result<ApplyOutcome, ProposeError> {
     loop {
         let written = match after {
             None => raft.client_write(proposal.clone()).await,
@@ -358,18 +359,18 @@ async fn propose_after(
                 let (sender, written) = Types::oneshot();
                 let responder = OneshotResponder::new(sender);
                 let request = raft.write(proposal.clone()).with_leader(after.leader_id).responder(responder);
-                request.await.map_err(|_| NotProposed::Unknown)?;
-                written.await.map_err(|_| NotProposed::Unknown)?.map_err(RaftError::APIError)
+                request.await.map_err(|_| ProposeError::Unknown)?;
+                written.await.map_err(|_| ProposeError::Unknown)?.map_err(RaftError::APIError)
             }
         };
         match written {
             Ok(written) => return Ok(written.data),
             Err(error) => match not_written(&error) {
-                None => return Err(NotProposed::Unknown),
+                None => return Err(ProposeError::Unknown),
                 Some(forward) if forward.reason == ForwardReason::LeaseExpired && Instant::now() < until => {
                     tokio::time::sleep(LEASE_PAUSE).await;
                 }
-                Some(forward) => return Err(NotProposed::NotLeader(forward.leader_id.map(NodeId))),
+                Some(forward) => return Err(ProposeError::NotLeader(forward.leader_id.map(NodeId))),
             },
         }
     }
@@ -386,26 +387,26 @@ fn not_written(error: &RaftError<Types, ClientWriteError<Types>>) -> Option<&For
 /// Takes the writes for the next entry from the front of the queue. They have the same epoch and fit the
 /// limits of one entry. Writes past their deadline are answered with `Busy`. The caller sets the batch's
 /// time.
-fn next_batch(waiting: &mut Vec<Queued>) -> (Batch, PendingReplies) {
+fn next_batch(waiting: &mut Vec<AdmittedWrite>) -> (Batch, PendingReplies) {
     let now = Instant::now();
     let count = fitting(waiting);
     let mut batch = Batch { now_ms: 0, epoch: waiting[0].write.epoch, items: Vec::with_capacity(count + 1) };
     let mut taken = PendingReplies::with_capacity(count);
     // The writes of a run have the same deadline, so they expire together.
-    for Queued { write, room, .. } in waiting.drain(..count).flat_map(Queued::into_all) {
+    for AdmittedWrite { write, room, .. } in waiting.drain(..count).flat_map(AdmittedWrite::into_all) {
         if write.until <= now {
             write.respond.send(Answer::Busy);
         } else {
             let QueuedWrite { item, until, reply_is_bounded, respond, .. } = write;
             batch.items.push(item);
-            taken.push(Waiting { respond, until, reply_is_bounded, _room: room });
+            taken.push(PendingWriteReply { respond, until, reply_is_bounded, _room: room });
         }
     }
     (batch, taken)
 }
 
 /// Returns how many single writes and whole runs fit into one entry. The first always fits.
-fn fitting(waiting: &[Queued]) -> usize {
+fn fitting(waiting: &[AdmittedWrite]) -> usize {
     let (mut count, mut items, mut bytes) = (0, 0, 0);
     for queued in waiting {
         items += 1 + queued.followers.len();
@@ -441,20 +442,20 @@ mod tests {
 
     use super::*;
     use crate::limits::ENTRY_MAX_BYTES;
-    use crate::write_budget::QueueRoom;
+    use crate::write_budget::WriteBudget;
 
-    fn room_for(write: &Write) -> Room {
-        QueueRoom::new(0).take(size_bytes(write)).expect("nothing else is there")
+    fn room_for(write: &Write) -> WriteReservation {
+        WriteBudget::new(0).take(size_bytes(write)).expect("nothing else is there")
     }
 
-    fn write(sequence: u64, value_bytes: usize, is_late: bool) -> Queued {
+    fn write(sequence: u64, value_bytes: usize, is_late: bool) -> AdmittedWrite {
         let key = Key { namespace: Default::default(), bytes: Bytes::from_static(b"k") };
         let value = Bytes::from(vec![0; value_bytes]);
         let write = Write::Store { key, mode: StoreMode::Set, flags: 0, expiry: Expiry::Never, value };
         let until = if is_late { Instant::now() } else { Instant::now() + Duration::from_secs(60) };
         let item = Item { session: 1, sequence, answered_below: 0, is_retry: false, write };
-        let (room, respond) = (room_for(&item.write), Respond::nobody());
-        Queued {
+        let (room, respond) = (room_for(&item.write), ReplySender::nobody());
+        AdmittedWrite {
             write: QueuedWrite { item, epoch: 1, until, reply_is_bounded: false, respond },
             room,
             followers: Vec::new(),
@@ -463,7 +464,7 @@ mod tests {
 
     fn check(sizes: &[(usize, bool)], want_batches: &[&[u64]]) {
         let sizes = sizes.iter().enumerate();
-        let mut waiting: Vec<Queued> =
+        let mut waiting: Vec<AdmittedWrite> =
             sizes.map(|(sequence, (bytes, is_late))| write(sequence as u64, *bytes, *is_late)).collect();
         let mut batches = Vec::new();
         while !waiting.is_empty() {
@@ -532,7 +533,7 @@ mod tests {
     #[test]
     fn values_of_every_kind_of_write_count_for_an_entry() {
         let value = Bytes::from(vec![b'1'; BATCH_BYTES_MAX / 2]);
-        let waiting: Vec<Queued> = (0..3)
+        let waiting: Vec<AdmittedWrite> = (0..3)
             .map(|sequence| {
                 let (mut queued, adjust) = (write(sequence, 0, false), write_of(1, 1, value.clone()));
                 queued.room = room_for(&adjust);
@@ -546,7 +547,7 @@ mod tests {
     #[test]
     fn a_run_is_not_divided_among_entries() {
         let third = BATCH_BYTES_MAX / 3;
-        let run = Queued { followers: vec![write(2, third, false)], ..write(1, third, false) };
+        let run = AdmittedWrite { followers: vec![write(2, third, false)], ..write(1, third, false) };
         let mut waiting = vec![write(0, third, false), run, write(3, 10, false)];
         let mut next =
             || next_batch(&mut waiting).0.items.iter().map(|item| item.sequence).collect::<Vec<_>>();

@@ -6,7 +6,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use dkc_tablet::Outcome;
-use dkc_tablet::evaluation::Unlogged;
+use dkc_tablet::evaluation::UnloggedResult;
 use futures::future::BoxFuture;
 
 /// The read checks of a group.
@@ -25,8 +25,8 @@ impl ReadCheck {
     }
 
     /// Returns the outcomes if they may be sent without a log entry.
-    pub async fn confirm(&self, unlogged: Option<Unlogged>) -> Option<Vec<Outcome>> {
-        let Unlogged { index, outcomes } = unlogged?;
+    pub async fn confirm(&self, unlogged: Option<UnloggedResult>) -> Option<Vec<Outcome>> {
+        let UnloggedResult { index, outcomes } = unlogged?;
         let group = self.0.get()?.upgrade()?;
         group.is_readable_before(index).await.then_some(outcomes)
     }

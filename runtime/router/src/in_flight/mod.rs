@@ -118,7 +118,7 @@ enum LastError {
 }
 
 /// The next step after an attempt: finish, retry immediately, or retry after a backoff.
-enum Next {
+enum NextStep {
     Done(Result<Reply, RouteError>),
     AtOnce,
     Later,
@@ -334,14 +334,14 @@ impl InFlight {
     }
 
     /// Decides the next step from the reply to an attempt, or from its network error.
-    fn judge(&mut self, answer: Result<Frame, NetError>) -> Next {
+    fn judge(&mut self, answer: Result<Frame, NetError>) -> NextStep {
         if let Some(outcome) = self.late_reply.as_ref().and_then(LateReply::take) {
-            return Next::Done(outcome);
+            return NextStep::Done(outcome);
         }
         if std::mem::take(&mut self.is_leader_slow) {
             self.is_ambiguous = true;
             self.last_error = LastError::Slow(self.node);
-            return Next::Later;
+            return NextStep::Later;
         }
         if let Some(asked) = self.asked_any.take() {
             return self.judge_any(asked, answer);
@@ -357,24 +357,24 @@ impl InFlight {
                     Some(relay) => LastError::Relay(node, relay, error),
                 };
                 self.suspect_leader();
-                return Next::Later;
+                return NextStep::Later;
             }
         };
         self.judge_answer(answer)
     }
 
-    fn judge_answer(&mut self, answer: Result<Answer, BadBody>) -> Next {
+    fn judge_answer(&mut self, answer: Result<Answer, BadBody>) -> NextStep {
         let node = self.node;
         if self.relay.is_some() {
             self.judge_relay(&answer);
         }
         match answer {
-            Ok(Answer::Reply(reply)) => return Next::Done(Ok(reply)),
-            Ok(Answer::TooLarge { bytes }) => return Next::Done(Err(RouteError::NoRoom { bytes })),
+            Ok(Answer::Reply(reply)) => return NextStep::Done(Ok(reply)),
+            Ok(Answer::TooLarge { bytes }) => return NextStep::Done(Err(RouteError::NoRoom { bytes })),
             Ok(Answer::Refused(why)) if self.may_have_happened() => {
-                return Next::Done(Err(self.unknown(why)));
+                return NextStep::Done(Err(self.unknown(why)));
             }
-            Ok(Answer::Refused(why)) => return Next::Done(Err(RouteError::Refused(why))),
+            Ok(Answer::Refused(why)) => return NextStep::Done(Err(RouteError::Refused(why))),
             Ok(Answer::NotLeader { leader, ring_version }) => return self.redirect(leader, ring_version),
             Ok(Answer::NotHere { ring_version }) => {
                 self.shared.notice_ring(ring_version);
@@ -383,7 +383,7 @@ impl InFlight {
             }
             Ok(Answer::NoSession) if self.session.is_some() && !self.is_ambiguous => {
                 self.leave_session();
-                return Next::AtOnce;
+                return NextStep::AtOnce;
             }
             Ok(Answer::Busy | Answer::NoSession) => {
                 self.has_queued_too_long |= Instant::now() >= self.start_by;
@@ -396,7 +396,7 @@ impl InFlight {
                 self.last_error = LastError::Unknown(node);
                 self.unknown_answers += 1;
                 if self.unknown_answers > UNKNOWN_ANSWERS_MAX {
-                    return Next::Done(Err(self.unknown(self.why())));
+                    return NextStep::Done(Err(self.unknown(self.why())));
                 }
             }
             Err(error) => {
@@ -404,7 +404,7 @@ impl InFlight {
                 self.last_error = LastError::BadAnswer(node, error.to_string());
             }
         }
-        Next::Later
+        NextStep::Later
     }
 
     /// Removes the session from this write and its followers, because the tablet has no room for it. Later
@@ -429,19 +429,19 @@ impl InFlight {
 
     /// Handles the reply to a follower read. If the replica gave no result, the next attempt goes to the
     /// leader.
-    fn judge_any(&mut self, asked: Instant, answer: Result<Frame, NetError>) -> Next {
+    fn judge_any(&mut self, asked: Instant, answer: Result<Frame, NetError>) -> NextStep {
         if let Some(pace) = self.shared.view().as_ref().and_then(|view| view.pace(self.node)) {
             pace.note(asked.elapsed());
         }
         match answer.ok().and_then(|frame| Answer::decode(frame.body).ok()) {
-            Some(Answer::Reply(reply)) => Next::Done(Ok(reply)),
-            Some(Answer::TooLarge { bytes }) => Next::Done(Err(RouteError::NoRoom { bytes })),
-            Some(Answer::Refused(why)) => Next::Done(Err(RouteError::Refused(why))),
+            Some(Answer::Reply(reply)) => NextStep::Done(Ok(reply)),
+            Some(Answer::TooLarge { bytes }) => NextStep::Done(Err(RouteError::NoRoom { bytes })),
+            Some(Answer::Refused(why)) => NextStep::Done(Err(RouteError::Refused(why))),
             Some(Answer::NotLeader { ring_version, .. } | Answer::NotHere { ring_version }) => {
                 self.shared.notice_ring(ring_version);
-                Next::AtOnce
+                NextStep::AtOnce
             }
-            _ => Next::AtOnce,
+            _ => NextStep::AtOnce,
         }
     }
 
@@ -456,18 +456,18 @@ impl InFlight {
         }
     }
 
-    fn redirect(&mut self, leader: Option<NodeId>, ring_version: RingVersion) -> Next {
+    fn redirect(&mut self, leader: Option<NodeId>, ring_version: RingVersion) -> NextStep {
         self.shared.notice_ring(ring_version);
         self.last_error = LastError::NoLeader(self.node);
         match (leader, &self.state) {
             (Some(leader), Some(state)) if leader != self.node => {
                 state.set_leader(leader);
                 self.redirections += 1;
-                if self.redirections <= REDIRECTIONS_AT_ONCE_MAX { Next::AtOnce } else { Next::Later }
+                if self.redirections <= REDIRECTIONS_AT_ONCE_MAX { NextStep::AtOnce } else { NextStep::Later }
             }
             _ => {
                 self.suspect_leader();
-                Next::Later
+                NextStep::Later
             }
         }
     }
@@ -523,11 +523,11 @@ impl InFlight {
         self.late_reply.get_or_insert_with(|| LateReply::to(&self.request.command)).clone()
     }
 
-    fn proceed(self: Box<Self>, next: Next) {
+    fn proceed(self: Box<Self>, next: NextStep) {
         match next {
-            Next::Done(outcome) => self.finish(outcome),
-            Next::AtOnce => self.send(),
-            Next::Later => self.later(),
+            NextStep::Done(outcome) => self.finish(outcome),
+            NextStep::AtOnce => self.send(),
+            NextStep::Later => self.later(),
         }
     }
 

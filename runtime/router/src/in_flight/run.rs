@@ -19,7 +19,7 @@ use dkc_kv::{Command, Read, Reply, logged_read};
 use dkc_net::{Client, NetError, Receive};
 use tokio::time::Instant;
 
-use super::{InFlight, LastError, Next};
+use super::{InFlight, LastError, NextStep};
 use crate::batch::{Outcome, ReplyBatch};
 use crate::late_reply::{LateReplies, LateReply};
 use crate::routes::View;
@@ -119,7 +119,7 @@ impl InFlight {
             Ok(_) => {
                 self.is_ambiguous = true;
                 self.last_error = LastError::BadAnswer(self.node, "not the answers to a run".into());
-                Next::Later
+                NextStep::Later
             }
             Err(error) => self.judge(Err(error)),
         };
@@ -155,9 +155,9 @@ impl InFlight {
             head.renew_deadline();
         }
         let next = match answer_of_head {
-            None => Next::AtOnce,
+            None => NextStep::AtOnce,
             // The log entry was full. The next entry takes the remaining commands.
-            Some(Answer::Busy) if last_reply.is_some() => Next::AtOnce,
+            Some(Answer::Busy) if last_reply.is_some() => NextStep::AtOnce,
             Some(answer) => head.judge_answer(Ok(answer)),
         };
         head.proceed(next);

@@ -27,11 +27,11 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dkc_base::ids::{GroupId, NodeId, TabletId};
-use dkc_cluster::control::CutPart;
+use dkc_cluster::control::SnapshotPart;
 use dkc_cluster::ring::{RingMap, SLOTS};
 use dkc_cluster::wire::Kind;
 use dkc_raft::Transport;
-use dkc_raft::read::consistent_snapshot::{OpenCut, TabletCut};
+use dkc_raft::read::consistent_snapshot::{FrozenTablet, FrozenTabletReader};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -67,7 +67,7 @@ enum Step {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum CutError {
+pub enum ConsistentSnapshotError {
     #[error("this server knows no ring map yet")]
     NoRing,
     #[error("no state of the whole cluster at one moment after {ATTEMPTS_MAX} attempts: {0}")]
@@ -84,33 +84,33 @@ pub enum CutError {
 }
 
 /// This server's part of a consistent snapshot.
-struct Kept {
+struct LocalSnapshotPart {
     id: u64,
-    tablets: BTreeMap<TabletId, Arc<TabletCut>>,
+    tablets: BTreeMap<TabletId, Arc<FrozenTablet>>,
     /// The tablet that is being read.
-    open: Option<(TabletId, Arc<OpenCut>)>,
+    open: Option<(TabletId, Arc<FrozenTabletReader>)>,
     used_at: Instant,
 }
 
 /// Coordinates consistent snapshots, and keeps this server's part of the current one.
-pub struct Cuts {
+pub struct ConsistentSnapshots {
     local: Arc<LocalNode>,
     ring: Arc<KnownRing>,
     replicas: Arc<Replicas>,
     transport: Arc<Transport>,
-    kept: Mutex<Option<Kept>>,
+    kept: Mutex<Option<LocalSnapshotPart>>,
     snapshots: Snapshots,
 }
 
-impl Cuts {
+impl ConsistentSnapshots {
     pub fn new(
         local: Arc<LocalNode>,
         ring: Arc<KnownRing>,
         replicas: Arc<Replicas>,
         transport: Arc<Transport>,
-    ) -> Cuts {
+    ) -> ConsistentSnapshots {
         let snapshots = Snapshots::new(replicas.clone(), transport.clone());
-        Cuts { local, ring, replicas, transport, kept: Mutex::default(), snapshots }
+        ConsistentSnapshots { local, ring, replicas, transport, kept: Mutex::default(), snapshots }
     }
 
     /// Returns the snapshots of single tablets, which exports use.
@@ -119,36 +119,36 @@ impl Cuts {
     }
 
     /// Takes a consistent snapshot of the cluster. Returns its id and the server that keeps each tablet.
-    pub async fn take(&self, request: u64) -> Result<(u64, Vec<CutPart>), CutError> {
+    pub async fn take(&self, request: u64) -> Result<(u64, Vec<SnapshotPart>), ConsistentSnapshotError> {
         let mut why = String::new();
         for attempt in 0..ATTEMPTS_MAX {
             let id = (request << ATTEMPT_BITS) | u64::from(attempt);
             if attempt > 0 {
                 tokio::time::sleep(ATTEMPT_PAUSE).await;
             }
-            let ring = self.ring.map().ok_or(CutError::NoRing)?;
+            let ring = self.ring.map().ok_or(ConsistentSnapshotError::NoRing)?;
             match self.try_take(&ring, id).await {
                 Ok(parts) => return Ok((id, parts)),
-                Err(Attempt::InUse) => return Err(CutError::InUse),
-                Err(Attempt::Failed(reason)) => why = reason,
+                Err(SnapshotFailure::InUse) => return Err(ConsistentSnapshotError::InUse),
+                Err(SnapshotFailure::Failed(reason)) => why = reason,
             }
         }
         self.end(request << ATTEMPT_BITS).await;
-        Err(CutError::Failed(why))
+        Err(ConsistentSnapshotError::Failed(why))
     }
 
-    async fn try_take(&self, ring: &RingMap, id: u64) -> Result<Vec<CutPart>, Attempt> {
+    async fn try_take(&self, ring: &RingMap, id: u64) -> Result<Vec<SnapshotPart>, SnapshotFailure> {
         let taken = self.round(ring, Step::Take, id).await;
-        let mut parts: Vec<(CutRange, NodeId)> = Vec::new();
+        let mut parts: Vec<(SnapshotRange, NodeId)> = Vec::new();
         let mut failures = Vec::new();
         for (node, answer) in taken {
             match answer {
                 Ok(tablets) => parts.extend(tablets.into_iter().map(|taken| (taken, node))),
-                Err(Attempt::InUse) => return Err(Attempt::InUse),
-                Err(Attempt::Failed(why)) => failures.push(why),
+                Err(SnapshotFailure::InUse) => return Err(SnapshotFailure::InUse),
+                Err(SnapshotFailure::Failed(why)) => failures.push(why),
             }
         }
-        let confirmed: Vec<(CutRange, NodeId)> = self
+        let confirmed: Vec<(SnapshotRange, NodeId)> = self
             .round(ring, Step::Confirm, id)
             .await
             .into_iter()
@@ -159,9 +159,9 @@ impl Cuts {
             let why = failures.first().cloned();
             let why =
                 why.unwrap_or_else(|| "its leader is changing, or it was written or split meanwhile".into());
-            return Err(Attempt::Failed(format!("the tablet of slot {slot}: {why}")));
+            return Err(SnapshotFailure::Failed(format!("the tablet of slot {slot}: {why}")));
         }
-        Ok(parts.into_iter().map(|(taken, node)| CutPart { tablet: taken.tablet, node }).collect())
+        Ok(parts.into_iter().map(|(taken, node)| SnapshotPart { tablet: taken.tablet, node }).collect())
     }
 
     /// Asks all servers to drop the snapshot.
@@ -176,7 +176,7 @@ impl Cuts {
         ring: &RingMap,
         step: Step,
         id: u64,
-    ) -> Vec<(NodeId, Result<Vec<CutRange>, Attempt>)> {
+    ) -> Vec<(NodeId, Result<Vec<SnapshotRange>, SnapshotFailure>)> {
         let each = ring
             .nodes
             .iter()
@@ -184,27 +184,27 @@ impl Cuts {
         futures::future::join_all(each).await
     }
 
-    async fn ask(&self, node: NodeId, step: Step, id: u64) -> Result<Vec<CutRange>, Attempt> {
+    async fn ask(&self, node: NodeId, step: Step, id: u64) -> Result<Vec<SnapshotRange>, SnapshotFailure> {
         if node == self.local.id() {
             return self.carry_out(step, id).await;
         }
         let body = encode(step, id);
         match self.transport.ask(node, Kind::PeerControl, GroupId::META, body, ROUND_MAX).await {
             Ok(answer) => decode_answer(&answer).unwrap_or_else(|| {
-                Err(Attempt::Failed(format!("node {node} has a release that cannot be backed up")))
+                Err(SnapshotFailure::Failed(format!("node {node} has a release that cannot be backed up")))
             }),
-            Err(error) => Err(Attempt::Failed(format!("node {node}: {error}"))),
+            Err(error) => Err(SnapshotFailure::Failed(format!("node {node}: {error}"))),
         }
     }
 
     /// Answers another server's request about a consistent snapshot or a single-tablet snapshot. Returns
     /// `None` for other messages.
-    pub async fn answer(self: &Arc<Cuts>, body: &[u8]) -> Option<Bytes> {
+    pub async fn answer(self: &Arc<ConsistentSnapshots>, body: &[u8]) -> Option<Bytes> {
         let Some((step, id)) = decode(body) else { return self.snapshots.answer(body).await };
         Some(encode_answer(&self.carry_out(step, id).await))
     }
 
-    async fn carry_out(&self, step: Step, id: u64) -> Result<Vec<CutRange>, Attempt> {
+    async fn carry_out(&self, step: Step, id: u64) -> Result<Vec<SnapshotRange>, SnapshotFailure> {
         match step {
             Step::Take => self.take_here(id).await,
             Step::Confirm => Ok(self.confirm_here(id).await),
@@ -215,7 +215,7 @@ impl Cuts {
         }
     }
 
-    async fn take_here(&self, id: u64) -> Result<Vec<CutRange>, Attempt> {
+    async fn take_here(&self, id: u64) -> Result<Vec<SnapshotRange>, SnapshotFailure> {
         self.may_take(id)?;
         let led: Vec<_> = self.replicas.tablets().into_iter().filter(|group| group.is_leader()).collect();
         let cuts = led.iter().map(|group| async { (group.id, group.cut().await) });
@@ -224,48 +224,52 @@ impl Cuts {
             match (group.tablet(), cut) {
                 (Some(tablet), Ok(Some(cut))) => drop(tablets.insert(tablet, Arc::new(cut))),
                 (_, Ok(_)) => {}
-                (_, Err(error)) => return Err(Attempt::Failed(error.to_string())),
+                (_, Err(error)) => return Err(SnapshotFailure::Failed(error.to_string())),
             }
         }
-        let taken = tablets.iter().map(|(tablet, cut)| CutRange::of(*tablet, cut)).collect();
+        let taken = tablets.iter().map(|(tablet, cut)| SnapshotRange::of(*tablet, cut)).collect();
         self.may_take(id)?;
-        *self.kept.lock() = Some(Kept { id, tablets, open: None, used_at: Instant::now() });
+        *self.kept.lock() = Some(LocalSnapshotPart { id, tablets, open: None, used_at: Instant::now() });
         Ok(taken)
     }
 
-    fn may_take(&self, id: u64) -> Result<(), Attempt> {
+    fn may_take(&self, id: u64) -> Result<(), SnapshotFailure> {
         match &*self.kept.lock() {
             Some(kept) if is_of_one_request(kept.id, id) && kept.id > id => {
-                Err(Attempt::Failed("a later attempt has begun".into()))
+                Err(SnapshotFailure::Failed("a later attempt has begun".into()))
             }
             Some(kept) if !is_of_one_request(kept.id, id) && kept.used_at.elapsed() < IN_USE => {
-                Err(Attempt::InUse)
+                Err(SnapshotFailure::InUse)
             }
             _ => Ok(()),
         }
     }
 
-    async fn confirm_here(&self, id: u64) -> Vec<CutRange> {
+    async fn confirm_here(&self, id: u64) -> Vec<SnapshotRange> {
         let tablets = match &*self.kept.lock() {
             Some(kept) if kept.id == id => kept.tablets.clone(),
             _ => return Vec::new(),
         };
         let each = tablets.into_iter().map(|(tablet, cut)| async move {
             let group = self.replicas.get(tablet.group())?;
-            group.is_still(&cut).await.then(|| CutRange::of(tablet, &cut))
+            group.is_still(&cut).await.then(|| SnapshotRange::of(tablet, &cut))
         });
         futures::future::join_all(each).await.into_iter().flatten().collect()
     }
 
     /// Opens one tablet of the snapshot `id` for reading. This server must keep that tablet.
-    pub fn open(&self, id: u64, tablet: TabletId) -> Result<Arc<OpenCut>, CutError> {
+    pub fn open(
+        &self,
+        id: u64,
+        tablet: TabletId,
+    ) -> Result<Arc<FrozenTabletReader>, ConsistentSnapshotError> {
         let cut = {
             let mut kept = self.kept.lock();
-            let kept = kept.as_mut().filter(|kept| kept.id == id).ok_or(CutError::Gone)?;
+            let kept = kept.as_mut().filter(|kept| kept.id == id).ok_or(ConsistentSnapshotError::Gone)?;
             kept.used_at = Instant::now();
             match &kept.open {
                 Some((open, cut)) if *open == tablet => return Ok(cut.clone()),
-                _ => kept.tablets.get(&tablet).ok_or(CutError::Gone)?.clone(),
+                _ => kept.tablets.get(&tablet).ok_or(ConsistentSnapshotError::Gone)?.clone(),
             }
         };
         let open = Arc::new(cut.open()?);
@@ -276,7 +280,7 @@ impl Cuts {
     }
 
     /// Drops idle snapshots periodically, until `cuts` itself is dropped.
-    pub async fn keep_tidy(cuts: Weak<Cuts>) {
+    pub async fn keep_tidy(cuts: Weak<ConsistentSnapshots>) {
         loop {
             tokio::time::sleep(IDLE_POLL_INTERVAL).await;
             let Some(cuts) = cuts.upgrade() else { return };
@@ -292,22 +296,22 @@ fn is_of_one_request(a: u64, b: u64) -> bool {
 
 /// A tablet and the slots that it had when its snapshot was taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct CutRange {
+struct SnapshotRange {
     tablet: TabletId,
     first_slot: u16,
     last_slot: u16,
 }
 
-impl CutRange {
-    fn of(tablet: TabletId, cut: &TabletCut) -> CutRange {
+impl SnapshotRange {
+    fn of(tablet: TabletId, cut: &FrozenTablet) -> SnapshotRange {
         let slots = cut.slots();
-        CutRange { tablet, first_slot: slots.start().0, last_slot: slots.end().0 }
+        SnapshotRange { tablet, first_slot: slots.start().0, last_slot: slots.end().0 }
     }
 }
 
 /// Returns the first slot that is covered by no tablet or by two. The ranges come from the tablets
 /// themselves, because the ring map may not show a recent split yet.
-fn first_slot_amiss(parts: &[(CutRange, NodeId)]) -> Option<u16> {
+fn first_slot_amiss(parts: &[(SnapshotRange, NodeId)]) -> Option<u16> {
     let mut ranges: Vec<(u16, u16)> =
         parts.iter().map(|(taken, _)| (taken.first_slot, taken.last_slot)).collect();
     ranges.sort_unstable();
@@ -323,7 +327,7 @@ fn first_slot_amiss(parts: &[(CutRange, NodeId)]) -> Option<u16> {
 
 /// The reason why an attempt to take a snapshot failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Attempt {
+enum SnapshotFailure {
     InUse,
     Failed(String),
 }
@@ -343,7 +347,7 @@ fn decode(body: &[u8]) -> Option<(Step, u64)> {
 
 /// Encodes a reply. Tag 0 is followed by six bytes for each tablet and its slots. Tag 1 means that another
 /// snapshot is in use. Tag 2 is followed by an error message.
-fn encode_answer(answer: &Result<Vec<CutRange>, Attempt>) -> Bytes {
+fn encode_answer(answer: &Result<Vec<SnapshotRange>, SnapshotFailure>) -> Bytes {
     let mut body = BytesMut::from(CUT);
     match answer {
         Ok(tablets) => {
@@ -354,8 +358,8 @@ fn encode_answer(answer: &Result<Vec<CutRange>, Attempt>) -> Bytes {
                     .for_each(|number| body.put_u16(number));
             }
         }
-        Err(Attempt::InUse) => body.put_u8(1),
-        Err(Attempt::Failed(why)) => {
+        Err(SnapshotFailure::InUse) => body.put_u8(1),
+        Err(SnapshotFailure::Failed(why)) => {
             body.put_u8(2);
             body.put_slice(why.as_bytes());
         }
@@ -364,20 +368,20 @@ fn encode_answer(answer: &Result<Vec<CutRange>, Attempt>) -> Bytes {
 }
 
 /// Decodes a reply. Returns `None` if it is invalid, as the reply of a release without backups is.
-fn decode_answer(body: &[u8]) -> Option<Result<Vec<CutRange>, Attempt>> {
+fn decode_answer(body: &[u8]) -> Option<Result<Vec<SnapshotRange>, SnapshotFailure>> {
     let (tag, rest) = body.strip_prefix(CUT)?.split_first()?;
     match tag {
         0 if rest.len() % 6 == 0 => {
             let number = |bytes: &[u8], at: usize| u16::from_be_bytes([bytes[at], bytes[at + 1]]);
-            let taken = |six: &[u8]| CutRange {
+            let taken = |six: &[u8]| SnapshotRange {
                 tablet: TabletId(number(six, 0)),
                 first_slot: number(six, 2),
                 last_slot: number(six, 4),
             };
             Some(Ok(rest.chunks_exact(6).map(taken).collect()))
         }
-        1 if rest.is_empty() => Some(Err(Attempt::InUse)),
-        2 => Some(Err(Attempt::Failed(String::from_utf8_lossy(rest).into_owned()))),
+        1 if rest.is_empty() => Some(Err(SnapshotFailure::InUse)),
+        2 => Some(Err(SnapshotFailure::Failed(String::from_utf8_lossy(rest).into_owned()))),
         _ => None,
     }
 }
@@ -386,8 +390,8 @@ fn decode_answer(body: &[u8]) -> Option<Result<Vec<CutRange>, Attempt>> {
 mod tests {
     use super::*;
 
-    fn taken(tablet: u16, first_slot: u16, last_slot: u16) -> CutRange {
-        CutRange { tablet: TabletId(tablet), first_slot, last_slot }
+    fn taken(tablet: u16, first_slot: u16, last_slot: u16) -> SnapshotRange {
+        SnapshotRange { tablet: TabletId(tablet), first_slot, last_slot }
     }
 
     #[test]
@@ -417,8 +421,8 @@ mod tests {
         }
         let answers = [
             Ok(vec![taken(0, 0, 9), taken(700, 10, 16_383)]),
-            Err(Attempt::InUse),
-            Err(Attempt::Failed("why".into())),
+            Err(SnapshotFailure::InUse),
+            Err(SnapshotFailure::Failed("why".into())),
         ];
         for answer in answers {
             assert_eq!(decode_answer(&encode_answer(&answer)), Some(answer));

@@ -18,7 +18,7 @@ use dkc_kv::codec::{decode_command, decode_reply, encode_command, encode_reply};
 use dkc_kv::{Command, Key, Read, Reply};
 use dkc_platform::{blocking, random};
 use dkc_raft::Transport;
-use dkc_raft::read::consistent_snapshot::OpenCut;
+use dkc_raft::read::consistent_snapshot::FrozenTabletReader;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -51,7 +51,7 @@ pub struct Snapshots {
     replicas: Arc<Replicas>,
     transport: Arc<Transport>,
     /// The snapshots by number, each with the time of its last use.
-    kept: Mutex<BTreeMap<u64, (Arc<OpenCut>, Instant)>>,
+    kept: Mutex<BTreeMap<u64, (Arc<FrozenTabletReader>, Instant)>>,
 }
 
 impl Snapshots {

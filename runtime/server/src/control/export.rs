@@ -12,13 +12,13 @@ use dkc_kv::codec::unpack;
 use dkc_kv::operation::stream::StreamPage;
 use dkc_kv::operation::{Act, FieldAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, Span, StreamAct};
 use dkc_kv::{Command, Fault, Key, Operation, Operations, Read, Recache, Reply, Value};
-use dkc_raft::read::consistent_snapshot::OpenCut;
+use dkc_raft::read::consistent_snapshot::FrozenTabletReader;
 use dkc_router::{RouteError, Router};
 use dkc_tablet::rows::data_row;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::ServerControl;
-use super::kv::{Cursor, Failed, SCANS_MAX, failed, not_given_out, shown};
+use super::kv::{Cursor, DataRequestError, SCANS_MAX, failed, not_given_out, shown};
 use crate::consistent_snapshot::snapshots::{SnapshotId, Snapshots};
 
 /// The maximum number of keys in a page.
@@ -35,14 +35,14 @@ const ATTEMPTS_MAX: u32 = 20;
 /// The position at which an export continues: after a key, or inside that key if it is a large collection.
 /// Callers see it as an opaque cursor.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct ExportPosition {
     pub at: Cursor,
-    pub within: Option<Within>,
+    pub within: Option<CollectionProgress>,
 }
 
 /// The progress within a collection that is exported in several parts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Within {
+pub(super) struct CollectionProgress {
     pub key: Vec<u8>,
     version: u64,
     position: Position,
@@ -61,22 +61,22 @@ struct Position {
 }
 
 /// The result of reading a key, or the next part of a collection.
-pub(super) enum Found {
+pub(super) enum KeyReadResult {
     /// The record, and the start of the next part if there may be one.
-    Record(ExportedRecord, Option<Within>),
+    Record(ExportedRecord, Option<CollectionProgress>),
     /// The key does not exist.
     Nothing,
     /// The collection changed between two reads, so they do not belong together.
     Changed,
 }
 
-type Page = (Vec<ExportedRecord>, Option<Place>);
+type Page = (Vec<ExportedRecord>, Option<ExportPosition>);
 
 impl ServerControl {
     pub async fn export(&self, namespace: Namespace, prefix: &Blob, cursor: Option<&str>) -> ControlReply {
         let page = async {
-            let prefix = prefix.to_bytes().map_err(|error| Failed::Bad(error.to_string()))?;
-            let place = cursor.map_or(Ok(Place::default()), Place::parse)?;
+            let prefix = prefix.to_bytes().map_err(|error| DataRequestError::Bad(error.to_string()))?;
+            let place = cursor.map_or(Ok(ExportPosition::default()), ExportPosition::parse)?;
             self.export_page(&namespace, &prefix, place).await
         };
         match page.await {
@@ -89,9 +89,9 @@ impl ServerControl {
         &self,
         namespace: &Namespace,
         prefix: &[u8],
-        Place { mut at, within }: Place,
-    ) -> Result<Page, Failed> {
-        let keys = Keys::Now(&self.router);
+        ExportPosition { mut at, within }: ExportPosition,
+    ) -> Result<Page, DataRequestError> {
+        let keys = ExportSource::Now(&self.router);
         if let Some(within) = within {
             let key = Key { namespace: namespace.clone(), bytes: within.key.clone().into() };
             return Ok(self.next_part(&key, within).await?.into_page(at));
@@ -103,8 +103,10 @@ impl ServerControl {
             };
             let wanted = scanned.keys.into_iter().filter(|key| key.starts_with(prefix)).collect();
             let (mut records, end) = keys.read_all(scanned.tablet, namespace, wanted).await?;
-            if let Some(End { at, large }) = end {
-                let Some((key, _)) = large else { return Ok((records, Some(Place { at, within: None }))) };
+            if let Some(ReadStop { at, large }) = end {
+                let Some((key, _)) = large else {
+                    return Ok((records, Some(ExportPosition { at, within: None })));
+                };
                 // The live read is discarded, because all parts have to come from the same snapshot.
                 let (first, next) = self.first_part(&key, 0).await?.into_page(at);
                 records.extend(first);
@@ -112,38 +114,42 @@ impl ServerControl {
             }
             at = scanned.next;
             if !records.is_empty() {
-                return Ok((records, Some(Place { at, within: None })));
+                return Ok((records, Some(ExportPosition { at, within: None })));
             }
         }
-        Ok((Vec::new(), Some(Place { at, within: None })))
+        Ok((Vec::new(), Some(ExportPosition { at, within: None })))
     }
 
     /// Starts reading a collection that is large or changes quickly, from a snapshot if possible.
-    async fn first_part(&self, key: &Key, attempts: u32) -> Result<Found, Failed> {
+    async fn first_part(&self, key: &Key, attempts: u32) -> Result<KeyReadResult, DataRequestError> {
         for attempts in attempts..ATTEMPTS_MAX {
             let snapshot = match self.server.ring().map() {
                 Some(ring) => self.server.cuts().snapshots().take(&ring, key).await,
                 None => None,
             };
             match self.read_from(snapshot, attempts, key, None).await? {
-                Found::Changed => {}
+                KeyReadResult::Changed => {}
                 found => return Ok(found),
             }
         }
-        Err(Failed::Bad(format!(
+        Err(DataRequestError::Bad(format!(
             "{} changes faster than it can be read, and the leader of its tablet keeps no snapshot of it; \
              upgrade all servers, or make a backup instead",
             shown(&key.bytes)
         )))
     }
 
-    async fn next_part(&self, key: &Key, within: Within) -> Result<Found, Failed> {
-        let Within { snapshot, attempts, .. } = within;
+    async fn next_part(
+        &self,
+        key: &Key,
+        within: CollectionProgress,
+    ) -> Result<KeyReadResult, DataRequestError> {
+        let CollectionProgress { snapshot, attempts, .. } = within;
         match self.read_from(snapshot, attempts, key, Some(&within)).await? {
             // Start over, so that the reader does not mistake the parts already sent for the whole
             // collection.
-            Found::Changed => match self.first_part(key, attempts + 1).await? {
-                Found::Nothing => Err(Failed::Bad(format!(
+            KeyReadResult::Changed => match self.first_part(key, attempts + 1).await? {
+                KeyReadResult::Nothing => Err(DataRequestError::Bad(format!(
                     "{} was deleted after a part of it was exported; run the export again",
                     shown(&key.bytes)
                 ))),
@@ -160,65 +166,76 @@ impl ServerControl {
         snapshot: Option<SnapshotId>,
         attempts: u32,
         key: &Key,
-        from: Option<&Within>,
-    ) -> Result<Found, Failed> {
+        from: Option<&CollectionProgress>,
+    ) -> Result<KeyReadResult, DataRequestError> {
         let snapshots = self.server.cuts().snapshots();
-        let keys = snapshot.map_or(Keys::Now(&self.router), |id| Keys::Snapshot(snapshots, id));
+        let keys =
+            snapshot.map_or(ExportSource::Now(&self.router), |id| ExportSource::Snapshot(snapshots, id));
         let found = match from {
             None => keys.record(key).await,
             Some(_) => keys.part(key, from).await,
         };
-        if let Ok(Found::Record(record, Some(next))) = found {
-            return Ok(Found::Record(record, Some(Within { snapshot, attempts, ..next })));
+        if let Ok(KeyReadResult::Record(record, Some(next))) = found {
+            return Ok(KeyReadResult::Record(
+                record,
+                Some(CollectionProgress { snapshot, attempts, ..next }),
+            ));
         }
         if let Some(id) = snapshot {
             snapshots.release(id).await;
         }
         match found {
-            Err(Failed::Route(RouteError::Unreachable { .. })) if snapshot.is_some() => Ok(Found::Changed),
+            Err(DataRequestError::Route(RouteError::Unreachable { .. })) if snapshot.is_some() => {
+                Ok(KeyReadResult::Changed)
+            }
             found => found,
         }
     }
 }
 
-impl Found {
+impl KeyReadResult {
     /// Builds a page from this result. `at` is the cursor after the key.
     pub fn into_page(self, at: Cursor) -> Page {
         match self {
             // A list whose length is a multiple of the part size ends with an empty part.
-            Found::Record(record, within) if !record.content.is_empty() => {
-                (vec![record], Some(Place { at, within }))
+            KeyReadResult::Record(record, within) if !record.content.is_empty() => {
+                (vec![record], Some(ExportPosition { at, within }))
             }
-            _ => (Vec::new(), Some(Place { at, within: None })),
+            _ => (Vec::new(), Some(ExportPosition { at, within: None })),
         }
     }
 }
 
 /// The source from which keys are read.
-pub(super) enum Keys<'a> {
+pub(super) enum ExportSource<'a> {
     /// The live cluster.
     Now(&'a Router),
     /// One tablet of a backup's consistent snapshot, or of a salvaged server.
-    Cut(&'a OpenCut),
+    Cut(&'a FrozenTabletReader),
     /// A single-tablet snapshot on this or another server.
     Snapshot(&'a Snapshots, SnapshotId),
 }
 
-/// Why and where `Keys::read_all` stopped early.
-pub(super) struct End {
+/// Why and where `ExportSource::read_all` stopped early.
+pub(super) struct ReadStop {
     /// The cursor after the last key that was processed.
     pub at: Cursor,
     /// That key and its first part, if it is a collection that the caller has to read part by part.
-    pub large: Option<(Key, Found)>,
+    pub large: Option<(Key, KeyReadResult)>,
 }
 
-impl Keys<'_> {
-    pub async fn read(&self, read: Read) -> Result<Reply, Failed> {
+impl ExportSource<'_> {
+    pub async fn read(&self, read: Read) -> Result<Reply, DataRequestError> {
         match self {
-            Keys::Now(router) => Ok(router.execute(Command::Read(read)).await?),
-            Keys::Cut(cut) => cut.read(&read).map_err(|error| Failed::Bad(error.to_string())),
-            Keys::Snapshot(snapshots, id) => snapshots.read(*id, read).await.ok_or_else(|| {
-                Failed::Route(RouteError::Unreachable { after_ms: 0, why: "the snapshot is lost".into() })
+            ExportSource::Now(router) => Ok(router.execute(Command::Read(read)).await?),
+            ExportSource::Cut(cut) => {
+                cut.read(&read).map_err(|error| DataRequestError::Bad(error.to_string()))
+            }
+            ExportSource::Snapshot(snapshots, id) => snapshots.read(*id, read).await.ok_or_else(|| {
+                DataRequestError::Route(RouteError::Unreachable {
+                    after_ms: 0,
+                    why: "the snapshot is lost".into(),
+                })
             }),
         }
     }
@@ -229,7 +246,7 @@ impl Keys<'_> {
         tablet: TabletId,
         namespace: &Namespace,
         keys: Vec<Bytes>,
-    ) -> Result<(Vec<ExportedRecord>, Option<End>), Failed> {
+    ) -> Result<(Vec<ExportedRecord>, Option<ReadStop>), DataRequestError> {
         let key_of = |bytes| Key { namespace: namespace.clone(), bytes };
         let reads = keys.into_iter().map(|bytes| {
             let key = key_of(bytes);
@@ -240,28 +257,28 @@ impl Keys<'_> {
         let behind = |key: &Key| Cursor { tablet, after: data_row(key)[1..].to_vec() };
         while let Some((key, found)) = found.try_next().await? {
             let size = match &found {
-                Found::Nothing => continue,
-                Found::Record(record, _) => record.size_bytes(),
-                Found::Changed => 0,
+                KeyReadResult::Nothing => continue,
+                KeyReadResult::Record(record, _) => record.size_bytes(),
+                KeyReadResult::Changed => 0,
             };
             // A very large record gets a page of its own, so that the reply stays within the line limit.
             if let Some(last) = last.filter(|_| size > PAGE_BYTES) {
-                return Ok((records, Some(End { at: behind(&last), large: None })));
+                return Ok((records, Some(ReadStop { at: behind(&last), large: None })));
             }
-            let Found::Record(record, None) = found else {
-                return Ok((records, Some(End { at: behind(&key), large: Some((key, found)) })));
+            let KeyReadResult::Record(record, None) = found else {
+                return Ok((records, Some(ReadStop { at: behind(&key), large: Some((key, found)) })));
             };
             bytes += size;
             records.push(record);
             if bytes >= PAGE_BYTES {
-                return Ok((records, Some(End { at: behind(&key), large: None })));
+                return Ok((records, Some(ReadStop { at: behind(&key), large: None })));
             }
             last = Some(key);
         }
         Ok((records, None))
     }
 
-    async fn record(&self, key: &Key) -> Result<Found, Failed> {
+    async fn record(&self, key: &Key) -> Result<KeyReadResult, DataRequestError> {
         match self.read(Read::Get { key: key.clone() }).await? {
             Reply::Record(record) => {
                 let content = ExportedContent::String(Blob::compact(&record.value));
@@ -273,23 +290,27 @@ impl Keys<'_> {
                     continues: false,
                     recache: record.recache,
                 };
-                Ok(Found::Record(record, None))
+                Ok(KeyReadResult::Record(record, None))
             }
-            Reply::NotFound => Ok(Found::Nothing),
+            Reply::NotFound => Ok(KeyReadResult::Nothing),
             Reply::WrongType => self.part(key, None).await,
-            other => Err(Failed::Bad(format!("unexpected reply to a read: {other:?}"))),
+            other => Err(DataRequestError::Bad(format!("unexpected reply to a read: {other:?}"))),
         }
     }
 
     /// Reads elements of a collection, from its beginning or from where the previous part ended.
-    pub async fn part(&self, key: &Key, from: Option<&Within>) -> Result<Found, Failed> {
-        let Some(kind) = self.kind(key).await? else { return Ok(Found::Changed) };
+    pub async fn part(
+        &self,
+        key: &Key,
+        from: Option<&CollectionProgress>,
+    ) -> Result<KeyReadResult, DataRequestError> {
+        let Some(kind) = self.kind(key).await? else { return Ok(KeyReadResult::Changed) };
         let position = from.map(|within| within.position.clone()).unwrap_or_default();
         let read = self.read_part(key, kind, &position).await?;
         let Some(read) = read.filter(|read| from.is_none_or(|within| within.version == read.version)) else {
-            return Ok(Found::Changed);
+            return Ok(KeyReadResult::Changed);
         };
-        let next = read.next.map(|position| Within {
+        let next = read.next.map(|position| CollectionProgress {
             key: key.bytes.to_vec(),
             version: read.version,
             position,
@@ -304,10 +325,10 @@ impl Keys<'_> {
             continues: from.is_some(),
             recache: Recache::default(),
         };
-        Ok(Found::Record(record, next))
+        Ok(KeyReadResult::Record(record, next))
     }
 
-    async fn kind(&self, key: &Key) -> Result<Option<Kind>, Failed> {
+    async fn kind(&self, key: &Key) -> Result<Option<Kind>, DataRequestError> {
         let answers = self.read_operations(key, vec![Act::Key(KeyAct::Type)]).await?;
         match &answers[..] {
             [Value::Word(word)] => Ok(Kind::of(word)),
@@ -321,7 +342,7 @@ impl Keys<'_> {
         key: &Key,
         kind: Kind,
         position: &Position,
-    ) -> Result<Option<PartRead>, Failed> {
+    ) -> Result<Option<PartRead>, DataRequestError> {
         let head = [KeyAct::Version, KeyAct::ExpiresAt { in_seconds: false }].map(Act::Key);
         let mut count = PART_ELEMENTS;
         let answers = loop {
@@ -359,16 +380,18 @@ impl Keys<'_> {
         key: &Key,
         version: i64,
         pairs: &[(Blob, Blob)],
-    ) -> Result<Option<Vec<Option<u64>>>, Failed> {
-        let fields =
-            pairs.iter().map(|(field, _)| Ok(field.to_bytes()?.into())).collect::<Result<_, Failed>>()?;
+    ) -> Result<Option<Vec<Option<u64>>>, DataRequestError> {
+        let fields = pairs
+            .iter()
+            .map(|(field, _)| Ok(field.to_bytes()?.into()))
+            .collect::<Result<_, DataRequestError>>()?;
         let acts = vec![
             Act::Key(KeyAct::Version),
             Act::Fields(fields, FieldAct::Time { is_absolute: true, in_seconds: false }),
         ];
         let answers = match self.read_operations(key, acts).await {
             // A server that does not know this operation cannot have expiring fields.
-            Err(Failed::Route(RouteError::Refused(_))) => return Ok(Some(Vec::new())),
+            Err(DataRequestError::Route(RouteError::Refused(_))) => return Ok(Some(Vec::new())),
             answers => answers?,
         };
         let [Value::Integer(now), Value::Array(times)] = &answers[..] else { return Ok(None) };
@@ -378,12 +401,12 @@ impl Keys<'_> {
         Ok(is_of_that_moment.then(|| times.iter().map(time).collect()))
     }
 
-    async fn read_operations(&self, key: &Key, acts: Vec<Act>) -> Result<Vec<Value>, Failed> {
+    async fn read_operations(&self, key: &Key, acts: Vec<Act>) -> Result<Vec<Value>, DataRequestError> {
         let all = acts.into_iter().map(|act| Operation { key: key.bytes.clone(), act }).collect();
         let operations = Operations { key: key.clone(), watched: Some(Vec::new()), all };
         match self.read(Read::Operations(Box::new(operations))).await? {
             Reply::Value(Value::Array(answers)) => Ok(answers),
-            other => Err(Failed::Bad(format!("unexpected reply to a read: {other:?}"))),
+            other => Err(DataRequestError::Bad(format!("unexpected reply to a read: {other:?}"))),
         }
     }
 }
@@ -492,19 +515,23 @@ fn score(value: &Value) -> Option<String> {
     }
 }
 
-fn unexpected(key: &Key, answers: &[Value]) -> Failed {
+fn unexpected(key: &Key, answers: &[Value]) -> DataRequestError {
     let fault = answers.iter().find_map(|answer| match answer {
         Value::Fault(fault) => Some(fault.to_string()),
         _ => None,
     });
-    Failed::Bad(format!("{}: {}", shown(&key.bytes), fault.unwrap_or_else(|| "unexpected reply".into())))
+    DataRequestError::Bad(format!(
+        "{}: {}",
+        shown(&key.bytes),
+        fault.unwrap_or_else(|| "unexpected reply".into())
+    ))
 }
 
-impl Place {
+impl ExportPosition {
     /// Formats the position as the key cursor, followed by the progress within a collection, if any.
     pub fn text(&self) -> String {
         let mut text = self.at.text();
-        if let Some(Within { key, version, position, attempts, snapshot }) = &self.within {
+        if let Some(CollectionProgress { key, version, position, attempts, snapshot }) = &self.within {
             text += &format!(":{}:{version}:{}:{attempts}", hex::encode(key), position.number);
             if !position.row.is_empty() {
                 text += &format!("/{}", hex::encode(&position.row));
@@ -516,19 +543,19 @@ impl Place {
         text
     }
 
-    pub fn parse(text: &str) -> Result<Place, Failed> {
+    pub fn parse(text: &str) -> Result<ExportPosition, DataRequestError> {
         let second_colon = text.match_indices(':').nth(1).map(|(at, _)| at);
         let (cursor, within) = text.split_at(second_colon.unwrap_or(text.len()));
         let within = match within.strip_prefix(':') {
-            Some(within) => Some(Within::parse(within).ok_or_else(|| not_given_out(text))?),
+            Some(within) => Some(CollectionProgress::parse(within).ok_or_else(|| not_given_out(text))?),
             None => None,
         };
-        Ok(Place { at: Cursor::parse(cursor.as_bytes())?, within })
+        Ok(ExportPosition { at: Cursor::parse(cursor.as_bytes())?, within })
     }
 }
 
-impl Within {
-    fn parse(text: &str) -> Option<Within> {
+impl CollectionProgress {
+    fn parse(text: &str) -> Option<CollectionProgress> {
         let (text, snapshot) = match text.split_once('@') {
             Some((text, snapshot)) => {
                 let (node, number) = snapshot.split_once('.')?;
@@ -538,7 +565,7 @@ impl Within {
         };
         let (text, row) = text.split_once('/').unwrap_or((text, ""));
         let [key, version, position, attempts] = text.split(':').collect::<Vec<_>>()[..] else { return None };
-        Some(Within {
+        Some(CollectionProgress {
             key: hex::decode(key).ok()?,
             version: version.parse().ok()?,
             position: Position { number: position.parse().ok()?, row: hex::decode(row).ok()?.into() },
@@ -554,7 +581,7 @@ mod tests {
 
     #[test]
     fn a_place_reads_back_as_written_and_nothing_else_is_one() {
-        let within = |row: &'static str| Within {
+        let within = |row: &'static str| CollectionProgress {
             key: vec![0, 255],
             version: 7,
             position: Position { number: 10_000, row: row.into() },
@@ -562,11 +589,11 @@ mod tests {
             snapshot: (!row.is_empty()).then_some(SnapshotId { node: NodeId(2), number: u64::MAX }),
         };
         for within in [None, Some(within("")), Some(within("e1"))] {
-            let place = Place { at: Cursor { tablet: TabletId(3), after: vec![1, 2] }, within };
-            assert_eq!(Place::parse(&place.text()).ok(), Some(place));
+            let place = ExportPosition { at: Cursor { tablet: TabletId(3), after: vec![1, 2] }, within };
+            assert_eq!(ExportPosition::parse(&place.text()).ok(), Some(place));
         }
         for text in ["", "7", "x:00", "7:0", "7:00:00", "7:00:00:1:2", "7:00:zz:1:2:3", "7:00:00:-1:2:3"] {
-            assert!(Place::parse(text).is_err(), "{text}");
+            assert!(ExportPosition::parse(text).is_err(), "{text}");
         }
     }
 }

@@ -11,18 +11,18 @@ use dkc_kv::{Command, Reply, Value, Write};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::ServerControl;
-use super::kv::{Failed, failed, shown};
+use super::kv::{DataRequestError, failed, shown};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Imported {
+enum RecordImportOutcome {
     Stored,
     /// The key already existed and was left unchanged.
     Kept,
 }
 
-impl From<BadBase64> for Failed {
-    fn from(error: BadBase64) -> Failed {
-        Failed::Bad(error.to_string())
+impl From<BadBase64> for DataRequestError {
+    fn from(error: BadBase64) -> DataRequestError {
+        DataRequestError::Bad(error.to_string())
     }
 }
 
@@ -42,11 +42,12 @@ impl ServerControl {
                 .collect();
             kept.extend(rest);
             let writes = run.into_iter().map(|record| self.write(&namespace, record, keeps_existing));
-            let written: Result<Vec<_>, Failed> =
+            let written: Result<Vec<_>, DataRequestError> =
                 stream::iter(writes).buffered(IMPORT_RECORDS).try_collect().await;
             match written {
                 Ok(written) => {
-                    let not_stored = written.into_iter().filter(|(_, imported)| *imported == Imported::Kept);
+                    let not_stored =
+                        written.into_iter().filter(|(_, imported)| *imported == RecordImportOutcome::Kept);
                     kept.extend(not_stored.map(|(key, _)| key));
                 }
                 Err(error) => return failed(error),
@@ -60,32 +61,33 @@ impl ServerControl {
         namespace: &Namespace,
         record: ExportedRecord,
         keeps_existing: bool,
-    ) -> Result<(Blob, Imported), Failed> {
+    ) -> Result<(Blob, RecordImportOutcome), DataRequestError> {
         let value_max_bytes = self.server.local().config().parameters.value_max_bytes as usize;
-        let writes = record.writes(namespace, keeps_existing, value_max_bytes).map_err(Failed::Bad)?;
+        let writes =
+            record.writes(namespace, keeps_existing, value_max_bytes).map_err(DataRequestError::Bad)?;
         for write in writes {
-            if self.write_piece(write).await? == Imported::Kept {
-                return Ok((record.key, Imported::Kept));
+            if self.write_piece(write).await? == RecordImportOutcome::Kept {
+                return Ok((record.key, RecordImportOutcome::Kept));
             }
         }
-        Ok((record.key, Imported::Stored))
+        Ok((record.key, RecordImportOutcome::Stored))
     }
 
-    async fn write_piece(&self, write: Write) -> Result<Imported, Failed> {
+    async fn write_piece(&self, write: Write) -> Result<RecordImportOutcome, DataRequestError> {
         let key = write.key().map(|key| key.bytes.clone()).unwrap_or_default();
         let reply = self.router.execute(Command::Write(write)).await?;
         let why = match reply {
-            Reply::Stored { .. } => return Ok(Imported::Stored),
-            Reply::NotStored | Reply::Value(Value::NilArray) => return Ok(Imported::Kept),
+            Reply::Stored { .. } => return Ok(RecordImportOutcome::Stored),
+            Reply::NotStored | Reply::Value(Value::NilArray) => return Ok(RecordImportOutcome::Kept),
             Reply::Value(Value::Array(answers)) => match answers.into_iter().find_map(fault) {
-                None => return Ok(Imported::Stored),
+                None => return Ok(RecordImportOutcome::Stored),
                 Some(why) => why,
             },
             Reply::Value(Value::Fault(fault)) => fault.to_string(),
             Reply::TooLarge => "key or value exceeds the cluster's size limit".into(),
             other => format!("unexpected reply to a write: {other:?}"),
         };
-        Err(Failed::Bad(format!("{}: {why}", shown(&key))))
+        Err(DataRequestError::Bad(format!("{}: {why}", shown(&key))))
     }
 }
 

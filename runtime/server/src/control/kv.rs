@@ -20,13 +20,13 @@ pub(super) const SCANS_MAX: u32 = 64;
 const COMMANDS_MAX: usize = 1000;
 
 /// The reason why a data request failed.
-pub(super) enum Failed {
+pub(super) enum DataRequestError {
     Bad(String),
     Route(RouteError),
 }
-impl From<RouteError> for Failed {
-    fn from(error: RouteError) -> Failed {
-        Failed::Route(error)
+impl From<RouteError> for DataRequestError {
+    fn from(error: RouteError) -> DataRequestError {
+        DataRequestError::Route(error)
     }
 }
 
@@ -38,7 +38,7 @@ impl ServerControl {
         }
     }
 
-    async fn try_data(&self, request: DataRequest) -> Result<Reply, Failed> {
+    async fn try_data(&self, request: DataRequest) -> Result<Reply, DataRequestError> {
         match request {
             DataRequest::Command(command) => {
                 check_key(&command)?;
@@ -55,7 +55,7 @@ impl ServerControl {
         }
     }
 
-    async fn count(&self, namespace: Namespace) -> Result<Reply, Failed> {
+    async fn count(&self, namespace: Namespace) -> Result<Reply, DataRequestError> {
         let command = Command::Read(Read::Count { namespace });
         let (mut records, mut bytes) = (0, 0);
         for reply in self.router.execute_everywhere(command).await? {
@@ -74,7 +74,7 @@ impl ServerControl {
         prefix: &[u8],
         cursor: Option<&[u8]>,
         limit: u32,
-    ) -> Result<Reply, Failed> {
+    ) -> Result<Reply, DataRequestError> {
         let mut at = cursor.map_or(Ok(Cursor::default()), Cursor::parse)?;
         let tablets = self.router.tablets().await?;
         let mut found = Vec::new();
@@ -99,34 +99,34 @@ impl ServerControl {
         at: Cursor,
         namespace: &Namespace,
         limit: u32,
-    ) -> Result<Option<Scanned>, Failed> {
+    ) -> Result<Option<ScannedKeys>, DataRequestError> {
         let Some(tablet) = tablets.iter().copied().find(|tablet| *tablet >= at.tablet) else {
             return Ok(None);
         };
         let after = if tablet == at.tablet { at.after.into() } else { Bytes::new() };
         let read = Read::Scan { namespace: namespace.clone(), after, limit };
         let Reply::Keys { keys, next } = self.router.execute_on(tablet, Command::Read(read)).await? else {
-            return Err(Failed::Bad("unexpected reply to a scan".into()));
+            return Err(DataRequestError::Bad("unexpected reply to a scan".into()));
         };
         let next = match next {
             Some(after) => Cursor { tablet, after: after.to_vec() },
             None => Cursor { tablet: TabletId(tablet.0 + 1), after: Vec::new() },
         };
-        Ok(Some(Scanned { tablet, keys, next }))
+        Ok(Some(ScannedKeys { tablet, keys, next }))
     }
 }
 
 /// Keys of one tablet, and where to continue.
-pub(super) struct Scanned {
+pub(super) struct ScannedKeys {
     pub tablet: TabletId,
     pub keys: Vec<Bytes>,
     pub next: Cursor,
 }
 
-pub(super) fn failed(error: Failed) -> ControlReply {
+pub(super) fn failed(error: DataRequestError) -> ControlReply {
     match error {
-        Failed::Bad(why) => ControlReply::refusal(why),
-        Failed::Route(error) => ControlReply::Error {
+        DataRequestError::Bad(why) => ControlReply::refusal(why),
+        DataRequestError::Route(error) => ControlReply::Error {
             is_outcome_unknown: error.is_outcome_unknown(),
             is_unreachable: matches!(error, RouteError::Unreachable { .. }),
             message: error.to_string(),
@@ -140,9 +140,11 @@ fn as_command(
     namespace: Namespace,
     commands: &[Vec<Bytes>],
     watched: Option<Vec<(Bytes, u64)>>,
-) -> Result<Command, Failed> {
+) -> Result<Command, DataRequestError> {
     if commands.is_empty() || commands.len() > COMMANDS_MAX || commands.len() > 1 && watched.is_none() {
-        return Err(Failed::Bad(format!("1 to {COMMANDS_MAX} commands, several only with `watched`")));
+        return Err(DataRequestError::Bad(format!(
+            "1 to {COMMANDS_MAX} commands, several only with `watched`"
+        )));
     }
     let mut all = Vec::with_capacity(commands.len());
     for words in commands {
@@ -154,8 +156,10 @@ fn as_command(
         }
         match dkc_resp::request(words, random::unique_u64()) {
             Ok(dkc_resp::Request::Operation(operation)) => all.push(operation),
-            Ok(_) => return Err(Failed::Bad(format!("{} is not a command on keys", shown(&words[0])))),
-            Err(why) => return Err(Failed::Bad(why.into_owned())),
+            Ok(_) => {
+                return Err(DataRequestError::Bad(format!("{} is not a command on keys", shown(&words[0]))));
+            }
+            Err(why) => return Err(DataRequestError::Bad(why.into_owned())),
         }
     }
     let watched_keys = watched.iter().flatten().map(|(key, _)| key);
@@ -171,16 +175,18 @@ fn as_command(
     })
 }
 
-fn check_key(command: &Command) -> Result<(), Failed> {
+fn check_key(command: &Command) -> Result<(), DataRequestError> {
     check_key_bytes(command.key().map_or(&[], |key| &key.bytes))
 }
 
 /// Checks the length of a key. The empty key is valid, as in Redis.
-fn check_key_bytes(key: &[u8]) -> Result<(), Failed> {
+fn check_key_bytes(key: &[u8]) -> Result<(), DataRequestError> {
     let bytes = key.len();
     match bytes {
         0..=KEY_MAX_BYTES => Ok(()),
-        _ => Err(Failed::Bad(format!("a key has at most {KEY_MAX_BYTES} bytes, this one has {bytes}"))),
+        _ => Err(DataRequestError::Bad(format!(
+            "a key has at most {KEY_MAX_BYTES} bytes, this one has {bytes}"
+        ))),
     }
 }
 
@@ -196,19 +202,19 @@ impl Cursor {
         format!("{}:{}", self.tablet, hex::encode(&self.after))
     }
 
-    pub fn parse(cursor: &[u8]) -> Result<Cursor, Failed> {
+    pub fn parse(cursor: &[u8]) -> Result<Cursor, DataRequestError> {
         let text = String::from_utf8_lossy(cursor);
         let parse = || {
             let (tablet, after) = text.split_once(':')?;
             Some(Cursor { tablet: tablet.parse().ok()?, after: hex::decode(after).ok()? })
         };
         let shown = || text.chars().take(80).collect::<String>();
-        parse().ok_or_else(|| Failed::Bad(format!("invalid cursor '{}'", shown())))
+        parse().ok_or_else(|| DataRequestError::Bad(format!("invalid cursor '{}'", shown())))
     }
 }
 
-pub(super) fn not_given_out(cursor: &str) -> Failed {
-    Failed::Bad(format!("'{}' is not a cursor that was given out", shown(cursor.as_bytes())))
+pub(super) fn not_given_out(cursor: &str) -> DataRequestError {
+    DataRequestError::Bad(format!("'{}' is not a cursor that was given out", shown(cursor.as_bytes())))
 }
 
 /// Shortens a key or other input for use in an error message.
@@ -228,8 +234,8 @@ mod tests {
             let got = match as_command(Namespace::default(), &commands, watched) {
                 Ok(Command::Read(_)) => "read".to_owned(),
                 Ok(Command::Write(_)) => "write".to_owned(),
-                Err(Failed::Bad(why)) => why,
-                Err(Failed::Route(error)) => error.to_string(),
+                Err(DataRequestError::Bad(why)) => why,
+                Err(DataRequestError::Route(error)) => error.to_string(),
             };
             assert!(got.contains(want), "{lines:?}: {got}");
         };

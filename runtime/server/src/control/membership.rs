@@ -7,9 +7,9 @@ use dkc_base::ids::{NodeAddress, NodeId, NodeUuid, SlaveId};
 use dkc_cluster::control::{ControlReply, MetaView};
 use dkc_cluster::member::ControlWord;
 use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, NewToken, OperationId};
-use dkc_cluster::ring::InRing;
+use dkc_cluster::ring::ServiceState;
 use dkc_cluster::token::TokenId;
-use dkc_raft::NotProposed;
+use dkc_raft::ProposeError;
 use tokio::time::Instant;
 
 use crate::state::meta_group::MetaGroup;
@@ -68,7 +68,7 @@ impl MetaGroup {
     async fn votes_no_more(&self, node: NodeId) -> bool {
         let until = Instant::now() + CHANGE_TIMEOUT;
         // Do not wait for a member that is in service. The meta group refuses to remove it anyway.
-        while self.state().node(node).is_some_and(|node| node.in_ring == InRing::ServiceOut)
+        while self.state().node(node).is_some_and(|node| node.in_ring == ServiceState::ServiceOut)
             && self.group().membership().voters.contains(&node)
         {
             if Instant::now() >= until {
@@ -86,11 +86,11 @@ impl MetaGroup {
             // Only the node port redeems tokens.
             Ok(MetaReply::Enrolled { .. }) => ControlReply::refusal("a slave was enrolled"),
             Ok(MetaReply::Refused(why)) => ControlReply::refusal(why.to_string()),
-            Err(NotProposed::NotLeader(_)) => ControlReply::refusal(format!(
+            Err(ProposeError::NotLeader(_)) => ControlReply::refusal(format!(
                 "the meta group has had no leader for {} s, so nothing was changed; are most of its voters up?",
                 CHANGE_TIMEOUT.as_secs()
             )),
-            Err(NotProposed::Unknown) => {
+            Err(ProposeError::Unknown) => {
                 ControlReply::unknown("unknown whether the change was applied; see `ring allstatus`")
             }
         }
@@ -120,7 +120,7 @@ impl MetaGroup {
             ControlWord::ServiceIn => MemberChange::ServiceIn { node: self.node() },
             ControlWord::ServiceOut(address) => {
                 let node = self.member_at(address)?;
-                if self.state().node(node).is_some_and(|node| node.in_ring == InRing::ServiceOut) {
+                if self.state().node(node).is_some_and(|node| node.in_ring == ServiceState::ServiceOut) {
                     let text = "SUCCEED: Already server has been SERVICEOUT.\n";
                     return Err(ControlReply::Text(text.into()));
                 }

@@ -2,20 +2,20 @@
 //! this server keeps, and drop the snapshot.
 
 use dkc_base::ids::{Namespace, TabletId};
-use dkc_cluster::control::{ControlReply, CutPage, ExportedRecord};
+use dkc_cluster::control::{ControlReply, ExportedRecord, SnapshotPage};
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::salvage::SlotRange;
 use dkc_kv::{Key, Read, Reply};
-use dkc_raft::read::consistent_snapshot::OpenCut;
+use dkc_raft::read::consistent_snapshot::FrozenTabletReader;
 
 use super::ServerControl;
-use super::export::{End, Found, Keys, PAGE_KEYS_MAX, Place};
-use super::kv::{Cursor, Failed, SCANS_MAX, failed, not_given_out};
-use crate::consistent_snapshot::CutError;
+use super::export::{ExportPosition, ExportSource, KeyReadResult, PAGE_KEYS_MAX, ReadStop};
+use super::kv::{Cursor, DataRequestError, SCANS_MAX, failed, not_given_out};
+use crate::consistent_snapshot::ConsistentSnapshotError;
 
-impl From<CutError> for Failed {
-    fn from(error: CutError) -> Failed {
-        Failed::Bad(error.to_string())
+impl From<ConsistentSnapshotError> for DataRequestError {
+    fn from(error: ConsistentSnapshotError) -> DataRequestError {
+        DataRequestError::Bad(error.to_string())
     }
 }
 
@@ -41,7 +41,7 @@ impl ServerControl {
         let page = async {
             let open = match self.server.cuts().open(id, tablet) {
                 Ok(open) => open,
-                Err(CutError::Gone) => return Ok(None),
+                Err(ConsistentSnapshotError::Gone) => return Ok(None),
                 Err(error) => return Err(error.into()),
             };
             page_of(&open, tablet, cursor).await.map(Some)
@@ -55,7 +55,7 @@ impl ServerControl {
 
 /// Reads a page of a stopped server's tablet for a recovery. Only records in `slots` are returned.
 pub async fn page_of_salvaged(
-    open: &OpenCut,
+    open: &FrozenTabletReader,
     tablet: TabletId,
     slots: &[SlotRange],
     cursor: Option<&str>,
@@ -74,35 +74,39 @@ pub async fn page_of_salvaged(
     }
 }
 
-async fn page_of(open: &OpenCut, tablet: TabletId, cursor: Option<&str>) -> Result<CutPage, Failed> {
+async fn page_of(
+    open: &FrozenTabletReader,
+    tablet: TabletId,
+    cursor: Option<&str>,
+) -> Result<SnapshotPage, DataRequestError> {
     let namespaces = open.namespaces();
     let (index, place) = parse_cursor(cursor, tablet)?;
-    let Some(namespace) = namespaces.get(index) else { return Ok(CutPage::default()) };
-    let (records, next) = page(&Keys::Cut(open), namespace, tablet, place).await?;
+    let Some(namespace) = namespaces.get(index) else { return Ok(SnapshotPage::default()) };
+    let (records, next) = page(&ExportSource::Cut(open), namespace, tablet, place).await?;
     let next = match next {
         Some(place) => Some(format!("{index}/{}", place.text())),
         None => (index + 1 < namespaces.len()).then(|| format!("{}/{}", index + 1, begin(tablet).text())),
     };
-    Ok(CutPage { namespace: namespace.clone(), records, next })
+    Ok(SnapshotPage { namespace: namespace.clone(), records, next })
 }
 
 /// Parses a cursor into the index of a namespace and the position within it.
-fn parse_cursor(cursor: Option<&str>, tablet: TabletId) -> Result<(usize, Place), Failed> {
+fn parse_cursor(cursor: Option<&str>, tablet: TabletId) -> Result<(usize, ExportPosition), DataRequestError> {
     let Some(cursor) = cursor else { return Ok((0, begin(tablet))) };
     let (index, place) = cursor.split_once('/').ok_or_else(|| not_given_out(cursor))?;
-    Ok((index.parse().map_err(|_| not_given_out(cursor))?, Place::parse(place)?))
+    Ok((index.parse().map_err(|_| not_given_out(cursor))?, ExportPosition::parse(place)?))
 }
 
-fn begin(tablet: TabletId) -> Place {
-    Place { at: Cursor { tablet, after: Vec::new() }, within: None }
+fn begin(tablet: TabletId) -> ExportPosition {
+    ExportPosition { at: Cursor { tablet, after: Vec::new() }, within: None }
 }
 
 async fn page(
-    keys: &Keys<'_>,
+    keys: &ExportSource<'_>,
     namespace: &Namespace,
     tablet: TabletId,
-    Place { mut at, within }: Place,
-) -> Result<(Vec<dkc_cluster::control::ExportedRecord>, Option<Place>), Failed> {
+    ExportPosition { mut at, within }: ExportPosition,
+) -> Result<(Vec<dkc_cluster::control::ExportedRecord>, Option<ExportPosition>), DataRequestError> {
     if let Some(within) = within {
         let key = Key { namespace: namespace.clone(), bytes: within.key.clone().into() };
         return page_of_part(Vec::new(), keys.part(&key, Some(&within)).await?, at);
@@ -111,31 +115,35 @@ async fn page(
         let after = std::mem::take(&mut at.after).into();
         let scan = Read::Scan { namespace: namespace.clone(), after, limit: PAGE_KEYS_MAX };
         let Reply::Keys { keys: found, next } = keys.read(scan).await? else {
-            return Err(Failed::Bad("unexpected reply to a scan".into()));
+            return Err(DataRequestError::Bad("unexpected reply to a scan".into()));
         };
         let (records, end) = keys.read_all(tablet, namespace, found).await?;
         match end {
-            Some(End { at, large: Some((_, first)) }) => return page_of_part(records, first, at),
-            Some(End { at, large: None }) => return Ok((records, Some(Place { at, within: None }))),
+            Some(ReadStop { at, large: Some((_, first)) }) => return page_of_part(records, first, at),
+            Some(ReadStop { at, large: None }) => {
+                return Ok((records, Some(ExportPosition { at, within: None })));
+            }
             None => {}
         }
         let Some(next) = next else { return Ok((records, None)) };
         at = Cursor { tablet, after: next.to_vec() };
         if !records.is_empty() {
-            return Ok((records, Some(Place { at, within: None })));
+            return Ok((records, Some(ExportPosition { at, within: None })));
         }
     }
-    Ok((Vec::new(), Some(Place { at, within: None })))
+    Ok((Vec::new(), Some(ExportPosition { at, within: None })))
 }
 
 /// Ends a page with a part of a collection.
 fn page_of_part(
     mut records: Vec<ExportedRecord>,
-    part: Found,
+    part: KeyReadResult,
     at: Cursor,
-) -> Result<(Vec<ExportedRecord>, Option<Place>), Failed> {
-    if let Found::Changed = part {
-        return Err(Failed::Bad("a collection changed although the backup reads a snapshot".into()));
+) -> Result<(Vec<ExportedRecord>, Option<ExportPosition>), DataRequestError> {
+    if let KeyReadResult::Changed = part {
+        return Err(DataRequestError::Bad(
+            "a collection changed although the backup reads a snapshot".into(),
+        ));
     }
     let (part, next) = part.into_page(at);
     records.extend(part);

@@ -12,7 +12,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use dkc_base::ids::NodeUuid;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
-use dkc_cluster::lineage::{BadLineage, Heard, Lineage, LogEnd, Mark, Tell, WentBack};
+use dkc_cluster::lineage::{
+    BadLineage, Lineage, LineageReport, LogEnd, ReportOutcome, RollbackEvidence, RunMark,
+};
 use dkc_log::SharedLog;
 use dkc_platform::durable_file::is_disk_full;
 use parking_lot::Mutex;
@@ -63,23 +65,23 @@ impl LineageStore {
     }
 
     /// Builds the report of this server's runs and log end for another server.
-    pub fn tell(&self, end: LogEnd) -> Tell {
+    pub fn tell(&self, end: LogEnd) -> LineageReport {
         self.lineage.lock().tell(end)
     }
 
     /// Fails if another server remembers a run or log position of this server that is missing here.
-    pub fn check(&self, remembered: &Mark, end: LogEnd) -> Result<(), WentBack> {
+    pub fn check(&self, remembered: &RunMark, end: LogEnd) -> Result<(), RollbackEvidence> {
         self.lineage.lock().check(remembered, end)
     }
 
     /// Records another server's report. Returns the previous record of that server.
-    pub async fn hear(&self, node: NodeUuid, told: &Tell) -> Option<Mark> {
+    pub async fn hear(&self, node: NodeUuid, told: &LineageReport) -> Option<RunMark> {
         let (before, heard) = {
             let mut lineage = self.lineage.lock();
             (lineage.remembered(node), lineage.hear(node, told))
         };
-        self.is_behind.fetch_or(heard != Heard::Nothing, Ordering::Relaxed);
-        if heard == Heard::NewRun {
+        self.is_behind.fetch_or(heard != ReportOutcome::Nothing, Ordering::Relaxed);
+        if heard == ReportOutcome::NewRun {
             self.persist().await;
         }
         before

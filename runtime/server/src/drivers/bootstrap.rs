@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::{GroupId, NodeId};
-use dkc_cluster::meta::{Founder, MetaCommand, MetaReply, first_nodes};
+use dkc_cluster::meta::{InitialMember, MetaCommand, MetaReply, first_nodes};
 use dkc_cluster::ring::{RingMap, voters_of_meta};
 use dkc_cluster::wire::Kind;
 use dkc_raft::Transport;
@@ -29,7 +29,7 @@ const BEGIN_MAX: Duration = Duration::from_secs(5);
 pub const BEGIN_META: &[u8] = b"\x01begin-meta";
 
 #[derive(Debug, thiserror::Error)]
-pub enum FoundError {
+pub enum BootstrapError {
     #[error("this node is not a founder of the cluster; start one of the members it was registered with")]
     NotAFounder,
     #[error("invalid founders in this node's configuration: {0}")]
@@ -41,25 +41,25 @@ pub enum FoundError {
 }
 
 /// Runs the bootstrap: it initialises the meta group, proposes the first ring map, and waits for the tablets.
-pub struct Founding {
+pub struct Bootstrapper {
     local: Arc<LocalNode>,
     meta: Arc<MetaGroup>,
     replicas: Arc<Replicas>,
     transport: Arc<Transport>,
 }
 
-impl Founding {
+impl Bootstrapper {
     pub fn new(
         local: Arc<LocalNode>,
         meta: Arc<MetaGroup>,
         replicas: Arc<Replicas>,
         transport: Arc<Transport>,
-    ) -> Founding {
-        Founding { local, meta, replicas, transport }
+    ) -> Bootstrapper {
+        Bootstrapper { local, meta, replicas, transport }
     }
 
     /// Bootstraps the cluster if it has no ring map yet, then waits until the tablets have leaders.
-    pub async fn found(&self) -> Result<(), FoundError> {
+    pub async fn found(&self) -> Result<(), BootstrapError> {
         let until = Instant::now() + FOUND_MAX;
         if self.meta.state().ring().is_none() {
             self.begin_meta(&self.first_voters()?, until).await?;
@@ -68,8 +68,8 @@ impl Founding {
         self.wait_for_tablets(until).await
     }
 
-    fn founders(&self) -> Vec<Founder> {
-        self.local.config().servers.iter().map(Founder::from).collect()
+    fn founders(&self) -> Vec<InitialMember> {
+        self.local.config().servers.iter().map(InitialMember::from).collect()
     }
 
     fn founding(&self) -> MetaCommand {
@@ -83,18 +83,18 @@ impl Founding {
     }
 
     /// Returns the initial voters of the meta group.
-    fn first_voters(&self) -> Result<Vec<NodeId>, FoundError> {
+    fn first_voters(&self) -> Result<Vec<NodeId>, BootstrapError> {
         let role = self.local.role();
         if !role.is_founder {
-            return Err(FoundError::NotAFounder);
+            return Err(BootstrapError::NotAFounder);
         }
         let nodes = first_nodes(&self.founders(), role.tablets, role.replicas);
-        Ok(voters_of_meta(&nodes.map_err(|why| FoundError::BadFounders(why.to_string()))?))
+        Ok(voters_of_meta(&nodes.map_err(|why| BootstrapError::BadFounders(why.to_string()))?))
     }
 
     /// Initialises the meta group here if this server is a voter, and otherwise on the first voter that
     /// answers.
-    async fn begin_meta(&self, voters: &[NodeId], until: Instant) -> Result<(), FoundError> {
+    async fn begin_meta(&self, voters: &[NodeId], until: Instant) -> Result<(), BootstrapError> {
         while self.meta.group().leader().is_none() {
             if voters.contains(&self.local.id()) {
                 self.begin_meta_here(voters).await?;
@@ -106,8 +106,8 @@ impl Founding {
         Ok(())
     }
 
-    async fn begin_meta_here(&self, voters: &[NodeId]) -> Result<(), FoundError> {
-        self.meta.group().initialise(voters).await.map_err(|error| FoundError::Refused(error.to_string()))
+    async fn begin_meta_here(&self, voters: &[NodeId]) -> Result<(), BootstrapError> {
+        self.meta.group().initialise(voters).await.map_err(|error| BootstrapError::Refused(error.to_string()))
     }
 
     async fn ask_voter_to_begin(&self, voters: &[NodeId]) {
@@ -125,23 +125,23 @@ impl Founding {
     }
 
     /// Handles [`BEGIN_META`] from another server.
-    pub async fn begin_meta_if_voter(&self) -> Result<(), FoundError> {
+    pub async fn begin_meta_if_voter(&self) -> Result<(), BootstrapError> {
         let voters = self.first_voters()?;
         if voters.contains(&self.local.id()) { self.begin_meta_here(&voters).await } else { Ok(()) }
     }
 
-    async fn make_ring(&self, command: &MetaCommand, until: Instant) -> Result<(), FoundError> {
+    async fn make_ring(&self, command: &MetaCommand, until: Instant) -> Result<(), BootstrapError> {
         let timeout = until.saturating_duration_since(Instant::now());
         match self.meta.propose(command, timeout).await {
-            Ok(MetaReply::Refused(why)) => Err(FoundError::Refused(why.to_string())),
+            Ok(MetaReply::Refused(why)) => Err(BootstrapError::Refused(why.to_string())),
             Ok(_) => Ok(()),
-            Err(error) => Err(FoundError::Slow {
+            Err(error) => Err(BootstrapError::Slow {
                 missing: format!("the meta group did not accept the ring map ({error:?})"),
             }),
         }
     }
 
-    async fn wait_for_tablets(&self, until: Instant) -> Result<(), FoundError> {
+    async fn wait_for_tablets(&self, until: Instant) -> Result<(), BootstrapError> {
         loop {
             let state = self.meta.state();
             let missing = match state.ring() {
@@ -166,9 +166,9 @@ impl Founding {
         ring.tablets.iter().map(|place| place.tablet).filter(is_leaderless).map(|tablet| tablet.0).collect()
     }
 
-    async fn pause(&self, until: Instant, missing: impl Fn() -> String) -> Result<(), FoundError> {
+    async fn pause(&self, until: Instant, missing: impl Fn() -> String) -> Result<(), BootstrapError> {
         if Instant::now() >= until {
-            return Err(FoundError::Slow { missing: missing() });
+            return Err(BootstrapError::Slow { missing: missing() });
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         Ok(())

@@ -14,7 +14,7 @@ use dkc_kv::{Command, Operations, Write};
 use dkc_raft::Group;
 use dkc_router::Router;
 use dkc_services::quotas::{Excess, Quotas};
-use dkc_tablet::eviction::{Hand, Usage};
+use dkc_tablet::eviction::{EvictionHand, Usage};
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -31,7 +31,7 @@ const MARGIN_PART: u64 = 4;
 /// The eviction progress of one namespace in one tablet.
 #[derive(Default)]
 struct Sweep {
-    hand: Hand,
+    hand: EvictionHand,
     round_took: Duration,
     rests_until: Option<Instant>,
 }

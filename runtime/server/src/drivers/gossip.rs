@@ -11,11 +11,11 @@ use dkc_raft::Transport;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::state::gossip::Hearsay;
+use crate::state::gossip::GossipSummary;
 use crate::state::liveness::Liveness;
 use crate::state::load::ServerLoads;
 
-/// The body of the `PeerControl` request. The reply repeats it and appends a `Hearsay`, unless the replying
+/// The body of the `PeerControl` request. The reply repeats it and appends a `GossipSummary`, unless the replying
 /// server does not watch all others. A release without gossip replies with other bytes.
 const SEEN: &[u8] = b"\x01seen";
 
@@ -75,7 +75,7 @@ impl Gossip {
             self.liveness.hear(None);
             return true;
         };
-        let Some(hearsay) = Hearsay::decode(seen) else { return false };
+        let Some(hearsay) = GossipSummary::decode(seen) else { return false };
         self.transport.hear_oldest_wire(hearsay.oldest_wire);
         self.liveness.hear(Some(hearsay));
         true
@@ -95,7 +95,7 @@ impl Gossip {
     }
 
     fn seen(&self) -> Bytes {
-        let hearsay = Hearsay {
+        let hearsay = GossipSummary {
             oldest_wire: self.transport.oldest_wire(),
             load_per_s: self.loads.total_per_s(),
             hindered: self.liveness.hindered(),

@@ -20,7 +20,7 @@ use bytes::{Buf, BufMut, Bytes};
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_cluster::wire::Kind;
 use dkc_platform::clock::grid;
-use dkc_raft::hibernate::Keeper;
+use dkc_raft::hibernate::LeaderProcess;
 use dkc_raft::types::{LogId, log_id};
 use dkc_raft::{Group, Transport};
 use tokio::time::Instant;
@@ -56,14 +56,14 @@ const RESTS: &[u8] = b"\x01rests";
 
 /// A leader's request that a follower hibernate at this term and last log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Ask {
-    keeper: Keeper,
+struct HibernateRequest {
+    keeper: LeaderProcess,
     group: GroupId,
     term: u64,
     last: LogId,
 }
 
-impl Ask {
+impl HibernateRequest {
     fn encode(&self) -> Bytes {
         let mut out = encode_beat(REST, self.keeper);
         out.put_u16(self.group.0);
@@ -73,13 +73,13 @@ impl Ask {
         out.into()
     }
 
-    fn decode(mut rest: &[u8]) -> Option<Ask> {
+    fn decode(mut rest: &[u8]) -> Option<HibernateRequest> {
         let keeper = take_keeper(&mut rest)?;
         if rest.len() != 2 + 3 * 8 {
             return None;
         }
         let (group, term) = (GroupId(rest.get_u16()), rest.get_u64());
-        Some(Ask { keeper, group, term, last: log_id(rest.get_u64(), rest.get_u64()) })
+        Some(HibernateRequest { keeper, group, term, last: log_id(rest.get_u64(), rest.get_u64()) })
     }
 }
 
@@ -110,15 +110,15 @@ fn kept_awake(group: &Group) -> BTreeSet<NodeId> {
     if group.id == GroupId::META { group.voters() } else { group.membership().nodes }
 }
 
-fn encode_beat(word: &[u8], keeper: Keeper) -> Vec<u8> {
+fn encode_beat(word: &[u8], keeper: LeaderProcess) -> Vec<u8> {
     let mut out = word.to_vec();
     out.put_u64(keeper.leader.0);
     out.put_u64(keeper.run);
     out
 }
 
-fn take_keeper(rest: &mut &[u8]) -> Option<Keeper> {
-    (rest.len() >= 16).then(|| Keeper { leader: NodeId(rest.get_u64()), run: rest.get_u64() })
+fn take_keeper(rest: &mut &[u8]) -> Option<LeaderProcess> {
+    (rest.len() >= 16).then(|| LeaderProcess { leader: NodeId(rest.get_u64()), run: rest.get_u64() })
 }
 
 pub struct Hibernator {
@@ -171,8 +171,8 @@ impl Hibernator {
         Duration::from_millis(silence_ms.start + dkc_platform::random::unique_u64() % spread_ms)
     }
 
-    fn own_keeper(&self) -> Keeper {
-        Keeper { leader: self.local.id(), run: self.beats.run }
+    fn own_keeper(&self) -> LeaderProcess {
+        LeaderProcess { leader: self.local.id(), run: self.beats.run }
     }
 
     fn beat(&self, answer_within: Option<Duration>) {
@@ -301,7 +301,7 @@ impl Hibernator {
         members: BTreeSet<NodeId>,
         timeout: Duration,
     ) -> bool {
-        let body = Ask { keeper: self.own_keeper(), group: group.id, term, last }.encode();
+        let body = HibernateRequest { keeper: self.own_keeper(), group: group.id, term, last }.encode();
         let ask = |node: NodeId| {
             let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, body.clone(), timeout);
             async move {
@@ -319,7 +319,7 @@ impl Hibernator {
             self.beats.hear(take_keeper(&mut rest)?, Instant::now());
             return Some(Bytes::new());
         }
-        let ask = Ask::decode(body.strip_prefix(REST)?)?;
+        let ask = HibernateRequest::decode(body.strip_prefix(REST)?)?;
         self.beats.hear(ask.keeper, Instant::now());
         let group = self.replicas.get(ask.group)?;
         let rests = !self.leadership.is_stopping() && group.rest_under(ask.keeper, ask.term, ask.last);
@@ -351,14 +351,14 @@ mod tests {
 
     #[test]
     fn what_a_leader_asks_reads_back_as_written_and_nothing_shorter_is_taken() {
-        let keeper = Keeper { leader: NodeId(3), run: 0x0102_0304 };
-        let ask = Ask { keeper, group: GroupId(7), term: 9, last: log_id(8, 77) };
+        let keeper = LeaderProcess { leader: NodeId(3), run: 0x0102_0304 };
+        let ask = HibernateRequest { keeper, group: GroupId(7), term: 9, last: log_id(8, 77) };
         let bytes = ask.encode();
         let body = bytes.strip_prefix(REST).unwrap();
-        assert_eq!(Ask::decode(body), Some(ask));
+        assert_eq!(HibernateRequest::decode(body), Some(ask));
         for cut in 0..body.len() {
-            assert_eq!(Ask::decode(&body[..cut]), None, "cut at {cut}");
+            assert_eq!(HibernateRequest::decode(&body[..cut]), None, "cut at {cut}");
         }
-        assert_eq!(Ask::decode(&[body, b"x"].concat()), None);
+        assert_eq!(HibernateRequest::decode(&[body, b"x"].concat()), None);
     }
 }

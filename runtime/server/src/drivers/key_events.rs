@@ -4,11 +4,11 @@
 use dkc_kv::operation::Act;
 use dkc_kv::{Command, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, Write, channels};
 use dkc_router::Router;
-use dkc_services::key_events::{Outbox, Waiting};
+use dkc_services::key_events::{Outbox, PendingEvents};
 
 pub async fn publish_key_events(outbox: &Outbox, router: Router) {
     loop {
-        let Waiting { mut events, mut lost, .. } = outbox.take().await;
+        let PendingEvents { mut events, mut lost, .. } = outbox.take().await;
         events.sort_by(|one, other| one.namespace.cmp(&other.namespace));
         let mut events = events.into_iter().peekable();
         while let Some(namespace) = events.peek().map(|first| first.namespace.clone()) {

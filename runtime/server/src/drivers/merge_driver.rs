@@ -19,11 +19,11 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::config::Switch;
 use dkc_cluster::meta::{MergeStep, MetaCommand, MetaReply, MetaState};
-use dkc_raft::{Group, GroupError, NotProposed};
+use dkc_raft::{Group, GroupError, ProposeError};
 use futures::StreamExt;
 use tokio::time::Instant;
 
-use super::merge_turns::Turns;
+use super::merge_schedule::VoterChangeSchedule;
 use crate::state::leadership::Leadership;
 use crate::state::liveness::Liveness;
 use crate::state::local_node::LocalNode;
@@ -49,11 +49,11 @@ const STRAGGLER_GRACE: Duration = Duration::from_secs(30);
 
 /// The reason why a step did not complete. The step is retried soon.
 #[derive(Debug, thiserror::Error)]
-enum NotYet {
+enum MergeStepError {
     #[error(transparent)]
     Group(#[from] GroupError),
     #[error("the meta group did not accept it: {0:?}")]
-    NotProposed(NotProposed),
+    NotProposed(ProposeError),
     #[error("refused: {0}")]
     Refused(String),
     #[error("waiting for node {0}")]
@@ -84,7 +84,7 @@ impl MergeDriver {
     /// Performs the steps that the meta state requires of this server, until the meta group closes.
     pub async fn run(self) {
         let mut meta = self.meta.subscribe();
-        let (mut turns, mut tidy_at) = (Turns::default(), Instant::now());
+        let (mut turns, mut tidy_at) = (VoterChangeSchedule::default(), Instant::now());
         loop {
             let state = meta.borrow_and_update().clone();
             let look = if state.merge().is_some() { POLL_DOING } else { POLL_IDLE };
@@ -112,7 +112,7 @@ impl MergeDriver {
         }
     }
 
-    async fn do_steps(&self, state: &MetaState, turns: &mut Turns) {
+    async fn do_steps(&self, state: &MetaState, turns: &mut VoterChangeSchedule) {
         let merge = state.merge().map_or(RingVersion(0), |merge| merge.id);
         let (now, mut doing) = (Instant::now(), Vec::new());
         for step in state.steps(self.local.parameters().merge_incoming_max as usize) {
@@ -143,7 +143,7 @@ impl MergeDriver {
                 }
             }
         };
-        if let Err(why) = tokio::time::timeout(STEP_MAX, doing).await.unwrap_or(Err(NotYet::Slow)) {
+        if let Err(why) = tokio::time::timeout(STEP_MAX, doing).await.unwrap_or(Err(MergeStepError::Slow)) {
             tracing::debug!(?step, %why, "merge step failed; will retry");
         }
     }
@@ -156,11 +156,11 @@ impl MergeDriver {
             .filter(|group| group.is_leader() && group.voters().contains(&self.local.id()))
     }
 
-    async fn report(&self, command: &MetaCommand) -> Result<(), NotYet> {
+    async fn report(&self, command: &MetaCommand) -> Result<(), MergeStepError> {
         match self.meta.propose(command, REPORT_TIMEOUT).await {
-            Ok(MetaReply::Refused(why)) => Err(NotYet::Refused(why.to_string())),
+            Ok(MetaReply::Refused(why)) => Err(MergeStepError::Refused(why.to_string())),
             Ok(_) => Ok(()),
-            Err(error) => Err(NotYet::NotProposed(error)),
+            Err(error) => Err(MergeStepError::NotProposed(error)),
         }
     }
 
@@ -171,7 +171,7 @@ impl MergeDriver {
         merge: RingVersion,
         tablet: TabletId,
         learners: &[NodeId],
-    ) -> Result<(), NotYet> {
+    ) -> Result<(), MergeStepError> {
         let Some(group) = self.led(tablet) else { return Ok(()) };
         let members = group.membership();
         self.report(&MetaCommand::ConfirmMove { merge, tablet }).await?;
@@ -194,11 +194,11 @@ impl MergeDriver {
         merge: RingVersion,
         tablet: TabletId,
         learners: &[NodeId],
-    ) -> Result<(), NotYet> {
+    ) -> Result<(), MergeStepError> {
         let Some(group) = self.led(tablet) else { return Ok(()) };
         self.keep_following(&group, merge, tablet, learners).await?;
         if let Some(behind) = behind(&group, learners).first() {
-            return Err(NotYet::Behind(*behind));
+            return Err(MergeStepError::Behind(*behind));
         }
         tracing::info!(%tablet, ?learners, "learners caught up");
         self.report(&MetaCommand::CaughtUp { merge, tablet }).await
@@ -211,7 +211,7 @@ impl MergeDriver {
         merge: RingVersion,
         tablet: TabletId,
         learners: &[NodeId],
-    ) -> Result<(), NotYet> {
+    ) -> Result<(), MergeStepError> {
         let members = group.membership();
         let missing: Vec<NodeId> =
             learners.iter().copied().filter(|node| !members.nodes.contains(node)).collect();
@@ -228,7 +228,7 @@ impl MergeDriver {
         tablet: TabletId,
         voters: &[NodeId],
         since: Instant,
-    ) -> Result<(), NotYet> {
+    ) -> Result<(), MergeStepError> {
         let Some(group) = self.led(tablet) else { return Ok(()) };
         let members = group.membership();
         let is_changed = !members.is_joint && members.voters == voters.iter().copied().collect();
@@ -248,12 +248,12 @@ impl MergeDriver {
             if let Some(node) =
                 silent.first().filter(|_| !members.is_joint && silent.len() * 2 >= voters.len())
             {
-                return Err(NotYet::Behind(*node));
+                return Err(MergeStepError::Behind(*node));
             }
             let behind = behind(&group, &newcomers);
             let is_late = since.elapsed() >= STRAGGLER_GRACE;
             if let Some(node) = behind.first().filter(|_| !is_late || behind.len() * 2 >= voters.len()) {
-                return Err(NotYet::Behind(*node));
+                return Err(MergeStepError::Behind(*node));
             }
             self.report(&MetaCommand::ConfirmMove { merge, tablet }).await?;
             group.change_voters(voters, &members).await?;

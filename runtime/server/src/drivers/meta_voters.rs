@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::meta::MetaState;
-use dkc_cluster::ring::{InRing, MemberAction, Node, RingMap, next_voters_of_meta};
+use dkc_cluster::ring::{MemberAction, Node, RingMap, ServiceState, next_voters_of_meta};
 use dkc_raft::GroupError;
 
 use crate::state::leadership::Leadership;
@@ -69,5 +69,5 @@ fn can_begin_to_vote(meta: &MetaGroup, wanted: &[NodeId], present: &BTreeSet<Nod
 /// Returns whether the member can be a voter. A joining member cannot, and a leaving member can until it is
 /// out of service.
 fn may_vote(node: &Node) -> bool {
-    node.in_ring == InRing::ServiceIn && node.action != MemberAction::Add
+    node.in_ring == ServiceState::ServiceIn && node.action != MemberAction::Add
 }

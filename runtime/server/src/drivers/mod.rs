@@ -14,7 +14,7 @@ pub mod key_events;
 pub mod memory;
 pub mod merge_driver;
 pub mod merge_events;
-mod merge_turns;
+mod merge_schedule;
 pub mod meta_voters;
 pub mod peer_set;
 pub mod persist;

@@ -1,4 +1,4 @@
-//! Keeps this server's peer set ([`Circle`]) in line with the ring map and the members of its Raft groups.
+//! Keeps this server's peer set ([`PeerSet`]) in line with the ring map and the members of its Raft groups.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use dkc_base::ids::NodeId;
 use dkc_cluster::ring::RingMap;
 use dkc_platform::clock::grid;
-use dkc_raft::{Circle, Transport};
+use dkc_raft::{PeerSet, Transport};
 
 use crate::state::known_ring::KnownRing;
 use crate::state::liveness::Liveness;
@@ -18,7 +18,7 @@ use crate::state::replicas::Replicas;
 /// announces nearly all new members earlier.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub struct CircleKeeper {
+pub struct PeerSetKeeper {
     pub ring: Arc<KnownRing>,
     pub meta: Arc<MetaGroup>,
     pub replicas: Arc<Replicas>,
@@ -26,7 +26,7 @@ pub struct CircleKeeper {
     pub transport: Arc<Transport>,
 }
 
-impl CircleKeeper {
+impl PeerSetKeeper {
     /// Computes the peer set immediately, and returns a future that keeps it current.
     pub fn start(self) -> impl Future<Output = ()> {
         let (mut ring, mut members) = (self.ring.subscribe(), self.meta.group().role_changes());
@@ -54,10 +54,10 @@ impl CircleKeeper {
     fn draw(&self, placed: &BTreeSet<NodeId>) {
         let (others, voters) = (self.transport.others(), self.meta.group().voters_from_start());
         if self.liveness.is_told_nothing() || !dkc_net::is_large(others.len() + 1) {
-            return self.transport.set_circle(Circle::of_all(&others, &voters));
+            return self.transport.set_circle(PeerSet::of_all(&others, &voters));
         }
         let mut sharing = placed.clone();
         sharing.extend(self.replicas.tablets().iter().flat_map(|group| group.membership().nodes));
-        self.transport.set_circle(Circle::new(self.meta.node(), &others, &voters, &sharing));
+        self.transport.set_circle(PeerSet::new(self.meta.node(), &others, &voters, &sharing));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_platform::fatal;
-use dkc_storage::Reclaimed;
+use dkc_storage::ReclaimOutcome;
 use tokio::time::Instant;
 
 use crate::disk::Disk;
@@ -20,10 +20,10 @@ pub async fn keep_reclaiming(disk: Arc<Disk>, replicas: Arc<Replicas>) {
     loop {
         let since = Instant::now();
         match store.reclaim(replicas.live_bytes()).await {
-            Ok(Reclaimed::Some { is_urgent: true }) => {}
+            Ok(ReclaimOutcome::Some { is_urgent: true }) => {}
             // Sleep for as long as the step took, which leaves half of the disk's time to other work.
-            Ok(Reclaimed::Some { is_urgent: false }) => tokio::time::sleep(since.elapsed()).await,
-            Ok(Reclaimed::Enough) => {
+            Ok(ReclaimOutcome::Some { is_urgent: false }) => tokio::time::sleep(since.elapsed()).await,
+            Ok(ReclaimOutcome::Enough) => {
                 let _ = tokio::time::timeout(POLL_INTERVAL, store.wait_until_ingested()).await;
             }
             Err(error) => fatal::disk(&error),

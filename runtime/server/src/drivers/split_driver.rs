@@ -49,7 +49,7 @@ pub struct SplitDriver {
 }
 
 /// The load history on which splits of busy tablets are based.
-struct Busy {
+struct TabletLoadHistory {
     windows: LoadWindows,
     /// For each tablet, the number of consecutive windows in which its load justified a split.
     for_windows: BTreeMap<TabletId, u32>,
@@ -71,7 +71,7 @@ impl SplitDriver {
     pub async fn run(self) {
         let mut meta = self.meta.subscribe();
         let mut stood: BTreeMap<TabletId, Instant> = BTreeMap::new();
-        let mut busy = Busy::new(Instant::now());
+        let mut busy = TabletLoadHistory::new(Instant::now());
         let mut prepared = BTreeSet::new();
         loop {
             let state = meta.borrow_and_update().clone();
@@ -118,7 +118,7 @@ impl SplitDriver {
 
     /// Measures the load once per window. Requests a split of the busiest tablet that has been busy for long
     /// enough.
-    async fn split_busy(&self, state: &MetaState, busy: &mut Busy) {
+    async fn split_busy(&self, state: &MetaState, busy: &mut TabletLoadHistory) {
         let parameters = self.local.parameters();
         let window = Duration::from_millis(parameters.split_after_ms) / LOAD_WINDOWS;
         let Some(ring) = state.ring() else { return };
@@ -201,9 +201,9 @@ impl SplitDriver {
     }
 }
 
-impl Busy {
-    fn new(now: Instant) -> Busy {
-        Busy { windows: LoadWindows::new(now), for_windows: BTreeMap::new(), was_told: false }
+impl TabletLoadHistory {
+    fn new(now: Instant) -> TabletLoadHistory {
+        TabletLoadHistory { windows: LoadWindows::new(now), for_windows: BTreeMap::new(), was_told: false }
     }
 
     /// Records one window. Returns the busiest tablet whose load has justified a split for `LOAD_WINDOWS`
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_tablet_must_be_busy_in_every_window_of_the_time() {
-        let mut busy = Busy::new(Instant::now());
+        let mut busy = TabletLoadHistory::new(Instant::now());
         let load = |per_s| TabletLoad { lower_per_s: per_s, upper_per_s: per_s };
         let loads = |first, second| BTreeMap::from([(TabletId(0), load(first)), (TabletId(1), load(second))]);
         let is_worth = |load: &TabletLoad| load.per_s() >= 100;

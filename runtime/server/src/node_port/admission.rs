@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
-use dkc_cluster::wire::{Enrol, EnrolAnswer, Hello, Refusal};
+use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Hello, Refusal};
 use dkc_net::certificates::Certificates;
 use dkc_net::{Admit, Alpn, Download, NodeRole, Peer, revocation};
 use futures::future::BoxFuture;
@@ -64,7 +64,7 @@ impl Admission {
 }
 
 impl Admit for Admission {
-    fn enrol(&self, request: Enrol) -> BoxFuture<'_, EnrolAnswer> {
+    fn enrol(&self, request: EnrolRequest) -> BoxFuture<'_, EnrolAnswer> {
         Box::pin(self.enroller.enrol(request))
     }
 

@@ -9,9 +9,9 @@ use std::time::Duration;
 use dkc_cluster::meta::{MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::Node;
 use dkc_cluster::token::SecretHash;
-use dkc_cluster::wire::{Enrol, EnrolAnswer, Enrolment, WIRE_VERSION_PAGES};
+use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Enrolment, WIRE_VERSION_PAGES};
 use dkc_net::certificates::{Certificates, Newcomer};
-use dkc_raft::NotProposed;
+use dkc_raft::ProposeError;
 use sha2::{Digest, Sha256};
 
 use crate::state::local_node::LocalNode;
@@ -22,7 +22,7 @@ use crate::state::meta_group::MetaGroup;
 const REDEEM_MAX: Duration = Duration::from_secs(4);
 
 /// The reason why a machine was not enrolled, as text for the operator.
-enum NotEnrolled {
+enum EnrolFailure {
     /// A final refusal, which other servers would repeat.
     Refused(String),
     /// A temporary failure. Another server or a later attempt may succeed.
@@ -40,39 +40,40 @@ impl Enroller {
         Enroller { local, meta, certificates }
     }
 
-    pub async fn enrol(&self, request: Enrol) -> EnrolAnswer {
+    pub async fn enrol(&self, request: EnrolRequest) -> EnrolAnswer {
         let token = request.token;
         match self.try_enrol(request).await {
             Ok(enrolment) => {
                 tracing::info!(%token, slave = %enrolment.slave, node = %enrolment.node, "slave enrolled");
                 EnrolAnswer::Enrolled(Box::new(enrolment))
             }
-            Err(NotEnrolled::Refused(why)) => {
+            Err(EnrolFailure::Refused(why)) => {
                 tracing::info!(%token, why, "enrolment refused");
                 EnrolAnswer::Refused(why)
             }
-            Err(NotEnrolled::NotNow(why)) => {
+            Err(EnrolFailure::NotNow(why)) => {
                 tracing::info!(%token, why, "enrolment not possible now");
                 EnrolAnswer::NotNow(why)
             }
         }
     }
 
-    async fn try_enrol(&self, request: Enrol) -> Result<Enrolment, NotEnrolled> {
+    async fn try_enrol(&self, request: EnrolRequest) -> Result<Enrolment, EnrolFailure> {
         let state = self.meta.state();
         if state.cluster() != Some(request.cluster) {
-            return Err(NotEnrolled::Refused("the token is of another cluster".into()));
+            return Err(EnrolFailure::Refused("the token is of another cluster".into()));
         }
         if !state.node(self.meta.node()).is_some_and(Node::stays) {
-            return Err(NotEnrolled::NotNow("this server is not in service".into()));
+            return Err(EnrolFailure::NotNow("this server is not in service".into()));
         }
         let hash = SecretHash(Sha256::digest(request.secret.0).into());
         if !state.has_token(request.token, &hash) {
-            return Err(NotEnrolled::Refused(dkc_cluster::meta::Refused::NoSuchToken.to_string()));
+            return Err(EnrolFailure::Refused(dkc_cluster::meta::MetaRefusal::NoSuchToken.to_string()));
         }
         let newcomer = self.certificates.newcomer(&request.request);
-        let newcomer = newcomer.map_err(|error| NotEnrolled::NotNow(error.to_string()))?;
-        let no_time = || NotEnrolled::NotNow("this server has not heard the clock of another one yet".into());
+        let newcomer = newcomer.map_err(|error| EnrolFailure::NotNow(error.to_string()))?;
+        let no_time =
+            || EnrolFailure::NotNow("this server has not heard the clock of another one yet".into());
         let (id, slave, now_ms) =
             (request.token, newcomer.node, self.meta.agreed_now_ms().ok_or_else(no_time)?);
         let command = if state.wants_pages() && self.meta.all_speak(WIRE_VERSION_PAGES) {
@@ -83,14 +84,14 @@ impl Enroller {
         // Try the command on a copy of the local state first, so that an expired or spent token never causes
         // a log entry.
         if let MetaReply::Refused(why) = MetaState::clone(&state).apply(&command) {
-            return Err(NotEnrolled::Refused(why.to_string()));
+            return Err(EnrolFailure::Refused(why.to_string()));
         }
         match self.meta.propose(&command, REDEEM_MAX).await {
             Ok(MetaReply::Enrolled { slave, namespaces }) => self.sign(&newcomer, slave, namespaces),
-            Ok(MetaReply::Refused(why)) => Err(NotEnrolled::Refused(why.to_string())),
-            Ok(other) => Err(NotEnrolled::NotNow(format!("unexpected answer of the meta group: {other:?}"))),
-            Err(NotProposed::NotLeader(_) | NotProposed::Unknown) => {
-                Err(NotEnrolled::NotNow("the meta group has no leader; try again with the same key".into()))
+            Ok(MetaReply::Refused(why)) => Err(EnrolFailure::Refused(why.to_string())),
+            Ok(other) => Err(EnrolFailure::NotNow(format!("unexpected answer of the meta group: {other:?}"))),
+            Err(ProposeError::NotLeader(_) | ProposeError::Unknown) => {
+                Err(EnrolFailure::NotNow("the meta group has no leader; try again with the same key".into()))
             }
         }
     }
@@ -100,9 +101,9 @@ impl Enroller {
         newcomer: &Newcomer,
         slave: dkc_base::ids::SlaveId,
         namespaces: Vec<dkc_base::ids::Namespace>,
-    ) -> Result<Enrolment, NotEnrolled> {
+    ) -> Result<Enrolment, EnrolFailure> {
         let chain = self.certificates.enrol(newcomer, &namespaces);
-        let chain = chain.map_err(|error| NotEnrolled::NotNow(error.to_string()))?;
+        let chain = chain.map_err(|error| EnrolFailure::NotNow(error.to_string()))?;
         let state = self.meta.state();
         let nodes = state.ring().map(|ring| ring.nodes.as_slice()).unwrap_or_default();
         let servers = nodes.iter().filter(|node| node.stays()).cloned().collect();

@@ -7,9 +7,9 @@
 mod admission;
 mod connections;
 mod enrolment;
-mod held;
 mod member_sources;
 mod own_program;
+mod queued_frames;
 mod relays;
 mod requests;
 
@@ -23,7 +23,7 @@ use dkc_base::ids::{GroupId, NodeId, NodeUuid};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire;
-use dkc_cluster::wire::{Certified, Frame, Kind};
+use dkc_cluster::wire::{CertifyOutcome, Frame, Kind};
 use dkc_kv::Read;
 use dkc_net::certificates::{Certificates, chain_until_s};
 use dkc_net::{Alpn, ConnectedSlaves, Connection, Sender, refusal_words};
@@ -32,9 +32,9 @@ use dkc_raft::inbound::{messages, snapshots};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use held::QueuedFrames;
 pub use member_sources::learn_member_sources;
 pub use own_program::OwnProgram;
+use queued_frames::QueuedFrames;
 pub use relays::Relays;
 use requests::Reads;
 pub use requests::Requests;
@@ -42,7 +42,7 @@ use tokio::time::Instant;
 
 use crate::disk::Disk;
 use crate::peer_control::PeerControl;
-use crate::rollback_check::Standing;
+use crate::rollback_check::RollbackCheck;
 use crate::state::known_ring::KnownRing;
 use crate::state::leadership::Leadership;
 use crate::state::meta_group::MetaGroup;
@@ -71,7 +71,7 @@ pub struct NodePort {
     pub replicas: Arc<Replicas>,
     pub leadership: Arc<Leadership>,
     pub disk: Arc<Disk>,
-    pub standing: Arc<Standing>,
+    pub standing: Arc<RollbackCheck>,
 }
 
 /// Serves one admitted connection until it ends.
@@ -237,9 +237,9 @@ fn certify(port: &NodePort, frame: Frame, connection: &Connection) {
     let certified = if meta.node(port.meta.node()).is_some_and(|node| node.stays()) {
         port.certificates.certify(&connection.peer, &frame.body)
     } else {
-        Certified::Refused("this server is not in service".into())
+        CertifyOutcome::Refused("this server is not in service".into())
     };
-    if let Certified::Chain(chain) = &certified
+    if let CertifyOutcome::Chain(chain) = &certified
         && let Some(until_s) = chain_until_s(chain)
     {
         port.slaves.renewed(connection.peer.identity.node, until_s);
@@ -253,7 +253,8 @@ async fn raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
         None => not_open(&port, &frame, &sender).await,
     };
     let Some(group) = group else { return };
-    let accepts = messages::Accepts { data: !port.disk.is_short(), leadership: port.leadership.is_willing() };
+    let accepts =
+        messages::AcceptPolicy { data: !port.disk.is_short(), leadership: port.leadership.is_willing() };
     match messages::answer(&group, frame.kind, frame.body, accepts).await {
         Ok(body) => send(&sender, Kind::PeerAnswer, frame.id, frame.group, &body),
         // These conditions were logged when they began. The sender runs into its own timeout.

@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use dkc_base::ids::GroupId;
 use dkc_cluster::wire::{Answer, Frame, Kind, Relay};
 use dkc_net::{Connection, NetError};
-use dkc_raft::{Respond, Transport};
+use dkc_raft::{ReplySender, Transport};
 use tokio::sync::Semaphore;
 
 use super::requests::{TIMEOUT_MAX, permitted};
@@ -49,7 +49,7 @@ impl Relays {
         frame: Frame,
         connection: &Connection,
     ) -> impl Future<Output = ()> + Send + use<> {
-        let respond = Respond::connection(connection.sender.clone(), frame.id, frame.group);
+        let respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
         let checked = permitted(&connection.peer, Relay::decode(frame.body), |relay| &relay.request);
         async move {
             respond.send(match checked {

@@ -16,7 +16,7 @@ use dkc_cluster::wire;
 use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, Progress, ReadAny, Request, Run};
 use dkc_kv::{Command, Read, Write};
 use dkc_net::{Connection, Peer};
-use dkc_raft::{Group, QueuedRead, QueuedWrite, Respond};
+use dkc_raft::{Group, QueuedRead, QueuedWrite, ReplySender};
 use dkc_tablet::Item;
 use tokio::time::Instant;
 
@@ -96,7 +96,7 @@ impl Requests {
 
     /// Accepts one request. A write is queued at once, and a read is added to `reads`.
     pub fn take(&self, frame: Frame, connection: &Connection, reads: &mut Reads) {
-        let respond = Respond::connection(connection.sender.clone(), frame.id, frame.group);
+        let respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
         let mut request = Request::decode(frame.body);
         if let Ok(request) = &mut request
             && let Err(unknown) = connection.sender.script_sources().restore(&mut request.command)
@@ -127,14 +127,14 @@ impl Requests {
         });
         let (group, wire::Reads { epoch, timeout_ms, are_tracked, commands }) = match checked {
             Ok(checked) => checked,
-            Err(answer) => return Respond::connection(sender, frame.id, id).send(answer),
+            Err(answer) => return ReplySender::connection(sender, frame.id, id).send(answer),
         };
         if are_tracked {
             track(&group, connection, &commands);
         }
         self.reads.fetch_add(commands.len() as u64, Ordering::Relaxed);
         let until = end_after(timeout_ms);
-        let responds = Respond::together(sender, frame.id, id, commands.len());
+        let responds = ReplySender::together(sender, frame.id, id, commands.len());
         let taken = commands.into_iter().zip(responds).filter_map(|(command, respond)| match command {
             Command::Read(read) => Some(QueuedRead { read, epoch, reply_is_bounded: true, until, respond }),
             Command::Write(_) => None,
@@ -146,8 +146,8 @@ impl Requests {
     /// refused. A later one is left for the next attempt, because the writes before it may free the space
     /// that it needs.
     pub fn take_run(&self, frame: Frame, connection: &Connection) {
-        let responds = |count| Respond::run(connection.sender.clone(), frame.id, frame.group, count);
-        let fail = |answer: Answer| responds(1).for_each(|respond: Respond| respond.send(answer.clone()));
+        let responds = |count| ReplySender::run(connection.sender.clone(), frame.id, frame.group, count);
+        let fail = |answer: Answer| responds(1).for_each(|respond: ReplySender| respond.send(answer.clone()));
         let Run { epoch, session, answered_below, is_retry, timeout_ms, writes } =
             match Run::decode(frame.body.clone())
                 .map(|run| connection.sender.script_sources().restore_run(run))
@@ -202,7 +202,7 @@ impl Requests {
         frame: Frame,
         connection: &Connection,
     ) -> Option<(Arc<Group>, QueuedRead, Duration)> {
-        let respond = Respond::connection(connection.sender.clone(), frame.id, frame.group);
+        let respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
         let asked = permitted(&connection.peer, ReadAny::decode(frame.body), |asked| &asked.request);
         let checked = asked.map_err(Answer::Refused).and_then(|asked| {
             let Request { epoch, command, .. } = &asked.request;
@@ -241,7 +241,7 @@ impl Requests {
         id: GroupId,
         request: Request,
         connection: &Connection,
-        respond: Respond,
+        respond: ReplySender,
         reads: &mut Reads,
     ) {
         let group = match self.check(id, request.epoch, std::slice::from_ref(&request.command)) {

@@ -22,32 +22,32 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::clocks::Clocks;
-use crate::consistent_snapshot::Cuts;
+use crate::consistent_snapshot::ConsistentSnapshots;
 use crate::disk::Disk;
 use crate::drivers::address::announce_address;
-use crate::drivers::bootstrap::Founding;
+use crate::drivers::bootstrap::Bootstrapper;
 use crate::drivers::disk_space::watch_disk;
 use crate::drivers::follow_meta::{MetaFollower, targets};
 use crate::drivers::gossip::Gossip;
 use crate::drivers::hibernation::Hibernator;
 use crate::drivers::memory;
 use crate::drivers::merge_driver::MergeDriver;
-use crate::drivers::peer_set::CircleKeeper;
+use crate::drivers::peer_set::PeerSetKeeper;
 use crate::drivers::persist::Persister;
 use crate::drivers::reclaim::keep_reclaiming;
 use crate::drivers::replica_checks::ReplicaChecks;
 use crate::drivers::serviceout::take_out_the_overdue;
 use crate::drivers::split_driver::SplitDriver;
 use crate::drivers::token_sweep::keep_tokens_swept;
-use crate::lock_holders::Holders;
-use crate::measurements::Measuring;
+use crate::lock_holders::LockHeartbeats;
+use crate::measurements::HealthMonitor;
 use crate::node_port;
 use crate::node_port::{
     Admission, NodePort, OwnProgram, PortConnections, Relays, Requests, learn_member_sources,
 };
 use crate::peer_control::PeerControl;
-use crate::roll_call::{Answering, Home};
-use crate::rollback_check::Standing;
+use crate::roll_call::{NodeHome, RollCallResponder};
+use crate::rollback_check::RollbackCheck;
 use crate::state::known_ring::KnownRing;
 use crate::state::leadership::Leadership;
 use crate::state::liveness::Liveness;
@@ -89,19 +89,19 @@ pub struct Server {
     replicas: Arc<Replicas>,
     replica_checks: Arc<ReplicaChecks>,
     leadership: Arc<Leadership>,
-    founding: Arc<Founding>,
+    founding: Arc<Bootstrapper>,
     hibernator: Arc<Hibernator>,
     requests: Arc<Requests>,
     relays: Arc<Relays>,
-    cuts: Arc<Cuts>,
+    cuts: Arc<ConsistentSnapshots>,
     loads: Arc<ServerLoads>,
-    standing: Arc<Standing>,
+    standing: Arc<RollbackCheck>,
     clocks: Arc<Clocks>,
-    measuring: Arc<Measuring>,
+    measuring: Arc<HealthMonitor>,
     connections: PortConnections,
     program: Arc<OwnProgram>,
-    holders: Holders,
-    home: Home,
+    holders: LockHeartbeats,
+    home: NodeHome,
 }
 
 impl Server {
@@ -129,9 +129,9 @@ impl Server {
         let (takes_part, _) = watch::channel(false);
         let clock = Arc::new(AgreedClock::default());
         let clocks = Arc::new(Clocks::new(clock.clone(), transport.clone()));
-        let measuring = Measuring::new(local.clone(), disk.clone(), transport.clone(), clock.clone());
+        let measuring = HealthMonitor::new(local.clone(), disk.clone(), transport.clone(), clock.clone());
         let context = group_context(&directory, &local, &ring, &transport, &takes_part, began, clock)?;
-        let standing = Standing::new(
+        let standing = RollbackCheck::new(
             local.clone(),
             disk.clone(),
             ring.clone(),
@@ -152,10 +152,10 @@ impl Server {
             leadership.clone(),
             transport.clone(),
         );
-        let founding = Founding::new(local.clone(), meta.clone(), replicas.clone(), transport.clone());
+        let founding = Bootstrapper::new(local.clone(), meta.clone(), replicas.clone(), transport.clone());
         let requests = Requests::new(local.clone(), ring.clone(), replicas.clone(), disk.clone());
         let relays = Relays::new(ring.clone(), replicas.clone(), transport.clone());
-        let cuts = Cuts::new(local.clone(), ring.clone(), replicas.clone(), transport.clone());
+        let cuts = ConsistentSnapshots::new(local.clone(), ring.clone(), replicas.clone(), transport.clone());
         let loads = Arc::new(ServerLoads::new(local.id(), transport.clone(), liveness.clone()));
         let gossip = Arc::new(Gossip::new(local.id(), liveness.clone(), loads.clone(), transport.clone()));
         let program = Arc::new(OwnProgram::new(meta.clone()));
@@ -182,8 +182,8 @@ impl Server {
             measuring: Arc::new(measuring),
             connections: PortConnections::of(&listener),
             program,
-            holders: Holders::default(),
-            home: Home { directory, has_failed_before },
+            holders: LockHeartbeats::default(),
+            home: NodeHome { directory, has_failed_before },
         };
         Ok((server, listener))
     }
@@ -199,8 +199,8 @@ impl Server {
         )
     }
 
-    fn circle_keeper(&self) -> CircleKeeper {
-        CircleKeeper {
+    fn circle_keeper(&self) -> PeerSetKeeper {
+        PeerSetKeeper {
             ring: self.ring.clone(),
             meta: self.meta.clone(),
             replicas: self.replicas.clone(),
@@ -209,7 +209,7 @@ impl Server {
         }
     }
 
-    fn answering(self: &Arc<Self>) -> Answering {
+    fn answering(self: &Arc<Self>) -> RollCallResponder {
         let server = Arc::downgrade(self);
         Box::new(move || {
             let server = server.upgrade();
@@ -283,7 +283,7 @@ impl Server {
             )));
         }
         let persister = Persister::new(self.local.clone(), self.disk.clone(), self.replicas.clone());
-        tasks.spawn(of_this_node(Cuts::keep_tidy(Arc::downgrade(&self.cuts))));
+        tasks.spawn(of_this_node(ConsistentSnapshots::keep_tidy(Arc::downgrade(&self.cuts))));
         tasks.spawn(of_this_node(driver.run()));
         tasks.spawn(of_this_node(self.liveness.clone().keep_connected()));
         tasks.spawn(of_this_node(self.gossip.clone().run()));
@@ -349,7 +349,7 @@ impl Server {
     }
 
     /// Returns the heartbeats that this server has received from holders of the operation lock.
-    pub fn holders(&self) -> &Holders {
+    pub fn holders(&self) -> &LockHeartbeats {
         &self.holders
     }
 
@@ -365,11 +365,11 @@ impl Server {
         &self.leadership
     }
 
-    pub fn cuts(&self) -> &Cuts {
+    pub fn cuts(&self) -> &ConsistentSnapshots {
         &self.cuts
     }
 
-    pub fn founding(&self) -> &Founding {
+    pub fn founding(&self) -> &Bootstrapper {
         &self.founding
     }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::{NodeId, NodeUuid, TabletId};
 use dkc_cluster::control::{
-    MemberView, NodeStatus, Present, QuotaStatus, RoleStatus, Served, ServerStatus, StateSize, TabletStatus,
-    TokensView,
+    MemberView, NodeStatus, QuotaStatus, RequestCounters, RoleStatus, RollCallAnswer, ServerStatus,
+    StateSize, TabletStatus, TokensView,
 };
 use dkc_cluster::ring::{Node, RingMap, TabletPlace};
 use dkc_cluster::versions::{DiskFormats, LOG_FORMAT};
@@ -27,13 +27,13 @@ impl Server {
     }
 
     /// Builds the reply to a roll call. Returns `None` if the shell should inspect this host itself.
-    pub(super) async fn present(&self) -> Option<Present> {
+    pub(super) async fn present(&self) -> Option<RollCallAnswer> {
         let (home, certificates) = (self.home.clone(), self.certificates.clone());
         let reading =
             dkc_platform::task::spawn_blocking(move || certificates.reload().ok().and(home.config_digest()));
         let config_digest = reading.await.ok()??;
         let (status, tokens) = (self.status_without_config(true), self.tokens(true));
-        Some(Present { status, tokens, config_digest })
+        Some(RollCallAnswer { status, tokens, config_digest })
     }
 
     /// Lists the tokens and the enrolled slaves. The brief form lists only the slaves that are connected to
@@ -105,7 +105,7 @@ impl Server {
             holder_silent_ms: self.holder_silent_ms(),
             meta_voters: self.meta.group().voters().into_iter().collect(),
             transfers: self.transport.sending.transfers(),
-            served: Served {
+            served: RequestCounters {
                 reads: self.requests.reads(),
                 writes: self.requests.writes(),
                 write_latency: self.local.write_latency().counted(),

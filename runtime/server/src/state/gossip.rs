@@ -21,7 +21,7 @@ pub enum Hindrance {
 
 /// A voter's summary of the state of all servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Hearsay {
+pub struct GossipSummary {
     /// The lowest wire version among the servers.
     pub oldest_wire: u8,
     /// The operations per second of all servers together.
@@ -29,7 +29,7 @@ pub struct Hearsay {
     pub hindered: BTreeMap<NodeId, Hindrance>,
 }
 
-impl Hearsay {
+impl GossipSummary {
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_u8(self.oldest_wire);
         out.put_u64(self.load_per_s);
@@ -44,7 +44,7 @@ impl Hearsay {
         }
     }
 
-    pub fn decode(mut bytes: &[u8]) -> Option<Hearsay> {
+    pub fn decode(mut bytes: &[u8]) -> Option<GossipSummary> {
         let (oldest_wire, load_per_s) = (bytes.try_get_u8().ok()?, bytes.try_get_u64().ok()?);
         let mut hindered = BTreeMap::new();
         while bytes.has_remaining() {
@@ -53,7 +53,7 @@ impl Hearsay {
             // Treat an unknown kind from a later release as `Declining`.
             hindered.insert(node, if kind == 0 { Hindrance::Down { silent } } else { Hindrance::Declining });
         }
-        Some(Hearsay { oldest_wire, load_per_s, hindered })
+        Some(GossipSummary { oldest_wire, load_per_s, hindered })
     }
 }
 
@@ -65,16 +65,20 @@ mod tests {
     fn it_has_its_golden_bytes_and_only_whole_entries_are_read() {
         let down = Hindrance::Down { silent: Duration::from_millis(258) };
         let hindered = [(NodeId(4), down), (NodeId(9), Hindrance::Declining)].into();
-        let hearsay = Hearsay { oldest_wire: 7, load_per_s: 5, hindered };
+        let hearsay = GossipSummary { oldest_wire: 7, load_per_s: 5, hindered };
         let mut bytes = Vec::new();
         hearsay.encode(&mut bytes);
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         let want =
             "07 0000000000000005 0000000000000004 00 0000000000000102 0000000000000009 01 0000000000000000";
         assert_eq!(hex, want.replace(' ', ""));
-        assert_eq!(Hearsay::decode(&bytes), Some(hearsay));
+        assert_eq!(GossipSummary::decode(&bytes), Some(hearsay));
         for cut in 0..bytes.len() {
-            assert_eq!(Hearsay::decode(&bytes[..cut]).is_some(), [9, 26].contains(&cut), "cut at {cut}");
+            assert_eq!(
+                GossipSummary::decode(&bytes[..cut]).is_some(),
+                [9, 26].contains(&cut),
+                "cut at {cut}"
+            );
         }
     }
 }

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::NodeId;
-use dkc_raft::{Circle, Transport, patience};
+use dkc_raft::{PeerSet, Transport, patience};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::gossip::{Hearsay, Hindrance};
+use super::gossip::{GossipSummary, Hindrance};
 
 /// The prefix of a `PeerControl` that announces that a server declines leadership. Its node id (u64) follows.
 const STOPPING: &[u8] = b"\x01stopping";
@@ -37,12 +37,12 @@ const HEARSAY_MAX: Duration = Duration::from_secs(8);
 
 /// The last reply to a request for gossip.
 #[derive(Default)]
-enum Told {
+enum GossipReply {
     #[default]
     NotYet,
     /// The voter runs a release without gossip.
     Nothing,
-    Hearsay(Instant, Hearsay),
+    Hearsay(Instant, GossipSummary),
 }
 
 pub struct Liveness {
@@ -56,7 +56,7 @@ pub struct Liveness {
     since: Instant,
     /// The time at which each peer last announced a full disk.
     full: Mutex<BTreeMap<NodeId, Instant>>,
-    told: Mutex<Told>,
+    told: Mutex<GossipReply>,
 }
 
 impl Liveness {
@@ -71,7 +71,8 @@ impl Liveness {
             return node == self.node
                 || self.transport.link(node).is_some_and(|link| link.state().is_connected);
         }
-        let is_up = |hearsay: &Hearsay| !matches!(hearsay.hindered.get(&node), Some(Hindrance::Down { .. }));
+        let is_up =
+            |hearsay: &GossipSummary| !matches!(hearsay.hindered.get(&node), Some(Hindrance::Down { .. }));
         self.by_hearsay(is_up) == Some(true) && self.transport.target(node).is_some()
     }
 
@@ -82,21 +83,22 @@ impl Liveness {
     }
 
     /// Applies `read` to the latest gossip. Returns `None` if there is no recent gossip.
-    pub fn by_hearsay<T>(&self, read: impl FnOnce(&Hearsay) -> T) -> Option<T> {
+    pub fn by_hearsay<T>(&self, read: impl FnOnce(&GossipSummary) -> T) -> Option<T> {
         match &*self.told.lock() {
-            Told::Hearsay(at, hearsay) if at.elapsed() < HEARSAY_MAX => Some(read(hearsay)),
+            GossipReply::Hearsay(at, hearsay) if at.elapsed() < HEARSAY_MAX => Some(read(hearsay)),
             _ => None,
         }
     }
 
     /// Stores a voter's gossip. `None` means that the voter runs a release without gossip.
-    pub fn hear(&self, hearsay: Option<Hearsay>) {
-        *self.told.lock() = hearsay.map_or(Told::Nothing, |hearsay| Told::Hearsay(Instant::now(), hearsay));
+    pub fn hear(&self, hearsay: Option<GossipSummary>) {
+        *self.told.lock() =
+            hearsay.map_or(GossipReply::Nothing, |hearsay| GossipReply::Hearsay(Instant::now(), hearsay));
     }
 
     /// Returns whether the voter's release lacks gossip. This server must then connect to all others.
     pub fn is_told_nothing(&self) -> bool {
-        matches!(*self.told.lock(), Told::Nothing)
+        matches!(*self.told.lock(), GossipReply::Nothing)
     }
 
     /// Returns the servers that are down or declining, for gossip. A server counts as down only after a
@@ -116,10 +118,12 @@ impl Liveness {
             return None;
         }
         Some(match &*self.told.lock() {
-            Told::Hearsay(at, hearsay) if !self.is_watched(node) => match hearsay.hindered.get(&node) {
-                Some(Hindrance::Down { silent }) => silent.saturating_add(at.elapsed()),
-                _ => at.elapsed(),
-            },
+            GossipReply::Hearsay(at, hearsay) if !self.is_watched(node) => {
+                match hearsay.hindered.get(&node) {
+                    Some(Hindrance::Down { silent }) => silent.saturating_add(at.elapsed()),
+                    _ => at.elapsed(),
+                }
+            }
             _ if !self.is_watched(node) => self.since.elapsed(),
             _ => self.seen.lock().get(&node).map_or(Duration::ZERO, Instant::elapsed),
         })
@@ -178,7 +182,7 @@ impl Liveness {
         }
     }
 
-    fn set_patience(&self, circle: &Circle) {
+    fn set_patience(&self, circle: &PeerSet) {
         let with_others = patience(self.transport.others().len() + 1);
         for node in &circle.watched {
             let patience = if circle.partners.contains(node) { Duration::ZERO } else { with_others };

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use dkc_base::ids::{GroupId, NodeId, RingVersion};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
-use dkc_cluster::meta::{MemberChange, MergePlan, MetaCommand, MetaReply, MetaState, Refused};
+use dkc_cluster::meta::{MemberChange, MergePlan, MetaCommand, MetaRefusal, MetaReply, MetaState};
 use dkc_cluster::ring::{ALL_SLOTS, RingMap, TabletPlace};
 use dkc_cluster::wire::{Kind, WIRE_VERSION_PLANS};
 use dkc_log::SharedLog;
-use dkc_raft::{Group, GroupContext, Machine, NotProposed, TabletBounds, Transport};
+use dkc_raft::{Group, GroupContext, Machine, ProposeError, TabletBounds, Transport};
 use dkc_storage::Storage;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -103,22 +103,22 @@ impl MetaGroup {
     }
 
     /// Proposes a meta command, here or through the leader of the meta group.
-    pub async fn propose(&self, command: &MetaCommand, timeout: Duration) -> Result<MetaReply, NotProposed> {
+    pub async fn propose(&self, command: &MetaCommand, timeout: Duration) -> Result<MetaReply, ProposeError> {
         let until = Instant::now() + timeout;
         let mut leader = self.group.leader();
         loop {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(NotProposed::NotLeader(leader));
+                return Err(ProposeError::NotLeader(leader));
             }
             let result = match leader {
                 Some(leader) if leader != self.node => self.propose_at(leader, command, left).await,
                 Some(_) => self.propose_here(command, left).await,
-                None => Err(NotProposed::NotLeader(None)),
+                None => Err(ProposeError::NotLeader(None)),
             };
             match result {
-                Err(NotProposed::NotLeader(Some(other))) if Some(other) != leader => leader = Some(other),
-                Err(NotProposed::NotLeader(_)) | Err(NotProposed::Unknown) => {
+                Err(ProposeError::NotLeader(Some(other))) if Some(other) != leader => leader = Some(other),
+                Err(ProposeError::NotLeader(_)) | Err(ProposeError::Unknown) => {
                     // Meta commands are idempotent, so retrying after an unknown outcome is safe.
                     tokio::time::sleep(META_PAUSE).await;
                     leader = self.group.leader();
@@ -143,7 +143,7 @@ impl MetaGroup {
         &self,
         command: &MetaCommand,
         timeout: Duration,
-    ) -> Result<MetaReply, NotProposed> {
+    ) -> Result<MetaReply, ProposeError> {
         let MetaCommand::Change { operation, change: MemberChange::Merge } = *command else {
             return self.group.propose_meta(command, timeout).await;
         };
@@ -152,10 +152,10 @@ impl MetaGroup {
             let planned = self.plan().await.map(|plan| MetaCommand::PlannedMerge { operation, plan });
             let left = until.saturating_duration_since(Instant::now());
             match self.group.propose_meta(planned.as_ref().unwrap_or(command), left).await? {
-                MetaReply::Refused(Refused::PlanOutdated) if left.is_zero() => {
-                    return Err(NotProposed::Unknown);
+                MetaReply::Refused(MetaRefusal::PlanOutdated) if left.is_zero() => {
+                    return Err(ProposeError::Unknown);
                 }
-                MetaReply::Refused(Refused::PlanOutdated) => {}
+                MetaReply::Refused(MetaRefusal::PlanOutdated) => {}
                 reply => return Ok(reply),
             }
         }
@@ -183,7 +183,7 @@ impl MetaGroup {
         node: NodeId,
         command: &MetaCommand,
         timeout: Duration,
-    ) -> Result<MetaReply, NotProposed> {
+    ) -> Result<MetaReply, ProposeError> {
         let body = command.encode().into();
         match self.transport.ask(node, Kind::MetaPropose, GroupId::META, body, timeout).await {
             Ok(answer) => {
@@ -191,8 +191,8 @@ impl MetaGroup {
                 self.wait_until_known_here(applied).await;
                 Ok(reply)
             }
-            Err(error) if error.is_never_sent() => Err(NotProposed::NotLeader(None)),
-            Err(_) => Err(NotProposed::Unknown),
+            Err(error) if error.is_never_sent() => Err(ProposeError::NotLeader(None)),
+            Err(_) => Err(ProposeError::Unknown),
         }
     }
 
@@ -202,7 +202,7 @@ impl MetaGroup {
             Ok(command) => self.propose_here(&command, FORWARDED_TIMEOUT).await,
             Err(error) => {
                 tracing::warn!(%error, "invalid meta command");
-                Err(NotProposed::Unknown)
+                Err(ProposeError::Unknown)
             }
         };
         encode_proposed(&result.map(|reply| (reply, self.applied_index())))

@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use dkc_base::ids::NodeId;
 use dkc_cluster::meta::MetaReply;
-use dkc_raft::NotProposed;
+use dkc_raft::ProposeError;
 
 /// Encodes the reply to a forwarded meta command. The first byte selects the form:
 ///
 /// - `0`: an index at which the command had been applied, and the meta group's reply.
 /// - `1`: the id of the leader, or 0 if it is unknown.
 /// - `2`: nothing follows, and the outcome is unknown.
-pub fn encode_proposed(result: &Result<(MetaReply, u64), NotProposed>) -> Bytes {
+pub fn encode_proposed(result: &Result<(MetaReply, u64), ProposeError>) -> Bytes {
     let mut out = Vec::new();
     match result {
         Ok((reply, applied)) => {
@@ -18,28 +18,28 @@ pub fn encode_proposed(result: &Result<(MetaReply, u64), NotProposed>) -> Bytes 
             out.extend_from_slice(&applied.to_be_bytes());
             out.extend_from_slice(&reply.encode());
         }
-        Err(NotProposed::NotLeader(leader)) => {
+        Err(ProposeError::NotLeader(leader)) => {
             out.push(1);
             out.extend_from_slice(&leader.map_or(0, |node| node.0).to_be_bytes());
         }
-        Err(NotProposed::Unknown) => out.push(2),
+        Err(ProposeError::Unknown) => out.push(2),
     }
     out.into()
 }
 
 /// Decodes the reply. An invalid reply counts as an unknown outcome.
-pub fn decode_proposed(body: &[u8]) -> Result<(MetaReply, u64), NotProposed> {
+pub fn decode_proposed(body: &[u8]) -> Result<(MetaReply, u64), ProposeError> {
     match body.split_first() {
         Some((0, rest)) => {
-            let (applied, reply) = rest.split_first_chunk().ok_or(NotProposed::Unknown)?;
-            let reply = MetaReply::decode(reply).map_err(|_| NotProposed::Unknown)?;
+            let (applied, reply) = rest.split_first_chunk().ok_or(ProposeError::Unknown)?;
+            let reply = MetaReply::decode(reply).map_err(|_| ProposeError::Unknown)?;
             Ok((reply, u64::from_be_bytes(*applied)))
         }
         Some((1, leader)) => {
             let leader = leader.try_into().map_or(0, u64::from_be_bytes);
-            Err(NotProposed::NotLeader((leader != 0).then_some(NodeId(leader))))
+            Err(ProposeError::NotLeader((leader != 0).then_some(NodeId(leader))))
         }
-        _ => Err(NotProposed::Unknown),
+        _ => Err(ProposeError::Unknown),
     }
 }
 
@@ -47,18 +47,18 @@ pub fn decode_proposed(body: &[u8]) -> Result<(MetaReply, u64), NotProposed> {
 mod tests {
     use super::*;
 
-    fn check(result: Result<(MetaReply, u64), NotProposed>) {
+    fn check(result: Result<(MetaReply, u64), ProposeError>) {
         assert_eq!(decode_proposed(&encode_proposed(&result)), result);
     }
 
     #[test]
     fn answers_to_forwarded_commands_read_back_as_written() {
         check(Ok((MetaReply::Done, 0x0102_0304_0506_0708)));
-        check(Err(NotProposed::NotLeader(Some(NodeId(3)))));
-        check(Err(NotProposed::NotLeader(None)));
-        check(Err(NotProposed::Unknown));
+        check(Err(ProposeError::NotLeader(Some(NodeId(3)))));
+        check(Err(ProposeError::NotLeader(None)));
+        check(Err(ProposeError::Unknown));
         for torn in [&b""[..], &[0, 0, 0], &[0; 9], &[3]] {
-            assert_eq!(decode_proposed(torn), Err(NotProposed::Unknown));
+            assert_eq!(decode_proposed(torn), Err(ProposeError::Unknown));
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use dkc_kv::{Command, Key};
 
-use super::{Pending, PipelineBatch};
+use super::{PendingRequest, PipelineBatch};
 use crate::protocol::Protocol;
 
 impl<P: Protocol> PipelineBatch<P> {
@@ -49,7 +49,7 @@ impl<P: Protocol> PipelineBatch<P> {
     /// Splits the batch at the first request that must wait for an earlier request. Returns the second part.
     pub fn divide(&mut self) -> Option<PipelineBatch<P>> {
         let has_lanes = self.has_lanes();
-        let must_wait = |pending: &Pending<P::Answer>| {
+        let must_wait = |pending: &PendingRequest<P::Answer>| {
             (0..pending.places.start)
                 .filter(|earlier| !has_lanes || self.roles[*earlier].has_sequel)
                 .any(|earlier| pending.places.clone().any(|later| self.depends(later, earlier)))
@@ -57,7 +57,7 @@ impl<P: Protocol> PipelineBatch<P> {
         let request = self.answers.iter().position(must_wait)?;
         let first = self.answers[request].places.start;
         let mut answers = self.answers.split_off(request);
-        for Pending { places, .. } in &mut answers {
+        for PendingRequest { places, .. } in &mut answers {
             *places = places.start - first..places.end - first;
         }
         self.lanes.iter_mut().for_each(|lanes| lanes.tablets.clear());

@@ -19,7 +19,7 @@ use dkc_router::{Call, Placement, Router};
 use order::{Forecast, Role};
 pub(super) use order::{SMALL_MAX_BYTES, names_publish};
 
-use crate::protocol::{Commands, Fetch, Outcome, Part, Protocol, Request, Touched};
+use crate::protocol::{CommandTarget, Commands, Fetch, Outcome, Part, Protocol, Request};
 
 /// The most commands in a batch. A longer pipeline is executed in several batches.
 pub(super) const BATCH_MAX: usize = 128;
@@ -35,9 +35,9 @@ pub(super) struct PipelineBatch<P: Protocol> {
     reads_max: usize,
     calls_max: usize,
     /// The key of each call, and how to fetch its reply again.
-    touched: Vec<Touched>,
+    touched: Vec<CommandTarget>,
     roles: Vec<Role>,
-    answers: Vec<Pending<P::Answer>>,
+    answers: Vec<PendingRequest<P::Answer>>,
     has_writes: bool,
     /// True while all commands are plain reads and none is a barrier.
     has_reads_only: bool,
@@ -63,7 +63,7 @@ struct Lanes {
 }
 
 impl Lanes {
-    fn locate(&mut self, touched: &[Touched]) {
+    fn locate(&mut self, touched: &[CommandTarget]) {
         let keys = touched[self.tablets.len()..].iter().map(|touched| touched.key.as_ref());
         self.tablets.extend(keys.map(|key| key.map(|key| self.placement.tablet_of(key))));
     }
@@ -82,7 +82,7 @@ pub(super) struct Plan {
 }
 
 /// A request of which all or some commands are in the batch.
-pub(super) struct Pending<A> {
+pub(super) struct PendingRequest<A> {
     pub answer: A,
     /// The positions of its commands.
     pub places: Range<usize>,
@@ -135,10 +135,10 @@ impl<P: Protocol> PipelineBatch<P> {
         }
         let places = first..self.calls.len();
         if request.commands.is_empty() {
-            self.answers.push(Pending { answer: request.answer, places, is_last: true });
+            self.answers.push(PendingRequest { answer: request.answer, places, is_last: true });
             return None;
         }
-        self.answers.push(Pending { answer: request.answer.clone(), places, is_last: false });
+        self.answers.push(PendingRequest { answer: request.answer.clone(), places, is_last: false });
         Some(request)
     }
 
@@ -300,11 +300,11 @@ impl<P: Protocol> PipelineBatch<P> {
         std::mem::take(&mut self.calls)
     }
 
-    pub fn answers(&self) -> &[Pending<P::Answer>] {
+    pub fn answers(&self) -> &[PendingRequest<P::Answer>] {
         &self.answers
     }
 
-    pub fn touched(&self, place: usize) -> &Touched {
+    pub fn touched(&self, place: usize) -> &CommandTarget {
         &self.touched[place]
     }
 
@@ -323,7 +323,7 @@ impl<P: Protocol> PipelineBatch<P> {
     /// Returns the outcomes of a request's commands at these positions.
     pub fn part<'a>(
         &'a self,
-        pending: &Pending<P::Answer>,
+        pending: &PendingRequest<P::Answer>,
         places: Range<usize>,
         outcomes: &'a mut [Outcome],
     ) -> Part<'a> {
@@ -335,7 +335,7 @@ impl<P: Protocol> PipelineBatch<P> {
     }
 }
 
-fn touched(command: &Command) -> Touched {
+fn touched(command: &Command) -> CommandTarget {
     let fetch = match command {
         Command::Read(Read::Get { .. }) => Some(Fetch::Record),
         Command::Read(Read::Operations(operations)) => Some(Fetch::Operations(operations.clone())),
@@ -350,5 +350,5 @@ fn touched(command: &Command) -> Touched {
         _ => None,
     };
     let is_write = matches!(command, Command::Write(_));
-    Touched { key: command.key().cloned(), is_write, fetch, update_only }
+    CommandTarget { key: command.key().cloned(), is_write, fetch, update_only }
 }

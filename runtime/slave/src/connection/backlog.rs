@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
 
-use crate::memory::{Memory, Share};
+use crate::memory::{Memory, MemoryShare};
 
 /// The largest allocation of a queue. Small allocations can be freed as the queue drains.
 pub(super) const CHUNK_BYTES: usize = 16 * 1024;
@@ -76,7 +76,7 @@ pub(super) struct Backlog {
     /// Replies that are sent before the connection's current output.
     pub replies: Queue,
     /// The backlog's memory. It is separate from the connection's share, which is released after every batch.
-    share: Option<Arc<Share>>,
+    share: Option<Arc<MemoryShare>>,
 }
 
 impl Backlog {

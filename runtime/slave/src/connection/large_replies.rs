@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::window::{IN_FLIGHT_MAX_BYTES, value_bytes};
 use super::{Connection, ROOM_TIMEOUT, recache};
 use crate::batch::PipelineBatch;
-use crate::memory::{Share, UNCOUNTED_MAX_BYTES};
+use crate::memory::{MemoryShare, UNCOUNTED_MAX_BYTES};
 use crate::protocol::{Flow, Outcome, Protocol, Service};
 
 /// The most attempts to read a value that keeps outgrowing its reservation.
@@ -26,12 +26,12 @@ const READS_MAX: usize = 3;
 
 /// Memory reserved for values before they are requested.
 pub(super) struct ValueReservation {
-    share: Arc<Share>,
+    share: Arc<MemoryShare>,
     left_bytes: AtomicUsize,
 }
 
 impl ValueReservation {
-    pub fn new(share: Arc<Share>, bytes: usize) -> Arc<ValueReservation> {
+    pub fn new(share: Arc<MemoryShare>, bytes: usize) -> Arc<ValueReservation> {
         Arc::new(ValueReservation { share, left_bytes: AtomicUsize::new(bytes) })
     }
 }
@@ -102,7 +102,7 @@ fn let_go<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &mut [Outcome], place
 /// Executes a single read. If the reply is large, it reserves memory and repeats the read.
 pub(crate) async fn read_bounded<P: Protocol>(
     service: &Service<P>,
-    share: &Arc<Share>,
+    share: &Arc<MemoryShare>,
     command: Command,
 ) -> Outcome {
     let call = Call { reply_is_bounded: true, ..Call::from(command) };

@@ -32,12 +32,12 @@ use window::Window;
 
 use crate::admission::Admission;
 use crate::batch::PipelineBatch;
-use crate::memory::Share;
+use crate::memory::MemoryShare;
 use crate::output::Output;
 use crate::protocol::{Commands, Flow, Outcome, Parsed, Protocol, Request, Service};
 use crate::read_cache::ReadCache;
 use crate::statistics::add;
-use crate::timeouts::{WaitState, WaitsFor};
+use crate::timeouts::{WaitReason, WaitState};
 
 /// The size of the read buffer for small requests.
 const READ_BYTES: usize = 4 * 1024;
@@ -55,7 +55,7 @@ const COPIES: usize = 2;
 pub(super) async fn serve<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     service: &Arc<Service<P>>,
-    share: Arc<Share>,
+    share: Arc<MemoryShare>,
     noted: Arc<WaitState>,
     admission: Admission,
 ) -> io::Result<()> {
@@ -99,7 +99,7 @@ fn only_reads<P: Protocol>(request: &Request<P>) -> bool {
 pub(super) struct Connection<'a, P: Protocol, S> {
     socket: Socket<S>,
     pub service: &'a Service<P>,
-    pub share: Arc<Share>,
+    pub share: Arc<MemoryShare>,
     noted: Arc<WaitState>,
     pub protocol: P,
     input: BytesMut,
@@ -173,13 +173,13 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             if self.socket.is_broken() {
                 return false;
             }
-            self.note(WaitsFor::Others);
+            self.note(WaitReason::Others);
             tokio::select! {
                 () = self.protocol.alone(request, &self.share, &mut self.output) => {}
                 () = self.socket.closed(&mut self.input, READ_BYTES) => return false,
             }
         } else if !(self.socket.is_broken() && P::only_reads(&request)) {
-            self.note(WaitsFor::Nothing);
+            self.note(WaitReason::Nothing);
             self.protocol.alone(request, &self.share, &mut self.output).await;
         }
         self.write().await;
@@ -217,7 +217,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
 
     /// Executes a batch with lanes. It splits the batch if a probe or the upstream makes that necessary.
     async fn check_and_carry_out(&mut self, mut batch: PipelineBatch<P>) {
-        self.note(WaitsFor::Nothing);
+        self.note(WaitReason::Nothing);
         if let Some(upstream) = &self.service.upstream {
             upstream_first::prepare(upstream, &mut batch).await;
         }
@@ -234,7 +234,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         if batch.answers().is_empty() {
             return;
         }
-        self.note(WaitsFor::Nothing);
+        self.note(WaitReason::Nothing);
         let (plan, calls) = (batch.take_plan(), batch.take_calls());
         let has_plan = plan.is_some();
         let mut outcomes = if calls.is_empty() {
@@ -367,13 +367,13 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         }
         let is_begun = !self.input.is_empty() || bytes_min > 1;
         let count = if self.protocol.is_subscribed() && !is_begun {
-            self.note(WaitsFor::Others);
+            self.note(WaitReason::Others);
             tokio::select! {
                 count = self.socket.read(&mut self.input) => count?,
                 flow = self.protocol.pushed(&mut self.output) => return Ok(flow == Flow::GoOn),
             }
         } else {
-            self.note(if is_begun { WaitsFor::Rest } else { WaitsFor::Request });
+            self.note(if is_begun { WaitReason::Rest } else { WaitReason::Request });
             self.socket.read(&mut self.input).await?
         };
         self.has_filled_input = self.input.len() == self.input.capacity();
@@ -386,14 +386,14 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         if bytes <= READ_BYTES {
             return true;
         }
-        self.note(WaitsFor::Nothing);
+        self.note(WaitReason::Nothing);
         let before = self.share.used_bytes();
         self.share.take((bytes * COPIES).saturating_sub(before), ROOM_TIMEOUT).await
     }
 
-    fn note(&self, waiting: WaitsFor) {
+    fn note(&self, waiting: WaitReason) {
         let is_admitted = self.protocol.admission().is_admitted();
-        let waiting = if is_admitted { waiting } else { WaitsFor::Login };
+        let waiting = if is_admitted { waiting } else { WaitReason::Login };
         self.service.timeouts.note(&self.noted, waiting);
     }
 }

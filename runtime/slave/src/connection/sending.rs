@@ -20,7 +20,7 @@ use super::backlog::{CHUNK_BYTES, UNCOUNTED_BYTES};
 use super::{BUFFER_KEEP_BYTES, COPIES, Connection, READ_BYTES};
 use crate::protocol::Protocol;
 use crate::statistics::add;
-use crate::timeouts::WaitsFor;
+use crate::timeouts::WaitReason;
 
 /// A client that accepts no byte for this long is considered not to be reading. A client that reads steadily
 /// is slowed down by TCP instead, which costs no memory.
@@ -73,7 +73,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
     async fn send(&mut self, may_queue: bool) {
         let mut progress_bytes = 0;
         while self.socket.has_unsent(&self.output) {
-            self.note(WaitsFor::Taking);
+            self.note(WaitReason::Taking);
             if may_queue && self.queue_output() {
                 break;
             }
@@ -95,7 +95,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             }
             if progress_bytes >= PROGRESS_BYTES {
                 progress_bytes = 0;
-                self.note(WaitsFor::Nothing);
+                self.note(WaitReason::Nothing);
             }
         }
         self.socket.backlog.release();

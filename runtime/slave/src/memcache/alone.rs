@@ -5,7 +5,7 @@ use dkc_memcache::{Detail, write_end, write_reply};
 
 use super::answer::answer_error;
 use super::flush::flush_all;
-use super::listing::{self, Walk};
+use super::listing::{self, ListingProgress};
 use super::stats::stats;
 use super::{Alone, Memcache, binary};
 use crate::output::Output;
@@ -16,7 +16,7 @@ pub(super) async fn carry_out(
     service: &Service<Memcache>,
     request: Alone,
     output: &mut Output,
-) -> Option<Walk> {
+) -> Option<ListingProgress> {
     match request {
         Alone::FlushAll { when, noreply } => {
             let outcome = flush_all(service, when).await;

@@ -22,7 +22,7 @@ pub(crate) struct Prefixes {
 
 /// The kind of access that is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Use {
+pub(crate) enum PrefixAccess {
     Hit,
     Miss,
     Set,
@@ -43,7 +43,7 @@ impl Prefixes {
         self.counts.lock().clear();
     }
 
-    pub fn note(&self, key: &[u8], what: Use) {
+    pub fn note(&self, key: &[u8], what: PrefixAccess) {
         if !self.is_on() {
             return;
         }
@@ -54,10 +54,10 @@ impl Prefixes {
         }
         let [gets, hits, sets, deletes] = counts.entry(key[..end].to_vec()).or_default();
         match what {
-            Use::Hit => (*gets, *hits) = (*gets + 1, *hits + 1),
-            Use::Miss => *gets += 1,
-            Use::Set => *sets += 1,
-            Use::Delete => *deletes += 1,
+            PrefixAccess::Hit => (*gets, *hits) = (*gets + 1, *hits + 1),
+            PrefixAccess::Miss => *gets += 1,
+            PrefixAccess::Set => *sets += 1,
+            PrefixAccess::Delete => *deletes += 1,
         }
     }
 
@@ -73,10 +73,10 @@ mod tests {
     #[test]
     fn only_so_many_prefixes_are_counted() {
         let prefixes = Prefixes::default();
-        prefixes.note(b"early:1", Use::Set);
+        prefixes.note(b"early:1", PrefixAccess::Set);
         prefixes.switch(true);
-        (0..PREFIXES_MAX + 5).for_each(|n| prefixes.note(format!("{n}:x").as_bytes(), Use::Set));
-        prefixes.note(b"0:y", Use::Hit);
+        (0..PREFIXES_MAX + 5).for_each(|n| prefixes.note(format!("{n}:x").as_bytes(), PrefixAccess::Set));
+        prefixes.note(b"0:y", PrefixAccess::Hit);
         assert_eq!(prefixes.counts.lock().len(), PREFIXES_MAX);
         assert_eq!(prefixes.counts.lock().get(&b"0"[..]), Some(&[1, 1, 1, 0]));
     }

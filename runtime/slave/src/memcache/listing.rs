@@ -18,16 +18,16 @@ const PAGE_KEYS: u32 = 200;
 
 /// The progress of a key listing.
 #[derive(Debug)]
-pub(crate) struct Walk {
+pub(crate) struct ListingProgress {
     listing: Listing,
     /// The scan position after which the listing continues. It begins with the slot.
     after: Bytes,
     written_keys: u64,
 }
 
-impl Walk {
-    pub fn new(listing: Listing) -> Walk {
-        Walk { listing, after: Bytes::new(), written_keys: 0 }
+impl ListingProgress {
+    pub fn new(listing: Listing) -> ListingProgress {
+        ListingProgress { listing, after: Bytes::new(), written_keys: 0 }
     }
 
     fn is_full(&self) -> bool {
@@ -39,7 +39,11 @@ impl Walk {
 }
 
 /// Writes the next page. Returns the listing if it has further pages.
-pub(super) async fn step(service: &Service<Memcache>, mut walk: Walk, output: &mut Output) -> Option<Walk> {
+pub(super) async fn step(
+    service: &Service<Memcache>,
+    mut walk: ListingProgress,
+    output: &mut Output,
+) -> Option<ListingProgress> {
     match page(service, &mut walk, output).await {
         Ok(true) => return Some(walk),
         Ok(false) => write_end(output.buffer()),
@@ -49,7 +53,11 @@ pub(super) async fn step(service: &Service<Memcache>, mut walk: Walk, output: &m
 }
 
 /// Writes one page, and returns whether more pages follow.
-async fn page(service: &Service<Memcache>, walk: &mut Walk, output: &mut Output) -> Result<bool, RouteError> {
+async fn page(
+    service: &Service<Memcache>,
+    walk: &mut ListingProgress,
+    output: &mut Output,
+) -> Result<bool, RouteError> {
     let (mut keys, next) = service.keys_behind(&service.namespace, walk.after.clone(), PAGE_KEYS).await?;
     // Skip keys that are too long for memcached, and the internal keys of a migration.
     keys.retain(|key| key.len() <= KEY_MAX_BYTES && !service.is_hidden(key));

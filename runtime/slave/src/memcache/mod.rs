@@ -23,13 +23,15 @@ use dkc_memcache::{
 };
 use dkc_platform::clock;
 use dkc_router::RouteError;
-use listing::Walk;
+use listing::ListingProgress;
 use statistics::{Statistics, WriteKind};
 
 use crate::admission::Admission;
-use crate::memory::Share;
+use crate::memory::MemoryShare;
 use crate::output::Output;
-use crate::protocol::{Commands, Fallback, Flow, Outcome, Parsed, Part, Protocol, Request, Service, Touched};
+use crate::protocol::{
+    CommandTarget, Commands, Fallback, Flow, Outcome, Parsed, Part, Protocol, Request, Service,
+};
 use crate::upstream::Dialect;
 
 /// The reply to `version`. The compatible memcached release comes first, because clients derive the supported
@@ -50,7 +52,7 @@ pub(super) struct Memcache {
     binary: Option<BinaryParser>,
     has_begun: bool,
     /// The key listing in progress. No further request is parsed until it ends.
-    walk: Option<Walk>,
+    walk: Option<ListingProgress>,
     /// The request that replaces a store for which there was no memory. It is executed next.
     refused: Option<Found>,
     refused_packet: Option<Packet>,
@@ -92,7 +94,7 @@ pub(super) enum Alone {
     FlushAll { when: Expiry, noreply: bool },
     Stats { word: Bytes },
     Detail(Detail),
-    List(Walk),
+    List(ListingProgress),
     Packet(Head, binary::AlonePacket),
 }
 
@@ -197,7 +199,7 @@ impl Protocol for Memcache {
         matches!(answer, Answer::Meta { meta, .. } if meta.verb == Verb::Get)
     }
 
-    fn next(answer: &Answer, touched: &Touched, reply: &Reply) -> Option<Command> {
+    fn next(answer: &Answer, touched: &CommandTarget, reply: &Reply) -> Option<Command> {
         let Answer::Meta { meta, .. } = answer else { return None };
         meta.next(touched.key.as_ref()?, reply, clock::now_ms())
     }
@@ -215,7 +217,7 @@ impl Protocol for Memcache {
     }
 
     /// A full memcached removes the value that a `set` could not replace, and still updates counters.
-    fn fallback(answer: &Answer, touched: &Touched, error: &RouteError) -> Option<Fallback> {
+    fn fallback(answer: &Answer, touched: &CommandTarget, error: &RouteError) -> Option<Fallback> {
         if !is_over_quota(error) {
             return None;
         }
@@ -236,7 +238,7 @@ impl Protocol for Memcache {
         answer::answer(&self.service, answer, part, output)
     }
 
-    async fn alone(&mut self, request: Alone, _: &Arc<Share>, output: &mut Output) {
+    async fn alone(&mut self, request: Alone, _: &Arc<MemoryShare>, output: &mut Output) {
         self.walk = alone::carry_out(&self.service, request, output).await;
     }
 
@@ -344,7 +346,7 @@ fn understood(kind: RequestKind, noreply: bool) -> Parsed<Memcache> {
         RequestKind::Version => (Commands::None, Answer::Version),
         RequestKind::Stats { word } => return Parsed::Alone(Alone::Stats { word }),
         RequestKind::Detail(detail) => return Parsed::Alone(Alone::Detail(detail)),
-        RequestKind::List(listing) => return Parsed::Alone(Alone::List(Walk::new(listing))),
+        RequestKind::List(listing) => return Parsed::Alone(Alone::List(ListingProgress::new(listing))),
     };
     Parsed::Request(Request { commands, answer })
 }

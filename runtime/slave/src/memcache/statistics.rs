@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use dkc_kv::{Delta, Reply, StoreMode, Write};
 use dkc_memcache::Uses;
 
-use super::detail::{Prefixes, Use};
+use super::detail::{PrefixAccess, Prefixes};
 use crate::statistics::{Counters, add, counters};
 
 counters!(
@@ -52,15 +52,15 @@ impl Statistics {
         let CommandCounters { cmd_get, get_hits, get_misses, .. } = &self.commands;
         add(cmd_get, 1);
         add(if is_hit { get_hits } else { get_misses }, 1);
-        self.prefixes.note(key, if is_hit { Use::Hit } else { Use::Miss });
+        self.prefixes.note(key, if is_hit { PrefixAccess::Hit } else { PrefixAccess::Miss });
     }
 
     /// Counts a write that got this reply.
     pub fn count_write(&self, key: &[u8], kind: WriteKind, reply: &Reply) {
         self.commands.count_write(kind, reply);
         match kind {
-            WriteKind::Store | WriteKind::Cas => self.prefixes.note(key, Use::Set),
-            WriteKind::Delete => self.prefixes.note(key, Use::Delete),
+            WriteKind::Store | WriteKind::Cas => self.prefixes.note(key, PrefixAccess::Set),
+            WriteKind::Delete => self.prefixes.note(key, PrefixAccess::Delete),
             _ => {}
         }
     }

@@ -12,12 +12,12 @@ use super::answer::{partly_done, value_of};
 use super::hub::inquire;
 use super::{Alone, Resp, as_command};
 use crate::connection::large_replies::read_bounded;
-use crate::memory::Share;
+use crate::memory::MemoryShare;
 use crate::output::Output;
 use crate::protocol::Outcome;
 
 impl Resp {
-    pub(super) async fn carry_out(&mut self, request: Alone, share: &Arc<Share>, output: &mut Output) {
+    pub(super) async fn carry_out(&mut self, request: Alone, share: &Arc<MemoryShare>, output: &mut Output) {
         let told = match request {
             Alone::Operation(operation) => self.run(operation, share).await,
             Alone::Matching { operation, pattern, in_pairs } => {
@@ -39,7 +39,11 @@ impl Resp {
     }
 
     /// Executes a command that concerns all keys, the connection or the slave.
-    pub(super) async fn serve(&mut self, request: Request, share: &Arc<Share>) -> Result<Value, RouteError> {
+    pub(super) async fn serve(
+        &mut self,
+        request: Request,
+        share: &Arc<MemoryShare>,
+    ) -> Result<Value, RouteError> {
         match request {
             Request::Channels(question) => inquire(&self.service.router, &self.namespace, question).await,
             Request::Scan(scan) => self.scan(scan).await,
@@ -79,14 +83,18 @@ impl Resp {
         self.held = Some(Box::new((words, request)));
     }
 
-    pub(super) async fn run(&self, operation: Operation, share: &Arc<Share>) -> Result<Value, RouteError> {
+    pub(super) async fn run(
+        &self,
+        operation: Operation,
+        share: &Arc<MemoryShare>,
+    ) -> Result<Value, RouteError> {
         let operations = Operations::one(self.namespace.clone(), operation);
         value_of(self.carry_out_bounded(as_command(operations), share).await)
     }
 
     /// Executes one command, and reserves memory for the reply if it is a read. The reply of a write is kept
     /// even when memory is short, because it cannot be fetched again. It is small or holds removed data.
-    pub(super) async fn carry_out_bounded(&self, command: Command, share: &Arc<Share>) -> Outcome {
+    pub(super) async fn carry_out_bounded(&self, command: Command, share: &Arc<MemoryShare>) -> Outcome {
         if let Some(upstream) = &self.service.upstream {
             upstream.prepare(&[&command]).await.into_iter().collect::<Result<(), RouteError>>()?;
         }

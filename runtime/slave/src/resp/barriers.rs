@@ -13,7 +13,7 @@ use dkc_router::RouteError;
 
 use super::answer::value_of;
 use super::{Alone, Answer, Resp, as_command};
-use crate::protocol::{Commands, Outcome, Parsed, Request, Touched};
+use crate::protocol::{CommandTarget, Commands, Outcome, Parsed, Request};
 
 /// How the reply to a barrier is built from its tablet's answer.
 #[derive(Debug, Clone)]
@@ -63,7 +63,7 @@ impl Form {
 
     /// Returns the commands that publish the messages which scripts and transactions have left to the slave.
     /// Each comes with the position of its script in the answer, or with the position for its own result.
-    pub(super) fn publications(&self, touched: &Touched, reply: &Reply) -> Vec<(usize, Command)> {
+    pub(super) fn publications(&self, touched: &CommandTarget, reply: &Reply) -> Vec<(usize, Command)> {
         let (Some(key), Reply::Value(answer)) = (&touched.key, reply) else { return Vec::new() };
         let mut messages = Vec::new();
         if let (Form::Transaction(forms), Value::Array(answers)) = (self, answer) {

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use super::inbox::{Inbox, Letter};
+use super::inbox::{Inbox, PushItem};
 use super::{CommandResult, NO_ROOM, Resp, SYNTAX};
 
 /// The approximate size at which a line of `MONITOR` output is truncated.
@@ -27,7 +27,7 @@ pub struct Client {
     pub id: u64,
     address: String,
     since: Instant,
-    pub shown: Mutex<Shown>,
+    pub shown: Mutex<ClientDetails>,
     pub killed: Notify,
     /// The inbox for `MONITOR` output and invalidations. Created on first use.
     pub inbox: OnceLock<Arc<Inbox>>,
@@ -36,7 +36,7 @@ pub struct Client {
 
 /// The mutable state of a client, most of which `CLIENT LIST` reports.
 #[derive(Default)]
-pub struct Shown {
+pub struct ClientDetails {
     pub name: Bytes,
     pub user: Option<String>,
     pub database: u32,
@@ -174,7 +174,7 @@ impl Resp {
     /// client libraries expect the fields.
     pub(super) fn client_line(&self, client: &Client) -> String {
         let is_monitor = self.service.common.clients.is_monitor(client.id);
-        let Shown { name, user, database, is_resp3, topics, queued, last, unblock, redirect } =
+        let ClientDetails { name, user, database, is_resp3, topics, queued, last, unblock, redirect } =
             &*client.shown.lock();
         let ((command, used), [channels, shards, patterns]) =
             (last.unwrap_or(("NULL", client.since)), topics);
@@ -296,7 +296,7 @@ impl Resp {
         for (_, inbox) in
             clients.monitors.lock().values().filter(|(databases, _)| databases >> self.database & 1 == 1)
         {
-            inbox.put(Letter::Command(line.clone()));
+            inbox.put(PushItem::Command(line.clone()));
         }
     }
 }

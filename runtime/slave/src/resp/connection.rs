@@ -17,7 +17,7 @@ use super::{CommandResult, REDIS_VERSION, Resp, as_command, text};
 use crate::admission::USER;
 use crate::databases::{DATABASES, namespace_of};
 use crate::keys::soon;
-use crate::memory::Share;
+use crate::memory::MemoryShare;
 
 const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> \
     option can be used to authenticate the client and select the RESP protocol version at the same time";
@@ -30,7 +30,7 @@ impl Resp {
     pub(super) async fn connection(
         &mut self,
         command: ConnectionCommand,
-        share: &Arc<Share>,
+        share: &Arc<MemoryShare>,
     ) -> CommandResult {
         let words = &command.words;
         match command.name {

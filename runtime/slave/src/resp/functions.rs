@@ -13,9 +13,9 @@ use dkc_resp::{ConnectionCommand, settings};
 use tokio::sync::Semaphore;
 
 use super::answer::words_of;
-use super::settings::{Named, Setting};
+use super::settings::{Setting, SettingsByName};
 use super::{CommandResult, Resp, text};
-use crate::memory::Share;
+use crate::memory::MemoryShare;
 
 /// Limits the threads that run library code during `FUNCTION LOAD`. Such code can hang permanently in a
 /// pattern match.
@@ -32,7 +32,7 @@ impl Setting for Library {
     }
 }
 
-pub fn find<'l>(all: &'l Named<Library>, name: &str) -> Option<(&'l Library, &'l Function)> {
+pub fn find<'l>(all: &'l SettingsByName<Library>, name: &str) -> Option<(&'l Library, &'l Function)> {
     all.values().find_map(|library| {
         Some((&**library, library.functions.iter().find(|it| it.name.eq_ignore_ascii_case(name))?))
     })
@@ -70,7 +70,7 @@ fn described(name: &str, library: &Library, with_code: bool) -> Value {
     Value::fields(fields.into_iter().chain(with_code.then(|| ("library_code", text(&library.source)))))
 }
 
-fn listed(all: &Named<Library>, words: &[Bytes]) -> CommandResult {
+fn listed(all: &SettingsByName<Library>, words: &[Bytes]) -> CommandResult {
     let (mut words, mut with_code, mut pattern) = (words.iter(), false, None);
     while let Some(word) = words.next() {
         match &word.to_ascii_lowercase()[..] {
@@ -103,7 +103,7 @@ impl Resp {
     pub(super) async fn function(
         &self,
         ConnectionCommand { name, words }: &ConnectionCommand,
-        share: &Arc<Share>,
+        share: &Arc<MemoryShare>,
     ) -> CommandResult {
         let (service, libraries) = (&*self.service, &self.service.common.libraries);
         match (*name, &words[..]) {
@@ -161,7 +161,7 @@ impl Resp {
     }
 
     /// Compiles and stores libraries under the policy `how`. Returns the name of the first library.
-    async fn load(&self, sources: Vec<Bytes>, how: &[u8], share: &Arc<Share>) -> CommandResult {
+    async fn load(&self, sources: Vec<Bytes>, how: &[u8], share: &Arc<MemoryShare>) -> CommandResult {
         // Run an empty script first. If the servers refuse scripts, the slave must not run Lua code either.
         let nothing =
             self.script_operation(Box::new(Script { is_read_only: true, ..Script::default() }), false)?;

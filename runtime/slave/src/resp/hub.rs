@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::answer::value_of;
-use super::inbox::{Inbox, Letter};
+use super::inbox::{Inbox, PushItem};
 
 /// The size limit for a hub's topics, with each topic counted once per subscriber. All topics must fit into
 /// one leader query, and the leader keeps them in memory.
@@ -225,10 +225,10 @@ impl Hub {
 
     fn hand_out(&self, position: u64, message: Arc<Message>) {
         for (topic, members) in topics_of(&self.topics, &message) {
-            let counted_bytes = size_of::<Letter>() + message.size_bytes() / members.len();
+            let counted_bytes = size_of::<PushItem>() + message.size_bytes() / members.len();
             for member in members.values().filter(|member| member.since < position) {
                 let pattern = (topic.kind == TopicKind::Pattern).then(|| topic.name.clone());
-                member.inbox.put(Letter::Message { pattern, message: message.clone(), counted_bytes });
+                member.inbox.put(PushItem::Message { pattern, message: message.clone(), counted_bytes });
             }
         }
     }

@@ -9,7 +9,7 @@ use dkc_kv::channels::Message;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::memory::Share;
+use crate::memory::MemoryShare;
 
 /// The size limit for the queued messages, not counting the newest one.
 const WAITING_MAX_BYTES: usize = 32 * 1024 * 1024;
@@ -17,7 +17,7 @@ const WAITING_MAX_BYTES: usize = 32 * 1024 * 1024;
 const TAKEN_BYTES: usize = 64 * 1024;
 
 /// An item that is pushed to a client.
-pub enum Letter {
+pub enum PushItem {
     Message {
         /// The pattern that matched the channel, for a pattern subscription.
         pattern: Option<Bytes>,
@@ -31,38 +31,38 @@ pub enum Letter {
     Invalid(Option<Bytes>),
 }
 
-impl Letter {
+impl PushItem {
     /// Returns the item's size, and the part of it that is charged to this receiver.
     fn bytes(&self) -> (usize, usize) {
-        let own = |bytes| (size_of::<Letter>() + bytes, size_of::<Letter>() + bytes);
+        let own = |bytes| (size_of::<PushItem>() + bytes, size_of::<PushItem>() + bytes);
         match self {
-            Letter::Message { message, counted_bytes, .. } => (message.size_bytes(), *counted_bytes),
-            Letter::Command(text) | Letter::Invalid(Some(text)) => own(text.len()),
-            Letter::Invalid(None) => own(0),
+            PushItem::Message { message, counted_bytes, .. } => (message.size_bytes(), *counted_bytes),
+            PushItem::Command(text) | PushItem::Invalid(Some(text)) => own(text.len()),
+            PushItem::Invalid(None) => own(0),
         }
     }
 }
 
 pub struct Inbox {
-    waiting: Mutex<Waiting>,
-    share: Arc<Share>,
+    waiting: Mutex<InboxQueue>,
+    share: Arc<MemoryShare>,
     changed: Notify,
 }
 
 #[derive(Default)]
-struct Waiting {
-    letters: VecDeque<Letter>,
+struct InboxQueue {
+    letters: VecDeque<PushItem>,
     bytes: usize,
     counted_bytes: usize,
     is_closed: bool,
 }
 
 impl Inbox {
-    pub fn new(share: Arc<Share>) -> Inbox {
+    pub fn new(share: Arc<MemoryShare>) -> Inbox {
         Inbox { waiting: Mutex::default(), share, changed: Notify::new() }
     }
 
-    pub fn put(&self, letter: Letter) {
+    pub fn put(&self, letter: PushItem) {
         let mut waiting = self.waiting.lock();
         if waiting.is_closed {
             return;
@@ -77,7 +77,7 @@ impl Inbox {
                 bytes = waiting.bytes,
                 "subscriber closed: no room for the messages that it has not read"
             );
-            *waiting = Waiting { is_closed: true, ..Waiting::default() };
+            *waiting = InboxQueue { is_closed: true, ..InboxQueue::default() };
             self.share.settle(0);
         }
         self.changed.notify_one();
@@ -91,7 +91,7 @@ impl Inbox {
 
     /// Removes and returns the oldest messages, if there are any. Returns `None` once the inbox is closed and
     /// empty.
-    pub fn take(&self) -> Option<Vec<Letter>> {
+    pub fn take(&self) -> Option<Vec<PushItem>> {
         let mut waiting = self.waiting.lock();
         let (mut letters, before) = (Vec::new(), waiting.bytes);
         while before - waiting.bytes < TAKEN_BYTES
@@ -108,7 +108,7 @@ impl Inbox {
 
     /// Waits until the inbox has a message or is closed.
     pub async fn filled(&self) {
-        let is_empty = |waiting: &Waiting| waiting.letters.is_empty() && !waiting.is_closed;
+        let is_empty = |waiting: &InboxQueue| waiting.letters.is_empty() && !waiting.is_closed;
         while is_empty(&self.waiting.lock()) {
             self.changed.notified().await;
         }

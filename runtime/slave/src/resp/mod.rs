@@ -15,9 +15,9 @@ mod functions;
 mod hub;
 mod inbox;
 mod info;
-mod places;
 mod replies;
 mod scan;
+mod scan_positions;
 mod scripts;
 mod settings;
 mod statistics;
@@ -32,7 +32,7 @@ use std::sync::{Arc, OnceLock};
 
 use barriers::Form;
 use bytes::{Bytes, BytesMut};
-use clients::{Client, Clients, Shown};
+use clients::{Client, ClientDetails, Clients};
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::operation::{Act, Gather, KeyAct, SetAnswer, StringAct};
@@ -42,8 +42,8 @@ use dkc_resp::acl::{ALWAYS_ALLOWED, User};
 use dkc_resp::settings::Library;
 use dkc_resp::{Blocking, Parser, Subscription, Version};
 use hub::Hubs;
-use places::Places;
-use replies::Unanswered;
+use replies::ReplySuppression;
+use scan_positions::ScanPositions;
 use scripts::Scripts;
 use settings::Settings;
 use statistics::Statistics;
@@ -54,9 +54,9 @@ use users::Denials;
 use watch::Preamble;
 
 use crate::admission::Admission;
-use crate::memory::Share;
+use crate::memory::MemoryShare;
 use crate::output::Output;
-use crate::protocol::{Commands, Flow, Outcome, Parsed, Part, Protocol, Request, Service, Touched};
+use crate::protocol::{CommandTarget, Commands, Flow, Outcome, Parsed, Part, Protocol, Request, Service};
 use crate::upstream::Dialect;
 
 /// The Redis version that the slave reports. Clients derive the supported commands from it.
@@ -73,7 +73,7 @@ const PIPELINE_TOO_LONG: &str = "OOM the pipeline is too long, and this command 
 /// The state that all Redis connections of a pair share.
 #[derive(Default)]
 pub(super) struct Common {
-    places: Places,
+    places: ScanPositions,
     scripts: Scripts,
     hubs: Hubs,
     clients: Clients,
@@ -113,7 +113,7 @@ pub(super) struct Resp {
     postponed: Option<Box<Parsed<Resp>>>,
     /// Present while the connection has subscriptions.
     subscriber: Option<Subscriber>,
-    unanswered: Unanswered,
+    unanswered: ReplySuppression,
     /// `CLIENT REPLY` suppresses the reply to the command that was parsed last.
     is_unheard: bool,
     /// Partial results of a multi-key command that continues in the next batch.
@@ -215,7 +215,7 @@ impl Protocol for Resp {
             postponed: None,
             subscriber: None,
             seed: random::unique_u64(),
-            unanswered: Unanswered::default(),
+            unanswered: ReplySuppression::default(),
             is_unheard: false,
             gathered: Vec::new(),
             elements_left: 0,
@@ -252,7 +252,7 @@ impl Protocol for Resp {
         matches!(answer, Answer::Barrier { .. })
     }
 
-    fn afterwards(answer: &Answer, touched: &Touched, reply: &Reply) -> Vec<(usize, Command)> {
+    fn afterwards(answer: &Answer, touched: &CommandTarget, reply: &Reply) -> Vec<(usize, Command)> {
         let Answer::Barrier { form, .. } = answer else { return Vec::new() };
         form.publications(touched, reply)
     }
@@ -271,7 +271,7 @@ impl Protocol for Resp {
         self.tell(answer, part, output)
     }
 
-    async fn alone(&mut self, request: Alone, share: &Arc<Share>, output: &mut Output) {
+    async fn alone(&mut self, request: Alone, share: &Arc<MemoryShare>, output: &mut Output) {
         let mut unheard = Output::default();
         // `CLIENT REPLY` does not suppress subscription confirmations. A `WATCH` is deferred only if its
         // reply is wanted.
@@ -542,7 +542,7 @@ impl Resp {
             .and_then(|inbox| inbox.take())
             .is_some_and(|letters| !letters.is_empty())
         {}
-        *self.client.shown.lock() = Shown::default();
+        *self.client.shown.lock() = ClientDetails::default();
     }
 
     /// Counts a `CROSSSLOT` error and returns its text.

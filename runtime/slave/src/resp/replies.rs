@@ -6,7 +6,7 @@ use super::{Answer, Parsed, Resp};
 
 /// The upcoming commands whose replies are suppressed.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unanswered {
+pub(super) enum ReplySuppression {
     #[default]
     None,
     All,
@@ -14,30 +14,30 @@ pub(super) enum Unanswered {
     Some(u8),
 }
 
-impl Unanswered {
+impl ReplySuppression {
     /// Applies `CLIENT REPLY`. This runs before that command's own reply, so `SKIP` suppresses two replies.
     pub fn choose(&mut self, replies: Replies) {
         *self = match replies {
-            Replies::On => Unanswered::None,
-            Replies::Skip if *self != Unanswered::All => Unanswered::Some(2),
-            Replies::Skip | Replies::Off => Unanswered::All,
+            Replies::On => ReplySuppression::None,
+            Replies::Skip if *self != ReplySuppression::All => ReplySuppression::Some(2),
+            Replies::Skip | Replies::Off => ReplySuppression::All,
         };
     }
 
     /// Turns replies back on for `RESET`. A pending `SKIP` still suppresses the reply to `RESET` itself.
     pub fn reset(&mut self) {
-        if *self == Unanswered::All {
-            *self = Unanswered::None;
+        if *self == ReplySuppression::All {
+            *self = ReplySuppression::None;
         }
     }
 
     /// Returns whether the next command's reply is suppressed, and advances the count.
     fn take(&mut self) -> bool {
         match *self {
-            Unanswered::None => return false,
-            Unanswered::All => {}
-            Unanswered::Some(count @ 2..) => *self = Unanswered::Some(count - 1),
-            Unanswered::Some(_) => *self = Unanswered::None,
+            ReplySuppression::None => return false,
+            ReplySuppression::All => {}
+            ReplySuppression::Some(count @ 2..) => *self = ReplySuppression::Some(count - 1),
+            ReplySuppression::Some(_) => *self = ReplySuppression::None,
         }
         true
     }

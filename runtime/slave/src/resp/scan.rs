@@ -13,7 +13,7 @@ use dkc_router::RouteError;
 use dkc_tablet::ANSWER_MAX_BYTES;
 use dkc_tablet::rows::data_row;
 
-use super::places::Place;
+use super::scan_positions::ScanPosition;
 use super::{Resp, as_command};
 use crate::keys::slot_of_row;
 
@@ -127,7 +127,7 @@ impl Resp {
         // If the step returned no key, another slave cannot find the position and restarts the slot.
         let cursor =
             last.map_or_else(|| Cursor::behind(slot, &after), |key| Cursor::behind(self.slot(key), key));
-        self.service.common.places.note(&self.namespace, cursor, Place::Behind(after));
+        self.service.common.places.note(&self.namespace, cursor, ScanPosition::Behind(after));
         cursor
     }
 
@@ -137,8 +137,8 @@ impl Resp {
         let places = &self.service.common.places;
         let mut after = match places.of(&self.namespace, cursor) {
             _ if cursor.hash == 0 => return Ok(Some(cursor.row())),
-            Some(Place::Behind(row)) => return Ok(Some(row)),
-            Some(Place::Sought(row)) => row,
+            Some(ScanPosition::Behind(row)) => return Ok(Some(row)),
+            Some(ScanPosition::Sought(row)) => row,
             None => cursor.row(),
         };
         while *looks < REPLIES_MAX {
@@ -154,7 +154,7 @@ impl Resp {
                 None => return Ok(Some(cursor.row())),
             }
         }
-        places.note(&self.namespace, cursor, Place::Sought(after));
+        places.note(&self.namespace, cursor, ScanPosition::Sought(after));
         Ok(None)
     }
 

@@ -16,7 +16,7 @@ use quick_cache::unsync::Cache;
 
 use super::Resp;
 use crate::batch::names_publish;
-use crate::memory::Share;
+use crate::memory::MemoryShare;
 
 /// The size limit for the script cache of one pair. The least used scripts are evicted first.
 const KEPT_MAX_BYTES: u64 = 16 * 1024 * 1024;
@@ -126,14 +126,14 @@ impl Resp {
     pub(super) async fn run_script(
         &self,
         operation: Operation,
-        share: &Arc<Share>,
+        share: &Arc<MemoryShare>,
     ) -> Result<Value, RouteError> {
         let answer = self.run(operation, share).await?;
         Ok(self.end_script(answer, share).await)
     }
 
     /// Publishes the messages that the script's tablet could not publish, and returns the script's result.
-    pub(super) async fn end_script(&self, answer: Value, share: &Arc<Share>) -> Value {
+    pub(super) async fn end_script(&self, answer: Value, share: &Arc<MemoryShare>) -> Value {
         let (returned, unpublished) = Script::unpack(answer);
         for message in unpublished {
             if let failed @ Value::Error(_) = self.publish_afterwards(message, share).await {
@@ -144,7 +144,7 @@ impl Resp {
     }
 
     /// Publishes a message of a script or transaction that ran in a different slot from the channels.
-    pub(super) async fn publish_afterwards(&self, message: Message, share: &Arc<Share>) -> Value {
+    pub(super) async fn publish_afterwards(&self, message: Message, share: &Arc<MemoryShare>) -> Value {
         let published = self.run(Operation { key: channels::KEY, act: Act::Publish(message) }, share).await;
         published.unwrap_or_else(|error| super::barriers::unpublished(&error))
     }

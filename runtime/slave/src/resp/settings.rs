@@ -31,37 +31,37 @@ pub trait Setting: PartialEq {
     fn text(&self) -> String;
 }
 
-pub type Named<T> = BTreeMap<String, Arc<T>>;
+pub type SettingsByName<T> = BTreeMap<String, Arc<T>>;
 
-struct Reading<T> {
+struct SettingsSnapshot<T> {
     asked: Instant,
     version: u64,
-    all: Arc<Named<T>>,
+    all: Arc<SettingsByName<T>>,
 }
 
 #[derive(Default)]
 pub struct Settings<T> {
-    last: Mutex<Option<Reading<T>>>,
+    last: Mutex<Option<SettingsSnapshot<T>>>,
     /// Serializes reads, so that one read serves all callers that were waiting for it.
     turn: tokio::sync::Mutex<()>,
 }
 
 impl<T: Setting> Settings<T> {
-    pub fn if_fresh(&self) -> Option<Arc<Named<T>>> {
+    pub fn if_fresh(&self) -> Option<Arc<SettingsByName<T>>> {
         self.last.lock().as_ref().filter(|last| last.asked.elapsed() < FRESH).map(|last| last.all.clone())
     }
 
     /// Returns the cached copy, regardless of its age.
-    pub fn last(&self) -> Arc<Named<T>> {
+    pub fn last(&self) -> Arc<SettingsByName<T>> {
         self.last.lock().as_ref().map(|last| last.all.clone()).unwrap_or_default()
     }
 
     /// Returns a copy that includes every change completed before this call.
-    pub async fn latest(&self, service: &Service<Resp>) -> Result<Arc<Named<T>>, String> {
+    pub async fn latest(&self, service: &Service<Resp>) -> Result<Arc<SettingsByName<T>>, String> {
         Ok(self.read(service).await?.1)
     }
 
-    async fn read(&self, service: &Service<Resp>) -> Result<(u64, Arc<Named<T>>), String> {
+    async fn read(&self, service: &Service<Resp>) -> Result<(u64, Arc<SettingsByName<T>>), String> {
         let wanted = Instant::now();
         // The timeout keeps callers from waiting for each other's deadlines in turn when the cluster is down.
         let _turn = tokio::time::timeout(FRESH, self.turn.lock()).await;
@@ -90,7 +90,7 @@ impl<T: Setting> Settings<T> {
         };
         let mut last = self.last.lock();
         if last.as_ref().is_none_or(|last| last.asked <= asked) {
-            *last = Some(Reading { asked, version, all: all.clone() });
+            *last = Some(SettingsSnapshot { asked, version, all: all.clone() });
         }
         Ok((version, all))
     }
@@ -116,11 +116,11 @@ impl<T: Setting> Settings<T> {
     pub async fn change(
         &self,
         service: &Service<Resp>,
-        change: impl Fn(&mut Named<T>) -> CommandResult,
+        change: impl Fn(&mut SettingsByName<T>) -> CommandResult,
     ) -> CommandResult {
         for _ in 0..ATTEMPTS_MAX {
             let (version, before) = self.read(service).await?;
-            let mut after = Named::clone(&before);
+            let mut after = SettingsByName::clone(&before);
             let told = change(&mut after)?;
             let fields: Vec<Bytes> = before
                 .keys()

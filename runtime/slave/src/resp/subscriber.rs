@@ -11,7 +11,7 @@ use dkc_router::RouteError;
 use tokio::sync::oneshot;
 
 use super::hub::{Change, Changes};
-use super::inbox::{Inbox, Letter};
+use super::inbox::{Inbox, PushItem};
 use super::{NO_ROOM, Resp};
 use crate::output::Output;
 use crate::protocol::Flow;
@@ -174,12 +174,12 @@ impl Resp {
         }
     }
 
-    fn write_letters(&self, letters: Vec<Letter>, output: &mut Output) {
+    fn write_letters(&self, letters: Vec<PushItem>, output: &mut Output) {
         for letter in letters {
             match letter {
-                Letter::Message { pattern, message, .. } => self.write_message(pattern, &message, output),
-                Letter::Command(line) => self.write(&Value::Word(line), output),
-                Letter::Invalid(key) => self.write_invalidation(key, output),
+                PushItem::Message { pattern, message, .. } => self.write_message(pattern, &message, output),
+                PushItem::Command(line) => self.write(&Value::Word(line), output),
+                PushItem::Invalid(key) => self.write_invalidation(key, output),
             }
         }
     }

@@ -9,13 +9,13 @@ use dkc_kv::{Command, Key, Read, Value};
 use dkc_resp::Request;
 use dkc_router::{Call, RouteError};
 
-use super::inbox::{Inbox, Letter};
+use super::inbox::{Inbox, PushItem};
 use super::{CommandResult, Resp, SYNTAX};
 use crate::batch::BATCH_MAX;
-use crate::tracked::Keeper;
+use crate::tracked::InvalidationSink;
 
 pub struct Tracking {
-    keeper: Arc<dyn Keeper>,
+    keeper: Arc<dyn InvalidationSink>,
     /// True for `OPTIN`, false for `OPTOUT`, and `None` if all reads are tracked.
     opts_in: Option<bool>,
     /// `CLIENT CACHING` was the last command.
@@ -24,9 +24,9 @@ pub struct Tracking {
 
 struct Receiver(Arc<Inbox>);
 
-impl Keeper for Receiver {
+impl InvalidationSink for Receiver {
     fn invalidate(&self, key: Option<Bytes>) {
-        self.0.put(Letter::Invalid(key));
+        self.0.put(PushItem::Invalid(key));
     }
 }
 

@@ -23,7 +23,7 @@ use dkc_tablet::ANSWER_MAX_BYTES;
 use super::answer::{partly_done, words_of};
 use super::barriers::Form;
 use super::{Alone, Resp, as_command, known};
-use crate::memory::Share;
+use crate::memory::MemoryShare;
 use crate::output::Output;
 use crate::protocol::Parsed;
 
@@ -37,7 +37,7 @@ pub(super) struct Transaction {
     has_crossed_slots: bool,
     /// A queued command must run after the log entry, so no further command on keys can be queued.
     is_sealed: bool,
-    queue: Vec<Queued>,
+    queue: Vec<QueuedCommand>,
     /// The size of the queued commands, without `restored_bytes`.
     queued_bytes: usize,
     /// The size of the values that the queued `RESTORE` commands carry.
@@ -50,7 +50,7 @@ pub(super) struct Transaction {
 }
 
 #[derive(Debug)]
-enum Queued {
+enum QueuedCommand {
     Known(Value),
     Operation(Operation),
     Matching {
@@ -75,7 +75,7 @@ impl Transaction {
     }
 
     pub fn operations(&self) -> impl Iterator<Item = &Operation> {
-        self.queue.iter().filter_map(Queued::operation)
+        self.queue.iter().filter_map(QueuedCommand::operation)
     }
 
     pub fn open(&mut self) {
@@ -99,8 +99,8 @@ impl Transaction {
 
     /// Returns whether `EXEC` needs only one command for a tablet, possibly followed by messages.
     pub fn is_one_command(&self) -> bool {
-        let is_for_tablet = |queued: &Queued| !matches!(queued, Queued::Known(_));
-        let is_for_slave = |queued: &Queued| matches!(queued, Queued::Server(_));
+        let is_for_tablet = |queued: &QueuedCommand| !matches!(queued, QueuedCommand::Known(_));
+        let is_for_slave = |queued: &QueuedCommand| matches!(queued, QueuedCommand::Server(_));
         !self.is_spoiled
             && self.queue.iter().any(is_for_tablet)
             && !self.queue.iter().any(is_for_slave)
@@ -127,20 +127,20 @@ impl Transaction {
         let (mut all, mut forms) = (Vec::new(), Vec::with_capacity(queue.len()));
         for queued in queue {
             let (operation, form) = match queued {
-                Queued::Known(value) => (None, Form::Known(value)),
-                Queued::Operation(operation @ Operation { act: Act::Script(_), .. }) => {
+                QueuedCommand::Known(value) => (None, Form::Known(value)),
+                QueuedCommand::Operation(operation @ Operation { act: Act::Script(_), .. }) => {
                     (Some(operation), Form::Script)
                 }
-                Queued::Operation(operation) => (Some(operation), Form::Plain),
-                Queued::Matching { operation, pattern, in_pairs } => {
+                QueuedCommand::Operation(operation) => (Some(operation), Form::Plain),
+                QueuedCommand::Matching { operation, pattern, in_pairs } => {
                     (Some(operation), Form::Matching { pattern, in_pairs })
                 }
                 // A transaction without keys runs in the slot of the channels.
-                Queued::Message(message) if first_key.is_none() => {
+                QueuedCommand::Message(message) if first_key.is_none() => {
                     (Some(Operation { key: channels::KEY, act: Act::Publish(message) }), Form::Plain)
                 }
-                Queued::Message(message) => (None, Form::Message(message)),
-                Queued::Server(_) => unreachable!("`is_one_command` excludes commands of the server"),
+                QueuedCommand::Message(message) => (None, Form::Message(message)),
+                QueuedCommand::Server(_) => unreachable!("`is_one_command` excludes commands of the server"),
             };
             all.extend(operation);
             forms.push(form);
@@ -179,29 +179,29 @@ impl Resp {
             dkc_resp::Request::Operation(Operation { act: Act::Publish(message), .. })
                 if self.namespace.tag().is_none() =>
             {
-                Queued::Message(message)
+                QueuedCommand::Message(message)
             }
             dkc_resp::Request::Matching { operation, pattern, in_pairs } => {
-                Queued::Matching { operation, pattern, in_pairs }
+                QueuedCommand::Matching { operation, pattern, in_pairs }
             }
             dkc_resp::Request::Script { script, is_by_digest } => self
                 .script_operation(script, is_by_digest)
-                .map_or_else(|why| Queued::Known(Value::error(why)), Queued::Operation),
+                .map_or_else(|why| QueuedCommand::Known(Value::error(why)), QueuedCommand::Operation),
 
             // Load the script at once, because later calls in the same transaction may need it.
-            dkc_resp::Request::Connection(command) if command.name == "script|load" => {
-                Queued::Known(self.service.common.scripts.answer(&command).unwrap_or_else(Value::error))
-            }
-            dkc_resp::Request::Operation(operation) => Queued::Operation(operation),
-            dkc_resp::Request::Blocking(blocking) => Queued::Operation(blocking.operation),
+            dkc_resp::Request::Connection(command) if command.name == "script|load" => QueuedCommand::Known(
+                self.service.common.scripts.answer(&command).unwrap_or_else(Value::error),
+            ),
+            dkc_resp::Request::Operation(operation) => QueuedCommand::Operation(operation),
+            dkc_resp::Request::Blocking(blocking) => QueuedCommand::Operation(blocking.operation),
             dkc_resp::Request::Known(value) => {
                 // `ECHO` and `PING` keep their argument until `EXEC`. As for an operation, its bytes count
                 // against the commands that follow.
-                let answer = self.queue(Queued::Known(value));
+                let answer = self.queue(QueuedCommand::Known(value));
                 self.transaction.queued_bytes += bytes;
                 return answer;
             }
-            dkc_resp::Request::Unwatch => Queued::Known(Value::OKAY),
+            dkc_resp::Request::Unwatch => QueuedCommand::Known(Value::OKAY),
             dkc_resp::Request::Subscription(_)
             | dkc_resp::Request::Replies(_)
             | dkc_resp::Request::Connection(dkc_resp::ConnectionCommand {
@@ -215,7 +215,7 @@ impl Resp {
                 transaction.is_sealed |= is_on_keys
                     && (!transaction.watched.is_empty() || transaction.operations().next().is_some());
                 transaction.queued_bytes += bytes;
-                Queued::Server(other)
+                QueuedCommand::Server(other)
             }
         };
         self.queue(queued)
@@ -225,7 +225,7 @@ impl Resp {
         super::error(why)
     }
 
-    fn queue(&mut self, mut queued: Queued) -> Parsed<Resp> {
+    fn queue(&mut self, mut queued: QueuedCommand) -> Parsed<Resp> {
         if self.transaction.queue.len() >= OPERATIONS_MAX {
             return self.refused(format!("ERR a transaction queues at most {OPERATIONS_MAX} commands"));
         }
@@ -236,8 +236,8 @@ impl Resp {
             return self.refused(why);
         }
         match &mut queued {
-            Queued::Message(message) => self.transaction.queued_bytes += message.size_bytes(),
-            Queued::Operation(Operation { act: Act::Script(script), .. })
+            QueuedCommand::Message(message) => self.transaction.queued_bytes += message.size_bytes(),
+            QueuedCommand::Operation(Operation { act: Act::Script(script), .. })
                 if !self.transaction.scripts.insert(script.digest.clone()) =>
             {
                 script.source.clear()
@@ -251,7 +251,8 @@ impl Resp {
                      stand before or after all commands on keys",
                 );
             }
-            let before = self.transaction.queue.iter().find_map(Queued::operation).map(|first| &first.key);
+            let before =
+                self.transaction.queue.iter().find_map(QueuedCommand::operation).map(|first| &first.key);
             let watched = self.transaction.watched.first().map(|(key, _)| key);
             if !self.is_in_one_slot(watched.into_iter().chain(before).chain(operation.keys())) {
                 self.transaction.has_crossed_slots = true;
@@ -271,7 +272,7 @@ impl Resp {
         known(QUEUED)
     }
 
-    pub(super) async fn exec(&mut self, share: &Arc<Share>, output: &mut Output) {
+    pub(super) async fn exec(&mut self, share: &Arc<MemoryShare>, output: &mut Output) {
         let mut transaction = std::mem::take(&mut self.transaction);
         if transaction.is_spoiled {
             let why = "EXECABORT Transaction discarded because of previous errors.";
@@ -287,12 +288,14 @@ impl Resp {
             .take_while(|queued| transaction.watched.is_empty() && queued.operation().is_none());
         let leading = before
             .zip(1..)
-            .filter(|(queued, _)| matches!(queued, Queued::Server(_)))
+            .filter(|(queued, _)| matches!(queued, QueuedCommand::Server(_)))
             .last()
             .map_or(0, |(_, count)| count);
         let rest = transaction.queue.split_off(leading);
-        let has_flushed =
-            transaction.queue.iter().any(|queued| matches!(queued, Queued::Server(dkc_resp::Request::Flush)));
+        let has_flushed = transaction
+            .queue
+            .iter()
+            .any(|queued| matches!(queued, QueuedCommand::Server(dkc_resp::Request::Flush)));
         let mut answers = self.answers(transaction.queue, Vec::new(), share).await;
         // A transaction without commands still checks the watched keys.
         let key = operations.first().map(|operation| &operation.key);
@@ -317,15 +320,22 @@ impl Resp {
 
     /// Builds the replies to the queued commands in order. `values` holds the tablet's answers. Messages and
     /// the slave's own commands are executed here.
-    async fn answers(&mut self, queue: Vec<Queued>, values: Vec<Value>, share: &Arc<Share>) -> Vec<Value> {
+    async fn answers(
+        &mut self,
+        queue: Vec<QueuedCommand>,
+        values: Vec<Value>,
+        share: &Arc<MemoryShare>,
+    ) -> Vec<Value> {
         let (mut values, mut answers) = (values.into_iter(), Vec::with_capacity(queue.len()));
         let mut received = || values.next().unwrap_or(Value::Nil);
         let mut answers_bytes = 0;
         for queued in queue {
             answers.push(match queued {
-                Queued::Known(value) => value,
-                Queued::Server(_) if answers_bytes > ANSWER_MAX_BYTES => Value::Fault(Fault::AnswerTooLarge),
-                Queued::Server(request) => {
+                QueuedCommand::Known(value) => value,
+                QueuedCommand::Server(_) if answers_bytes > ANSWER_MAX_BYTES => {
+                    Value::Fault(Fault::AnswerTooLarge)
+                }
+                QueuedCommand::Server(request) => {
                     let answer = self
                         .serve(request, share)
                         .await
@@ -333,14 +343,14 @@ impl Resp {
                     answers_bytes += answer.size_bytes();
                     answer
                 }
-                Queued::Message(message) => self.publish_afterwards(message, share).await,
-                Queued::Matching { pattern, in_pairs, .. } => {
+                QueuedCommand::Message(message) => self.publish_afterwards(message, share).await,
+                QueuedCommand::Matching { pattern, in_pairs, .. } => {
                     dkc_resp::matching(received(), &pattern, in_pairs)
                 }
-                Queued::Operation(Operation { act: Act::Script(_), .. }) => {
+                QueuedCommand::Operation(Operation { act: Act::Script(_), .. }) => {
                     self.end_script(received(), share).await
                 }
-                Queued::Operation(_) => received(),
+                QueuedCommand::Operation(_) => received(),
             });
         }
         answers
@@ -357,10 +367,12 @@ fn command_of(operations: Operations) -> Command {
     }
 }
 
-impl Queued {
+impl QueuedCommand {
     fn operation(&self) -> Option<&Operation> {
         match self {
-            Queued::Operation(operation) | Queued::Matching { operation, .. } => Some(operation),
+            QueuedCommand::Operation(operation) | QueuedCommand::Matching { operation, .. } => {
+                Some(operation)
+            }
             _ => None,
         }
     }

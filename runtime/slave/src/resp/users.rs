@@ -15,7 +15,7 @@ use dkc_resp::{ConnectionCommand, Request, settings};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::settings::{Named, Setting};
+use super::settings::{Setting, SettingsByName};
 use super::{CommandResult, Resp, text};
 
 /// The most entries in `ACL LOG`. This is the default of Redis's `acllog-max-len`.
@@ -146,8 +146,8 @@ impl Resp {
         log.truncate(DENIALS_MAX);
     }
 
-    async fn all_users(&self) -> Result<Named<User>, String> {
-        let mut all = Named::clone(&*self.service.common.users.latest(&self.service).await?);
+    async fn all_users(&self) -> Result<SettingsByName<User>, String> {
+        let mut all = SettingsByName::clone(&*self.service.common.users.latest(&self.service).await?);
         all.insert(DEFAULT.into(), Arc::new(User::of_pair(self.admission.has_password())));
         Ok(all)
     }

@@ -14,7 +14,7 @@ use dkc_kv::{Command, Feature, Reply, VALUE_MAX_BYTES_DEFAULT, Value};
 use dkc_router::testing::Act;
 use dkc_script::Interpreter;
 use dkc_storage::{Storage, StorageOptions, TabletStore};
-use dkc_tablet::evaluation::{Ended, Host, Leader, Rehearsal, Shortage};
+use dkc_tablet::evaluation::{Evaluation, Host, Leader, ScriptAbort, Shortage};
 use dkc_tablet::rows::{KIND_EXPIRY, NAMESPACE_PREFIX};
 use dkc_tablet::{Batch, Changes, EntryTerms, Item, Layout, Outcome, Rows, Tablet};
 use parking_lot::Mutex;
@@ -172,7 +172,7 @@ impl Store {
             (self.value_max_bytes, Layout::newest(|layout| tablet.needs(layout, &batch)));
         tablet.set_terms(EntryTerms { value_max_bytes, has_budget: true, starts });
         if needs_rehearsal {
-            let mut rehearsed = Rehearsal::new(tablet, &batch, 0).run(rows, &batch, self).unwrap();
+            let mut rehearsed = Evaluation::new(tablet, &batch, 0).run(rows, &batch, self).unwrap();
             (batch, large_answer) = (rehearsed.batch, rehearsed.large_answers.remove(0));
         }
         let (mut outcomes, changes) = tablet.apply(rows, &batch).unwrap();
@@ -198,7 +198,7 @@ fn changes_data(rows: &TabletStore, changes: &Changes) -> bool {
 }
 
 impl Leader for Store {
-    fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, Ended> {
+    fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
         let source =
             self.sources.lock().entry(script.digest.clone()).or_insert(script.source.clone()).clone();
         self.interpreter.lock().run(&Script { source, ..script.clone() }, LIMIT, host)

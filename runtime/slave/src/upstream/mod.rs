@@ -50,7 +50,7 @@ use futures::future::join_all;
 use nodes::Nodes;
 use parking_lot::Mutex;
 
-use crate::key_access::{Use, all_uses_of, may_miss, uses_of};
+use crate::key_access::{KeyAccess, all_uses_of, may_miss, uses_of};
 use crate::statistics::{add, counters};
 
 /// The name suffix of the companion key that marks a key as settled.
@@ -107,7 +107,7 @@ pub(crate) struct Upstream {
 
 /// The result of copying a set of keys from the upstream.
 #[derive(Default)]
-struct Brought {
+struct FetchReport {
     /// The keys that may now be in the cluster.
     there: HashSet<Key>,
     /// The keys that could not be copied or marked. A command that needs one of them is refused.
@@ -118,7 +118,7 @@ struct Brought {
 struct UnsettledKey {
     key: Key,
     mark: Bytes,
-    of: Use,
+    of: KeyAccess,
 }
 
 impl Upstream {
@@ -197,14 +197,14 @@ impl Upstream {
     pub async fn settle<'c>(&self, done: impl Iterator<Item = (&'c Command, &'c mut Outcome)>) {
         let (mut wanted, mut outcomes) = (Vec::new(), HashMap::<Key, Vec<&mut Outcome>>::new());
         for (command, outcome) in done.filter(|(_, outcome)| matches!(outcome, Ok(Reply::Stored { .. }))) {
-            let of = Use { reads: false, writes: true };
+            let of = KeyAccess { reads: false, writes: true };
             if let Some(unsettled) = overwritten(command).and_then(|key| self.unsettled(key.clone(), of)) {
                 let of_key = outcomes.entry(unsettled.key.clone()).or_default();
                 wanted.extend(of_key.is_empty().then_some(unsettled));
                 of_key.push(outcome);
             }
         }
-        let mut brought = Brought::default();
+        let mut brought = FetchReport::default();
         self.mark(wanted, &mut brought).await;
         for (key, error) in brought.failed {
             for outcome in outcomes.remove(&key).unwrap_or_default() {
@@ -215,7 +215,7 @@ impl Upstream {
 
     /// Copies keys that a get has missed from the upstream. Returns the keys that may now be in the cluster.
     pub async fn look_up(&self, keys: impl Iterator<Item = Key>) -> HashSet<Key> {
-        let uses = keys.map(|key| (key, Use { reads: true, writes: false })).collect();
+        let uses = keys.map(|key| (key, KeyAccess { reads: true, writes: false })).collect();
         // Errors are dropped, so the get reports its original miss.
         self.bring(uses).await.there
     }
@@ -274,8 +274,8 @@ impl Upstream {
     }
 
     /// Copies the unsettled keys that are read, and marks the unsettled keys that are written.
-    async fn bring(&self, uses: HashMap<Key, Use>) -> Brought {
-        let mut brought = Brought::default();
+    async fn bring(&self, uses: HashMap<Key, KeyAccess>) -> FetchReport {
+        let mut brought = FetchReport::default();
         let wanted = uses.into_iter().filter_map(|(key, of)| self.unsettled(key, of));
         let (mut unknown, mut to_mark): (Vec<UnsettledKey>, Vec<UnsettledKey>) =
             wanted.partition(|wanted| wanted.of.reads);
@@ -300,7 +300,7 @@ impl Upstream {
         &self,
         unknown: Vec<UnsettledKey>,
         to_mark: &mut Vec<UnsettledKey>,
-        brought: &mut Brought,
+        brought: &mut FetchReport,
     ) -> Vec<UnsettledKey> {
         let looks =
             unknown.iter().map(|wanted| look(&wanted.key, [&wanted.key.bytes, &wanted.mark])).collect();
@@ -325,7 +325,7 @@ impl Upstream {
         &self,
         absent: Vec<UnsettledKey>,
         to_mark: &mut Vec<UnsettledKey>,
-        brought: &mut Brought,
+        brought: &mut FetchReport,
     ) -> Vec<(UnsettledKey, UpstreamRecord)> {
         let asked = join_all(absent.chunks(EXCHANGE_KEYS_MAX).map(|wanted| self.ask(wanted))).await;
         let mut found = Vec::new();
@@ -340,7 +340,7 @@ impl Upstream {
         found
     }
 
-    fn unsettled(&self, key: Key, of: Use) -> Option<UnsettledKey> {
+    fn unsettled(&self, key: Key, of: KeyAccess) -> Option<UnsettledKey> {
         let is_settled = self.settled.lock().get(&key).is_some_and(|since| since.elapsed() < SETTLED_LIFE);
         if is_settled {
             return None;
@@ -360,7 +360,7 @@ impl Upstream {
     }
 
     /// Writes the marks of these keys, and records failures in `brought`.
-    async fn mark(&self, wanted: Vec<UnsettledKey>, brought: &mut Brought) {
+    async fn mark(&self, wanted: Vec<UnsettledKey>, brought: &mut FetchReport) {
         let call = |wanted: &UnsettledKey| {
             let all = vec![mark_of(wanted)];
             write(Operations { key: wanted.key.clone(), watched: None, all })
@@ -481,7 +481,7 @@ impl Upstream {
     }
 }
 
-impl Brought {
+impl FetchReport {
     /// Records that the cluster has this key, and queues it for marking if it is about to be written.
     fn has(&mut self, wanted: UnsettledKey, to_mark: &mut Vec<UnsettledKey>) {
         self.there.insert(wanted.key.clone());

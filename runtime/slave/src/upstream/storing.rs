@@ -10,13 +10,13 @@ use dkc_kv::{Command, Expiry, Key, Operation, Operations, Reply, StoreMode, Valu
 use dkc_platform::clock;
 use dkc_router::{Call, RouteError};
 
-use super::{Brought, STAGED, UnsettledKey, Upstream, UpstreamRecord, not_carried_out, write};
+use super::{FetchReport, STAGED, UnsettledKey, Upstream, UpstreamRecord, not_carried_out, write};
 use crate::statistics::add;
 
 const STAGED_LIFE: Duration = Duration::from_secs(60);
 
 /// An item that is stored under a temporary name until a transaction renames it.
-struct Staged {
+struct StagedItem {
     name: Bytes,
     version: u64,
 }
@@ -28,7 +28,7 @@ impl Upstream {
         &self,
         found: Vec<(UnsettledKey, UpstreamRecord)>,
         to_mark: &mut Vec<UnsettledKey>,
-        brought: &mut Brought,
+        brought: &mut FetchReport,
     ) -> Vec<UnsettledKey> {
         let staged = self.stage(&found).await;
         let mut ready = Vec::new();
@@ -39,7 +39,7 @@ impl Upstream {
             }
         }
         let now_ms = clock::now_ms();
-        let call = |(wanted, held, staged): &(UnsettledKey, UpstreamRecord, Option<Staged>)| {
+        let call = |(wanted, held, staged): &(UnsettledKey, UpstreamRecord, Option<StagedItem>)| {
             store_if_absent(wanted, held, staged.as_ref(), now_ms)
         };
         let outcomes = self.router.execute_all(ready.iter().map(call).collect()).await;
@@ -83,7 +83,7 @@ impl Upstream {
     async fn stage(
         &self,
         found: &[(UnsettledKey, UpstreamRecord)],
-    ) -> Vec<Result<Option<Staged>, RouteError>> {
+    ) -> Vec<Result<Option<StagedItem>, RouteError>> {
         let mut staged: Vec<_> = found.iter().map(|_| Ok(None)).collect();
         let (mut places, mut calls) = (Vec::new(), Vec::new());
         for (at, (wanted, held)) in found.iter().enumerate() {
@@ -100,7 +100,7 @@ impl Upstream {
         }
         for ((at, name), outcome) in places.into_iter().zip(self.router.execute_all(calls).await) {
             staged[at] = match not_carried_out(outcome) {
-                Ok(Reply::Stored { version }) => Ok(Some(Staged { name, version })),
+                Ok(Reply::Stored { version }) => Ok(Some(StagedItem { name, version })),
                 Ok(_) => Err(RouteError::Refused(self.not_taken("it is too large"))),
                 Err(error) => Err(error),
             };
@@ -114,7 +114,7 @@ impl Upstream {
 fn store_if_absent(
     wanted: &UnsettledKey,
     held: &UpstreamRecord,
-    staged: Option<&Staged>,
+    staged: Option<&StagedItem>,
     now_ms: u64,
 ) -> Call {
     let mut watched = vec![(wanted.key.bytes.clone(), 0), (wanted.mark.clone(), 0)];
@@ -125,7 +125,7 @@ fn store_if_absent(
     let on_key = |act| Operation { key: wanted.key.bytes.clone(), act: Act::Key(act) };
     // Do not write the mark here, because the key must stay unsettled if the value is refused.
     let all = match staged {
-        Some(Staged { name, version }) => {
+        Some(StagedItem { name, version }) => {
             watched.push((name.clone(), *version));
             let to = wanted.key.bytes.clone();
             let rename = Act::Key(KeyAct::Rename { to, only_if_absent: true });

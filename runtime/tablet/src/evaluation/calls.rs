@@ -13,8 +13,8 @@ use dkc_kv::{
 use dkc_resp::Request;
 use dkc_resp::acl::{Denied, User};
 
-use super::unlogged::{Usage, sees_expiry};
-use super::{Ended, Host, Leader, Shortage};
+use super::unlogged::{EvaluationFacts, sees_expiry};
+use super::{Host, Leader, ScriptAbort, Shortage};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::operations::{Step, abort_text};
@@ -45,7 +45,7 @@ pub struct Calls<'c, 'a, R: Rows> {
     written_bytes: usize,
     bytes_before: u64,
     failure: Option<R::Error>,
-    pub usage: Usage,
+    pub usage: EvaluationFacts,
 }
 
 impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
@@ -55,7 +55,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         leader: &'c dyn Leader,
     ) -> Self {
         let bytes_before = context.tablet.size_bytes();
-        let (written, usage) = (Vec::new(), Usage::default());
+        let (written, usage) = (Vec::new(), EvaluationFacts::default());
         Calls { context, command, leader, written, written_bytes: 0, bytes_before, failure: None, usage }
     }
 
@@ -64,9 +64,9 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         self.failure.map_or(Ok(self.written), Err)
     }
 
-    pub fn script(&mut self, script: &Script) -> Result<Value, Ended> {
+    pub fn script(&mut self, script: &Script) -> Result<Value, ScriptAbort> {
         let (leader, key) = (self.leader, &self.command.key);
-        let mut running = Running {
+        let mut running = RunningScript {
             shortage: leader.shortage(&key.namespace),
             may_grow: false,
             calls: self,
@@ -81,7 +81,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         Ok(Script::answer(returned, running.unpublished))
     }
 
-    pub fn operation(&mut self, operation: Operation) -> Result<Value, Ended> {
+    pub fn operation(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
         self.usage.may_write |= operation.act.is_write();
         match operation.act {
             Act::Key(KeyAct::Delete { others }) if !others.is_empty() => {
@@ -93,18 +93,18 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
 
     /// Deletes keys one at a time, which keeps the absent ones out of the log. Job queues delete every key
     /// that a job might have, and most of those do not exist.
-    fn delete_each(&mut self, keys: impl Iterator<Item = Bytes>) -> Result<Value, Ended> {
+    fn delete_each(&mut self, keys: impl Iterator<Item = Bytes>) -> Result<Value, ScriptAbort> {
         let mut count = 0;
         for key in keys {
             match self.step(Operation { key, act: Act::Key(KeyAct::Delete { others: Vec::new() }) })? {
                 Value::Integer(deleted) => count += deleted,
-                error => return Err(Ended(abort_text(self.command, &error))),
+                error => return Err(ScriptAbort(abort_text(self.command, &error))),
             }
         }
         Ok(Value::Integer(count))
     }
 
-    fn step(&mut self, operation: Operation) -> Result<Value, Ended> {
+    fn step(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
         let before = self.change_mark();
         if self.written.is_empty() && !self.usage.saw_expiry {
             let sees = sees_expiry(self.context, &self.command.key.namespace, &operation);
@@ -114,7 +114,9 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         let mut answer = match self.read(step)? {
             // Replicas repeat writes without a budget, so a write that has exceeded it must not be logged.
             Step::Answer(answer) if !operation.act.is_write() || !self.context.meter.is_exceeded() => answer,
-            Step::Answer(error) | Step::Abort(error) => return Err(Ended(abort_text(self.command, &error))),
+            Step::Answer(error) | Step::Abort(error) => {
+                return Err(ScriptAbort(abort_text(self.command, &error)));
+            }
         };
         if let Act::Publish(message) = &operation.act {
             answer = Value::Integer(self.leader.receivers(&self.command.key.namespace, message) as i64);
@@ -144,32 +146,34 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
 
     /// Stores a storage error and aborts the script. `written` later returns the error, which ends the
     /// evaluation.
-    fn read<T>(&mut self, read: Result<T, R::Error>) -> Result<T, Ended> {
+    fn read<T>(&mut self, read: Result<T, R::Error>) -> Result<T, ScriptAbort> {
         read.map_err(|error| {
             self.failure = Some(error);
-            Ended::because("could not read")
+            ScriptAbort::because("could not read")
         })
     }
 
     /// Charges an operation to the script's limits on writes and growth.
-    fn count(&mut self, operation: &Operation) -> Result<(), Ended> {
+    fn count(&mut self, operation: &Operation) -> Result<(), ScriptAbort> {
         let tablet = &*self.context.tablet;
         let bytes_max = WRITTEN_MAX_BYTES.max(tablet.value_max_bytes + OPERATIONS_ROOM_BYTES);
         self.written_bytes += postcard::experimental::serialized_size(operation).unwrap_or(0);
         if self.written_bytes > bytes_max || self.written.len() >= OPERATIONS_MAX {
-            return Err(Ended::because(format_args!(
+            return Err(ScriptAbort::because(format_args!(
                 "writes more than {bytes_max} bytes or {OPERATIONS_MAX} times"
             )));
         }
         if tablet.size_bytes() > self.bytes_before + GROWTH_MAX_BYTES {
-            return Err(Ended::because(format_args!("adds more than {GROWTH_MAX_BYTES} bytes of data")));
+            return Err(ScriptAbort::because(format_args!(
+                "adds more than {GROWTH_MAX_BYTES} bytes of data"
+            )));
         }
         Ok(())
     }
 }
 
 /// The [`Host`] of one running script.
-struct Running<'r, 'c, 'a, R: Rows> {
+struct RunningScript<'r, 'c, 'a, R: Rows> {
     calls: &'r mut Calls<'c, 'a, R>,
     script: &'r Script,
     may_write: bool,
@@ -181,8 +185,8 @@ struct Running<'r, 'c, 'a, R: Rows> {
     unpublished: Vec<Message>,
 }
 
-impl<R: Rows> Host for Running<'_, '_, '_, R> {
-    fn call(&mut self, words: &[Bytes]) -> Result<Value, Ended> {
+impl<R: Rows> Host for RunningScript<'_, '_, '_, R> {
+    fn call(&mut self, words: &[Bytes]) -> Result<Value, ScriptAbort> {
         self.seed = dkc_resp::next_seed(self.seed);
         let request = match dkc_resp::request_of_script(words, self.seed) {
             Ok(request) => request,
@@ -240,8 +244,8 @@ impl<R: Rows> Host for Running<'_, '_, '_, R> {
     }
 }
 
-impl<R: Rows> Running<'_, '_, '_, R> {
-    fn operation(&mut self, operation: Operation) -> Result<Value, Ended> {
+impl<R: Rows> RunningScript<'_, '_, '_, R> {
+    fn operation(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
         if operation.act.is_write() && !self.may_write {
             return Ok(Value::error("ERR Write commands are not allowed from read-only scripts."));
         }
@@ -276,7 +280,7 @@ impl<R: Rows> Running<'_, '_, '_, R> {
     ///
     /// Full disks are stricter, because scripts must not use up the reserve: the first write must really
     /// change something, and the script as a whole may add only a little.
-    fn operation_within_space(&mut self, operation: Operation) -> Result<Value, Ended> {
+    fn operation_within_space(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
         if is_use(&operation.act) {
             operation
                 .keys()
@@ -295,7 +299,7 @@ impl<R: Rows> Running<'_, '_, '_, R> {
             Shortage::Disk(_)
                 if context.tablet.size_bytes() > self.calls.bytes_before + FULL_DISK_GROWTH_MAX_BYTES =>
             {
-                return Err(Ended(error.clone()));
+                return Err(ScriptAbort(error.clone()));
             }
             Shortage::Disk(_) => self.may_grow |= is_write && context.changes.writes() > writes_before,
         }

@@ -28,7 +28,7 @@ use dkc_base::mutant::Mutant;
 use dkc_kv::channels::Message;
 use dkc_kv::operation::{Act, Script};
 use dkc_kv::{Effects, Fault, Feature, Key, Operation, Operations, Reply, Value, Write};
-use unlogged::Usage;
+use unlogged::EvaluationFacts;
 pub use unlogged::is_final_for_all_attempts;
 
 use crate::apply::ApplyContext;
@@ -39,19 +39,19 @@ use crate::{Batch, Item, Outcome, Rows, Tablet};
 
 /// The error that the client of an aborted script receives. The script cannot catch it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ended(pub String);
+pub struct ScriptAbort(pub String);
 
-impl Ended {
+impl ScriptAbort {
     /// Builds the error. `why` completes the sentence "the script …".
-    pub fn because(why: impl std::fmt::Display) -> Ended {
-        Ended(format!("ERR the script {why}; it was ended and has changed nothing"))
+    pub fn because(why: impl std::fmt::Display) -> ScriptAbort {
+        ScriptAbort(format!("ERR the script {why}; it was ended and has changed nothing"))
     }
 }
 
 /// The interface through which a running script uses its tablet.
 pub trait Host {
     /// Runs a command for `redis.call`. A failed command returns an error value. `Err` aborts the script.
-    fn call(&mut self, words: &[Bytes]) -> Result<Value, Ended>;
+    fn call(&mut self, words: &[Bytes]) -> Result<Value, ScriptAbort>;
     /// Makes all further writes fail, because the script has the flag `no-writes`.
     fn forbid_writes(&mut self);
     /// Lets the script add data although space has run out, because it has the flag `allow-oom`.
@@ -63,7 +63,7 @@ pub trait Host {
 /// The services that an evaluation needs from the leader.
 pub trait Leader {
     /// Runs a script to its end.
-    fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, Ended>;
+    fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort>;
     /// Whether every replica can apply writes that need this feature.
     fn is_known(&self, feature: Feature) -> bool;
     /// Returns the number of clients that will receive a message.
@@ -93,7 +93,7 @@ pub enum Shortage {
 
 /// The result of an evaluation: a batch that is ready to be proposed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rehearsed {
+pub struct EvaluatedBatch {
     /// The index of the first item of `batch` in the original batch.
     pub first: usize,
     /// The items from `first` onwards, with effects in place of scripts. Later items may be left out.
@@ -102,12 +102,12 @@ pub struct Rehearsed {
     /// applied.
     pub large_answers: Vec<Option<Value>>,
     /// Present if the items may be answered without a log entry.
-    pub unlogged: Option<Unlogged>,
+    pub unlogged: Option<UnloggedResult>,
 }
 
 /// The result of a batch that changes nothing. It is valid under the same conditions as a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unlogged {
+pub struct UnloggedResult {
     /// The index of the first entry that the evaluation has not seen.
     pub index: u64,
     /// The outcomes that the entry would have had.
@@ -115,7 +115,7 @@ pub struct Unlogged {
 }
 
 /// A copy of a tablet's in-memory state, on which the leader evaluates one batch.
-pub struct Rehearsal {
+pub struct Evaluation {
     tablet: Tablet,
     index: u64,
 }
@@ -165,10 +165,10 @@ impl Item {
     }
 }
 
-impl Rehearsal {
+impl Evaluation {
     /// Copies the state that `batch` needs. `index` is the log index after the last entry that the tablet has
     /// applied.
-    pub fn new(tablet: &Tablet, batch: &Batch, index: u64) -> Rehearsal {
+    pub fn new(tablet: &Tablet, batch: &Batch, index: u64) -> Evaluation {
         let watched = batch.items.iter().flat_map(Item::absent_watches);
         let tablet = Tablet {
             slots: tablet.slots.clone(),
@@ -183,7 +183,7 @@ impl Rehearsal {
             absent_watches: tablet.absent_watches.copy_for(watched, tablet.position()),
             ..*tablet
         };
-        Rehearsal { tablet, index }
+        Evaluation { tablet, index }
     }
 
     /// Evaluates the batch. `rows` must be the tablet's rows at the time of the copy.
@@ -192,7 +192,7 @@ impl Rehearsal {
         rows: &R,
         batch: &Batch,
         leader: &dyn Leader,
-    ) -> Result<Rehearsed, R::Error> {
+    ) -> Result<EvaluatedBatch, R::Error> {
         let own = self.tablet.own(rows);
         self.tablet.has_budget = leader.has_budget();
         let mut context = ApplyContext::new(&mut self.tablet, &own);
@@ -201,7 +201,7 @@ impl Rehearsal {
         // Whether a flush is admitted depends on the epoch. A batch with an old epoch is refused when it is
         // applied.
         let mut needs_entry = !context.is_of_this_epoch(batch.epoch);
-        let mut batch_usage = Usage::default();
+        let mut batch_usage = EvaluationFacts::default();
         let (mut items, mut large_answers) = (Vec::new(), Vec::new());
         for (place, item) in batch.items.iter().enumerate() {
             if context.is_full() || !leader.takes_more(&items) {
@@ -241,7 +241,7 @@ impl Rehearsal {
                 }
                 Ok((written, answer)) => items.push(effects(written, Some(answer))),
                 // Stop here, because the next item must not see the aborted script's changes to the copy.
-                Err(Ended(why)) => {
+                Err(ScriptAbort(why)) => {
                     items.push(effects(Vec::new(), Some(Value::error(why))));
                     break;
                 }
@@ -249,25 +249,28 @@ impl Rehearsal {
         }
         // A flush that has become due changes rows, too.
         needs_entry |= context.changes.writes() > 0 || batch_usage.needs_entry();
-        let unlogged =
-            (!needs_entry).then(|| Unlogged { index: self.index, outcomes: unlogged::outcomes(&items) });
-        Ok(Rehearsed { first: 0, batch: Batch { items, ..*batch }, large_answers, unlogged })
+        let unlogged = (!needs_entry)
+            .then(|| UnloggedResult { index: self.index, outcomes: unlogged::outcomes(&items) });
+        Ok(EvaluatedBatch { first: 0, batch: Batch { items, ..*batch }, large_answers, unlogged })
     }
 }
 
 /// The operations that changed something and the answer, or the reason for an abort.
-type Performed = Result<(Vec<Operation>, Value), Ended>;
+type EvaluationOutcome = Result<(Vec<Operation>, Value), ScriptAbort>;
 
 /// Evaluates one command or transaction.
 fn rehearse<R: Rows>(
     context: &mut ApplyContext<'_, R>,
     operations: &Operations,
     leader: &dyn Leader,
-) -> Result<(Performed, Usage), R::Error> {
+) -> Result<(EvaluationOutcome, EvaluationFacts), R::Error> {
     let saw_expiry = unlogged::watches_may_expire(context, operations);
     if let Some(refusal) = context.refusal(operations)? {
         let answer = if let Reply::Value(value) = refusal { value } else { Value::Fault(Fault::TooLarge) };
-        return Ok((Ok((Vec::new(), answer)), Usage { may_write: true, saw_expiry, ..Usage::default() }));
+        return Ok((
+            Ok((Vec::new(), answer)),
+            EvaluationFacts { may_write: true, saw_expiry, ..EvaluationFacts::default() },
+        ));
     }
     if let Some(key) = operations.record_to_read() {
         let found = context.view().find_with_value(key)?;
@@ -276,7 +279,7 @@ fn rehearse<R: Rows>(
             live => live.cloned().map_or(Reply::NotFound, Reply::Record),
         };
         // The record may have expired, so this read always gets an entry.
-        let usage = Usage { saw_expiry: true, ..Usage::default() };
+        let usage = EvaluationFacts { saw_expiry: true, ..EvaluationFacts::default() };
         return Ok((Ok((Vec::new(), dkc_kv::logged_read::pack(reply))), usage));
     }
     context.begin_command();
@@ -294,14 +297,16 @@ fn rehearse<R: Rows>(
         };
         bytes += answer.size_bytes();
         match (&operation.act, Value::Fault(Fault::AnswerTooLarge)) {
-            (Act::Script(_), _) if bytes > answer_max_bytes => Err(Ended::because("has too large an answer")),
+            (Act::Script(_), _) if bytes > answer_max_bytes => {
+                Err(ScriptAbort::because("has too large an answer"))
+            }
             (_, error) if bytes > answer_max_bytes || answer == error => {
-                Err(Ended(abort_text(operations, &error)))
+                Err(ScriptAbort(abort_text(operations, &error)))
             }
             _ => Ok(answer),
         }
     });
-    let answers: Result<Vec<Value>, Ended> = answers.collect();
+    let answers: Result<Vec<Value>, ScriptAbort> = answers.collect();
     let usage = calls.usage;
     let written = calls.written()?;
     // An error ends the evaluation, so the changes need no rollback.

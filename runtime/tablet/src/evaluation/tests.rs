@@ -22,9 +22,9 @@ impl Leader for Lines {
         true
     }
 
-    fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, Ended> {
+    fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, ScriptAbort> {
         let call = |_, line| {
-            if line == "forever" { Err(Ended::because("is endless")) } else { host.call(&words(line)) }
+            if line == "forever" { Err(ScriptAbort::because("is endless")) } else { host.call(&words(line)) }
         };
         std::str::from_utf8(&script.source).unwrap().split("; ").try_fold(Value::Nil, call)
     }
@@ -62,7 +62,7 @@ pub(super) fn script(sequence: u64, lines: &str, has_upstream: bool) -> Item {
 fn answers(rows: &mut BTreeMap<Vec<u8>, Bytes>, items: Vec<Item>) -> Vec<Value> {
     let mut tablet = Tablet::open(rows, VALUE_MAX_BYTES_DEFAULT, ALL_SLOTS).unwrap();
     let batch = Batch { now_ms: 1000, epoch: 1, items };
-    let rehearsed = Rehearsal::new(&tablet, &batch, INDEX).run(rows, &batch, &Lines).unwrap();
+    let rehearsed = Evaluation::new(&tablet, &batch, INDEX).run(rows, &batch, &Lines).unwrap();
     let logged = Batch::decode(&rehearsed.batch.encode()).unwrap();
     assert!(!logged.is_void_at(INDEX) && logged.is_void_at(INDEX + 1));
     let (outcomes, changes) = tablet.apply(rows, &logged).unwrap();
@@ -90,7 +90,7 @@ fn a_script_sees_the_writes_before_it_and_a_retry_does_not_run_again() {
 fn a_script_that_is_ended_changes_nothing_and_ends_its_entry() {
     let rows = &mut BTreeMap::new();
     let items = vec![plain(1, "incr n"), script(2, "incr n; forever", false), script(3, "incr n", false)];
-    assert_eq!(answers(rows, items), [Value::Integer(1), Value::error(Ended::because("is endless").0)]);
+    assert_eq!(answers(rows, items), [Value::Integer(1), Value::error(ScriptAbort::because("is endless").0)]);
     assert_eq!(answers(rows, vec![script(3, "incr n", false)]), [Value::Integer(2)]);
 }
 

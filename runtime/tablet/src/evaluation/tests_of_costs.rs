@@ -26,9 +26,9 @@ impl Replica {
         replica
     }
 
-    fn rehearse(&self, items: Vec<Item>) -> Rehearsed {
+    fn rehearse(&self, items: Vec<Item>) -> EvaluatedBatch {
         let batch = Batch { now_ms: self.now_ms, epoch: self.epoch, items };
-        Rehearsal::new(&self.tablet, &batch, 1).run(&self.rows, &batch, &Lines).unwrap()
+        Evaluation::new(&self.tablet, &batch, 1).run(&self.rows, &batch, &Lines).unwrap()
     }
 
     fn needs_entry(&self, item: Item) -> bool {

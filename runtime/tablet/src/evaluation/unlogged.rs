@@ -24,7 +24,7 @@ use crate::{Item, Outcome, Rows};
 
 /// The facts about an evaluated write or batch that decide whether it needs a log entry.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Usage {
+pub struct EvaluationFacts {
     /// False if the write consists only of reads and of scripts that are declared as read-only.
     pub may_write: bool,
     /// Whether the answer may depend on an expiry that the replicated clock has not reached.
@@ -33,9 +33,9 @@ pub struct Usage {
     pub is_retry_or_large: bool,
 }
 
-impl Usage {
+impl EvaluationFacts {
     /// Adds the facts about one item of a batch.
-    pub fn add(&mut self, other: Usage, item: &Item, answer: &Value) {
+    pub fn add(&mut self, other: EvaluationFacts, item: &Item, answer: &Value) {
         self.may_write |= other.may_write;
         self.saw_expiry |= other.saw_expiry;
         self.is_retry_or_large |= item.is_retry || is_large(answer);

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dkc_kv::{Fault, KEY_MAX_BYTES, Key};
 
-use super::layout::{Open, entry_key};
-use super::{ELEMENTS_MAX, Ran, fault};
+use super::layout::{OpenCollection, entry_key};
+use super::{ActResult, ELEMENTS_MAX, fault};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::ELEMENT;
@@ -17,27 +17,27 @@ use crate::view::{KeyRow, View};
 impl<R: Rows> View<'_, R> {
     /// Opens the key's collection. Returns `None` if the key is absent, and `WRONGTYPE` if it holds another
     /// type.
-    pub fn open(&self, key: &Key, kind: CollectionKind) -> Ran<Option<Open>, R> {
+    pub fn open(&self, key: &Key, kind: CollectionKind) -> ActResult<Option<OpenCollection>, R> {
         let key_row = self.find_row(key)?;
         match (key_row.head().cloned(), key_row.live()) {
             (None, None) => Ok(None),
-            (Some(head), _) if head.kind == kind => Ok(Some(Open::new(key_row, head))),
+            (Some(head), _) if head.kind == kind => Ok(Some(OpenCollection::new(key_row, head))),
             _ => fault(Fault::WrongType),
         }
     }
 
-    pub fn element(&self, open: &Open, name: &[u8]) -> Result<Option<Bytes>, R::Error> {
+    pub fn element(&self, open: &OpenCollection, name: &[u8]) -> Result<Option<Bytes>, R::Error> {
         self.entry_value(open, &entry_key(ELEMENT, name))
     }
 
     /// Releases before trees refuse some cheap commands on a large collection. Until the tablet uses trees,
     /// one of its replicas may run such a release, and all must decide alike (R1).
-    pub fn check_count_before_trees(&self, elements: u64) -> Ran<(), R> {
+    pub fn check_count_before_trees(&self, elements: u64) -> ActResult<(), R> {
         if self.tablet.uses_trees() { Ok(()) } else { check_count(elements) }
     }
 
     /// Loads all names and values. The elements of a list have empty names.
-    pub fn elements(&self, open: &Open) -> Ran<Vec<(Bytes, Bytes)>, R> {
+    pub fn elements(&self, open: &OpenCollection) -> ActResult<Vec<(Bytes, Bytes)>, R> {
         check_count(open.head.elements)?;
         let mut all = Vec::with_capacity(open.head.elements as usize);
         let mut load = |name: &[u8], value: &[u8]| {
@@ -57,7 +57,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads all names. An absent collection has none.
-    pub fn names(&self, open: Option<&Open>) -> Ran<Vec<Bytes>, R> {
+    pub fn names(&self, open: Option<&OpenCollection>) -> ActResult<Vec<Bytes>, R> {
         let Some(open) = open else { return Ok(Vec::new()) };
         check_count(open.head.elements)?;
         let mut all = Vec::with_capacity(open.head.elements as usize);
@@ -69,7 +69,12 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads random names and values, as `Draw::ranks` chooses them. No other element is loaded.
-    pub fn drawn(&self, open: Option<&Open>, seed: u64, count: i64) -> Ran<Vec<(Bytes, Bytes)>, R> {
+    pub fn drawn(
+        &self,
+        open: Option<&OpenCollection>,
+        seed: u64,
+        count: i64,
+    ) -> ActResult<Vec<(Bytes, Bytes)>, R> {
         let Some(open) = open else { return Ok(Vec::new()) };
         self.check_count_before_trees(open.head.elements)?;
         check_count(u64::try_from(count).unwrap_or(0).min(open.head.elements))?;
@@ -86,7 +91,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads every row of a collection except its head. The keys are returned without their common prefix.
-    pub fn all_rows(&self, key_row: &KeyRow, head: &Head) -> Ran<Vec<(Vec<u8>, Bytes)>, R> {
+    pub fn all_rows(&self, key_row: &KeyRow, head: &Head) -> ActResult<Vec<(Vec<u8>, Bytes)>, R> {
         check_count(head.elements)?;
         let mut all = Vec::new();
         if head.is_single_row() {
@@ -103,13 +108,13 @@ impl<R: Rows> View<'_, R> {
 }
 
 /// Fails if an operation would work on more than `ELEMENTS_MAX` elements.
-pub fn check_count<E>(elements: u64) -> Result<(), super::Stop<E>> {
+pub fn check_count<E>(elements: u64) -> Result<(), super::EarlyExit<E>> {
     if elements > ELEMENTS_MAX as u64 { fault(Fault::TooManyElements) } else { Ok(()) }
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
     /// Opens the key's collection, or creates an empty one if the key is absent.
-    pub fn open_or_new(&mut self, key: &Key, kind: CollectionKind) -> Ran<Open, R> {
+    pub fn open_or_new(&mut self, key: &Key, kind: CollectionKind) -> ActResult<OpenCollection, R> {
         if let Some(open) = self.view().open(key, kind)? {
             return Ok(open);
         }
@@ -117,10 +122,10 @@ impl<R: Rows> ApplyContext<'_, R> {
         let incarnation = self.tablet.next_version();
         let contents = self.tablet.uses_trees().then(Contents::default);
         let head = Head { kind, incarnation, elements: 0, bytes: 0, first: LIST_MIDDLE, contents };
-        Ok(Open::new(key_row, head))
+        Ok(OpenCollection::new(key_row, head))
     }
 
-    pub fn check_element(&self, name: &[u8], value: &[u8]) -> Ran<(), R> {
+    pub fn check_element(&self, name: &[u8], value: &[u8]) -> ActResult<(), R> {
         if name.len() > KEY_MAX_BYTES {
             return fault(Fault::ElementTooLong);
         }
@@ -128,16 +133,26 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Adds or replaces an element, and returns its previous value.
-    pub fn put_element(&mut self, open: &mut Open, name: &[u8], value: &[u8]) -> Ran<Option<Bytes>, R> {
+    pub fn put_element(
+        &mut self,
+        open: &mut OpenCollection,
+        name: &[u8],
+        value: &[u8],
+    ) -> ActResult<Option<Bytes>, R> {
         self.swap_element(open, name, Some(value))
     }
 
     /// Removes an element, and returns its previous value.
-    pub fn remove_element(&mut self, open: &mut Open, name: &[u8]) -> Ran<Option<Bytes>, R> {
+    pub fn remove_element(&mut self, open: &mut OpenCollection, name: &[u8]) -> ActResult<Option<Bytes>, R> {
         self.swap_element(open, name, None)
     }
 
-    fn swap_element(&mut self, open: &mut Open, name: &[u8], value: Option<&[u8]>) -> Ran<Option<Bytes>, R> {
+    fn swap_element(
+        &mut self,
+        open: &mut OpenCollection,
+        name: &[u8],
+        value: Option<&[u8]>,
+    ) -> ActResult<Option<Bytes>, R> {
         self.check_changes()?;
         let old = self.swap_entry(open, &entry_key(ELEMENT, name), value)?;
         open.head.count(name.len(), old.as_deref(), value);
@@ -145,8 +160,8 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Writes the head of a changed collection. An empty collection is deleted, unless it is a stream.
-    pub fn close(&mut self, open: Open) {
-        let Open { key_row, head, .. } = open;
+    pub fn close(&mut self, open: OpenCollection) {
+        let OpenCollection { key_row, head, .. } = open;
         if head.elements == 0 && head.kind != CollectionKind::Stream {
             // A converted hash may still have a field-order entry that an early release left behind.
             if head.contents.is_some() {
@@ -166,7 +181,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Removes the key's current value of any type, and creates an empty collection.
-    pub fn open_anew(&mut self, key: &Key, kind: CollectionKind) -> Ran<Open, R> {
+    pub fn open_anew(&mut self, key: &Key, kind: CollectionKind) -> ActResult<OpenCollection, R> {
         let key_row = self.find_row(key)?;
         self.remove(key_row);
         self.open_or_new(key, kind)

@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 
-use super::Ran;
+use super::ActResult;
 use super::collection::check_count;
-use super::layout::Open;
+use super::layout::OpenCollection;
 use crate::Rows;
 use crate::head::marks::ELEMENT;
 use crate::view::View;
@@ -20,14 +20,18 @@ pub type Member = (Bytes, Bytes);
 
 impl<R: Rows> View<'_, R> {
     /// Returns the members that all inputs have, in ascending order.
-    pub(super) fn intersection(&self, inputs: &[Option<Open>]) -> Ran<Vec<Member>, R> {
+    pub(super) fn intersection(&self, inputs: &[Option<OpenCollection>]) -> ActResult<Vec<Member>, R> {
         let mut members = Vec::new();
         self.each_common(inputs, &mut |portion| self.keep(&mut members, portion))?;
         Ok(members)
     }
 
     /// Counts up to `limit` common members, or all of them if it is 0.
-    pub(super) fn intersection_length(&self, inputs: &[Option<Open>], limit: u64) -> Ran<u64, R> {
+    pub(super) fn intersection_length(
+        &self,
+        inputs: &[Option<OpenCollection>],
+        limit: u64,
+    ) -> ActResult<u64, R> {
         let (mut count, limit) = (0, if limit == 0 { u64::MAX } else { limit });
         self.each_common(inputs, &mut |portion| {
             count += portion.len() as u64;
@@ -37,16 +41,16 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Returns the members of the first input that no other input has, in ascending order.
-    pub(super) fn difference(&self, inputs: &[Option<Open>]) -> Ran<Vec<Member>, R> {
+    pub(super) fn difference(&self, inputs: &[Option<OpenCollection>]) -> ActResult<Vec<Member>, R> {
         let mut members = Vec::new();
         if let [Some(first), others @ ..] = inputs {
-            let others: Vec<&Open> = others.iter().flatten().collect();
+            let others: Vec<&OpenCollection> = others.iter().flatten().collect();
             self.each_filtered(first, &others, false, &mut |portion| self.keep(&mut members, portion))?;
         }
         Ok(members)
     }
 
-    fn keep(&self, members: &mut Vec<Member>, portion: Vec<Member>) -> Ran<bool, R> {
+    fn keep(&self, members: &mut Vec<Member>, portion: Vec<Member>) -> ActResult<bool, R> {
         portion.iter().for_each(|(name, _)| self.meter.count_loaded(name.len()));
         members.extend(portion);
         check_count(members.len() as u64)?;
@@ -55,10 +59,10 @@ impl<R: Rows> View<'_, R> {
 
     fn each_common(
         &self,
-        inputs: &[Option<Open>],
-        visit: &mut dyn FnMut(Vec<Member>) -> Ran<bool, R>,
-    ) -> Ran<(), R> {
-        let mut inputs: Vec<&Open> =
+        inputs: &[Option<OpenCollection>],
+        visit: &mut dyn FnMut(Vec<Member>) -> ActResult<bool, R>,
+    ) -> ActResult<(), R> {
+        let mut inputs: Vec<&OpenCollection> =
             inputs.iter().map(Option::as_ref).collect::<Option<_>>().unwrap_or_default();
         inputs.sort_by_key(|open| open.head.elements);
         let Some((smallest, others)) = inputs.split_first() else { return Ok(()) };
@@ -68,11 +72,11 @@ impl<R: Rows> View<'_, R> {
     /// Visits the members of `walked` that are in all of `probed`, or in none of them.
     fn each_filtered(
         &self,
-        walked: &Open,
-        probed: &[&Open],
+        walked: &OpenCollection,
+        probed: &[&OpenCollection],
         must_be_present: bool,
-        visit: &mut dyn FnMut(Vec<Member>) -> Ran<bool, R>,
-    ) -> Ran<(), R> {
+        visit: &mut dyn FnMut(Vec<Member>) -> ActResult<bool, R>,
+    ) -> ActResult<(), R> {
         let (mut next, mut size) = (Some(Vec::new()), FIRST_PORTION);
         while let Some(from) = next.take() {
             let mut portion: Vec<Member> = Vec::with_capacity(size);

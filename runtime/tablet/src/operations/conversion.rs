@@ -7,9 +7,9 @@ use bytes::Bytes;
 use dkc_kv::Key;
 use dkc_kv::codec::BadBytes;
 
-use super::layout::Open;
+use super::layout::OpenCollection;
 use super::list_layout::Change;
-use super::{Ran, Stop};
+use super::{ActResult, EarlyExit};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::{CollectionKind, Contents, Head, marks};
@@ -54,8 +54,10 @@ impl<R: Rows> ApplyContext<'_, R> {
                     next = Some(row);
                     break;
                 }
-                Err(Stop::Rows(error)) => return Err(error),
-                Err(Stop::Fault(_) | Stop::Refused(_)) => return Err(bad("it cannot be converted").into()),
+                Err(EarlyExit::Rows(error)) => return Err(error),
+                Err(EarlyExit::Fault(_) | EarlyExit::Refused(_)) => {
+                    return Err(bad("it cannot be converted").into());
+                }
             }
         }
         self.set_conversion(next);
@@ -63,11 +65,11 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Converts as much of a collection as `room` allows. Returns whether the collection is done.
-    fn convert(&mut self, key: &Key, room: &mut usize) -> Ran<bool, R> {
+    fn convert(&mut self, key: &Key, room: &mut usize) -> ActResult<bool, R> {
         let key_row = self.find_row(key)?;
         let (Some(head), Some(record)) = (key_row.head().cloned(), key_row.live()) else { return Ok(true) };
         let header = RecordHeader::of(record);
-        let mut open = Open::new(key_row, head);
+        let mut open = OpenCollection::new(key_row, head);
         let rows_from = open.head.contents.as_ref().and_then(|contents| contents.rows_from.clone());
         let is_list = open.head.kind == CollectionKind::List;
         let from = if is_list {
@@ -93,7 +95,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Loads the entry rows starting at `from`, until the byte allowance in `room` is used up.
-    fn portion(&self, open: &Open, from: &[u8], room: &mut usize) -> Ran<Portion, R> {
+    fn portion(&self, open: &OpenCollection, from: &[u8], room: &mut usize) -> ActResult<Portion, R> {
         let (mut entries, mut next) = (Vec::new(), None);
         self.view().scan(&open.prefix, from, &mut |key, value| {
             if *room == 0 {

@@ -4,7 +4,7 @@ use dkc_kv::operation::{AddHow, Content, End, HashAct, ListAct, SetAct, SortedSe
 use dkc_kv::{Expiry, Fault, Key, Score, Value, rdb};
 
 use super::collection::check_count;
-use super::{ANSWER_MAX_BYTES, Ran, fault, refuse};
+use super::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
@@ -13,7 +13,7 @@ use crate::view::View;
 const NO_DUMP: &str = "ERR DUMP of a hash whose fields expire is not supported; use `dkc data export`";
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn dump(&self, key: &Key) -> Ran<Value, R> {
+    pub(super) fn dump(&self, key: &Key) -> ActResult<Value, R> {
         let key_row = self.find_with_value(key)?;
         let content = match (key_row.head(), key_row.live()) {
             (None, None) => return Ok(Value::Nil),
@@ -50,7 +50,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         content: &Content,
         expiry: Expiry,
         replaces: bool,
-    ) -> Ran<Value, R> {
+    ) -> ActResult<Value, R> {
         let key_row = self.find_row(key)?;
         if key_row.live().is_some() && !replaces {
             return fault(Fault::BusyKey);
@@ -95,7 +95,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Checks all limits in advance, so that the restore cannot fail after it has removed the old value.
-    fn check_content(&self, content: &Content) -> Ran<(), R> {
+    fn check_content(&self, content: &Content) -> ActResult<(), R> {
         match content {
             Content::Stream(parts) => self.check_parts(parts),
             Content::String(text) => self.check_element(&[], text),

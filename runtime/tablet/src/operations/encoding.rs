@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dkc_kv::Value;
 use dkc_kv::number::parse_exact;
 
-use super::Ran;
+use super::ActResult;
 use crate::Rows;
 use crate::head::{CollectionKind, Head};
 use crate::view::{KeyRow, View};
@@ -23,7 +23,7 @@ const LISTPACK_MAX_BYTES: usize = 64;
 const INTSET_MAX_ELEMENTS: u64 = 512;
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn encoding(&self, key_row: &KeyRow) -> Ran<Value, R> {
+    pub(super) fn encoding(&self, key_row: &KeyRow) -> ActResult<Value, R> {
         let word = match (key_row.any_head(), key_row.live()) {
             (None, None) => return Ok(Value::Nil),
             (None, Some(record)) if parse_exact(&record.value).is_some() => "int",
@@ -34,7 +34,7 @@ impl<R: Rows> View<'_, R> {
         Ok(Value::Text(Bytes::from_static(word.as_bytes())))
     }
 
-    fn encoding_of_head(&self, key_row: &KeyRow, head: &Head) -> Ran<&'static str, R> {
+    fn encoding_of_head(&self, key_row: &KeyRow, head: &Head) -> ActResult<&'static str, R> {
         let (elements_max, small, large) = match head.kind {
             CollectionKind::PagedString => return Ok("raw"),
             CollectionKind::List => return Ok("quicklist"),

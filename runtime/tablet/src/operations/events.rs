@@ -30,7 +30,7 @@ const SET: Event = ('$', "set");
 
 /// The properties of a key that are compared to detect a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Glance {
+pub struct KeySnapshot {
     version: u64,
     expires_at_ms: Option<u64>,
     elements: u64,
@@ -45,10 +45,10 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    pub fn glance(&self, key: &Key) -> Result<Option<Glance>, R::Error> {
+    pub fn glance(&self, key: &Key) -> Result<Option<KeySnapshot>, R::Error> {
         let found = self.find_row(key)?;
         let elements = found.head().map_or(0, |head| head.elements);
-        Ok(found.live().map(|record| Glance {
+        Ok(found.live().map(|record| KeySnapshot {
             version: record.version,
             expires_at_ms: record.expires_at_ms,
             elements,
@@ -60,7 +60,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         &self,
         namespace: &Namespace,
         operation: &Operation,
-    ) -> Result<Vec<(Key, Option<Glance>)>, R::Error> {
+    ) -> Result<Vec<(Key, Option<KeySnapshot>)>, R::Error> {
         let mut seen = std::collections::BTreeSet::new();
         let mut keys: Vec<&Bytes> = operation.keys().filter(|key| seen.insert(*key)).collect();
         if matches!(operation.act, Act::List(ListAct::Move { .. })) {
@@ -77,7 +77,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     pub(super) fn notify_new(
         &mut self,
         key: &Key,
-        before: Option<Glance>,
+        before: Option<KeySnapshot>,
         act: Option<&Act>,
     ) -> Result<(), R::Error> {
         let is_anew = before.is_none()
@@ -95,8 +95,8 @@ impl<R: Rows> ApplyContext<'_, R> {
     fn notify_change(
         &mut self,
         key: &Key,
-        before: Option<Glance>,
-        events: &dyn Fn(Option<Glance>) -> Vec<Event>,
+        before: Option<KeySnapshot>,
+        events: &dyn Fn(Option<KeySnapshot>) -> Vec<Event>,
     ) -> Result<(), R::Error> {
         let after = self.glance(key)?;
         if after != before {
@@ -111,11 +111,11 @@ impl<R: Rows> ApplyContext<'_, R> {
         &mut self,
         operation: &Operation,
         key: &Key,
-        before: Option<Glance>,
+        before: Option<KeySnapshot>,
     ) -> Result<(), R::Error> {
         self.notify_change(key, before, &|after| {
             let is_first = key.bytes == operation.key;
-            let count = |glance: Option<Glance>| glance.map_or(0, |glance| glance.elements);
+            let count = |glance: Option<KeySnapshot>| glance.map_or(0, |glance| glance.elements);
             let event = if matches!(operation.act, Act::Fields(..)) && count(after) < count(before) {
                 Some(('h', "hdel"))
             } else {
@@ -141,7 +141,12 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Publishes the events of a plain write, which both memcached and Redis clients send.
-    pub fn notify_write(&mut self, write: &Write, key: &Key, before: Option<Glance>) -> Result<(), R::Error> {
+    pub fn notify_write(
+        &mut self,
+        write: &Write,
+        key: &Key,
+        before: Option<KeySnapshot>,
+    ) -> Result<(), R::Error> {
         use StoreMode::*;
         self.notify_new(key, before, None)?;
         self.notify_change(key, before, &|after| match (write, after.map(|after| after.expires_at_ms)) {

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use dkc_kv::operation::FieldAct;
 use dkc_kv::{KEY_MAX_BYTES, Key, Value};
 
-use super::Ran;
-use super::layout::{Open, entry_key};
+use super::ActResult;
+use super::layout::{OpenCollection, entry_key};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{BY_TIME, FIELD_TIME};
@@ -30,26 +30,30 @@ fn time_in(bytes: &[u8]) -> u64 {
 }
 
 impl<R: Rows> View<'_, R> {
-    fn field_expiry(&self, open: &Open, field: &[u8]) -> Ran<Option<u64>, R> {
+    fn field_expiry(&self, open: &OpenCollection, field: &[u8]) -> ActResult<Option<u64>, R> {
         if open.head.fields_due_ms().is_none() {
             return Ok(None);
         }
         Ok(self.entry_value(open, &entry_key(FIELD_TIME, field))?.map(|time| time_in(&time)))
     }
 
-    fn has_field(&self, open: &Open, field: &[u8]) -> Ran<bool, R> {
+    fn has_field(&self, open: &OpenCollection, field: &[u8]) -> ActResult<bool, R> {
         Ok(field.len() <= KEY_MAX_BYTES && self.element(open, field)?.is_some())
     }
 
     /// Returns a field's value unless it has expired. This is for hashes on which `settle` was not called.
-    pub(super) fn living_field(&self, key: &Key, field: &[u8]) -> Ran<Option<Bytes>, R> {
+    pub(super) fn living_field(&self, key: &Key, field: &[u8]) -> ActResult<Option<Bytes>, R> {
         let Some(open) = self.open(key, CollectionKind::Hash)? else { return Ok(None) };
         let lives = self.field_expiry(&open, field)?.is_none_or(|at_ms| at_ms > self.tablet.clock_ms());
         Ok(self.element(&open, field)?.filter(|_| lives))
     }
 
     /// Returns the fields that have expired at `now_ms`, and the expiry time of the next field.
-    pub(super) fn fields_due(&self, open: &Open, now_ms: u64) -> Ran<(Vec<Bytes>, Option<u64>), R> {
+    pub(super) fn fields_due(
+        &self,
+        open: &OpenCollection,
+        now_ms: u64,
+    ) -> ActResult<(Vec<Bytes>, Option<u64>), R> {
         let (mut due, mut next_ms) = (Vec::new(), None);
         self.each(open, &[BY_TIME], &open.head.first.to_be_bytes(), &mut |name, _| {
             next_ms = Some(time_in(name)).filter(|at_ms| *at_ms > now_ms);
@@ -65,7 +69,7 @@ impl<R: Rows> View<'_, R> {
         fields: &[Bytes],
         is_absolute: bool,
         in_seconds: bool,
-    ) -> Ran<Value, R> {
+    ) -> ActResult<Value, R> {
         let Some(open) = self.open(key, CollectionKind::Hash)? else {
             return Ok(Value::Array(vec![NO_FIELD; fields.len()]));
         };
@@ -82,17 +86,17 @@ impl<R: Rows> View<'_, R> {
                 (Some(until_ms), false, false) => Value::Remaining { until_ms, in_seconds },
             })
         };
-        fields.iter().map(time).collect::<Ran<_, R>>().map(Value::Array)
+        fields.iter().map(time).collect::<ActResult<_, R>>().map(Value::Array)
     }
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
     pub(super) fn set_field_expiry(
         &mut self,
-        open: &mut Open,
+        open: &mut OpenCollection,
         field: &[u8],
         at_ms: Option<u64>,
-    ) -> Ran<(), R> {
+    ) -> ActResult<(), R> {
         let by_time = |at_ms: u64| [&[BY_TIME], &at_ms.to_be_bytes()[..], field].concat();
         if let Some(old_ms) = self.view().field_expiry(open, field)? {
             self.set_entry(open, &entry_key(FIELD_TIME, field), None)?;
@@ -106,7 +110,12 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
-    pub(super) fn expire_fields(&mut self, key: &Key, fields: &[Bytes], act: FieldAct) -> Ran<Value, R> {
+    pub(super) fn expire_fields(
+        &mut self,
+        key: &Key,
+        fields: &[Bytes],
+        act: FieldAct,
+    ) -> ActResult<Value, R> {
         let Some(mut open) = self.view().open(key, CollectionKind::Hash)? else {
             return Ok(Value::Array(vec![NO_FIELD; fields.len()]));
         };
@@ -139,7 +148,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::Array(answers))
     }
 
-    pub(super) fn remove_due_fields(&mut self, key: &Key) -> Ran<Value, R> {
+    pub(super) fn remove_due_fields(&mut self, key: &Key) -> ActResult<Value, R> {
         let Some(mut open) = self.view().open(key, CollectionKind::Hash)? else { return Ok(Value::Nil) };
         let (due, next_ms) = self.view().fields_due(&open, self.tablet.clock_ms())?;
         self.remove_fields(&mut open, &due)?;

@@ -7,8 +7,8 @@
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Ran;
-use super::layout::Open;
+use super::ActResult;
+use super::layout::OpenCollection;
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::FIELD_ORDER;
@@ -22,15 +22,15 @@ fn digest(field: &[u8]) -> [u8; 4] {
 }
 
 impl<R: Rows> View<'_, R> {
-    fn order(&self, open: &Open) -> Ran<Vec<[u8; 4]>, R> {
+    fn order(&self, open: &OpenCollection) -> ActResult<Vec<[u8; 4]>, R> {
         Ok(self.entry_value(open, &[FIELD_ORDER])?.unwrap_or_default().as_chunks().0.to_vec())
     }
 
     pub(super) fn in_order(
         &self,
-        open: &Open,
+        open: &OpenCollection,
         mut fields: Vec<(Bytes, Bytes)>,
-    ) -> Ran<Vec<(Bytes, Bytes)>, R> {
+    ) -> ActResult<Vec<(Bytes, Bytes)>, R> {
         if (2..=FIELDS_MAX).contains(&open.head.elements) {
             let order = self.order(open)?;
             fields.sort_by_cached_key(|(field, _)| {
@@ -44,7 +44,12 @@ impl<R: Rows> View<'_, R> {
 
 impl<R: Rows> ApplyContext<'_, R> {
     /// Updates the order after `fields` were added or removed. `before` is the previous number of fields.
-    pub(super) fn keep_order(&mut self, open: &mut Open, before: u64, fields: &[&Bytes]) -> Ran<(), R> {
+    pub(super) fn keep_order(
+        &mut self,
+        open: &mut OpenCollection,
+        before: u64,
+        fields: &[&Bytes],
+    ) -> ActResult<(), R> {
         let now = open.head.elements;
         if now == before || now.min(before) > FIELDS_MAX {
             return Ok(());

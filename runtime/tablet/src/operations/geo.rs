@@ -7,10 +7,10 @@ use dkc_kv::operation::geo::{Centre, GeoAct, Search, SearchOptions, Shape};
 use dkc_kv::{Key, Score, Value};
 
 use super::collection::check_count;
-use super::layout::Open;
+use super::layout::OpenCollection;
 use super::sorted_range::unordered;
 use super::sorted_set::score_of;
-use super::{ELEMENTS_MAX, Ran, key_of, refuse};
+use super::{ActResult, ELEMENTS_MAX, key_of, refuse};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::BY_SCORE;
@@ -20,7 +20,7 @@ use crate::view::View;
 /// A search steps over this many members between two cells. For a longer gap, a new seek is cheaper.
 const SKIPPED_MAX: usize = 128;
 
-struct Found {
+struct GeoMatch {
     member: Bytes,
     score: f64,
     distance: f64,
@@ -44,7 +44,7 @@ fn is_inside(shape: Shape, centre: Point, place: Point) -> bool {
     }
 }
 
-fn told(found: Found, options: &SearchOptions) -> Value {
+fn told(found: GeoMatch, options: &SearchOptions) -> Value {
     let mut parts = vec![Value::Text(found.member)];
     parts.extend(options.with_distance.then(|| distance(found.distance)));
     parts.extend(options.with_score.then_some(Value::Integer(found.score as i64)));
@@ -53,13 +53,13 @@ fn told(found: Found, options: &SearchOptions) -> Value {
 }
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn geo(&self, key: &Key, act: &GeoAct) -> Ran<Value, R> {
+    pub(super) fn geo(&self, key: &Key, act: &GeoAct) -> ActResult<Value, R> {
         let open = self.open(key, CollectionKind::SortedSet)?;
         let each = |members: &[Bytes], none: Value, tell: fn(Point) -> Value| {
             let all = members
                 .iter()
                 .map(|member| Ok(self.place(open.as_ref(), member)?.map_or(none.clone(), tell)));
-            all.collect::<Ran<_, R>>().map(Value::Array)
+            all.collect::<ActResult<_, R>>().map(Value::Array)
         };
         match act {
             GeoAct::Positions(members) => each(members, Value::NilArray, position),
@@ -74,7 +74,7 @@ impl<R: Rows> View<'_, R> {
         }
     }
 
-    fn place(&self, open: Option<&Open>, member: &[u8]) -> Ran<Option<Point>, R> {
+    fn place(&self, open: Option<&OpenCollection>, member: &[u8]) -> ActResult<Option<Point>, R> {
         let Some(open) = open else { return Ok(None) };
         Ok(self.element(open, member)?.map(|score| Point::of_score(score_of(&score))))
     }
@@ -83,7 +83,7 @@ impl<R: Rows> View<'_, R> {
         &self,
         key: &Key,
         Search { centre, shape, unit_m, options, .. }: &Search,
-    ) -> Ran<Vec<Found>, R> {
+    ) -> ActResult<Vec<GeoMatch>, R> {
         let Some(open) = self.open(key, CollectionKind::SortedSet)? else { return Ok(Vec::new()) };
         let centre = match centre {
             Centre::Point(longitude, latitude) => {
@@ -119,7 +119,7 @@ impl<R: Rows> View<'_, R> {
                 skipped = 0;
                 let place = Point::of_score(score);
                 if is_inside(*shape, centre, place) {
-                    all.push(Found {
+                    all.push(GeoMatch {
                         member: self.meter.load(member),
                         score,
                         distance: centre.distance_m(place) / unit_m.0,
@@ -141,8 +141,8 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn search_into(&mut self, key: &Key, search: &Search) -> Ran<Value, R> {
-        let element = |found: Found| {
+    pub(super) fn search_into(&mut self, key: &Key, search: &Search) -> ActResult<Value, R> {
+        let element = |found: GeoMatch| {
             (found.member, if search.options.stores_distance { found.distance } else { found.score })
         };
         let elements = self.view().search(key, search)?.into_iter().map(element).collect();

@@ -6,15 +6,15 @@ use dkc_kv::number::{Delta, NotCounted};
 use dkc_kv::operation::HashAct;
 use dkc_kv::{Fault, Key, Value, decimal, number};
 
-use super::layout::Open;
-use super::{Ran, fault, misrouted};
+use super::layout::OpenCollection;
+use super::{ActResult, fault, misrouted};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn hash(&self, key: &Key, act: &HashAct) -> Ran<Value, R> {
+    pub(super) fn hash(&self, key: &Key, act: &HashAct) -> ActResult<Value, R> {
         let open = self.open(key, CollectionKind::Hash)?;
         Ok(match act {
             HashAct::Get { field } => Value::of(self.field(open.as_ref(), field)?),
@@ -61,11 +61,11 @@ impl<R: Rows> View<'_, R> {
         })
     }
 
-    fn field(&self, open: Option<&Open>, field: &[u8]) -> Result<Option<Bytes>, R::Error> {
+    fn field(&self, open: Option<&OpenCollection>, field: &[u8]) -> Result<Option<Bytes>, R::Error> {
         open.map_or(Ok(None), |open| self.element(open, field))
     }
 
-    fn all_fields(&self, open: Option<Open>) -> Ran<Vec<(Bytes, Bytes)>, R> {
+    fn all_fields(&self, open: Option<OpenCollection>) -> ActResult<Vec<(Bytes, Bytes)>, R> {
         open.map_or(Ok(Vec::new()), |open| self.in_order(&open, self.elements(&open)?))
     }
 }
@@ -76,7 +76,7 @@ fn pairs(all: Vec<(Bytes, Bytes)>) -> Vec<Value> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn hash(&mut self, key: &Key, act: &HashAct) -> Ran<Value, R> {
+    pub(super) fn hash(&mut self, key: &Key, act: &HashAct) -> ActResult<Value, R> {
         match act {
             HashAct::Set { pairs, says_okay } => {
                 for (field, value) in pairs {
@@ -139,7 +139,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    fn set_field(&mut self, key: &Key, field: &Bytes, value: Bytes) -> Ran<(), R> {
+    fn set_field(&mut self, key: &Key, field: &Bytes, value: Bytes) -> ActResult<(), R> {
         self.check_element(field, &value)?;
         let mut open = self.open_or_new(key, CollectionKind::Hash)?;
         let before = open.head.elements;
@@ -149,7 +149,11 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
-    pub(super) fn remove_fields(&mut self, open: &mut Open, fields: &[Bytes]) -> Ran<usize, R> {
+    pub(super) fn remove_fields(
+        &mut self,
+        open: &mut OpenCollection,
+        fields: &[Bytes],
+    ) -> ActResult<usize, R> {
         let (before, mut removed) = (open.head.elements, Vec::new());
         for field in fields {
             if self.remove_element(open, field)?.is_some() {
@@ -162,7 +166,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Removes the named elements, and returns how many of them existed.
-    pub(super) fn remove_all(&mut self, open: &mut Open, names: &[Bytes]) -> Ran<usize, R> {
+    pub(super) fn remove_all(&mut self, open: &mut OpenCollection, names: &[Bytes]) -> ActResult<usize, R> {
         let mut removed = 0;
         for name in names {
             removed += usize::from(self.remove_element(open, name)?.is_some());

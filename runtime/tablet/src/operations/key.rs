@@ -4,14 +4,14 @@ use bytes::Bytes;
 use dkc_kv::operation::{ExpireCondition, KeyAct};
 use dkc_kv::{Expiry, Fault, Key, Value};
 
-use super::{Ran, fault, key_of, misrouted};
+use super::{ActResult, fault, key_of, misrouted};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::rows::{ROW_OVERHEAD_BYTES, RecordHeader, encode_record};
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn key(&self, key: &Key, act: &KeyAct) -> Ran<Value, R> {
+    pub(super) fn key(&self, key: &Key, act: &KeyAct) -> ActResult<Value, R> {
         Ok(match act {
             KeyAct::Exists { others } => {
                 let mut count = usize::from(self.find_row(key)?.live().is_some());
@@ -76,7 +76,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn key(&mut self, key: &Key, act: &KeyAct) -> Ran<Value, R> {
+    pub(super) fn key(&mut self, key: &Key, act: &KeyAct) -> ActResult<Value, R> {
         match act {
             KeyAct::Delete { others } => {
                 let mut count = 0;
@@ -117,7 +117,12 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    fn expire_if(&mut self, key: &Key, expiry: Expiry, condition: Option<ExpireCondition>) -> Ran<Value, R> {
+    fn expire_if(
+        &mut self,
+        key: &Key,
+        expiry: Expiry,
+        condition: Option<ExpireCondition>,
+    ) -> ActResult<Value, R> {
         let key_row = self.find_row(key)?;
         let Some(record) = key_row.live() else { return Ok(Value::Integer(0)) };
         let (old_ms, new_ms) = (record.expires_at_ms, self.resolve(expiry));
@@ -128,7 +133,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::flag(is_met))
     }
 
-    fn rename(&mut self, from: &Key, to: &Key, only_if_absent: bool) -> Ran<Value, R> {
+    fn rename(&mut self, from: &Key, to: &Key, only_if_absent: bool) -> ActResult<Value, R> {
         let key_row = self.find_row(from)?;
         let Some(record) = key_row.live().cloned() else { return fault(Fault::NoSuchKey) };
         let done = if only_if_absent { Value::Integer(1) } else { Value::OKAY };
@@ -155,7 +160,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(done)
     }
 
-    fn copy(&mut self, from: &Key, to: &Key, replaces: bool) -> Ran<Value, R> {
+    fn copy(&mut self, from: &Key, to: &Key, replaces: bool) -> ActResult<Value, R> {
         let key_row = self.find_row(from)?;
         let target = self.find_row(to)?;
         let Some(record) = key_row.live().cloned() else { return Ok(Value::Integer(0)) };

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 
-use super::Ran;
+use super::ActResult;
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::{CollectionKind, Head, element_prefix, marks, slot_of_row};
@@ -22,7 +22,7 @@ use crate::view::{KeyRow, View};
 pub type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> bool;
 
 /// A collection that a command has opened. `close` writes its changed head back.
-pub struct Open {
+pub struct OpenCollection {
     pub key_row: KeyRow,
     pub head: Head,
     /// The common prefix of the collection's element rows.
@@ -38,10 +38,10 @@ fn page_row(prefix: &[u8], number: u64) -> Vec<u8> {
     [prefix, &[marks::PAGE], &number.to_be_bytes()].concat()
 }
 
-impl Open {
-    pub fn new(key_row: KeyRow, head: Head) -> Open {
+impl OpenCollection {
+    pub fn new(key_row: KeyRow, head: Head) -> OpenCollection {
         let prefix = element_prefix(slot_of_row(&key_row.row), head.incarnation);
-        Open { key_row, head, prefix }
+        OpenCollection { key_row, head, prefix }
     }
 
     /// Returns the row key of an entry that is not in the tree.
@@ -71,7 +71,7 @@ impl<R: Rows> View<'_, R> {
         move |number| self.row(&page_row(prefix, number))
     }
 
-    pub fn entry_value(&self, open: &Open, key: &[u8]) -> Result<Option<Bytes>, R::Error> {
+    pub fn entry_value(&self, open: &OpenCollection, key: &[u8]) -> Result<Option<Bytes>, R::Error> {
         match open.tree_for(key) {
             Some(tree) => tree.get(&self.pages(&open.prefix), Target::Key(key)),
             None => self.row(&open.row(key)),
@@ -79,7 +79,11 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Returns the values of several elements. It is fastest if the names are in ascending order.
-    pub fn elements_named(&self, open: &Open, names: &[&[u8]]) -> Result<Vec<Option<Bytes>>, R::Error> {
+    pub fn elements_named(
+        &self,
+        open: &OpenCollection,
+        names: &[&[u8]],
+    ) -> Result<Vec<Option<Bytes>>, R::Error> {
         let keys: Vec<Vec<u8>> = names.iter().map(|name| entry_key(marks::ELEMENT, name)).collect();
         let Some(tree) = open.whole_tree() else {
             return keys.iter().map(|key| self.entry_value(open, key)).collect();
@@ -96,10 +100,10 @@ impl<R: Rows> View<'_, R> {
     /// Visits the elements with these ranks, which must ascend.
     pub fn elements_ranked(
         &self,
-        open: &Open,
+        open: &OpenCollection,
         ranks: &[u64],
         visit: &mut dyn FnMut(&[u8], &[u8]),
-    ) -> Ran<(), R> {
+    ) -> ActResult<(), R> {
         let Some(tree) = open.whole_tree() else {
             let (mut wanted, mut rank) = (ranks.iter().peekable(), 0);
             return self.each(open, &[marks::ELEMENT], &[], &mut |name, value| {
@@ -120,7 +124,13 @@ impl<R: Rows> View<'_, R> {
 
     /// Visits the entries whose keys have a prefix, starting at the name `from`. A name is a key without the
     /// prefix. Fails as soon as `visit` has loaded more than the meter allows.
-    pub fn each(&self, open: &Open, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Ran<(), R> {
+    pub fn each(
+        &self,
+        open: &OpenCollection,
+        prefix: &[u8],
+        from: &[u8],
+        visit: Visit<'_>,
+    ) -> ActResult<(), R> {
         let start = [prefix, from].concat();
         let mut first_row = &start[..];
         if let Some(tree) = open.tree_for(&start) {
@@ -137,12 +147,12 @@ impl<R: Rows> View<'_, R> {
     /// Like `each`, but skips a number of entries first. A tree skips them without reading them.
     pub fn each_after(
         &self,
-        open: &Open,
+        open: &OpenCollection,
         prefix: &[u8],
         from: &[u8],
         mut skipped: u64,
         visit: Visit<'_>,
-    ) -> Ran<(), R> {
+    ) -> ActResult<(), R> {
         let Some(tree) = open.whole_tree().filter(|_| skipped > 0) else {
             return self.each(open, prefix, from, &mut |name, value| {
                 let is_skipped = skipped > 0;
@@ -155,7 +165,13 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Counts the entries with a prefix whose names are at least `from` and less than `to`.
-    pub fn count_between(&self, open: &Open, prefix: &[u8], from: &[u8], to: &[u8]) -> Ran<u64, R> {
+    pub fn count_between(
+        &self,
+        open: &OpenCollection,
+        prefix: &[u8],
+        from: &[u8],
+        to: &[u8],
+    ) -> ActResult<u64, R> {
         if let Some(tree) = open.whole_tree() {
             let rank = |name| self.rank_in(open, tree, &[prefix, name].concat());
             return Ok(rank(to)?.saturating_sub(rank(from)?));
@@ -170,7 +186,7 @@ impl<R: Rows> View<'_, R> {
 
     /// Returns a key's rank in the tree. Two cases need no lookup: the elements come first, and in a sorted
     /// set the index by score follows them.
-    fn rank_in(&self, open: &Open, tree: &Tree, key: &[u8]) -> Result<u64, R::Error> {
+    fn rank_in(&self, open: &OpenCollection, tree: &Tree, key: &[u8]) -> Result<u64, R::Error> {
         match (key, open.head.kind) {
             ([marks::ELEMENT], _) => Ok(0),
             ([marks::BY_SCORE], CollectionKind::SortedSet) => Ok(open.head.elements),
@@ -181,12 +197,12 @@ impl<R: Rows> View<'_, R> {
     /// Visits the tree's entries while they have the prefix. Returns whether it reached the end of the tree.
     pub(super) fn scan_tree(
         &self,
-        open: &Open,
+        open: &OpenCollection,
         tree: &Tree,
         from: Target<'_>,
         prefix: &[u8],
         visit: Visit<'_>,
-    ) -> Ran<bool, R> {
+    ) -> ActResult<bool, R> {
         let goes_on = tree.scan(&self.pages(&open.prefix), from, &mut |key, value| {
             key.strip_prefix(prefix).is_some_and(|name| visit(name, value)) && !self.meter.is_exceeded()
         })?;
@@ -196,7 +212,12 @@ impl<R: Rows> View<'_, R> {
 
 impl<R: Rows> ApplyContext<'_, R> {
     /// Writes an entry, or removes it with `None`. Returns its previous value.
-    pub fn swap_entry(&mut self, open: &mut Open, key: &[u8], value: Option<&[u8]>) -> Ran<Option<Bytes>, R> {
+    pub fn swap_entry(
+        &mut self,
+        open: &mut OpenCollection,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> ActResult<Option<Bytes>, R> {
         let is_in_tree = open.tree_for(key).is_some();
         let Some(contents) = open.head.contents.as_mut().filter(|_| is_in_tree) else {
             return self.swap_row(open.row(key), value);
@@ -218,7 +239,12 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Like `swap_entry`, for callers that do not need the previous value.
-    pub fn set_entry(&mut self, open: &mut Open, key: &[u8], value: Option<&[u8]>) -> Ran<(), R> {
+    pub fn set_entry(
+        &mut self,
+        open: &mut OpenCollection,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> ActResult<(), R> {
         if open.tree_for(key).is_some() {
             return self.swap_entry(open, key, value).map(drop);
         }
@@ -226,7 +252,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
-    pub(super) fn swap_row(&mut self, row: Vec<u8>, value: Option<&[u8]>) -> Ran<Option<Bytes>, R> {
+    pub(super) fn swap_row(&mut self, row: Vec<u8>, value: Option<&[u8]>) -> ActResult<Option<Bytes>, R> {
         let old = self.view().row(&row)?;
         if old.is_some() || value.is_some() {
             // The value is copied, because a slice would keep its whole log entry in memory.

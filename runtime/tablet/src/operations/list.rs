@@ -5,9 +5,9 @@ use dkc_kv::operation::{End, ListAct, Span};
 use dkc_kv::{Fault, Key, Value};
 
 use super::collection::check_count;
-use super::layout::Open;
+use super::layout::OpenCollection;
 use super::list_layout::Change;
-use super::{ELEMENTS_MAX, Ran, fault, key_of, misrouted};
+use super::{ActResult, ELEMENTS_MAX, fault, key_of, misrouted};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
@@ -40,7 +40,7 @@ fn no_limit_if_zero(limit: u64) -> u64 {
     if limit == 0 { u64::MAX } else { limit }
 }
 
-impl Open {
+impl OpenCollection {
     /// Resolves an index, which counts from the end if it is negative. Returns `None` if it is out of range.
     fn index(&self, index: i64) -> Option<u64> {
         let length = i64::try_from(self.head.elements).ok()?;
@@ -50,7 +50,7 @@ impl Open {
 }
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn list(&self, key: &Key, act: &ListAct) -> Ran<Value, R> {
+    pub(super) fn list(&self, key: &Key, act: &ListAct) -> ActResult<Value, R> {
         let open = self.open(key, CollectionKind::List)?;
         Ok(match act {
             ListAct::Length => Value::Integer(open.map_or(0, |open| open.head.elements as i64)),
@@ -84,7 +84,12 @@ impl<R: Rows> View<'_, R> {
         })
     }
 
-    fn list_elements(&self, open: &Open, span: Span, on_load: impl Fn(&[u8])) -> Ran<Vec<Bytes>, R> {
+    fn list_elements(
+        &self,
+        open: &OpenCollection,
+        span: Span,
+        on_load: impl Fn(&[u8]),
+    ) -> ActResult<Vec<Bytes>, R> {
         let Some(range) = span.of_elements(open.head.elements) else { return Ok(Vec::new()) };
         let wanted = range.end - range.start;
         check_count(wanted)?;
@@ -98,12 +103,12 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads the elements from this index to the end of the list.
-    fn list_tail(&self, open: &Open, start: u64) -> Ran<Vec<Bytes>, R> {
+    fn list_tail(&self, open: &OpenCollection, start: u64) -> ActResult<Vec<Bytes>, R> {
         self.list_elements(open, Span { start: start as i64, end: -1 }, |_| {})
     }
 
     /// Returns the indexes of the matches in search order. No element is kept in memory.
-    fn indexes_of(&self, open: &Open, search: &Search<'_>) -> Ran<Vec<u64>, R> {
+    fn indexes_of(&self, open: &OpenCollection, search: &Search<'_>) -> ActResult<Vec<u64>, R> {
         let length = open.head.elements;
         self.check_count_before_trees(length)?;
         let (looks, wanted) = (search.looks.min(length), search.wanted.min(ELEMENTS_MAX as u64 + 1));
@@ -137,11 +142,11 @@ impl<R: Rows> View<'_, R> {
     /// Visits the indexes in a range at which the list has this element, until `visit` returns false.
     fn each_match(
         &self,
-        open: &Open,
+        open: &OpenCollection,
         range: std::ops::Range<u64>,
         element: &[u8],
         visit: &mut dyn FnMut(u64) -> bool,
-    ) -> Ran<(), R> {
+    ) -> ActResult<(), R> {
         let mut index = range.start;
         self.each_from(open, range.start, &mut |present| {
             index += 1;
@@ -151,7 +156,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn list(&mut self, key: &Key, act: &ListAct) -> Ran<Value, R> {
+    pub(super) fn list(&mut self, key: &Key, act: &ListAct) -> ActResult<Value, R> {
         match act {
             ListAct::Push { end, elements, only_if_present } => {
                 self.push(key, *end, elements, *only_if_present)
@@ -192,7 +197,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         key: &Key,
         others: &[Bytes],
         kind: CollectionKind,
-    ) -> Ran<Option<(Bytes, Open)>, R> {
+    ) -> ActResult<Option<(Bytes, OpenCollection)>, R> {
         for bytes in std::iter::once(&key.bytes).chain(others) {
             if let Some(open) = self.view().open(&key_of(&key.namespace, bytes), kind)? {
                 return Ok(Some((bytes.clone(), open)));
@@ -201,7 +206,13 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(None)
     }
 
-    fn push(&mut self, key: &Key, end: End, elements: &[Bytes], only_if_present: bool) -> Ran<Value, R> {
+    fn push(
+        &mut self,
+        key: &Key,
+        end: End,
+        elements: &[Bytes],
+        only_if_present: bool,
+    ) -> ActResult<Value, R> {
         if only_if_present && self.view().open(key, CollectionKind::List)?.is_none() {
             return Ok(Value::Integer(0));
         }
@@ -217,7 +228,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::Integer(length))
     }
 
-    fn take_elements(&mut self, open: &mut Open, end: End, count: u64) -> Ran<Vec<Bytes>, R> {
+    fn take_elements(&mut self, open: &mut OpenCollection, end: End, count: u64) -> ActResult<Vec<Bytes>, R> {
         let wanted = count.min(open.head.elements);
         check_count(wanted)?;
         let mut taken = Vec::with_capacity(wanted as usize);
@@ -229,7 +240,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(taken)
     }
 
-    fn pop(&mut self, key: &Key, end: End, count: Option<u64>) -> Ran<Value, R> {
+    fn pop(&mut self, key: &Key, end: End, count: Option<u64>) -> ActResult<Value, R> {
         let Some(mut open) = self.view().open(key, CollectionKind::List)? else {
             return Ok(if count.is_some() { Value::NilArray } else { Value::Nil });
         };
@@ -243,7 +254,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         })
     }
 
-    fn set_element(&mut self, key: &Key, index: i64, element: &Bytes) -> Ran<Value, R> {
+    fn set_element(&mut self, key: &Key, index: i64, element: &Bytes) -> ActResult<Value, R> {
         let Some(mut open) = self.view().open(key, CollectionKind::List)? else {
             return fault(Fault::NoSuchKey);
         };
@@ -254,7 +265,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::OKAY)
     }
 
-    fn trim(&mut self, key: &Key, span: Span) -> Ran<Value, R> {
+    fn trim(&mut self, key: &Key, span: Span) -> ActResult<Value, R> {
         let Some(mut open) = self.view().open(key, CollectionKind::List)? else { return Ok(Value::OKAY) };
         let Some(range) = span.of_elements(open.head.elements) else {
             self.remove(open.key_row);
@@ -269,7 +280,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::OKAY)
     }
 
-    fn remove_from_list(&mut self, key: &Key, count: i64, element: &Bytes) -> Ran<Value, R> {
+    fn remove_from_list(&mut self, key: &Key, count: i64, element: &Bytes) -> ActResult<Value, R> {
         let Some(mut open) = self.view().open(key, CollectionKind::List)? else {
             return Ok(Value::Integer(0));
         };
@@ -291,7 +302,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::count(removed.len()))
     }
 
-    fn insert(&mut self, key: &Key, is_before: bool, pivot: &Bytes, element: &Bytes) -> Ran<Value, R> {
+    fn insert(&mut self, key: &Key, is_before: bool, pivot: &Bytes, element: &Bytes) -> ActResult<Value, R> {
         let Some(mut open) = self.view().open(key, CollectionKind::List)? else {
             return Ok(Value::Integer(0));
         };
@@ -313,7 +324,13 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Replaces the elements starting at index `start`, in a list that still has a row for each element.
     /// Unchanged elements are not written.
-    fn rewrite(&mut self, open: &mut Open, start: u64, old: &[Bytes], new: &[Bytes]) -> Ran<(), R> {
+    fn rewrite(
+        &mut self,
+        open: &mut OpenCollection,
+        start: u64,
+        old: &[Bytes],
+        new: &[Bytes],
+    ) -> ActResult<(), R> {
         for (index, element) in new.iter().enumerate() {
             match old.get(index) {
                 Some(present) if present == element => {}
@@ -324,7 +341,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         (new.len()..old.len()).try_for_each(|_| self.remove_end(open, End::Right).map(drop))
     }
 
-    fn move_element(&mut self, from: &Key, to: &Key, from_end: End, to_end: End) -> Ran<Value, R> {
+    fn move_element(&mut self, from: &Key, to: &Key, from_end: End, to_end: End) -> ActResult<Value, R> {
         let Some(mut source) = self.view().open(from, CollectionKind::List)? else { return Ok(Value::Nil) };
         // Check the target's type before anything is changed.
         self.view().open(to, CollectionKind::List)?;

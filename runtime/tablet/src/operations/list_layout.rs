@@ -7,8 +7,8 @@
 use bytes::Bytes;
 use dkc_kv::operation::End;
 
-use super::Ran;
-use super::layout::{Open, entry_key};
+use super::ActResult;
+use super::layout::{OpenCollection, entry_key};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::ELEMENT;
@@ -26,7 +26,7 @@ pub enum Change<'a> {
     Remove,
 }
 
-impl Open {
+impl OpenCollection {
     fn list_tree(&self) -> Option<&Tree> {
         self.head.contents.as_ref().map(|contents| &contents.tree)
     }
@@ -47,7 +47,7 @@ impl Open {
 }
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn element_at(&self, open: &Open, index: u64) -> Result<Option<Bytes>, R::Error> {
+    pub(super) fn element_at(&self, open: &OpenCollection, index: u64) -> Result<Option<Bytes>, R::Error> {
         match open.list_tree().filter(|_| index < open.converted_length()) {
             Some(tree) => tree.get(&self.pages(&open.prefix), Target::Rank(index)),
             None => self.row(&open.row_at(index)),
@@ -57,10 +57,10 @@ impl<R: Rows> View<'_, R> {
     /// Visits the elements starting at an index, until `visit` returns false.
     pub(super) fn each_from(
         &self,
-        open: &Open,
+        open: &OpenCollection,
         start: u64,
         visit: &mut dyn FnMut(&[u8]) -> bool,
-    ) -> Ran<(), R> {
+    ) -> ActResult<(), R> {
         let (converted, length) = (open.converted_length(), open.head.elements);
         if let Some(tree) = open.list_tree().filter(|_| start < converted)
             && !self.scan_tree(open, tree, Target::Rank(start), &[], &mut |_, element| visit(element))?
@@ -79,7 +79,12 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn push_end(&mut self, open: &mut Open, end: End, element: &[u8]) -> Ran<(), R> {
+    pub(super) fn push_end(
+        &mut self,
+        open: &mut OpenCollection,
+        end: End,
+        element: &[u8],
+    ) -> ActResult<(), R> {
         let index = if end == End::Left { 0 } else { open.head.elements };
         let is_in_tree = open.whole_tree().is_some() || open.list_tree().is_some() && end == End::Left;
         if end == End::Left {
@@ -89,7 +94,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Removes the first or last element of a list that is not empty.
-    pub(super) fn remove_end(&mut self, open: &mut Open, end: End) -> Ran<Option<Bytes>, R> {
+    pub(super) fn remove_end(&mut self, open: &mut OpenCollection, end: End) -> ActResult<Option<Bytes>, R> {
         let index = if end == End::Left { 0 } else { open.head.elements - 1 };
         let element = self.change_at(open, index, Change::Remove)?;
         if end == End::Left {
@@ -102,21 +107,21 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// middle requires that the whole list is in the tree.
     pub(super) fn change_at(
         &mut self,
-        open: &mut Open,
+        open: &mut OpenCollection,
         index: u64,
         change: Change<'_>,
-    ) -> Ran<Option<Bytes>, R> {
+    ) -> ActResult<Option<Bytes>, R> {
         let is_in_tree = open.whole_tree().is_some() || index < open.converted_length();
         self.change_in(open, is_in_tree, index, change)
     }
 
     fn change_in(
         &mut self,
-        open: &mut Open,
+        open: &mut OpenCollection,
         is_in_tree: bool,
         index: u64,
         change: Change<'_>,
-    ) -> Ran<Option<Bytes>, R> {
+    ) -> ActResult<Option<Bytes>, R> {
         self.check_changes()?;
         let new = match change {
             Change::Insert(element) | Change::Replace(element) => Some(element),

@@ -10,7 +10,6 @@ mod bit_fields;
 mod bits;
 mod collection;
 mod combination;
-mod common;
 mod conversion;
 mod dump;
 mod encoding;
@@ -22,6 +21,7 @@ mod hash;
 mod hyperloglog;
 mod key;
 mod layout;
+mod lcs;
 mod list;
 mod list_layout;
 mod namespace;
@@ -48,20 +48,20 @@ pub use transaction::{Step, abort_text};
 use crate::apply::ApplyContext;
 use crate::budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, Meter};
 use crate::overlay::Overlay;
-use crate::stop::{Ran, Stop};
+use crate::stop::{ActResult, EarlyExit};
 use crate::view::View;
 use crate::{Rows, Tablet};
 
-fn fault<T, E>(fault: Fault) -> Result<T, Stop<E>> {
-    Err(Stop::Fault(fault))
+fn fault<T, E>(fault: Fault) -> Result<T, EarlyExit<E>> {
+    Err(EarlyExit::Fault(fault))
 }
 
-fn refuse<T, E>(words: impl Into<String>) -> Result<T, Stop<E>> {
-    Err(Stop::Refused(words.into()))
+fn refuse<T, E>(words: impl Into<String>) -> Result<T, EarlyExit<E>> {
+    Err(EarlyExit::Refused(words.into()))
 }
 
 /// Returns the internal error for an action whose `is_write` disagrees with the code that carries it out.
-fn misrouted<T, E>() -> Result<T, Stop<E>> {
+fn misrouted<T, E>() -> Result<T, EarlyExit<E>> {
     refuse("ERR internal error: a read was taken for a write, or a write for a read; please report this")
 }
 
@@ -172,7 +172,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
-    fn operation(&mut self, namespace: &Namespace, operation: &Operation) -> Ran<Value, R> {
+    fn operation(&mut self, namespace: &Namespace, operation: &Operation) -> ActResult<Value, R> {
         let key = key_of(namespace, &operation.key);
         match &operation.act {
             Act::String(act) => self.string(&key, act),
@@ -207,7 +207,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 }
 
 impl<R: Rows> View<'_, R> {
-    fn operation(&self, namespace: &Namespace, operation: &Operation) -> Ran<Value, R> {
+    fn operation(&self, namespace: &Namespace, operation: &Operation) -> ActResult<Value, R> {
         let key = key_of(namespace, &operation.key);
         match &operation.act {
             Act::String(act) => self.string(&key, act),

@@ -7,13 +7,13 @@ use dkc_kv::operation::NamespaceAct;
 use dkc_kv::{KEY_MAX_BYTES, Value};
 
 use super::collection::check_count;
-use super::{ELEMENTS_MAX, Ran, key_of, misrouted};
+use super::{ActResult, ELEMENTS_MAX, key_of, misrouted};
 use crate::Rows;
 use crate::rows::data_row;
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn namespace(&self, namespace: &Namespace, act: &NamespaceAct) -> Ran<Value, R> {
+    pub(super) fn namespace(&self, namespace: &Namespace, act: &NamespaceAct) -> ActResult<Value, R> {
         Ok(match act {
             // The stored counts are only estimates during a recount.
             NamespaceAct::Count if self.tablet.recount.is_some() => {
@@ -31,7 +31,7 @@ impl<R: Rows> View<'_, R> {
         })
     }
 
-    fn keys(&self, namespace: &Namespace, pattern: &[u8], kind: Option<&[u8]>) -> Ran<Vec<Bytes>, R> {
+    fn keys(&self, namespace: &Namespace, pattern: &[u8], kind: Option<&[u8]>) -> ActResult<Vec<Bytes>, R> {
         let fixed = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
         let fixed = &fixed[..fixed.len().min(KEY_MAX_BYTES)];
         let (mut matching, mut seen) = (Vec::new(), 0);

@@ -7,8 +7,8 @@
 
 use bytes::Bytes;
 
-use super::Ran;
-use super::layout::Open;
+use super::ActResult;
+use super::layout::OpenCollection;
 use crate::Rows;
 use crate::head::marks::ELEMENT;
 use crate::view::View;
@@ -38,7 +38,12 @@ fn is_cursor_of(cursor: u64, name: &[u8]) -> bool {
 
 impl<R: Rows> View<'_, R> {
     /// Returns the elements after a cursor, and the next cursor, which is 0 at the end.
-    pub(super) fn scan_elements(&self, open: &Open, after: u64, count: u32) -> Ran<ScanStep, R> {
+    pub(super) fn scan_elements(
+        &self,
+        open: &OpenCollection,
+        after: u64,
+        count: u32,
+    ) -> ActResult<ScanStep, R> {
         let count = (count as usize).clamp(SCAN_MIN, SCAN_MAX);
         let from = self.element_of(open, after)?.map_or_else(Vec::new, |name| [&name[..], &[0]].concat());
         let (mut found, mut bytes, mut is_more) = (Vec::new(), 0, false);
@@ -57,7 +62,7 @@ impl<R: Rows> View<'_, R> {
         Ok((found, next.to_string().into()))
     }
 
-    fn cursor_after(&self, open: &Open, name: &Bytes) -> Ran<u64, R> {
+    fn cursor_after(&self, open: &OpenCollection, name: &Bytes) -> ActResult<u64, R> {
         let mut cursor = hash(name);
         if open.whole_tree().is_some() {
             let part = self.count_between(open, &[ELEMENT], &[], name)? * PARTS / open.head.elements;
@@ -70,7 +75,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Returns the element that a cursor refers to, or `None` if the scan starts from the beginning.
-    fn element_of(&self, open: &Open, cursor: u64) -> Ran<Option<Bytes>, R> {
+    fn element_of(&self, open: &OpenCollection, cursor: u64) -> ActResult<Option<Bytes>, R> {
         let mut found = self.cursors.and_then(|cursors| cursors.element(cursor));
         let part = if cursor % 2 == 1 { 0 } else { cursor / 2 % PARTS };
         let near = (part * open.head.elements / PARTS).saturating_sub(SEARCH_MARGIN);

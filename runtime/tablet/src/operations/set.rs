@@ -7,15 +7,15 @@ use dkc_kv::operation::{Combination, SetAct};
 use dkc_kv::{Key, Value};
 
 use super::collection::check_count;
-use super::layout::Open;
-use super::{Ran, key_of, misrouted};
+use super::layout::OpenCollection;
+use super::{ActResult, key_of, misrouted};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn set(&self, key: &Key, act: &SetAct) -> Ran<Value, R> {
+    pub(super) fn set(&self, key: &Key, act: &SetAct) -> ActResult<Value, R> {
         // These commands open all their keys first. A key of another type is an error even if another key is
         // absent.
         match act {
@@ -31,7 +31,7 @@ impl<R: Rows> View<'_, R> {
             _ => {}
         }
         let open = self.open(key, CollectionKind::Set)?;
-        let contains = |member: &Bytes| -> Ran<Value, R> {
+        let contains = |member: &Bytes| -> ActResult<Value, R> {
             let Some(open) = &open else { return Ok(Value::flag(false)) };
             Ok(Value::flag(self.element(open, member)?.is_some()))
         };
@@ -61,13 +61,22 @@ impl<R: Rows> View<'_, R> {
         })
     }
 
-    fn drawn_members(&self, open: Option<&Open>, seed: u64, count: i64) -> Ran<Vec<Bytes>, R> {
+    fn drawn_members(
+        &self,
+        open: Option<&OpenCollection>,
+        seed: u64,
+        count: i64,
+    ) -> ActResult<Vec<Bytes>, R> {
         Ok(self.drawn(open, seed, count)?.into_iter().map(|(member, _)| member).collect())
     }
 
-    fn sets<'k>(&self, beside: &Key, keys: impl Iterator<Item = &'k Bytes>) -> Ran<Vec<Option<Open>>, R> {
+    fn sets<'k>(
+        &self,
+        beside: &Key,
+        keys: impl Iterator<Item = &'k Bytes>,
+    ) -> ActResult<Vec<Option<OpenCollection>>, R> {
         let sets = keys.map(|key| self.open(&key_of(&beside.namespace, key), CollectionKind::Set));
-        let sets: Vec<Option<Open>> = sets.collect::<Result<_, _>>()?;
+        let sets: Vec<Option<OpenCollection>> = sets.collect::<Result<_, _>>()?;
         self.check_count_before_trees(total_elements(&sets))?;
         Ok(sets)
     }
@@ -78,7 +87,7 @@ impl<R: Rows> View<'_, R> {
         combination: Combination,
         beside: &Key,
         keys: impl Iterator<Item = &'k Bytes>,
-    ) -> Ran<Vec<Bytes>, R> {
+    ) -> ActResult<Vec<Bytes>, R> {
         let sets = self.sets(beside, keys)?;
         let members = match combination {
             Combination::Intersection => self.intersection(&sets)?,
@@ -96,12 +105,12 @@ impl<R: Rows> View<'_, R> {
     }
 }
 
-fn total_elements(sets: &[Option<Open>]) -> u64 {
+fn total_elements(sets: &[Option<OpenCollection>]) -> u64 {
     sets.iter().flatten().map(|open| open.head.elements).sum()
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn set(&mut self, key: &Key, act: &SetAct) -> Ran<Value, R> {
+    pub(super) fn set(&mut self, key: &Key, act: &SetAct) -> ActResult<Value, R> {
         match act {
             SetAct::Add { members } => {
                 for member in members {
@@ -156,7 +165,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    fn move_member(&mut self, from: &Key, to: &Key, member: &Bytes) -> Ran<Value, R> {
+    fn move_member(&mut self, from: &Key, to: &Key, member: &Bytes) -> ActResult<Value, R> {
         let Some(mut source) = self.view().open(from, CollectionKind::Set)? else {
             return Ok(Value::Integer(0));
         };

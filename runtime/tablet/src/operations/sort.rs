@@ -7,14 +7,14 @@ use dkc_kv::operation::{End, ListAct, Sort};
 use dkc_kv::{Fault, KEY_MAX_BYTES, Key, Score, Value};
 
 use super::collection::check_count;
-use super::{ANSWER_MAX_BYTES, Ran, fault, key_of, refuse};
+use super::{ANSWER_MAX_BYTES, ActResult, fault, key_of, refuse};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn sorted(&self, key: &Key, sort: &Sort) -> Ran<Vec<Option<Bytes>>, R> {
+    pub(super) fn sorted(&self, key: &Key, sort: &Sort) -> ActResult<Vec<Option<Bytes>>, R> {
         let mut elements = self.unsorted(key)?;
         let mut bytes = 0;
         let mut look_up = |pattern: &[u8], element: &Bytes, is_weight: bool| {
@@ -65,7 +65,7 @@ impl<R: Rows> View<'_, R> {
         Ok(all)
     }
 
-    fn unsorted(&self, key: &Key) -> Ran<Vec<Bytes>, R> {
+    fn unsorted(&self, key: &Key) -> ActResult<Vec<Bytes>, R> {
         let kind = self.find_row(key)?.head().map_or(CollectionKind::List, |head| head.kind);
         let Some(open) = self.open(key, kind)? else { return Ok(Vec::new()) };
         match kind {
@@ -82,7 +82,7 @@ impl<R: Rows> View<'_, R> {
         }
     }
 
-    fn look_up(&self, beside: &Key, pattern: &[u8], element: &Bytes) -> Ran<Option<Bytes>, R> {
+    fn look_up(&self, beside: &Key, pattern: &[u8], element: &Bytes) -> ActResult<Option<Bytes>, R> {
         let Some(star) = memchr::memchr(b'*', pattern) else {
             return Ok((pattern == b"#").then(|| element.clone()));
         };
@@ -108,7 +108,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn sort_into(&mut self, key: &Key, sort: &Sort) -> Ran<Value, R> {
+    pub(super) fn sort_into(&mut self, key: &Key, sort: &Sort) -> ActResult<Value, R> {
         let elements: Vec<Bytes> =
             self.view().sorted(key, sort)?.into_iter().map(Option::unwrap_or_default).collect();
         elements.iter().try_for_each(|element| self.check_element(&[], element))?;

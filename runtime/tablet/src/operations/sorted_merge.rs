@@ -8,9 +8,9 @@ use dkc_kv::operation::{Aggregate, Combination, Merge};
 use dkc_kv::{Key, Value};
 
 use super::collection::check_count;
-use super::layout::Open;
+use super::layout::OpenCollection;
 use super::sorted_set::score_of;
-use super::{Ran, Stop, key_of};
+use super::{ActResult, EarlyExit, key_of};
 use crate::Rows;
 use crate::head::CollectionKind;
 use crate::head::marks::ELEMENT;
@@ -25,7 +25,7 @@ fn score_in(value: &[u8]) -> f64 {
 
 impl<R: Rows> View<'_, R> {
     /// Returns the combined elements, sorted by score and then by member.
-    pub(super) fn merged(&self, beside: &Key, merge: &Merge) -> Ran<Elements, R> {
+    pub(super) fn merged(&self, beside: &Key, merge: &Merge) -> ActResult<Elements, R> {
         let sources = self.sources(beside, merge.sources.iter())?;
         let score = |source: usize, value: &[u8]| {
             weighted(score_in(value), merge.weights.get(source).map_or(1.0, |weight| weight.0))
@@ -43,16 +43,20 @@ impl<R: Rows> View<'_, R> {
         Ok(elements)
     }
 
-    pub(super) fn common_members(&self, key: &Key, others: &[Bytes], limit: u64) -> Ran<Value, R> {
+    pub(super) fn common_members(&self, key: &Key, others: &[Bytes], limit: u64) -> ActResult<Value, R> {
         let sources = self.sources(key, std::iter::once(&key.bytes).chain(others))?;
         Ok(Value::Integer(self.intersection_length(&sources, limit)? as i64))
     }
 
-    fn sources<'k>(&self, beside: &Key, keys: impl Iterator<Item = &'k Bytes>) -> Ran<Vec<Option<Open>>, R> {
+    fn sources<'k>(
+        &self,
+        beside: &Key,
+        keys: impl Iterator<Item = &'k Bytes>,
+    ) -> ActResult<Vec<Option<OpenCollection>>, R> {
         let source = |key: &Bytes| {
             let key = key_of(&beside.namespace, key);
             let open = match self.open(&key, CollectionKind::SortedSet) {
-                Err(Stop::Fault(_)) => self.open(&key, CollectionKind::Set)?,
+                Err(EarlyExit::Fault(_)) => self.open(&key, CollectionKind::Set)?,
                 open => open?,
             };
             self.check_count_before_trees(open.as_ref().map_or(0, |open| open.head.elements))?;
@@ -63,10 +67,10 @@ impl<R: Rows> View<'_, R> {
 
     fn union_scores(
         &self,
-        sources: &[Option<Open>],
+        sources: &[Option<OpenCollection>],
         aggregate: Aggregate,
         score: &dyn Fn(usize, &[u8]) -> f64,
-    ) -> Ran<Elements, R> {
+    ) -> ActResult<Elements, R> {
         let mut scores = BTreeMap::new();
         for (source, open) in sources.iter().enumerate() {
             let Some(open) = open else { continue };
@@ -84,10 +88,10 @@ impl<R: Rows> View<'_, R> {
     /// The scores are aggregated in the order of the sources, because a sum of floats depends on its order.
     fn intersection_scores(
         &self,
-        sources: &[Option<Open>],
+        sources: &[Option<OpenCollection>],
         aggregate: Aggregate,
         score: &dyn Fn(usize, &[u8]) -> f64,
-    ) -> Ran<Elements, R> {
+    ) -> ActResult<Elements, R> {
         let members = self.intersection(sources)?;
         let names: Vec<&[u8]> = members.iter().map(|(member, _)| &member[..]).collect();
         let mut scores = vec![0.0; members.len()];

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use dkc_kv::operation::{LexBound, Part, ScoreBound, Span, Which};
 
 use super::collection::check_count;
-use super::layout::Open;
+use super::layout::OpenCollection;
 use super::sorted_set::score_of;
-use super::{ELEMENTS_MAX, Ran};
+use super::{ActResult, ELEMENTS_MAX};
 use crate::Rows;
 use crate::head::marks::BY_SCORE;
 use crate::head::ordered;
@@ -18,7 +18,7 @@ type Elements = Vec<(Bytes, f64)>;
 const END: [u8; 9] = [0xFF; 9];
 
 /// A range translated into positions in the index by score.
-enum Stretch<'w> {
+enum IndexRange<'w> {
     Ranks(std::ops::Range<u64>),
     /// From the first name up to, but not including, the second.
     Names(Vec<u8>, Vec<u8>),
@@ -29,7 +29,13 @@ enum Stretch<'w> {
 
 impl<R: Rows> View<'_, R> {
     /// Loads a part of a range, in the order of the answer.
-    pub(super) fn range(&self, open: &Open, which: &Which, is_reverse: bool, part: Part) -> Ran<Elements, R> {
+    pub(super) fn range(
+        &self,
+        open: &OpenCollection,
+        which: &Which,
+        is_reverse: bool,
+        part: Part,
+    ) -> ActResult<Elements, R> {
         let which = match which {
             Which::Ranks(span) if is_reverse => Which::Ranks(from_the_end(*span, open.head.elements)),
             which => which.clone(),
@@ -45,7 +51,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads up to `count` elements from the low or high end, starting with the outermost.
-    pub(super) fn ends(&self, open: &Open, is_highest: bool, count: u64) -> Ran<Elements, R> {
+    pub(super) fn ends(&self, open: &OpenCollection, is_highest: bool, count: u64) -> ActResult<Elements, R> {
         if count == 0 {
             return Ok(Vec::new());
         }
@@ -55,32 +61,33 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads a whole range in ascending order.
-    pub(super) fn which(&self, open: &Open, which: &Which) -> Ran<Elements, R> {
+    pub(super) fn which(&self, open: &OpenCollection, which: &Which) -> ActResult<Elements, R> {
         self.window(open, &self.stretch(open, which)?, 0, u64::MAX)
     }
 
     /// Counts the elements of a range without loading them.
-    pub(super) fn count_in_range(&self, open: &Open, which: &Which) -> Ran<u64, R> {
+    pub(super) fn count_in_range(&self, open: &OpenCollection, which: &Which) -> ActResult<u64, R> {
         self.length_of(open, &self.stretch(open, which)?)
     }
 
-    fn stretch<'w>(&self, open: &Open, which: &'w Which) -> Ran<Stretch<'w>, R> {
+    fn stretch<'w>(&self, open: &OpenCollection, which: &'w Which) -> ActResult<IndexRange<'w>, R> {
         Ok(match which {
-            Which::Ranks(span) => Stretch::Ranks(span.of_elements(open.head.elements).unwrap_or_default()),
-            Which::Scores { min, max } => {
-                Stretch::Names(score_position(min, min.is_exclusive), score_position(max, !max.is_exclusive))
-            }
+            Which::Ranks(span) => IndexRange::Ranks(span.of_elements(open.head.elements).unwrap_or_default()),
+            Which::Scores { min, max } => IndexRange::Names(
+                score_position(min, min.is_exclusive),
+                score_position(max, !max.is_exclusive),
+            ),
             Which::Lex { min, max } => match self.only_score(open)? {
                 Some(score) => {
-                    Stretch::Names(member_position(min, score, false), member_position(max, score, true))
+                    IndexRange::Names(member_position(min, score, false), member_position(max, score, true))
                 }
-                None => Stretch::Members(min, max),
+                None => IndexRange::Members(min, max),
             },
         })
     }
 
     /// Returns the score that all members share. Returns `None` if they differ or are not all in the tree.
-    fn only_score(&self, open: &Open) -> Ran<Option<[u8; 8]>, R> {
+    fn only_score(&self, open: &OpenCollection) -> ActResult<Option<[u8; 8]>, R> {
         if open.whole_tree().is_none() {
             return Ok(None);
         }
@@ -94,11 +101,11 @@ impl<R: Rows> View<'_, R> {
         Ok(scores[0].filter(|_| scores[0] == scores[1]))
     }
 
-    fn length_of(&self, open: &Open, stretch: &Stretch<'_>) -> Ran<u64, R> {
+    fn length_of(&self, open: &OpenCollection, stretch: &IndexRange<'_>) -> ActResult<u64, R> {
         match stretch {
-            Stretch::Ranks(ranks) => Ok(ranks.end - ranks.start),
-            Stretch::Names(from, to) => self.count_between(open, &[BY_SCORE], from, to),
-            Stretch::Members(..) => {
+            IndexRange::Ranks(ranks) => Ok(ranks.end - ranks.start),
+            IndexRange::Names(from, to) => self.count_between(open, &[BY_SCORE], from, to),
+            IndexRange::Members(..) => {
                 let mut count = 0;
                 self.walk(open, stretch, 0, &mut |_| {
                     count += 1;
@@ -110,8 +117,14 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads up to `count` elements of a range in ascending order, after skipping `offset` of them.
-    fn window(&self, open: &Open, stretch: &Stretch<'_>, offset: u64, mut count: u64) -> Ran<Elements, R> {
-        if let Stretch::Ranks(ranks) = stretch {
+    fn window(
+        &self,
+        open: &OpenCollection,
+        stretch: &IndexRange<'_>,
+        offset: u64,
+        mut count: u64,
+    ) -> ActResult<Elements, R> {
+        if let IndexRange::Ranks(ranks) = stretch {
             count = count.min((ranks.end - ranks.start).saturating_sub(offset));
             check_count(count)?;
         }
@@ -139,18 +152,21 @@ impl<R: Rows> View<'_, R> {
     /// must stop at the end of a range of ranks.
     fn walk(
         &self,
-        open: &Open,
-        stretch: &Stretch<'_>,
+        open: &OpenCollection,
+        stretch: &IndexRange<'_>,
         mut skipped: u64,
         visit: &mut dyn FnMut(&[u8]) -> bool,
-    ) -> Ran<(), R> {
+    ) -> ActResult<(), R> {
         match stretch {
-            Stretch::Ranks(ranks) => {
+            IndexRange::Ranks(ranks) => {
                 self.each_after(open, &[BY_SCORE], &[], ranks.start + skipped, &mut |name, _| visit(name))
             }
-            Stretch::Names(from, to) => self
-                .each_after(open, &[BY_SCORE], from, skipped, &mut |name, _| name < &to[..] && visit(name)),
-            Stretch::Members(min, max) => self.each(open, &[BY_SCORE], &[], &mut |name, _| {
+            IndexRange::Names(from, to) => {
+                self.each_after(open, &[BY_SCORE], from, skipped, &mut |name, _| {
+                    name < &to[..] && visit(name)
+                })
+            }
+            IndexRange::Members(min, max) => self.each(open, &[BY_SCORE], &[], &mut |name, _| {
                 let member = name.get(8..).unwrap_or_default();
                 if !min.allows_above(member) {
                     return true;

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use dkc_kv::operation::{AddHow, Condition, SortedSetAct, Which};
 use dkc_kv::{Fault, Key, Score, Value};
 
-use super::layout::{Open, entry_key};
-use super::{Ran, fault, misrouted};
+use super::layout::{OpenCollection, entry_key};
+use super::{ActResult, fault, misrouted};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::BY_SCORE;
@@ -32,7 +32,7 @@ pub fn answer(elements: Vec<(Bytes, f64)>, with_scores: bool) -> Value {
 }
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn sorted_set(&self, key: &Key, act: &SortedSetAct) -> Ran<Value, R> {
+    pub(super) fn sorted_set(&self, key: &Key, act: &SortedSetAct) -> ActResult<Value, R> {
         match act {
             SortedSetAct::Merged { merge, with_scores } => {
                 return Ok(answer(self.merged(key, merge)?, *with_scores));
@@ -43,7 +43,7 @@ impl<R: Rows> View<'_, R> {
             _ => {}
         }
         let open = self.open(key, CollectionKind::SortedSet)?;
-        let score = |member: &Bytes| -> Ran<Value, R> {
+        let score = |member: &Bytes| -> ActResult<Value, R> {
             let Some(open) = &open else { return Ok(Value::Nil) };
             let score = self.element(open, member)?;
             Ok(score.map_or(Value::Nil, |score| Value::Double(Score(score_of(&score)))))
@@ -89,7 +89,7 @@ impl<R: Rows> View<'_, R> {
         })
     }
 
-    fn rank(&self, open: &Open, member: &Bytes, is_reverse: bool) -> Ran<Value, R> {
+    fn rank(&self, open: &OpenCollection, member: &Bytes, is_reverse: bool) -> ActResult<Value, R> {
         let Some(score) = self.element(open, member)? else { return Ok(Value::Nil) };
         let rank = self.count_between(open, &[BY_SCORE], &[], &by_score(score_of(&score), member))? as i64;
         Ok(Value::Integer(if is_reverse { open.head.elements as i64 - 1 - rank } else { rank }))
@@ -97,7 +97,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn sorted_set(&mut self, key: &Key, act: &SortedSetAct) -> Ran<Value, R> {
+    pub(super) fn sorted_set(&mut self, key: &Key, act: &SortedSetAct) -> ActResult<Value, R> {
         match act {
             SortedSetAct::Add { how, elements } => self.add(key, *how, elements),
             SortedSetAct::IncrementBy { by, member } => {
@@ -147,7 +147,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Replaces the key's value with a sorted set of these elements, and returns their number.
-    pub(super) fn write_anew(&mut self, key: &Key, elements: Vec<(Bytes, f64)>) -> Ran<Value, R> {
+    pub(super) fn write_anew(&mut self, key: &Key, elements: Vec<(Bytes, f64)>) -> ActResult<Value, R> {
         let mut open = self.open_anew(key, CollectionKind::SortedSet)?;
         for (member, score) in &elements {
             self.put_member(&mut open, member, *score)?;
@@ -156,7 +156,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::count(elements.len()))
     }
 
-    fn add(&mut self, key: &Key, how: AddHow, elements: &[(Score, Bytes)]) -> Ran<Value, R> {
+    fn add(&mut self, key: &Key, how: AddHow, elements: &[(Score, Bytes)]) -> ActResult<Value, R> {
         let present = self.view().open(key, CollectionKind::SortedSet)?;
         if how.condition == Some(Condition::Present) && present.is_none() {
             return Ok(if how.increments { Value::Nil } else { Value::Integer(0) });
@@ -200,7 +200,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Implements `ZREM`.
-    fn remove_members(&mut self, key: &Key, members: &[Bytes]) -> Ran<Value, R> {
+    fn remove_members(&mut self, key: &Key, members: &[Bytes]) -> ActResult<Value, R> {
         let Some(mut open) = self.view().open(key, CollectionKind::SortedSet)? else {
             return Ok(Value::Integer(0));
         };
@@ -215,7 +215,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Implements `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE` and `ZREMRANGEBYLEX`.
-    fn remove_range(&mut self, key: &Key, which: &Which) -> Ran<Value, R> {
+    fn remove_range(&mut self, key: &Key, which: &Which) -> ActResult<Value, R> {
         let Some(mut open) = self.view().open(key, CollectionKind::SortedSet)? else {
             return Ok(Value::Integer(0));
         };
@@ -230,7 +230,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Implements `ZPOPMIN` and `ZPOPMAX`.
-    fn pop_members(&mut self, key: &Key, is_highest: bool, count: Option<u64>) -> Ran<Value, R> {
+    fn pop_members(&mut self, key: &Key, is_highest: bool, count: Option<u64>) -> ActResult<Value, R> {
         let Some(open) = self.view().open(key, CollectionKind::SortedSet)? else {
             return Ok(Value::Array(Vec::new()));
         };
@@ -243,20 +243,25 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(answer(taken, true))
     }
 
-    fn put_member(&mut self, open: &mut Open, member: &[u8], score: f64) -> Ran<(), R> {
+    fn put_member(&mut self, open: &mut OpenCollection, member: &[u8], score: f64) -> ActResult<(), R> {
         if let Some(old) = self.put_element(open, member, &score.to_be_bytes())? {
             self.set_entry(open, &entry_key(BY_SCORE, &by_score(score_of(&old), member)), None)?;
         }
         self.set_entry(open, &entry_key(BY_SCORE, &by_score(score, member)), Some(&[]))
     }
 
-    fn remove_member(&mut self, open: &mut Open, member: &[u8]) -> Ran<bool, R> {
+    fn remove_member(&mut self, open: &mut OpenCollection, member: &[u8]) -> ActResult<bool, R> {
         let Some(old) = self.remove_element(open, member)? else { return Ok(false) };
         self.set_entry(open, &entry_key(BY_SCORE, &by_score(score_of(&old), member)), None)?;
         Ok(true)
     }
 
-    fn take_members(&mut self, mut open: Open, is_highest: bool, count: u64) -> Ran<Vec<(Bytes, f64)>, R> {
+    fn take_members(
+        &mut self,
+        mut open: OpenCollection,
+        is_highest: bool,
+        count: u64,
+    ) -> ActResult<Vec<(Bytes, f64)>, R> {
         let taken = self.view().ends(&open, is_highest, count)?;
         for (member, _) in &taken {
             self.remove_member(&mut open, member)?;

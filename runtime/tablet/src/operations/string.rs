@@ -6,7 +6,7 @@ use dkc_kv::number::{Delta, NotCounted};
 use dkc_kv::operation::{BitFieldAct, BitOperator, Condition, SetAnswer, StringAct};
 use dkc_kv::{Expiry, Fault, Key, Recache, Record, Value, decimal, number};
 
-use super::{Ran, Stop, bit_fields, bits, common, fault, misrouted};
+use super::{ActResult, EarlyExit, bit_fields, bits, fault, lcs, misrouted};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::paged_string::{Edit, Text};
@@ -17,7 +17,7 @@ use crate::view::{KeyRow, View};
 const COMPARISONS_MAX: usize = 16 * 1024 * 1024;
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn string(&self, key: &Key, act: &StringAct) -> Ran<Value, R> {
+    pub(super) fn string(&self, key: &Key, act: &StringAct) -> ActResult<Value, R> {
         Ok(match act {
             StringAct::Get => Value::of(self.text(key)?),
             StringAct::GetMany { others } => {
@@ -48,12 +48,12 @@ impl<R: Rows> View<'_, R> {
             },
             StringAct::LongestCommon { other, length_only } => {
                 let (one, other) = self.two_texts(key, other)?;
-                let common = common::longest(&one, &other);
+                let common = lcs::longest(&one, &other);
                 if *length_only { Value::count(common.len()) } else { Value::Text(common.into()) }
             }
             StringAct::CommonRanges { other, length_min, with_length } => {
                 let (one, other) = self.two_texts(key, other)?;
-                common::ranges(&one, &other, *length_min, *with_length)
+                lcs::ranges(&one, &other, *length_min, *with_length)
             }
             StringAct::BitFields { acts } => {
                 let text = self.locate(key)?.unwrap_or_default();
@@ -68,60 +68,60 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads the whole value of a string.
-    pub(super) fn text(&self, key: &Key) -> Ran<Option<Bytes>, R> {
+    pub(super) fn text(&self, key: &Key) -> ActResult<Option<Bytes>, R> {
         text_of(&self.find_with_value(key)?)
     }
 
     /// Finds a string without loading its pages.
-    fn locate(&self, key: &Key) -> Ran<Option<Text>, R> {
+    fn locate(&self, key: &Key) -> ActResult<Option<Text>, R> {
         let key_row = self.find_row(key)?;
         check_type(&key_row)?;
         Ok(Text::of(&key_row))
     }
 
     /// Loads two strings for `LCS`, and fails if they are too long to compare.
-    fn two_texts(&self, key: &Key, other: &Bytes) -> Ran<(Bytes, Bytes), R> {
+    fn two_texts(&self, key: &Key, other: &Bytes) -> ActResult<(Bytes, Bytes), R> {
         let other = super::key_of(&key.namespace, other);
         let text = |key| match self.text(key) {
-            Err(Stop::Fault(_)) => fault(Fault::NotStrings),
+            Err(EarlyExit::Fault(_)) => fault(Fault::NotStrings),
             text => text.map(Option::unwrap_or_default),
         };
         let (one, other) = (text(key)?, text(&other)?);
         if one.len().saturating_mul(other.len()) > COMPARISONS_MAX {
             fault(Fault::TooManyElements)
         } else {
-            // The table of `common` has a row and a column more than the strings have bytes.
+            // The table of `lcs` has a row and a column more than the strings have bytes.
             self.meter.count_loaded((one.len() + 1) * (other.len() + 1) * size_of::<u32>());
             self.meter.check().map(|()| (one, other))
         }
     }
 
     /// Charges one value of a multi-value answer to the budget, and returns it.
-    pub(super) fn answer_with(&self, text: Option<Bytes>) -> Ran<Value, R> {
+    pub(super) fn answer_with(&self, text: Option<Bytes>) -> ActResult<Value, R> {
         self.meter.reserve_answer(text.as_ref().map_or(0, Bytes::len))?;
         Ok(Value::of(text))
     }
 
-    fn text_or_nil(&self, key: &Key) -> Ran<Value, R> {
+    fn text_or_nil(&self, key: &Key) -> ActResult<Value, R> {
         match self.text(key) {
-            Err(Stop::Fault(_)) => Ok(Value::Nil),
+            Err(EarlyExit::Fault(_)) => Ok(Value::Nil),
             text => self.answer_with(text?),
         }
     }
 }
 
-fn check_type<E>(key_row: &KeyRow) -> Result<(), Stop<E>> {
+fn check_type<E>(key_row: &KeyRow) -> Result<(), EarlyExit<E>> {
     if key_row.head().is_some() { fault(Fault::WrongType) } else { Ok(()) }
 }
 
 /// Returns the string in a row, which must come from `find_with_value`.
-fn text_of<E>(key_row: &KeyRow) -> Result<Option<Bytes>, Stop<E>> {
+fn text_of<E>(key_row: &KeyRow) -> Result<Option<Bytes>, EarlyExit<E>> {
     check_type(key_row)?;
     Ok(key_row.live().map(|record| record.value.clone()))
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn string(&mut self, key: &Key, act: &StringAct) -> Ran<Value, R> {
+    pub(super) fn string(&mut self, key: &Key, act: &StringAct) -> ActResult<Value, R> {
         match act {
             StringAct::Set { value, condition, expiry, answer } => {
                 self.set_string(key, value, *condition, *expiry, *answer)
@@ -147,7 +147,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
             StringAct::Append { value } => {
                 let (key_row, length) = self.find_string(key)?;
-                self.overwrite(key_row, length, value)?.ok_or(Stop::Fault(Fault::TooLarge))?;
+                self.overwrite(key_row, length, value)?.ok_or(EarlyExit::Fault(Fault::TooLarge))?;
                 Ok(Value::count(length as usize + value.len()))
             }
             StringAct::SetRange { offset, value } => self.set_range(key, *offset, value),
@@ -186,7 +186,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         condition: Option<Condition>,
         expiry: Option<Expiry>,
         answer: SetAnswer,
-    ) -> Ran<Value, R> {
+    ) -> ActResult<Value, R> {
         let wants_old = answer == SetAnswer::Old;
         let key_row = if wants_old { self.view().find_with_value(key)? } else { self.find_row(key)? };
         let old = if wants_old { text_of(&key_row)? } else { None };
@@ -214,7 +214,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         value: &Bytes,
         others: &[(Bytes, Bytes)],
         only_if_none: bool,
-    ) -> Ran<Value, R> {
+    ) -> ActResult<Value, R> {
         let others =
             others.iter().map(|(other, value)| (super::key_of(&key.namespace, other), value.clone()));
         let all: Vec<(Key, Bytes)> = std::iter::once((key.clone(), value.clone())).chain(others).collect();
@@ -234,7 +234,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Implements `INCRBY` and its variants. An absent key counts as 0.
-    fn increment_string(&mut self, key: &Key, by: i64) -> Ran<Value, R> {
+    fn increment_string(&mut self, key: &Key, by: i64) -> ActResult<Value, R> {
         let text = self.view().text(key)?;
         let counted = match number::count(text.as_deref().unwrap_or(b"0"), Delta::Signed { by }) {
             Ok(counted) => counted,
@@ -247,7 +247,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Implements a `BITFIELD` that has at least one write.
-    fn edit_bit_fields(&mut self, key: &Key, acts: &[BitFieldAct]) -> Ran<Value, R> {
+    fn edit_bit_fields(&mut self, key: &Key, acts: &[BitFieldAct]) -> ActResult<Value, R> {
         let mut edit = self.edit_string(key, bit_fields::bytes_written(acts))?;
         let mut answers = Vec::with_capacity(acts.len());
         for (range, act) in acts.iter().map(bit_fields::localize) {
@@ -262,7 +262,12 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Implements `BITOP`. An empty result deletes the target key.
-    fn store_bit_operation(&mut self, key: &Key, operator: BitOperator, sources: &[Bytes]) -> Ran<Value, R> {
+    fn store_bit_operation(
+        &mut self,
+        key: &Key,
+        operator: BitOperator,
+        sources: &[Bytes],
+    ) -> ActResult<Value, R> {
         let mut texts = Vec::new();
         for source in sources {
             let text = self.view().text(&super::key_of(&key.namespace, source))?.unwrap_or_default();
@@ -281,30 +286,30 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::count(length))
     }
 
-    fn set_range(&mut self, key: &Key, offset: u64, value: &Bytes) -> Ran<Value, R> {
+    fn set_range(&mut self, key: &Key, offset: u64, value: &Bytes) -> ActResult<Value, R> {
         let (key_row, length) = self.find_string(key)?;
         if value.is_empty() {
             return Ok(Value::count(length as usize));
         }
-        self.overwrite(key_row, offset, value)?.ok_or(Stop::Fault(Fault::TooLarge))?;
+        self.overwrite(key_row, offset, value)?.ok_or(EarlyExit::Fault(Fault::TooLarge))?;
         Ok(Value::count((length as usize).max(offset as usize + value.len())))
     }
 
     /// Returns the row and the length of a string. An absent key has length 0.
-    fn find_string(&self, key: &Key) -> Ran<(KeyRow, u64), R> {
+    fn find_string(&self, key: &Key) -> ActResult<(KeyRow, u64), R> {
         let key_row = self.find_row(key)?;
         check_type(&key_row)?;
         let length = key_row.present().map_or(0, |present| present.value_bytes());
         Ok((key_row, length))
     }
 
-    fn edit_string(&mut self, key: &Key, length_min: u64) -> Ran<Edit, R> {
+    fn edit_string(&mut self, key: &Key, length_min: u64) -> ActResult<Edit, R> {
         let (key_row, _) = self.find_string(key)?;
-        self.begin_edit(key_row, length_min).ok_or(Stop::Fault(Fault::TooLarge))
+        self.begin_edit(key_row, length_min).ok_or(EarlyExit::Fault(Fault::TooLarge))
     }
 
     /// Replaces a string's value, keeping its flags and expiry.
-    pub(super) fn change_string(&mut self, key: &Key, value: Bytes) -> Ran<(), R> {
+    pub(super) fn change_string(&mut self, key: &Key, value: Bytes) -> ActResult<(), R> {
         let key_row = self.find_row(key)?;
         let (flags, expires_at_ms) =
             key_row.live().map_or((0, None), |record| (record.flags, record.expires_at_ms));
@@ -317,7 +322,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         value: Bytes,
         flags: u32,
         expires_at_ms: Option<u64>,
-    ) -> Ran<(), R> {
+    ) -> ActResult<(), R> {
         if value.len() > self.tablet.value_max_bytes {
             return fault(Fault::TooLarge);
         }

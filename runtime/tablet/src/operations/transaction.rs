@@ -12,7 +12,7 @@ use crate::budget::{Meter, WORK_MAX_BYTES, too_much_work};
 use crate::recount::Recount;
 use crate::rows::NamespaceState;
 use crate::sessions::KEPT_VALUE_MAX_BYTES;
-use crate::stop::{Ran, Stop};
+use crate::stop::{ActResult, EarlyExit};
 use crate::watches::is_token;
 use crate::{Rows, Tablet};
 
@@ -200,7 +200,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Fails if the command has changed too much. Loops over elements call it, so that they stop early.
-    pub(super) fn check_changes(&self) -> Ran<(), R> {
-        if self.has_changed_too_much() { Err(Stop::Refused(too_much_work())) } else { Ok(()) }
+    pub(super) fn check_changes(&self) -> ActResult<(), R> {
+        if self.has_changed_too_much() { Err(EarlyExit::Refused(too_much_work())) } else { Ok(()) }
     }
 }

@@ -10,7 +10,7 @@ use dkc_kv::operation::Script;
 use dkc_kv::{Fault, Feature, Operation, Operations, Read, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
 use dkc_resp::request;
 
-use crate::evaluation::{Ended, Host, Leader, Rehearsal};
+use crate::evaluation::{Evaluation, Host, Leader, ScriptAbort};
 use crate::rows::{KIND_SESSION, write_changes};
 use crate::{Batch, EntryTerms, Item, Outcome, Tablet};
 
@@ -69,7 +69,7 @@ impl Replica {
         let mut batch = Batch { now_ms: 1000, epoch: 1, items };
         if batch.items.iter().any(Item::needs_rehearsal) {
             batch =
-                Rehearsal::new(&self.tablet, &batch, 0).run(&self.rows, &batch, &NoScripts).unwrap().batch;
+                Evaluation::new(&self.tablet, &batch, 0).run(&self.rows, &batch, &NoScripts).unwrap().batch;
         }
         let (outcomes, changes) = self.tablet.apply(&self.rows, &batch).unwrap();
         write_changes(&mut self.rows, changes);
@@ -90,7 +90,7 @@ impl Replica {
 pub(crate) struct NoScripts;
 
 impl Leader for NoScripts {
-    fn run(&self, _: &Namespace, _: &Script, _: &mut dyn Host) -> Result<Value, Ended> {
+    fn run(&self, _: &Namespace, _: &Script, _: &mut dyn Host) -> Result<Value, ScriptAbort> {
         unreachable!("these tests have no scripts")
     }
 

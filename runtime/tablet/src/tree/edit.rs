@@ -22,7 +22,7 @@ const MERGED_MAX_BYTES: usize = PAGE_MAX_BYTES * 3 / 4;
 
 /// The result of an edit.
 #[derive(Default)]
-pub struct Edited {
+pub struct TreeChanges {
     /// The value that was replaced or removed.
     pub old: Option<Bytes>,
     /// The pages to write, in this order. `None` removes a page.
@@ -39,10 +39,10 @@ impl Tree {
         read: ReadPage<'_, E>,
         target: Target<'_>,
         value: &[u8],
-    ) -> Result<Edited, E> {
+    ) -> Result<TreeChanges, E> {
         let path = self.path(read, target)?;
         if path.is_found && path.leaf.item(path.index).1 == value {
-            return Ok(Edited { old: Some(path.leaf.value(path.index)), pages: Vec::new() });
+            return Ok(TreeChanges { old: Some(path.leaf.value(path.index)), pages: Vec::new() });
         }
         let key = if let Target::Key(key) = target { key } else { &[] };
         self.replace(read, path, &[(key, value)])
@@ -54,7 +54,7 @@ impl Tree {
         read: ReadPage<'_, E>,
         rank: u64,
         value: &[u8],
-    ) -> Result<Edited, E> {
+    ) -> Result<TreeChanges, E> {
         let path = Path { is_found: false, ..self.path(read, Target::Rank(rank))? };
         self.replace(read, path, &[(&[], value)])
     }
@@ -63,9 +63,9 @@ impl Tree {
         &mut self,
         read: ReadPage<'_, E>,
         target: Target<'_>,
-    ) -> Result<Edited, E> {
+    ) -> Result<TreeChanges, E> {
         let path = self.path(read, target)?;
-        if path.is_found { self.replace(read, path, &[]) } else { Ok(Edited::default()) }
+        if path.is_found { self.replace(read, path, &[]) } else { Ok(TreeChanges::default()) }
     }
 
     /// Puts `new` at the end of the path, in place of the entry that was found there.
@@ -74,8 +74,8 @@ impl Tree {
         read: ReadPage<'_, E>,
         Path { parents, leaf, index, is_found }: Path,
         new: &[Item<'_>],
-    ) -> Result<Edited, E> {
-        let mut edited = Edited { old: is_found.then(|| leaf.value(index)), pages: Vec::new() };
+    ) -> Result<TreeChanges, E> {
+        let mut edited = TreeChanges { old: is_found.then(|| leaf.value(index)), pages: Vec::new() };
         let mut page = leaf.splice(index..index + usize::from(is_found), new);
         let growth = new.len() as i64 - i64::from(is_found);
         for (parent, index) in parents.into_iter().rev() {
@@ -99,7 +99,13 @@ impl Tree {
     }
 
     /// Returns the parent with these pages in place of a range of its children, whose numbers they reuse.
-    fn adopt(&mut self, parent: &Page, range: Range<usize>, pieces: Vec<Piece>, edited: &mut Edited) -> Page {
+    fn adopt(
+        &mut self,
+        parent: &Page,
+        range: Range<usize>,
+        pieces: Vec<Piece>,
+        edited: &mut TreeChanges,
+    ) -> Page {
         let mut numbers = range.clone().map(|index| parent.child(index).number);
         let mut children = Vec::with_capacity(pieces.len());
         for (key, page) in pieces {
@@ -122,7 +128,7 @@ impl Tree {
         &mut self,
         read: ReadPage<'_, E>,
         mut root: Page,
-        edited: &mut Edited,
+        edited: &mut TreeChanges,
     ) -> Result<(), E> {
         while !root.is_leaf() && root.length() == 1 {
             let number = root.child(0).number;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::edit::{Edited, PAGE_MAX_BYTES, SINGLE_ROW_MAX_BYTES};
+use super::edit::{PAGE_MAX_BYTES, SINGLE_ROW_MAX_BYTES, TreeChanges};
 use super::*;
 
 type Read<'a> = ReadPage<'a, BadBytes>;
@@ -29,9 +29,9 @@ impl Stored {
 
     fn edit(
         &mut self,
-        edit: impl FnOnce(&mut Tree, Read<'_>) -> Result<Edited, BadBytes>,
+        edit: impl FnOnce(&mut Tree, Read<'_>) -> Result<TreeChanges, BadBytes>,
     ) -> Option<Vec<u8>> {
-        let Edited { old, pages } =
+        let TreeChanges { old, pages } =
             edit(&mut self.tree, &|number| Ok(self.pages.get(&number).cloned())).unwrap();
         for (number, page) in pages {
             match page {

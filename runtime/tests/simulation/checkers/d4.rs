@@ -3,14 +3,15 @@
 
 use dkc_history::Report;
 
-use crate::record::{PutBack, Record};
+use crate::record::{DiskRollback, Record};
 
 pub fn check(record: &Record, _: &Report) -> Vec<String> {
     record.put_backs.borrow().iter().filter_map(describe).collect()
 }
 
-fn describe(put_back: &PutBack) -> Option<String> {
-    let PutBack { node, has_forgotten, has_lost_nothing, is_witnessed, is_refused, has_promised } = *put_back;
+fn describe(put_back: &DiskRollback) -> Option<String> {
+    let DiskRollback { node, has_forgotten, has_lost_nothing, is_witnessed, is_refused, has_promised } =
+        *put_back;
     if has_forgotten && is_witnessed && !is_refused {
         return Some(format!("node {node} runs on an older copy of its disk"));
     }

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use dkc_history::Report;
 
-use crate::record::{Flushable, FlushableCall, Record};
+use crate::record::{FlushEvent, FlushableCall, Record};
 
 pub fn check(record: &Record, _: &Report) -> Vec<String> {
     let calls = record.flushable.borrow();
     calls.iter().flat_map(|call| check_call(call, &calls)).collect()
 }
 
-fn check_call(call: &Flushable, calls: &[Flushable]) -> Vec<String> {
+fn check_call(call: &FlushEvent, calls: &[FlushEvent]) -> Vec<String> {
     match &call.what {
         FlushableCall::Found { number, value } => found(*number, *value, call, calls),
         FlushableCall::NotFound { number } => {
@@ -34,7 +34,7 @@ fn check_call(call: &Flushable, calls: &[Flushable]) -> Vec<String> {
 }
 
 /// Returns the key number, value and call of each acknowledged write.
-fn stored(calls: &[Flushable]) -> impl Iterator<Item = (u64, u64, &Flushable)> {
+fn stored(calls: &[FlushEvent]) -> impl Iterator<Item = (u64, u64, &FlushEvent)> {
     calls.iter().filter_map(|call| match call.what {
         FlushableCall::Stored { number, value } => Some((number, value, call)),
         _ => None,
@@ -43,8 +43,8 @@ fn stored(calls: &[Flushable]) -> impl Iterator<Item = (u64, u64, &Flushable)> {
 
 /// Returns a value of the key that was stored before the call `at` began, if no flush can have removed it
 /// before that call ended.
-fn surely_there(number: u64, at: &Flushable, calls: &[Flushable]) -> Option<u64> {
-    let may_remove = |store: &Flushable| {
+fn surely_there(number: u64, at: &FlushEvent, calls: &[FlushEvent]) -> Option<u64> {
+    let may_remove = |store: &FlushEvent| {
         calls.iter().any(|flush| match flush.what {
             FlushableCall::Flushed { is_done } => {
                 flush.begin < at.end && (!is_done || flush.end > store.begin)
@@ -56,7 +56,7 @@ fn surely_there(number: u64, at: &Flushable, calls: &[Flushable]) -> Option<u64>
     before.into_iter().find(|(_, _, store)| !may_remove(store)).map(|(_, value, _)| value)
 }
 
-fn found(number: u64, value: u64, at: &Flushable, calls: &[Flushable]) -> Vec<String> {
+fn found(number: u64, value: u64, at: &FlushEvent, calls: &[FlushEvent]) -> Vec<String> {
     let is_tried = calls.iter().any(|call| match call.what {
         FlushableCall::Stored { number: key, value: tried }
         | FlushableCall::StoreUnknown { number: key, value: tried } => (key, tried) == (number, value),
@@ -69,7 +69,7 @@ fn found(number: u64, value: u64, at: &Flushable, calls: &[Flushable]) -> Vec<St
     let Some((_, _, store)) = stored(calls).find(|(_, stored, _)| *stored == value) else {
         return Vec::new();
     };
-    let is_between = |call: &&Flushable| store.end < call.begin && call.end < at.begin;
+    let is_between = |call: &&FlushEvent| store.end < call.begin && call.end < at.begin;
     let flush =
         calls.iter().filter(is_between).find(|call| call.what == FlushableCall::Flushed { is_done: true });
     let later = stored(calls).find(|(key, _, later)| *key == number && is_between(later));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use dkc_history::Report;
 
-use crate::record::{QueueCall, Queued, Record};
+use crate::record::{QueueCall, QueueEvent, Record};
 
 pub fn check(record: &Record, _: &Report) -> Vec<String> {
     let calls = record.queue.borrow();
@@ -13,34 +13,34 @@ pub fn check(record: &Record, _: &Report) -> Vec<String> {
         .concat()
 }
 
-fn pushed(calls: &[Queued]) -> impl Iterator<Item = (u64, &Queued)> {
+fn pushed(calls: &[QueueEvent]) -> impl Iterator<Item = (u64, &QueueEvent)> {
     calls.iter().filter_map(|call| match call.what {
         QueueCall::Pushed(value) => Some((value, call)),
         _ => None,
     })
 }
 
-fn popped(calls: &[Queued]) -> impl Iterator<Item = (u64, &Queued)> {
+fn popped(calls: &[QueueEvent]) -> impl Iterator<Item = (u64, &QueueEvent)> {
     calls.iter().filter_map(|call| match call.what {
         QueueCall::Popped(Some(value)) => Some((value, call)),
         _ => None,
     })
 }
 
-fn seen(calls: &[Queued]) -> impl Iterator<Item = (&Vec<u64>, &Queued)> {
+fn seen(calls: &[QueueEvent]) -> impl Iterator<Item = (&Vec<u64>, &QueueEvent)> {
     calls.iter().filter_map(|call| match &call.what {
         QueueCall::Seen(values) => Some((values, call)),
         _ => None,
     })
 }
 
-fn popped_twice(calls: &[Queued]) -> Vec<String> {
+fn popped_twice(calls: &[QueueEvent]) -> Vec<String> {
     let mut before = BTreeSet::new();
     let twice = popped(calls).filter(|(value, _)| !before.insert(*value));
     twice.map(|(value, call)| format!("{value} was popped once more at {}", call.end)).collect()
 }
 
-fn unknown_values(calls: &[Queued]) -> Vec<String> {
+fn unknown_values(calls: &[QueueEvent]) -> Vec<String> {
     let tried: BTreeSet<u64> = calls
         .iter()
         .filter_map(|call| match call.what {
@@ -58,7 +58,7 @@ fn unknown_values(calls: &[Queued]) -> Vec<String> {
 
 /// Finds values that overtook each other. If `first` was pushed before `second`, it must be popped first and
 /// must precede `second` in the list.
-fn out_of_order(calls: &[Queued]) -> Vec<String> {
+fn out_of_order(calls: &[QueueEvent]) -> Vec<String> {
     let mut found = Vec::new();
     for (first, push) in pushed(calls) {
         for (second, _) in pushed(calls).filter(|(_, later)| push.end < later.begin) {
@@ -84,9 +84,9 @@ fn out_of_order(calls: &[Queued]) -> Vec<String> {
 
 /// Finds lost values. A pushed value that is missing must have been popped. Each pop with an unknown outcome
 /// explains at most one missing value.
-fn lost(calls: &[Queued]) -> Vec<String> {
-    let check = |values: &Vec<u64>, at: &Queued| {
-        let begun: Vec<&Queued> = calls.iter().filter(|call| call.begin < at.end).collect();
+fn lost(calls: &[QueueEvent]) -> Vec<String> {
+    let check = |values: &Vec<u64>, at: &QueueEvent| {
+        let begun: Vec<&QueueEvent> = calls.iter().filter(|call| call.begin < at.end).collect();
         let unknown = begun.iter().filter(|call| call.what == QueueCall::PopUnknown).count();
         let is_gone = |value: u64| begun.iter().any(|call| call.what == QueueCall::Popped(Some(value)));
         let missing: Vec<u64> = pushed(calls)
@@ -102,7 +102,7 @@ fn lost(calls: &[Queued]) -> Vec<String> {
     seen(calls).chain(nothing).filter_map(|(values, at)| check(values, at)).collect()
 }
 
-fn back_again(calls: &[Queued]) -> Vec<String> {
+fn back_again(calls: &[QueueEvent]) -> Vec<String> {
     let back = popped(calls).flat_map(|(value, pop)| {
         let later = seen(calls).filter(move |(values, call)| pop.end < call.begin && values.contains(&value));
         later.map(move |(_, call)| format!("{value} was popped at {} and is back at {}", pop.end, call.begin))

@@ -2,14 +2,14 @@
 
 use dkc_history::Report;
 
-use crate::record::{Expiring, ExpiringCall, Record};
+use crate::record::{ExpiringCall, ExpiryEvent, Record};
 
 pub fn check(record: &Record, _: &Report) -> Vec<String> {
     let calls = record.expiring.borrow();
     calls.iter().filter_map(|stored| comeback(stored, &calls)).collect()
 }
 
-fn comeback(stored: &Expiring, calls: &[Expiring]) -> Option<String> {
+fn comeback(stored: &ExpiryEvent, calls: &[ExpiryEvent]) -> Option<String> {
     let ExpiringCall::Stored(value) = stored.what else { return None };
     let later = |than: u64| calls.iter().filter(move |call| call.key == stored.key && call.begin > than);
     let gone =

@@ -25,7 +25,7 @@ use super::step::{self, Step};
 use crate::error::CommandError;
 
 /// A key with its content, or a lost key: its database, its name and the reason.
-pub type Replayed = Result<Saved, (u64, Bytes, String)>;
+pub type ReplayedKey = Result<Saved, (u64, Bytes, String)>;
 
 /// The keys that are held in memory, in any database.
 enum HeldKeys {
@@ -128,7 +128,7 @@ impl Replay {
     }
 
     /// Returns the keys that are held in memory, including the lost ones.
-    pub fn keys(&self) -> impl Iterator<Item = Replayed> {
+    pub fn keys(&self) -> impl Iterator<Item = ReplayedKey> {
         self.keyspaces.iter().flat_map(|(&number, Keyspace { database, lost, .. })| {
             let mut cursor = Some(Bytes::new());
             let pages = std::iter::from_fn(move || {

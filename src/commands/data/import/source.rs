@@ -11,7 +11,7 @@ use super::aof::Commands;
 use super::input::{Format, Input, invalid};
 use super::json::JsonRecords;
 use super::manifest;
-use super::replay::{Replay, Replayed};
+use super::replay::{Replay, ReplayedKey};
 use super::saved::{Converter, ImportLimits};
 use crate::error::{CommandError, codes};
 
@@ -119,7 +119,7 @@ pub struct Source<'r> {
     json: Option<JsonRecords<'r>>,
     /// The RDB reader. It is dropped after its last key.
     snapshot: Option<SaveFile<'r>>,
-    replayed: Box<dyn Iterator<Item = Replayed> + 'r>,
+    replayed: Box<dyn Iterator<Item = ReplayedKey> + 'r>,
     converter: Converter,
     /// Records that were read and not returned yet.
     pieces: std::vec::IntoIter<ExportedRecord>,
@@ -175,7 +175,7 @@ impl Source<'_> {
         Ok(self.pieces.next())
     }
 
-    fn next_key(&mut self) -> Result<Option<Replayed>, String> {
+    fn next_key(&mut self) -> Result<Option<ReplayedKey>, String> {
         while let Some(snapshot) = &mut self.snapshot {
             match (snapshot.next_key()?, &self.files.replay) {
                 (Some(saved), None) => return Ok(Some(Ok(saved))),

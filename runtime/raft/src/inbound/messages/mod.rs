@@ -31,7 +31,7 @@ pub enum ReceiveError {
 
 /// The kinds of work that this node currently accepts.
 #[derive(Debug, Clone, Copy)]
-pub struct Accepts {
+pub struct AcceptPolicy {
     /// Whether it accepts entries with data. False while its disk is short of space.
     pub data: bool,
     /// Whether it accepts a leadership transfer.
@@ -49,7 +49,12 @@ pub fn is_raft_message(kind: Kind) -> bool {
 
 /// Passes a message to the group and returns the body of the reply. The first poll of the future puts the
 /// message into the group's queue, which preserves the order. Only a vote request may be queued later.
-pub async fn answer(group: &Group, kind: Kind, body: Bytes, accepts: Accepts) -> Result<Bytes, ReceiveError> {
+pub async fn answer(
+    group: &Group,
+    kind: Kind,
+    body: Bytes,
+    accepts: AcceptPolicy,
+) -> Result<Bytes, ReceiveError> {
     let has_rested = group.hibernation.keeper().is_some();
     group.hibernation.wake();
     match kind {
@@ -63,7 +68,7 @@ pub async fn answer(group: &Group, kind: Kind, body: Bytes, accepts: Accepts) ->
 /// Handles an append request. A node that is short of disk space accepts no data and applies nothing. It
 /// still acknowledges heartbeats and the blank first entry of a new leader, so a cluster whose disks are all
 /// full can still be read.
-async fn append(group: &Group, body: Bytes, accepts: Accepts) -> Result<Bytes, ReceiveError> {
+async fn append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Bytes, ReceiveError> {
     let mut request = codec::decode_append(body)?;
     // openraft 0.10.0-alpha.37 checks its leadership before it reads the commit index. A deposed leader can
     // therefore send a later term's commit, and this node would apply entries that were overwritten.
@@ -131,7 +136,7 @@ async fn is_next_term(group: &Group, term: u64) -> Result<bool, ReceiveError> {
 
 /// Handles a leadership transfer. A node that is about to stop or is short of disk space refuses, because it
 /// would have to transfer the leadership again.
-async fn transfer(group: &Group, body: Bytes, accepts: Accepts) -> Result<Bytes, ReceiveError> {
+async fn transfer(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Bytes, ReceiveError> {
     let request = codec::decode_transfer(body)?;
     let answer = if !accepts.leadership {
         let expected: Option<LogId> = request.last_log_id().copied();

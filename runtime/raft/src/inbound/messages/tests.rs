@@ -17,7 +17,7 @@ use crate::snapshot::sends::SnapshotSends;
 use crate::types::{Payload, Vote, log_id};
 use crate::{GroupContext, Machine, TabletBounds, Transport, Tuning};
 
-const ACCEPTS_ALL: Accepts = Accepts { data: true, leadership: true };
+const ACCEPTS_ALL: AcceptPolicy = AcceptPolicy { data: true, leadership: true };
 /// No lease expires during a test.
 const ELECTION_MS: u64 = 3_600_000;
 

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::group::Group;
 use crate::machine::skipped::SkippedEntries;
-use crate::respond::Respond;
+use crate::respond::ReplySender;
 use crate::snapshot::sends::SnapshotSends;
 use crate::write::propose::QueuedWrite;
 use crate::{GroupContext, Machine, TabletBounds, Transport, Tuning};
@@ -82,7 +82,7 @@ impl Leader {
         self.group.write_run(keys.into_iter().map(|key| {
             let write = Write::Delete { key, version: None };
             let item = Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write };
-            let (respond, answer) = Respond::task();
+            let (respond, answer) = ReplySender::task();
             answers.push(answer);
             QueuedWrite { item, epoch: 1, until, reply_is_bounded: false, respond }
         }));

@@ -7,13 +7,13 @@ use dkc_kv::{Fault, Key, Value};
 use super::rows::{Stream, id_value};
 use crate::Rows;
 use crate::apply::ApplyContext;
-use crate::operations::{ELEMENTS_MAX, Ran, fault, refuse};
+use crate::operations::{ActResult, ELEMENTS_MAX, fault, refuse};
 
 /// Trimming with `~` removes a multiple of this, as Redis does with nodes of `stream-node-max-entries`.
 const TRIM_STEP: u64 = 100;
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn check_entry(&self, fields: &[Bytes]) -> Ran<(), R> {
+    pub(super) fn check_entry(&self, fields: &[Bytes]) -> ActResult<(), R> {
         if entry_value_bytes(fields.iter().map(Bytes::len)) > self.tablet.value_max_bytes {
             fault(Fault::TooLarge)
         } else {
@@ -27,7 +27,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         id: NewId,
         fields: &[Bytes],
         trim: Option<Trim>,
-    ) -> Ran<Value, R> {
+    ) -> ActResult<Value, R> {
         self.check_entry(fields)?;
         let mut stream = self.stream_or_new(key)?;
         let Some(next) = stream.state.last.next() else {
@@ -52,7 +52,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(id_value(id))
     }
 
-    pub(super) fn trim_stream(&mut self, key: &Key, trim: Trim) -> Ran<Value, R> {
+    pub(super) fn trim_stream(&mut self, key: &Key, trim: Trim) -> ActResult<Value, R> {
         let Some(mut stream) = self.view().open_stream(key)? else { return Ok(Value::Integer(0)) };
         let removed = self.remove_oldest(&mut stream, trim)?;
         if removed > 0 {
@@ -62,7 +62,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Trims the stream, and returns the number of removed entries. One call removes at most `ELEMENTS_MAX`.
-    fn remove_oldest(&mut self, stream: &mut Stream, Trim { keep, limit }: Trim) -> Ran<usize, R> {
+    fn remove_oldest(&mut self, stream: &mut Stream, Trim { keep, limit }: Trim) -> ActResult<usize, R> {
         let length = stream.length();
         let rounded =
             |count: u64| if limit.is_none() || count == length { count } else { count - count % TRIM_STEP };
@@ -76,7 +76,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(self.remove_entries(stream, &ids)?.len())
     }
 
-    pub(super) fn delete_entries(&mut self, key: &Key, ids: &[StreamId]) -> Ran<Value, R> {
+    pub(super) fn delete_entries(&mut self, key: &Key, ids: &[StreamId]) -> ActResult<Value, R> {
         let Some(mut stream) = self.view().open_stream(key)? else { return Ok(Value::Integer(0)) };
         let removed = self.remove_entries(&mut stream, ids)?;
         if let Some(greatest) = removed.iter().max() {
@@ -92,7 +92,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         last: StreamId,
         added: Option<u64>,
         deleted_max: StreamId,
-    ) -> Ran<Value, R> {
+    ) -> ActResult<Value, R> {
         let mut stream = self.view().existing_stream(key)?;
 
         if !self.view().entry_ids(&stream, IdRange::behind(last, 1))?.is_empty() {

@@ -13,7 +13,7 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{BY_CONSUMER, CONSUMER, GROUP, PENDING};
 use crate::operations::layout::entry_key;
-use crate::operations::{ANSWER_MAX_BYTES, Ran, fault, refuse};
+use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
 
 const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \
                       option to create an empty stream automatically.";
@@ -21,7 +21,7 @@ const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note 
 const ATTEMPTS_PER_CLAIM: u64 = 10;
 
 /// The result of trying to claim one pending entry.
-enum Claimed {
+enum ClaimOutcome {
     Taken(Value),
     Deleted,
     Left,
@@ -32,7 +32,7 @@ fn group_at(stream: &Stream, Progress { id, entries_read }: Progress) -> Group {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn on_group(&mut self, key: &Key, name: &Bytes, act: &GroupAct) -> Ran<Value, R> {
+    pub(super) fn on_group(&mut self, key: &Key, name: &Bytes, act: &GroupAct) -> ActResult<Value, R> {
         let Some((mut stream, mut group)) = self.view().open_group(key, name)? else {
             return self.without_group(key, name, act);
         };
@@ -87,7 +87,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.put_group(&mut stream, name, group)?;
                 let mut taken = Vec::new();
                 for id in ids {
-                    if let Claimed::Taken(entry) = self.claim(&mut stream, name, *id, claim)? {
+                    if let ClaimOutcome::Taken(entry) = self.claim(&mut stream, name, *id, claim)? {
                         self.meter.reserve_answer(entry.size_bytes())?;
                         taken.push(entry);
                     }
@@ -102,7 +102,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(answer)
     }
 
-    fn without_group(&mut self, key: &Key, name: &Bytes, act: &GroupAct) -> Ran<Value, R> {
+    fn without_group(&mut self, key: &Key, name: &Bytes, act: &GroupAct) -> ActResult<Value, R> {
         let has_stream = self.view().open_stream(key)?.is_some();
         match act {
             GroupAct::Create { progress, makes_stream } if has_stream || *makes_stream => {
@@ -127,7 +127,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Records that a consumer was active now, and creates it if necessary.
-    fn see(&mut self, stream: &mut Stream, group: &[u8], consumer: &[u8]) -> Ran<(), R> {
+    fn see(&mut self, stream: &mut Stream, group: &[u8], consumer: &[u8]) -> ActResult<(), R> {
         let now_ms = self.tablet.clock_ms();
         self.change_consumer(stream, group, consumer, &|consumer| consumer.seen_ms = now_ms)
     }
@@ -139,7 +139,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         count: u64,
         (name, consumer): &(Bytes, Bytes),
         needs_ack: bool,
-    ) -> Ran<Value, R> {
+    ) -> ActResult<Value, R> {
         const REST: &str = " in XREADGROUP with GROUP option";
         check_name(consumer)?;
         // Check the size of the answer first, so that no entry is marked as delivered if the answer cannot be
@@ -183,7 +183,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         mut group: Group,
         count: u64,
         delivery: Option<&Pending>,
-    ) -> Ran<Option<Value>, R> {
+    ) -> ActResult<Option<Value>, R> {
         let entries = self.view().entries(stream, IdRange::behind(group.last, count))?;
         if entries.is_empty() {
             return Ok(None);
@@ -206,7 +206,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         name: &[u8],
         range: IdRange,
         delivery: &Pending,
-    ) -> Ran<Value, R> {
+    ) -> ActResult<Value, R> {
         let mut entries = Vec::new();
         for (id, before) in self.view().pending(stream, name, Some(&delivery.consumer), range, &|_| true)? {
             let Some(entry) = self.view().entry(stream, id)? else {
@@ -226,10 +226,16 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::Array(entries))
     }
 
-    fn claim(&mut self, stream: &mut Stream, group: &[u8], id: StreamId, claim: &Claim) -> Ran<Claimed, R> {
+    fn claim(
+        &mut self,
+        stream: &mut Stream,
+        group: &[u8],
+        id: StreamId,
+        claim: &Claim,
+    ) -> ActResult<ClaimOutcome, R> {
         let Some(entry) = self.view().entry(stream, id)? else {
             self.set_pending(stream, group, id, None)?;
-            return Ok(Claimed::Deleted);
+            return Ok(ClaimOutcome::Deleted);
         };
         let now_ms = self.tablet.clock_ms();
         let before =
@@ -238,7 +244,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                     pending.deliveries
                 }
                 None if claim.is_forced => 1,
-                _ => return Ok(Claimed::Left),
+                _ => return Ok(ClaimOutcome::Left),
             };
         let said_ms = claim.delivered_ms.or_else(|| now_ms.checked_sub(claim.idle_ms?));
         let pending = Pending {
@@ -248,7 +254,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         };
         self.see(stream, group, &claim.consumer)?;
         self.set_pending(stream, group, id, Some(pending))?;
-        Ok(Claimed::Taken(if claim.only_ids { id_value(id) } else { entry_value(entry) }))
+        Ok(ClaimOutcome::Taken(if claim.only_ids { id_value(id) } else { entry_value(entry) }))
     }
 
     fn claim_from(
@@ -258,7 +264,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         claim: &Claim,
         start: StreamId,
         count: u64,
-    ) -> Ran<Value, R> {
+    ) -> ActResult<Value, R> {
         check_name(&claim.consumer)?;
         let looks = count.saturating_mul(ATTEMPTS_PER_CLAIM);
         let range = IdRange { start, ..IdRange::first(looks.saturating_add(1)) };
@@ -267,12 +273,12 @@ impl<R: Rows> ApplyContext<'_, R> {
         let (mut taken, mut deleted, mut bytes) = (Vec::new(), Vec::new(), 0);
         for id in ids.by_ref().take(looks as usize) {
             match self.claim(stream, group, id, claim)? {
-                Claimed::Taken(entry) => {
+                ClaimOutcome::Taken(entry) => {
                     bytes += entry.size_bytes();
                     taken.push(entry);
                 }
-                Claimed::Deleted => deleted.push(id_value(id)),
-                Claimed::Left => {}
+                ClaimOutcome::Deleted => deleted.push(id_value(id)),
+                ClaimOutcome::Left => {}
             }
             if (taken.len() + deleted.len()) as u64 == count || bytes > ANSWER_MAX_BYTES / 2 {
                 break;

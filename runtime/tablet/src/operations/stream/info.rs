@@ -7,7 +7,7 @@ use dkc_kv::{Key, Value};
 use super::rows::{Consumer, Group, Pending, Stream, entry_value, entry_values, id_value, key_in};
 use crate::Rows;
 use crate::head::marks::{GROUP, PENDING};
-use crate::operations::Ran;
+use crate::operations::ActResult;
 use crate::view::View;
 
 fn number(number: u64) -> Value {
@@ -34,7 +34,7 @@ fn progress(stream: &Stream, group: Group) -> [(&'static str, Value); 3] {
 }
 
 impl<R: Rows> View<'_, R> {
-    fn groups(&self, stream: &Stream) -> Ran<Vec<(Bytes, Group)>, R> {
+    fn groups(&self, stream: &Stream) -> ActResult<Vec<(Bytes, Group)>, R> {
         self.named(&stream.open, &[GROUP])
     }
 
@@ -42,7 +42,7 @@ impl<R: Rows> View<'_, R> {
         self.tablet.clock_ms().saturating_sub(since_ms)
     }
 
-    pub(super) fn stream_info(&self, key: &Key, full: Option<u64>) -> Ran<Value, R> {
+    pub(super) fn stream_info(&self, key: &Key, full: Option<u64>) -> ActResult<Value, R> {
         let stream = self.existing_stream(key)?;
         let mut fields = vec![
             ("length", number(stream.length())),
@@ -61,7 +61,7 @@ impl<R: Rows> View<'_, R> {
                 groups.into_iter().map(|(name, group)| self.whole_group(&stream, name, group, range));
             fields.extend([
                 ("entries", entry_values(entries)),
-                ("groups", Value::Array(groups.collect::<Ran<_, R>>()?)),
+                ("groups", Value::Array(groups.collect::<ActResult<_, R>>()?)),
             ]);
         } else {
             fields.extend([
@@ -73,8 +73,8 @@ impl<R: Rows> View<'_, R> {
         Ok(Value::fields(fields))
     }
 
-    fn whole_group(&self, stream: &Stream, name: Bytes, group: Group, range: IdRange) -> Ran<Value, R> {
-        let pending = |of: Option<&Bytes>| -> Ran<Value, R> {
+    fn whole_group(&self, stream: &Stream, name: Bytes, group: Group, range: IdRange) -> ActResult<Value, R> {
+        let pending = |of: Option<&Bytes>| -> ActResult<Value, R> {
             let all = self.pending(stream, &name, of.map(|of| &of[..]), range, &|_| true)?;
             Ok(array(all, |(id, Pending { consumer, delivered_ms, deliveries })| {
                 let owner = of.is_none().then_some(Value::Text(consumer));
@@ -99,14 +99,14 @@ impl<R: Rows> View<'_, R> {
         let rest = [
             ("pel-count", pending_count(&consumers)),
             ("pending", pending(None)?),
-            ("consumers", Value::Array(each.collect::<Ran<_, R>>()?)),
+            ("consumers", Value::Array(each.collect::<ActResult<_, R>>()?)),
         ];
         Ok(Value::fields(
             [("name", Value::Text(name))].into_iter().chain(progress(stream, group)).chain(rest),
         ))
     }
 
-    pub(super) fn groups_info(&self, key: &Key) -> Ran<Value, R> {
+    pub(super) fn groups_info(&self, key: &Key) -> ActResult<Value, R> {
         let stream = self.existing_stream(key)?;
         let each = self.groups(&stream)?.into_iter().map(|(name, group)| {
             let consumers = self.consumers(&stream, &name)?;
@@ -117,10 +117,10 @@ impl<R: Rows> View<'_, R> {
             ];
             Ok(Value::fields(first.into_iter().chain(progress(&stream, group))))
         });
-        each.collect::<Ran<_, R>>().map(Value::Array)
+        each.collect::<ActResult<_, R>>().map(Value::Array)
     }
 
-    pub(super) fn consumers_info(&self, stream: &Stream, group: &[u8]) -> Ran<Value, R> {
+    pub(super) fn consumers_info(&self, stream: &Stream, group: &[u8]) -> ActResult<Value, R> {
         Ok(array(self.consumers(stream, group)?, |(name, Consumer { seen_ms, pending })| {
             Value::fields([
                 ("name", Value::Text(name)),
@@ -130,7 +130,7 @@ impl<R: Rows> View<'_, R> {
         }))
     }
 
-    pub(super) fn pending_summary(&self, key: &Key, group: &[u8]) -> Ran<Value, R> {
+    pub(super) fn pending_summary(&self, key: &Key, group: &[u8]) -> ActResult<Value, R> {
         let (stream, _) = self.existing_group(key, group, "")?;
         let mut consumers = self.consumers(&stream, group)?;
         consumers.retain(|(_, consumer)| consumer.pending > 0);
@@ -152,7 +152,7 @@ impl<R: Rows> View<'_, R> {
         range: IdRange,
         idle_min_ms: u64,
         of: Option<&Bytes>,
-    ) -> Ran<Value, R> {
+    ) -> ActResult<Value, R> {
         let is_idle = |pending: &Pending| self.idle_ms(pending.delivered_ms) >= idle_min_ms;
         Ok(array(self.pending(stream, group, of.map(|of| &of[..]), range, &is_idle)?, |(id, pending)| {
             let idle = number(self.idle_ms(pending.delivered_ms));

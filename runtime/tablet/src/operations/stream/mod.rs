@@ -15,7 +15,7 @@ use dkc_kv::operation::stream::{IdRange, StreamId};
 use dkc_kv::{Key, Value};
 use rows::{Group, entry_values, keyed};
 
-use super::{Ran, key_of, misrouted};
+use super::{ActResult, key_of, misrouted};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::view::View;
@@ -25,7 +25,7 @@ fn all_keys(first: &Key, others: &[Bytes]) -> Vec<Key> {
 }
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn stream(&self, key: &Key, act: &StreamAct) -> Ran<Value, R> {
+    pub(super) fn stream(&self, key: &Key, act: &StreamAct) -> ActResult<Value, R> {
         Ok(match act {
             StreamAct::Length => {
                 Value::Integer(self.open_stream(key)?.map_or(0, |stream| stream.length() as i64))
@@ -49,7 +49,7 @@ impl<R: Rows> View<'_, R> {
             }
             StreamAct::LastIds { others } => {
                 let last = |key| Ok(self.open_stream(key)?.map_or(StreamId::MIN, |stream| stream.state.last));
-                Value::Text(pack(&all_keys(key, others).iter().map(last).collect::<Ran<Vec<_>, R>>()?))
+                Value::Text(pack(&all_keys(key, others).iter().map(last).collect::<ActResult<Vec<_>, R>>()?))
             }
             StreamAct::HasUndelivered { others, group } => {
                 for key in all_keys(key, others) {
@@ -72,7 +72,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn stream(&mut self, key: &Key, act: &StreamAct) -> Ran<Value, R> {
+    pub(super) fn stream(&mut self, key: &Key, act: &StreamAct) -> ActResult<Value, R> {
         match act {
             StreamAct::Add { only_if_present: true, .. } if self.view().open_stream(key)?.is_none() => {
                 Ok(Value::Nil)

@@ -25,8 +25,8 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
 use crate::head::marks::{BY_CONSUMER, CONSUMER, ELEMENT, GROUP, PENDING, REVERSED, STATE};
-use crate::operations::layout::{Open, entry_key};
-use crate::operations::{ANSWER_MAX_BYTES, Ran, Stop, fault};
+use crate::operations::layout::{OpenCollection, entry_key};
+use crate::operations::{ANSWER_MAX_BYTES, ActResult, EarlyExit, fault};
 use crate::view::View;
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -66,7 +66,7 @@ const PENDING_PORTION: u64 = 1024;
 pub type Entry = (StreamId, Vec<Bytes>);
 
 pub struct Stream {
-    pub open: Open,
+    pub open: OpenCollection,
     pub state: State,
 }
 
@@ -143,28 +143,32 @@ pub fn answer_bytes(fields: &[Bytes]) -> usize {
     (5 + fields.len()) * size_of::<Value>() + fields.iter().map(Bytes::len).sum::<usize>()
 }
 
-pub fn check_name<E>(name: &[u8]) -> Result<(), Stop<E>> {
+pub fn check_name<E>(name: &[u8]) -> Result<(), EarlyExit<E>> {
     if name.len() > NAME_MAX_BYTES { fault(Fault::ElementTooLong) } else { Ok(()) }
 }
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn decoded<T: DeserializeOwned>(&self, value: &[u8]) -> Ran<T, R> {
-        unpack(value, "row of a stream").map_err(|bad| Stop::Rows(bad.into()))
+    pub(super) fn decoded<T: DeserializeOwned>(&self, value: &[u8]) -> ActResult<T, R> {
+        unpack(value, "row of a stream").map_err(|bad| EarlyExit::Rows(bad.into()))
     }
 
-    pub(super) fn typed<T: DeserializeOwned>(&self, open: &Open, key: &[u8]) -> Ran<Option<T>, R> {
+    pub(super) fn typed<T: DeserializeOwned>(
+        &self,
+        open: &OpenCollection,
+        key: &[u8],
+    ) -> ActResult<Option<T>, R> {
         self.entry_value(open, key)?.map(|value| self.decoded(&value)).transpose()
     }
 
     /// Like `each_after`, but decodes the values.
     fn each_typed<T: DeserializeOwned>(
         &self,
-        open: &Open,
+        open: &OpenCollection,
         prefix: &[u8],
         from: &[u8],
         skipped: u64,
         visit: &mut dyn FnMut(&[u8], T) -> bool,
-    ) -> Ran<(), R> {
+    ) -> ActResult<(), R> {
         let mut result = Ok(());
         self.each_after(open, prefix, from, skipped, &mut |name, value| match self.decoded(value) {
             Ok(value) => visit(name, value),
@@ -177,7 +181,11 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads the names and values of all entries with a prefix.
-    pub(super) fn named<T: DeserializeOwned>(&self, open: &Open, prefix: &[u8]) -> Ran<Vec<(Bytes, T)>, R> {
+    pub(super) fn named<T: DeserializeOwned>(
+        &self,
+        open: &OpenCollection,
+        prefix: &[u8],
+    ) -> ActResult<Vec<(Bytes, T)>, R> {
         let mut all = Vec::new();
         self.each_typed(open, prefix, &[], 0, &mut |name, value| {
             all.push((self.meter.load(name), value));
@@ -190,13 +198,13 @@ impl<R: Rows> View<'_, R> {
     /// entries.
     fn by_id<T: DeserializeOwned>(
         &self,
-        open: &Open,
+        open: &OpenCollection,
         prefix: &[u8],
         range: IdRange,
         skipped: u64,
         is_wanted: &dyn Fn(&T) -> bool,
         bytes_of: fn(&T) -> usize,
-    ) -> Ran<Vec<(StreamId, T)>, R> {
+    ) -> ActResult<Vec<(StreamId, T)>, R> {
         let (mut all, mut bytes) = (Vec::new(), 0);
         if range.count > 0 && range.start <= range.end {
             self.each_typed(open, prefix, &name_of(range.start), skipped, &mut |name, value| {
@@ -212,45 +220,45 @@ impl<R: Rows> View<'_, R> {
         if bytes > ANSWER_MAX_BYTES { fault(Fault::AnswerTooLarge) } else { Ok(all) }
     }
 
-    pub(super) fn open_stream(&self, key: &Key) -> Ran<Option<Stream>, R> {
+    pub(super) fn open_stream(&self, key: &Key) -> ActResult<Option<Stream>, R> {
         let Some(open) = self.open(key, CollectionKind::Stream)? else { return Ok(None) };
         let state = self.typed(&open, &[STATE])?.unwrap_or_default();
         Ok(Some(Stream { open, state }))
     }
 
-    pub(super) fn existing_stream(&self, key: &Key) -> Ran<Stream, R> {
-        self.open_stream(key)?.ok_or(Stop::Fault(Fault::NoSuchKey))
+    pub(super) fn existing_stream(&self, key: &Key) -> ActResult<Stream, R> {
+        self.open_stream(key)?.ok_or(EarlyExit::Fault(Fault::NoSuchKey))
     }
 
-    pub(super) fn open_group(&self, key: &Key, name: &[u8]) -> Ran<Option<(Stream, Group)>, R> {
+    pub(super) fn open_group(&self, key: &Key, name: &[u8]) -> ActResult<Option<(Stream, Group)>, R> {
         check_name(name)?;
         let Some(stream) = self.open_stream(key)? else { return Ok(None) };
         Ok(self.typed(&stream.open, &entry_key(GROUP, name))?.map(|group| (stream, group)))
     }
 
     /// Opens a group, or fails with `NOGROUP`. `rest` is appended to the error's text.
-    pub(super) fn existing_group(&self, key: &Key, name: &[u8], rest: &str) -> Ran<(Stream, Group), R> {
+    pub(super) fn existing_group(&self, key: &Key, name: &[u8], rest: &str) -> ActResult<(Stream, Group), R> {
         self.open_group(key, name)?.ok_or_else(|| {
             let (key, name) = (String::from_utf8_lossy(&key.bytes), String::from_utf8_lossy(name));
-            Stop::Refused(format!("NOGROUP No such key '{key}' or consumer group '{name}'{rest}"))
+            EarlyExit::Refused(format!("NOGROUP No such key '{key}' or consumer group '{name}'{rest}"))
         })
     }
 
-    pub(super) fn entry(&self, stream: &Stream, id: StreamId) -> Ran<Option<Entry>, R> {
+    pub(super) fn entry(&self, stream: &Stream, id: StreamId) -> ActResult<Option<Entry>, R> {
         Ok(self.typed(&stream.open, &entry_key(ELEMENT, &name_of(id)))?.map(|fields| (id, fields)))
     }
 
-    pub(super) fn entries(&self, stream: &Stream, range: IdRange) -> Ran<Vec<Entry>, R> {
+    pub(super) fn entries(&self, stream: &Stream, range: IdRange) -> ActResult<Vec<Entry>, R> {
         self.entries_after(stream, within(stream, range), 0)
     }
 
-    fn entries_after(&self, stream: &Stream, range: IdRange, skipped: u64) -> Ran<Vec<Entry>, R> {
+    fn entries_after(&self, stream: &Stream, range: IdRange, skipped: u64) -> ActResult<Vec<Entry>, R> {
         self.by_id(&stream.open, &[ELEMENT], range, skipped, &|_| true, |fields: &Vec<Bytes>| {
             answer_bytes(fields)
         })
     }
 
-    pub(super) fn entry_ids(&self, stream: &Stream, range: IdRange) -> Ran<Vec<StreamId>, R> {
+    pub(super) fn entry_ids(&self, stream: &Stream, range: IdRange) -> ActResult<Vec<StreamId>, R> {
         self.ids(stream, &[ELEMENT], within(stream, range), 0)
     }
 
@@ -260,13 +268,13 @@ impl<R: Rows> View<'_, R> {
         prefix: &[u8],
         range: IdRange,
         skipped: u64,
-    ) -> Ran<Vec<StreamId>, R> {
+    ) -> ActResult<Vec<StreamId>, R> {
         let found =
             self.by_id(&stream.open, prefix, range, skipped, &|()| true, |()| size_of::<StreamId>())?;
         Ok(found.into_iter().map(|(id, ())| id).collect())
     }
 
-    pub(super) fn entries_reversed(&self, stream: &Stream, range: IdRange) -> Ran<Vec<Entry>, R> {
+    pub(super) fn entries_reversed(&self, stream: &Stream, range: IdRange) -> ActResult<Vec<Entry>, R> {
         let range = within(stream, range);
         let mut entries = if stream.open.head.contents.is_some() {
             let behind = [&name_of(range.end)[..], &[0]].concat();
@@ -291,7 +299,7 @@ impl<R: Rows> View<'_, R> {
         consumer: Option<&[u8]>,
         range: IdRange,
         is_wanted: &dyn Fn(&Pending) -> bool,
-    ) -> Ran<Vec<(StreamId, Pending)>, R> {
+    ) -> ActResult<Vec<(StreamId, Pending)>, R> {
         let is_loaded = |pending: &Pending| {
             let is_wanted =
                 consumer.is_none_or(|consumer| pending.consumer == consumer) && is_wanted(pending);
@@ -318,7 +326,7 @@ impl<R: Rows> View<'_, R> {
         Ok(found)
     }
 
-    pub(super) fn consumers(&self, stream: &Stream, group: &[u8]) -> Ran<Vec<(Bytes, Consumer)>, R> {
+    pub(super) fn consumers(&self, stream: &Stream, group: &[u8]) -> ActResult<Vec<(Bytes, Consumer)>, R> {
         self.named(&stream.open, &key_in(CONSUMER, group, &[]))
     }
 }
@@ -332,7 +340,7 @@ fn within(stream: &Stream, range: IdRange) -> IdRange {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn stream_or_new(&mut self, key: &Key) -> Ran<Stream, R> {
+    pub(super) fn stream_or_new(&mut self, key: &Key) -> ActResult<Stream, R> {
         match self.view().open_stream(key)? {
             Some(stream) => Ok(stream),
             None => {
@@ -341,7 +349,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    pub(super) fn close_stream(&mut self, mut stream: Stream) -> Ran<(), R> {
+    pub(super) fn close_stream(&mut self, mut stream: Stream) -> ActResult<(), R> {
         self.set_entry(&mut stream.open, &[STATE], Some(&pack(&stream.state)))?;
         self.close(stream.open);
         Ok(())
@@ -350,10 +358,10 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// Moves an entry from its row into the tree.
     pub(in crate::operations) fn convert_stream_entry(
         &mut self,
-        open: &mut Open,
+        open: &mut OpenCollection,
         key: &[u8],
         value: &[u8],
-    ) -> Ran<(), R> {
+    ) -> ActResult<(), R> {
         match key.split_first() {
             Some((&REVERSED, _)) => return Ok(()),
             Some((&PENDING, name)) => {
@@ -365,14 +373,19 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.set_entry(open, key, Some(value))
     }
 
-    fn set_reversed(&mut self, stream: &mut Stream, id: StreamId, value: Option<&[u8]>) -> Ran<(), R> {
+    fn set_reversed(&mut self, stream: &mut Stream, id: StreamId, value: Option<&[u8]>) -> ActResult<(), R> {
         if stream.open.head.contents.is_some() {
             return Ok(());
         }
         self.set_entry(&mut stream.open, &entry_key(REVERSED, &name_of(turned(id))), value)
     }
 
-    pub(super) fn put_entry(&mut self, stream: &mut Stream, id: StreamId, fields: &[Bytes]) -> Ran<(), R> {
+    pub(super) fn put_entry(
+        &mut self,
+        stream: &mut Stream,
+        id: StreamId,
+        fields: &[Bytes],
+    ) -> ActResult<(), R> {
         stream.state.first = if stream.length() == 0 { id } else { stream.state.first.min(id) };
         stream.state.last = stream.state.last.max(id);
         if self.put_element(&mut stream.open, &name_of(id), &pack(&fields))?.is_none() {
@@ -382,7 +395,11 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Removes entries, and returns the ids that existed.
-    pub(super) fn remove_entries(&mut self, stream: &mut Stream, ids: &[StreamId]) -> Ran<Vec<StreamId>, R> {
+    pub(super) fn remove_entries(
+        &mut self,
+        stream: &mut Stream,
+        ids: &[StreamId],
+    ) -> ActResult<Vec<StreamId>, R> {
         let mut removed = Vec::new();
         for id in ids {
             if self.remove_element(&mut stream.open, &name_of(*id))?.is_some() {
@@ -396,7 +413,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(removed)
     }
 
-    pub(super) fn put_group(&mut self, stream: &mut Stream, name: &[u8], group: Group) -> Ran<(), R> {
+    pub(super) fn put_group(&mut self, stream: &mut Stream, name: &[u8], group: Group) -> ActResult<(), R> {
         self.set_entry(&mut stream.open, &entry_key(GROUP, name), Some(&pack(&group)))
     }
 
@@ -407,7 +424,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         group: &[u8],
         name: &[u8],
         change: &dyn Fn(&mut Consumer),
-    ) -> Ran<(), R> {
+    ) -> ActResult<(), R> {
         let key = key_in(CONSUMER, group, name);
         let mut consumer = self.view().typed(&stream.open, &key)?.unwrap_or_else(|| {
             self.notify(&stream.open.key_row.key, 't', "xgroup-createconsumer");
@@ -425,7 +442,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         group: &[u8],
         id: StreamId,
         new: Option<Pending>,
-    ) -> Ran<bool, R> {
+    ) -> ActResult<bool, R> {
         self.check_changes()?;
         let (id, packed) = (name_of(id), new.as_ref().map(pack));
         let key = key_in(PENDING, group, &id);

@@ -10,26 +10,26 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{BY_CONSUMER, CONSUMER, ELEMENT, GROUP, REVERSED, STATE};
 use crate::operations::layout::entry_key;
-use crate::operations::{ANSWER_MAX_BYTES, Ran, fault, refuse};
+use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
 use crate::view::View;
 
 /// An exported page ends once it has reached this size.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn export_stream(&self, key: &Key, from: &[u8]) -> Ran<Value, R> {
+    pub(super) fn export_stream(&self, key: &Key, from: &[u8]) -> ActResult<Value, R> {
         let Some(stream) = self.open_stream(key)? else { return Ok(Value::Nil) };
         Ok(Value::Text(pack(&self.stream_page(&stream, from, PAGE_BYTES)?)))
     }
 
-    pub fn whole_stream(&self, key: &Key) -> Ran<Vec<StreamPart<Bytes>>, R> {
+    pub fn whole_stream(&self, key: &Key) -> ActResult<Vec<StreamPart<Bytes>>, R> {
         match self.stream_page(&self.existing_stream(key)?, &[], ANSWER_MAX_BYTES)? {
             (parts, None) => Ok(parts),
             _ => fault(Fault::AnswerTooLarge),
         }
     }
 
-    fn stream_page(&self, stream: &Stream, from: &[u8], bytes_max: usize) -> Ran<StreamPage, R> {
+    fn stream_page(&self, stream: &Stream, from: &[u8], bytes_max: usize) -> ActResult<StreamPage, R> {
         let (mut parts, mut next, mut bytes) = (Vec::new(), None, 0);
         self.each(&stream.open, &[], from, &mut |row, value| {
             let Some((mark, name)) = row.split_first().filter(|(mark, _)| **mark != REVERSED) else {
@@ -46,10 +46,10 @@ impl<R: Rows> View<'_, R> {
             parts.push(self.stream_part(*mark, name, value));
             true
         })?;
-        Ok((parts.into_iter().collect::<Ran<_, R>>()?, next))
+        Ok((parts.into_iter().collect::<ActResult<_, R>>()?, next))
     }
 
-    fn stream_part(&self, mark: u8, name: &[u8], value: &[u8]) -> Ran<StreamPart<Bytes>, R> {
+    fn stream_part(&self, mark: u8, name: &[u8], value: &[u8]) -> ActResult<StreamPart<Bytes>, R> {
         Ok(match mark {
             ELEMENT => StreamPart::Entry { id: id_of(name), fields: self.decoded(value)? },
             STATE => {
@@ -85,7 +85,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub fn check_parts(&self, parts: &[StreamPart<Bytes>]) -> Ran<(), R> {
+    pub fn check_parts(&self, parts: &[StreamPart<Bytes>]) -> ActResult<(), R> {
         for part in parts {
             match part {
                 StreamPart::Entry { id, fields }
@@ -102,7 +102,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
-    pub fn import_stream(&mut self, key: &Key, parts: &[StreamPart<Bytes>]) -> Ran<Value, R> {
+    pub fn import_stream(&mut self, key: &Key, parts: &[StreamPart<Bytes>]) -> ActResult<Value, R> {
         self.check_parts(parts)?;
         let mut stream = self.stream_or_new(key)?;
         for part in parts {

@@ -6,7 +6,7 @@ use dkc_kv::codec::BadBytes;
 use dkc_kv::{Adjustment, Delta, Feature, logged_read};
 
 use super::*;
-use crate::evaluation::Rehearsal;
+use crate::evaluation::Evaluation;
 use crate::paged_string::{PAGE_BYTES, ROW_MAX_BYTES};
 use crate::tests::budget::NoScripts;
 use crate::{Rows, Split};
@@ -362,7 +362,7 @@ fn a_read_between_the_writes_of_a_pipeline_gets_the_whole_string() {
     let write = Write::Operations(Box::new(Operations { key: key("k"), watched: None, all: Vec::new() }));
     let item = Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write };
     let batch = Batch { now_ms: 1, epoch: 1, items: vec![item] };
-    let rehearsed = Rehearsal::new(&replica.tablet, &batch, 1).run(&replica.rows, &batch, &NoScripts);
+    let rehearsed = Evaluation::new(&replica.tablet, &batch, 1).run(&replica.rows, &batch, &NoScripts);
     assert!(rehearsed.unwrap().large_answers == [Some(logged_read::pack(replica.get("k")))]);
 }
 

@@ -7,13 +7,13 @@ use dkc_cluster::control::{RoleStatus, SlaveStatus};
 use dkc_cluster::ring::RingMap;
 
 use crate::model::Inventory;
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 use crate::status::{ClusterReport, SlaveReport};
 
 /// The state that a cluster's hosts and daemons reported at one moment.
 #[derive(Debug, Clone)]
-pub struct Look {
+pub struct ClusterSample {
     /// The time of the sample, in milliseconds on a monotonic clock.
     pub at_ms: u64,
     /// The report on the cluster and its servers.
@@ -24,10 +24,15 @@ pub struct Look {
     pub ring: Option<RingMap>,
 }
 
-impl Look {
+impl ClusterSample {
     /// Builds a sample from an observation. Returns `None` if the cluster is not registered.
-    pub fn of(inventory: &Inventory, observed: &Observed, name: &ClusterName, at_ms: u64) -> Option<Look> {
-        Some(Look {
+    pub fn of(
+        inventory: &Inventory,
+        observed: &ObservedState,
+        name: &ClusterName,
+        at_ms: u64,
+    ) -> Option<ClusterSample> {
+        Some(ClusterSample {
             at_ms,
             cluster: ClusterReport::of(inventory, observed, name)?,
             slaves: SlaveReport::all(inventory, observed, &inventory.slaves_of(name)),

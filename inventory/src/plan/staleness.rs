@@ -15,22 +15,26 @@ use crate::render;
 /// A digest of an inventory's content. It excludes host keys, because pinning a key does not affect a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Content(String);
+pub struct InventoryDigest(String);
 
-impl Content {
+impl InventoryDigest {
     /// Computes the digest of everything except the generation and the host keys.
-    pub fn of(inventory: &Inventory) -> Content {
+    pub fn of(inventory: &Inventory) -> InventoryDigest {
         let mut plain = inventory.clone();
         plain.generation = Generation::NONE;
         plain.jump_hosts.clear();
         plain.hosts.values_mut().for_each(|host| host.host_key.clear());
-        Content(render::digest(&serde_json::to_string(&plain).expect("an inventory is plain data")))
+        InventoryDigest(render::digest(&serde_json::to_string(&plain).expect("an inventory is plain data")))
     }
 }
 
 /// Refuses if the inventory has changed since it was read. Saving it would overwrite that change.
 pub fn check_unchanged(read: &Inventory, now: &Inventory) -> Result<(), Refused> {
-    if Content::of(read) == Content::of(now) { Ok(()) } else { Err(stale(read.generation, now.generation)) }
+    if InventoryDigest::of(read) == InventoryDigest::of(now) {
+        Ok(())
+    } else {
+        Err(stale(read.generation, now.generation))
+    }
 }
 
 fn stale(planned: Generation, now: Generation) -> Refused {
@@ -58,7 +62,7 @@ impl Plan {
     /// Checks that `now` has the content from which the steps were made. Plans of earlier releases have no
     /// digest and always pass.
     pub fn check_content(&self, now: &Inventory) -> Result<(), Refused> {
-        if self.content.as_ref().is_none_or(|content| *content == Content::of(now)) {
+        if self.content.as_ref().is_none_or(|content| *content == InventoryDigest::of(now)) {
             Ok(())
         } else {
             Err(stale(self.running, now.generation))

@@ -9,7 +9,7 @@ use super::header::endpoints;
 use super::steps::{ObservedNode, Phase, Steps};
 use super::{ClusterAction, Operation, PastPlan};
 use crate::model::{Inventory, NodeName};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
 /// Adds a step that revokes the slave's current certificate and its renewals, if the slave loses a namespace.
@@ -18,7 +18,7 @@ use crate::ring_facts::RingFacts;
 pub(super) fn take_back_steps(
     steps: &mut Steps,
     phase: Phase,
-    (inventory, observed): (&Inventory, &Observed),
+    (inventory, observed): (&Inventory, &ObservedState),
     operation: &Operation,
     place: &ObservedNode<'_>,
 ) {
@@ -37,7 +37,7 @@ pub(super) fn take_back_steps(
 /// because the slaves already have their new certificates.
 pub(super) fn owed_steps(
     steps: &mut Steps,
-    (inventory, observed): (&Inventory, &Observed),
+    (inventory, observed): (&Inventory, &ObservedState),
     operation: &Operation,
     past: &[PastPlan],
     places: &[ObservedNode<'_>],

@@ -16,24 +16,24 @@ use dkc_inventory::observed::{HostFacts, HostView, Silence};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::world::{Door, World, knock, master};
+use crate::world::{SshPortState, World, knock, master};
 
 /// The number of reports that a host's servers are UP, and the number of reports that they are DOWN.
 #[derive(Debug, Clone, Copy, Default)]
-struct Said {
+struct LivenessReports {
     up: u32,
     down: u32,
 }
 
 /// Collects the servers' reports about each other during one observation, to decide which hosts are down.
-pub struct Lost {
+pub struct DownHostDetector {
     limit: Duration,
-    said: watch::Sender<BTreeMap<HostAddress, Said>>,
+    said: watch::Sender<BTreeMap<HostAddress, LivenessReports>>,
 }
 
-impl Lost {
-    pub fn new(limit: Duration) -> Lost {
-        Lost { limit, said: watch::Sender::new(BTreeMap::new()) }
+impl DownHostDetector {
+    pub fn new(limit: Duration) -> DownHostDetector {
+        DownHostDetector { limit, said: watch::Sender::new(BTreeMap::new()) }
     }
 
     /// Counts the UP and DOWN reports of the servers on one host.
@@ -53,13 +53,14 @@ impl Lost {
     /// Completes once the host has failed to answer within the limit and all reports about it say DOWN. Never
     /// completes for a responsive host.
     pub async fn given_up(&self, world: &World, address: &HostAddress, host: &model::Host) -> HostView {
-        let door = if host.local { Door::Speaks } else { knock(address, host.port, self.limit).await };
-        if door == Door::Speaks {
+        let door =
+            if host.local { SshPortState::Speaks } else { knock(address, host.port, self.limit).await };
+        if door == SshPortState::Speaks {
             std::future::pending::<()>().await;
         }
         let mut until = Instant::now();
         let mut said = self.said.subscribe();
-        let is_down = |said: &BTreeMap<HostAddress, Said>| {
+        let is_down = |said: &BTreeMap<HostAddress, LivenessReports>| {
             said.get(address).is_some_and(|said| said.down > 0 && said.up == 0)
         };
         loop {
@@ -73,7 +74,7 @@ impl Lost {
             }
             until = Instant::now() + self.limit;
         }
-        if door == Door::Silent {
+        if door == SshPortState::Silent {
             return HostView::Silent { kind: Silence::Hangs, message: master::HANGS.into() };
         }
         let message = format!("the ring has it DOWN, no reply in {} ms", self.limit.as_millis());
@@ -90,13 +91,13 @@ mod tests {
 
     #[tokio::test]
     async fn only_who_everybody_has_down_is_given_up() {
-        let lost = Lost::new(Duration::from_millis(1));
+        let lost = DownHostDetector::new(Duration::from_millis(1));
         let world = World::new(Arc::new(NoAsker));
         // No process listens at this machine's port 1.
         let host: HostAddress = "127.0.0.1".parse().unwrap();
         let entry = model::Host { port: 1, ..model::Host::with_defaults() };
         let say = |up, down| {
-            lost.said.send_modify(|said| *said = [(host.clone(), Said { up, down })].into());
+            lost.said.send_modify(|said| *said = [(host.clone(), LivenessReports { up, down })].into());
         };
         let is_given_up_within = |limit| {
             let giving_up = lost.given_up(&world, &host, &entry);
@@ -116,8 +117,8 @@ mod tests {
         let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let host: HostAddress = "127.0.0.1".parse().unwrap();
         let entry = model::Host { port: frozen.local_addr().unwrap().port(), ..model::Host::with_defaults() };
-        let lost = Lost::new(Duration::from_millis(1));
-        lost.said.send_modify(|said| *said = [(host.clone(), Said { up: 0, down: 1 })].into());
+        let lost = DownHostDetector::new(Duration::from_millis(1));
+        lost.said.send_modify(|said| *said = [(host.clone(), LivenessReports { up: 0, down: 1 })].into());
         let view = lost.given_up(&World::new(Arc::new(NoAsker)), &host, &entry).await;
         assert!(matches!(view, HostView::Silent { kind: Silence::Hangs, .. }), "{view:?}");
     }

@@ -15,39 +15,39 @@ const BYTES_MAX: usize = 1024 * 1024;
 
 /// The known position of a cursor.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum ScanPosition {
     /// The scan continues after this row.
     Behind(Bytes),
     /// The search for the last returned key has reached this row without finding it.
     Sought(Bytes),
 }
 
-impl Place {
+impl ScanPosition {
     fn bytes(&self) -> usize {
-        let (Place::Behind(row) | Place::Sought(row)) = self;
+        let (ScanPosition::Behind(row) | ScanPosition::Sought(row)) = self;
         row.len()
     }
 }
 
 /// The remembered cursors of one pair.
 #[derive(Default)]
-pub struct Places(Mutex<Known>);
+pub struct ScanPositions(Mutex<CursorTable>);
 
 type Name = (Namespace, u64);
 
 #[derive(Default)]
-struct Known {
-    places: HashMap<Name, Place>,
+struct CursorTable {
+    places: HashMap<Name, ScanPosition>,
     from_oldest: VecDeque<Name>,
     bytes: usize,
 }
 
-impl Places {
-    pub fn of(&self, namespace: &Namespace, cursor: Cursor) -> Option<Place> {
+impl ScanPositions {
+    pub fn of(&self, namespace: &Namespace, cursor: Cursor) -> Option<ScanPosition> {
         self.0.lock().places.get(&(namespace.clone(), cursor.number())).cloned()
     }
 
-    pub fn note(&self, namespace: &Namespace, cursor: Cursor, place: Place) {
+    pub fn note(&self, namespace: &Namespace, cursor: Cursor, place: ScanPosition) {
         let name = (namespace.clone(), cursor.number());
         let known = &mut *self.0.lock();
         known.bytes += place.bytes();
@@ -68,9 +68,9 @@ mod tests {
 
     #[test]
     fn the_latest_cursors_are_remembered_within_a_bound() {
-        let (places, namespace) = (Places::default(), Namespace::default());
+        let (places, namespace) = (ScanPositions::default(), Namespace::default());
         let cursor = |hash| Cursor { slot: 7, hash };
-        let row = |bytes: usize| Place::Behind(vec![b'x'; bytes].into());
+        let row = |bytes: usize| ScanPosition::Behind(vec![b'x'; bytes].into());
         for hash in 1..=CURSORS_MAX as u64 + 5 {
             places.note(&namespace, cursor(hash), row(10));
             places.note(&namespace, cursor(hash), row(20));

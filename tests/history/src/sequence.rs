@@ -17,7 +17,7 @@ const SUMS_MAX: usize = 100_000;
 
 /// An operation and the interval of the sequence that it covers. A read has `low == high`.
 #[derive(Debug, Clone, Copy)]
-struct Place<'a> {
+struct SequenceInterval<'a> {
     operation: &'a Operation,
     /// The time by which the operation had certainly taken effect.
     end: u64,
@@ -25,22 +25,22 @@ struct Place<'a> {
     high: u64,
 }
 
-impl<'a> Place<'a> {
-    fn new(operation: &'a Operation, low: u64, high: u64) -> Place<'a> {
+impl<'a> SequenceInterval<'a> {
+    fn new(operation: &'a Operation, low: u64, high: u64) -> SequenceInterval<'a> {
         let end = if operation.is_unknown() { u64::MAX } else { operation.end };
-        Place { operation, end, low, high }
+        SequenceInterval { operation, end, low, high }
     }
 }
 
-type Found<T> = Result<T, Verdict>;
+type CheckResult<T> = Result<T, Verdict>;
 
-fn violated<T>(operation: &Operation, kind: Kind, why: String) -> Found<T> {
+fn violated<T>(operation: &Operation, kind: Kind, why: String) -> CheckResult<T> {
     Err(Verdict::Violated(Violation { key: operation.key, kind, why }))
 }
 
 const FOREIGN_ANSWER: Verdict = Verdict::Undecided("an answer that does not belong to its call");
 
-fn verdict(found: Found<()>) -> Verdict {
+fn verdict(found: CheckResult<()>) -> Verdict {
     found.err().unwrap_or(Verdict::Fine)
 }
 
@@ -49,17 +49,19 @@ pub(crate) fn check_counter(operations: &[&Operation]) -> Verdict {
 }
 
 /// Checks a counter, which is created by `add 0` and changed only by increments.
-fn counter(operations: &[&Operation]) -> Found<()> {
+fn counter(operations: &[&Operation]) -> CheckResult<()> {
     let mut places = Vec::new();
     for &operation in operations {
         let Outcome::Done(reply) = &operation.outcome else { continue };
         match (&operation.call, reply) {
-            (Call::Get, Reply::Value { value, .. }) => places.push(Place::new(operation, *value, *value)),
+            (Call::Get, Reply::Value { value, .. }) => {
+                places.push(SequenceInterval::new(operation, *value, *value))
+            }
             (Call::Increment { by }, Reply::Number(number)) => match number.checked_sub(*by) {
-                Some(low) => places.push(Place::new(operation, low, *number)),
+                Some(low) => places.push(SequenceInterval::new(operation, low, *number)),
                 None => return violated(operation, Kind::Lost, format!("adding {by} made {number}")),
             },
-            (Call::Add { value: 0 }, Reply::Stored) => places.push(Place::new(operation, 0, 0)),
+            (Call::Add { value: 0 }, Reply::Stored) => places.push(SequenceInterval::new(operation, 0, 0)),
             (Call::Add { value: 0 }, Reply::NotStored)
             | (Call::Get | Call::Increment { .. }, Reply::NotFound) => {}
             _ => return Err(FOREIGN_ANSWER),
@@ -72,7 +74,7 @@ fn counter(operations: &[&Operation]) -> Found<()> {
 }
 
 /// Checks that the key is created at most once, is not seen before that, and is never absent afterwards.
-fn check_presence(operations: &[&Operation]) -> Found<()> {
+fn check_presence(operations: &[&Operation]) -> CheckResult<()> {
     let stored = |operation: &&&Operation| {
         matches!(operation.call, Call::Add { .. }) && operation.reply() == Some(&Reply::Stored)
     };
@@ -120,12 +122,12 @@ fn is_presence(operation: &Operation) -> bool {
 }
 
 /// Checks real-time order: an operation that ended before another began must come first in the sequence.
-fn check_order(places: &mut [Place<'_>]) -> Found<()> {
+fn check_order(places: &mut [SequenceInterval<'_>]) -> CheckResult<()> {
     places.sort_by_key(|place| place.operation.begin);
-    let mut by_end: Vec<Place<'_>> = places.to_vec();
+    let mut by_end: Vec<SequenceInterval<'_>> = places.to_vec();
     by_end.sort_by_key(|place| place.end);
     let mut ended = by_end.into_iter().peekable();
-    let mut highest: Option<Place<'_>> = None;
+    let mut highest: Option<SequenceInterval<'_>> = None;
     for place in places {
         while let Some(before) = ended.next_if(|before| before.end < place.operation.begin) {
             if highest.is_none_or(|highest| before.high > highest.high) {
@@ -141,11 +143,11 @@ fn check_order(places: &mut [Place<'_>]) -> Found<()> {
 
 /// Classifies an operation that is too early in the sequence. A read is stale. A write has overwritten an
 /// acknowledged write, which is therefore lost.
-fn out_of_order(place: &Place<'_>) -> Kind {
+fn out_of_order(place: &SequenceInterval<'_>) -> Kind {
     if place.low == place.high { Kind::Stale } else { Kind::Lost }
 }
 
-fn said(before: &Place<'_>, after: &Place<'_>) -> String {
+fn said(before: &SequenceInterval<'_>, after: &SequenceInterval<'_>) -> String {
     format!(
         "it stood at {} at {} (client {}), and at {} when client {} called {:?} at {}",
         before.high,
@@ -159,9 +161,9 @@ fn said(before: &Place<'_>, after: &Place<'_>) -> String {
 }
 
 /// Checks that no two writes overlap in the sequence, and that no read falls inside a write's interval.
-fn check_overlap(places: &mut [Place<'_>]) -> Found<()> {
+fn check_overlap(places: &mut [SequenceInterval<'_>]) -> CheckResult<()> {
     places.sort_by_key(|place| (place.low, place.high));
-    let mut highest: Option<Place<'_>> = None;
+    let mut highest: Option<SequenceInterval<'_>> = None;
     for place in places {
         if let Some(before) = highest.filter(|before| before.high > place.low && before.low < place.high) {
             let why = format!(
@@ -185,10 +187,10 @@ fn check_overlap(places: &mut [Place<'_>]) -> Found<()> {
 
 /// Checks that the counter never exceeds the increments that clients sent. For every observed value, the part
 /// that acknowledged increments do not explain must be covered by unknown increments that had already begun.
-fn check_sums(operations: &[&Operation], places: &[Place<'_>]) -> Found<()> {
+fn check_sums(operations: &[&Operation], places: &[SequenceInterval<'_>]) -> CheckResult<()> {
     let unknown = UnknownSums::of(operations);
     let mut acknowledged = 0;
-    let mut last: Option<Place<'_>> = None;
+    let mut last: Option<SequenceInterval<'_>> = None;
     for place in places {
         acknowledged += place.high - place.low;
         // A read has an empty interval, so it adds nothing to `acknowledged`.
@@ -270,7 +272,7 @@ pub(crate) fn check_list(operations: &[&Operation]) -> Verdict {
 }
 
 /// Checks a list, which is created by an add of its first piece and changed only by appends.
-fn list(operations: &[&Operation]) -> Found<()> {
+fn list(operations: &[&Operation]) -> CheckResult<()> {
     check_presence(operations)?;
     let reads = operations.iter().copied().filter_map(|operation| Some((operation, pieces(operation)?)));
     let Some((longest, all)) = reads.max_by_key(|(_, pieces)| pieces.len()) else { return Ok(()) };
@@ -295,7 +297,7 @@ fn pieces(operation: &Operation) -> Option<&[u64]> {
     }
 }
 
-fn positions(longest: &Operation, all: &[u64]) -> Found<HashMap<u64, u64>> {
+fn positions(longest: &Operation, all: &[u64]) -> CheckResult<HashMap<u64, u64>> {
     let mut positions = HashMap::new();
     for (position, piece) in (0..).zip(all) {
         if let Some(first) = positions.insert(*piece, position) {
@@ -310,19 +312,19 @@ fn list_place<'a>(
     operation: &'a Operation,
     all: &[u64],
     positions: &HashMap<u64, u64>,
-) -> Found<Option<Place<'a>>> {
+) -> CheckResult<Option<SequenceInterval<'a>>> {
     if let Some(read) = pieces(operation) {
         if !all.starts_with(read) {
             let why = format!("{read:?}, read at {}, is no beginning of {all:?}", operation.end);
             return violated(operation, Kind::Lost, why);
         }
         let length = read.len() as u64;
-        return Ok(Some(Place::new(operation, length, length)));
+        return Ok(Some(SequenceInterval::new(operation, length, length)));
     }
     let (Call::Append { piece } | Call::Add { value: piece }) = operation.call else { return Ok(None) };
     match (&operation.outcome, positions.get(&piece)) {
         (Outcome::Done(Reply::Stored) | Outcome::Unknown, Some(low)) => {
-            Ok(Some(Place::new(operation, *low, low + 1)))
+            Ok(Some(SequenceInterval::new(operation, *low, low + 1)))
         }
         (Outcome::Refused | Outcome::Done(Reply::NotStored), Some(_)) => {
             let why = format!("piece {piece}, refused at {}, is in the list", operation.end);
@@ -337,10 +339,10 @@ fn list_place<'a>(
 /// read.
 fn check_missing(
     operations: &[&Operation],
-    places: &[Place<'_>],
+    places: &[SequenceInterval<'_>],
     all: &[u64],
     positions: &HashMap<u64, u64>,
-) -> Found<()> {
+) -> CheckResult<()> {
     let missing = |operation: &Operation| match operation.call {
         Call::Append { piece } | Call::Add { value: piece }
             if operation.reply() == Some(&Reply::Stored) && !positions.contains_key(&piece) =>
@@ -367,7 +369,7 @@ fn check_missing(
 }
 
 /// Checks that every piece was sent by some client before it was read.
-fn check_known(operations: &[&Operation], longest: &Operation, all: &[u64]) -> Found<()> {
+fn check_known(operations: &[&Operation], longest: &Operation, all: &[u64]) -> CheckResult<()> {
     let written = |operation: &&Operation| match operation.call {
         Call::Append { piece } | Call::Add { value: piece } => Some((piece, operation.begin)),
         _ => None,

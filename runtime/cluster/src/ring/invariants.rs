@@ -34,7 +34,7 @@ impl RingMap {
 mod tests {
     use dkc_base::ids::{ClusterId, MemberNo, NodeId, NodeUuid, RingVersion, TabletId};
 
-    use super::super::{ActionProgress, InRing, MemberAction, Node, SlotId, TabletPlace};
+    use super::super::{ActionProgress, MemberAction, Node, ServiceState, SlotId, TabletPlace};
     use super::*;
 
     fn map() -> RingMap {
@@ -45,7 +45,7 @@ mod tests {
             number: MemberNo(id as u32),
             address: format!("10.0.0.{id}:8020").parse().unwrap(),
             zone: None,
-            in_ring: InRing::ServiceIn,
+            in_ring: ServiceState::ServiceIn,
             action: MemberAction::None,
             operate: ActionProgress::Nothing,
         };

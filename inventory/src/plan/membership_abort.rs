@@ -5,39 +5,39 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, NodeId};
 use dkc_cluster::meta::{MemberChange, MembershipOperation};
-use dkc_cluster::ring::{InRing, MemberAction};
+use dkc_cluster::ring::{MemberAction, ServiceState};
 
 use super::HostAction;
-use super::doing::Doing;
-use super::ring_changes::Changes;
-use super::standing::is_up;
+use super::cluster_state::is_up;
+use super::membership_lock::MembershipChange;
+use super::ring_changes::RingChangeBuilder;
 use super::steps::{ObservedNode, Phase};
 use crate::model::{Inventory, NodeName, Server};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
 /// The joining members of an aborted operation.
 ///
 /// Two kinds are not removed. A server that the inventory records as deployed stays a member without data. A
 /// server that already holds its data stays in service.
-pub(super) struct Undone<'a> {
+pub(super) struct AbortedJoins<'a> {
     cluster: &'a ClusterName,
-    observed: &'a Observed,
+    observed: &'a ObservedState,
     undone: Vec<&'a Server>,
     /// The ids of all servers that are registered in the ring.
     members: BTreeSet<NodeId>,
     stay: Vec<&'a Server>,
 }
 
-impl<'a> Undone<'a> {
+impl<'a> AbortedJoins<'a> {
     pub fn of(
         inventory: &'a Inventory,
-        observed: &'a Observed,
+        observed: &'a ObservedState,
         ring: &RingFacts<'_>,
         cluster: &'a ClusterName,
         running: &MembershipOperation,
-    ) -> Undone<'a> {
-        let come = Doing::parse(&running.what).come;
+    ) -> AbortedJoins<'a> {
+        let come = MembershipChange::parse(&running.what).come;
         let servers =
             inventory.clusters.get(cluster).map(|found| found.servers.as_slice()).unwrap_or_default();
         let new = servers.iter().filter(|server| {
@@ -47,14 +47,13 @@ impl<'a> Undone<'a> {
                 && !ring.view.removed.contains_key(&server.node_uuid)
         });
         let has_data = |server: &&Server| {
-            ring.view
-                .ring
-                .node(server.node_id)
-                .is_some_and(|node| node.in_ring == InRing::ServiceIn && node.action == MemberAction::None)
+            ring.view.ring.node(server.node_id).is_some_and(|node| {
+                node.in_ring == ServiceState::ServiceIn && node.action == MemberAction::None
+            })
         };
         let (stay, undone): (Vec<&Server>, Vec<&Server>) = new.partition(has_data);
         let members = ring.view.ring.nodes.iter().map(|node| node.node_id).collect();
-        Undone { cluster, observed, undone, members, stay }
+        AbortedJoins { cluster, observed, undone, members, stay }
     }
 
     fn node(&self, server: &Server) -> NodeName {
@@ -68,7 +67,7 @@ impl<'a> Undone<'a> {
 
     /// Adds the steps that remove and stop these members. Call it after adding the steps that abort the
     /// merge.
-    pub fn steps(&self, changes: &mut Changes<'_>) {
+    pub fn steps(&self, changes: &mut RingChangeBuilder<'_>) {
         for server in &self.undone {
             if self.members.contains(&server.node_id) {
                 let about = format!("remove No.{} from the ring permanently", server.number);

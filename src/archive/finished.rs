@@ -8,17 +8,17 @@ use std::path::Path;
 
 use super::blocks::Blocks;
 use super::chunk::{self, ChunkReader};
-use super::kept::Runs;
+use super::reused_records::Runs;
 use super::seal::Identities;
 use super::store::{self, Store};
-use super::{ArchiveError, Chunk, Counted, Manifest, Pieces, Place, Selection};
+use super::{ArchiveError, BackupLocation, Chunk, Manifest, Pieces, RecordCounts, Selection};
 
 /// Maximum size of a digest file. It is always smaller than its uncompressed chunk.
 const BLOCKS_MAX_BYTES: u64 = 64 * 1024 * 1024;
 
 /// A finished backup that is open for reading.
 pub struct Backup {
-    place: Place,
+    place: BackupLocation,
     store: Box<dyn Store>,
     /// The earlier backups whose chunks this backup reuses, by name.
     others: BTreeMap<String, Box<dyn Store>>,
@@ -28,7 +28,7 @@ pub struct Backup {
 
 impl Backup {
     /// Opens a backup and reads its manifest. The chunks are not checked yet.
-    pub fn open(place: &Place) -> Result<Backup, ArchiveError> {
+    pub fn open(place: &BackupLocation) -> Result<Backup, ArchiveError> {
         let store = place.open()?;
         let manifest = Manifest::read(&*store)?;
         let other = |name: String| Ok((name.clone(), place.beside(&name).open()?));
@@ -62,7 +62,7 @@ impl Backup {
         }
     }
 
-    pub fn place(&self) -> &Place {
+    pub fn place(&self) -> &BackupLocation {
         &self.place
     }
 
@@ -111,19 +111,23 @@ impl Backup {
 
     /// Verifies a chunk and counts its selected records. For an encrypted backup without a key, it verifies
     /// only the size and digest, and counts nothing.
-    pub fn check(&self, chunk: &Chunk, selection: Selection<'_>) -> Result<Counted, ArchiveError> {
+    pub fn check(&self, chunk: &Chunk, selection: Selection<'_>) -> Result<RecordCounts, ArchiveError> {
         if !self.is_readable() {
             self.runs(chunk)?;
             chunk::check_sum(self.store_of(chunk), chunk)?;
-            return Ok(Counted::default());
+            return Ok(RecordCounts::default());
         }
         Ok(self.read(chunk, selection)?.0)
     }
 
     /// Reads all records of a chunk, and checks and counts the selected ones. Also returns the digests of the
     /// file's pieces. `backup verify` and `restore` both use this, so they refuse the same backups.
-    pub fn read(&self, chunk: &Chunk, selection: Selection<'_>) -> Result<(Counted, Pieces), ArchiveError> {
-        let (mut counted, mut reader) = (Counted::default(), self.chunk(chunk, None)?);
+    pub fn read(
+        &self,
+        chunk: &Chunk,
+        selection: Selection<'_>,
+    ) -> Result<(RecordCounts, Pieces), ArchiveError> {
+        let (mut counted, mut reader) = (RecordCounts::default(), self.chunk(chunk, None)?);
         while let Some((record, _)) = reader.next_record()? {
             if selection.is_in(chunk) && selection.has(&record) {
                 reader.check(&record)?;
@@ -145,7 +149,7 @@ mod tests {
     #[test]
     fn a_record_that_no_cluster_can_store_fails_the_check_although_the_checksums_are_right() {
         let directory = tempfile::tempdir().unwrap();
-        let place = Place::Directory(directory.path().into());
+        let place = BackupLocation::Directory(directory.path().into());
         let (store, cluster, namespace) = (place.open().unwrap(), "c0".parse().unwrap(), Default::default());
         let mut block = Block::default();
         for line in [

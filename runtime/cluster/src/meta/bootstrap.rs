@@ -7,10 +7,10 @@ use std::sync::Arc;
 use dkc_base::ids::{ClusterId, NodeId, RingVersion, TabletId};
 
 use super::apply::Outcome;
-use super::{Founder, MetaReply, MetaState, Refused};
+use super::{InitialMember, MetaRefusal, MetaReply, MetaState};
 use crate::ring::{
-    ActionProgress, Assigned, InRing, MemberAction, Node, PlaceNode, REPLICAS_MAX, RingMap, SERVERS_MAX,
-    SLOTS, TabletPlace, place, tablet_range,
+    ActionProgress, MemberAction, Node, PlaceNode, REPLICAS_MAX, RingMap, SERVERS_MAX, SLOTS, ServiceState,
+    TabletAssignment, TabletPlace, place, tablet_range,
 };
 
 /// The epoch of a tablet at bootstrap.
@@ -20,7 +20,7 @@ impl MetaState {
     pub(super) fn found(
         &mut self,
         cluster: ClusterId,
-        founders: &[Founder],
+        founders: &[InitialMember],
         tablets: u16,
         replicas: u32,
     ) -> Outcome {
@@ -37,7 +37,7 @@ impl MetaState {
             return if is_same && nodes.iter().all(is_known) {
                 Ok(MetaReply::Done)
             } else {
-                Err(Refused::FoundedOtherwise { cluster: ring.cluster })
+                Err(MetaRefusal::FoundedOtherwise { cluster: ring.cluster })
             };
         }
         let highest = nodes.iter().map(|node| node.node_id.0).max().unwrap_or(0);
@@ -47,15 +47,19 @@ impl MetaState {
     }
 
     pub(super) fn tablet_founded(&mut self, tablet: TabletId) -> Outcome {
-        self.founded_ring()?.place_of(tablet).ok_or(Refused::NoSuchTablet(tablet))?;
+        self.founded_ring()?.place_of(tablet).ok_or(MetaRefusal::NoSuchTablet(tablet))?;
         Arc::make_mut(&mut self.founded_tablets).insert(tablet);
         Ok(MetaReply::Done)
     }
 }
 
 /// Validates the bootstrap settings, and returns the members of the first ring map sorted by id.
-pub fn first_nodes(founders: &[Founder], tablets: u16, replicas: u32) -> Result<Vec<Node>, Refused> {
-    check_founders(founders, tablets, replicas).map_err(|why| Refused::BadFounding { why })?;
+pub fn first_nodes(
+    founders: &[InitialMember],
+    tablets: u16,
+    replicas: u32,
+) -> Result<Vec<Node>, MetaRefusal> {
+    check_founders(founders, tablets, replicas).map_err(|why| MetaRefusal::BadFounding { why })?;
     let mut nodes: Vec<Node> = founders.iter().map(first_node).collect();
     nodes.sort_by_key(|node| node.node_id);
     Ok(nodes)
@@ -64,7 +68,7 @@ pub fn first_nodes(founders: &[Founder], tablets: u16, replicas: u32) -> Result<
 fn first_ring(cluster: ClusterId, nodes: Vec<Node>, tablets: u16, replicas: u32) -> RingMap {
     let place_nodes: Vec<PlaceNode> = nodes.iter().map(PlaceNode::from).collect();
     let assignment = place(&place_nodes, tablets, replicas, None);
-    let first_place = |(tablet, assigned): (u16, Assigned)| {
+    let first_place = |(tablet, assigned): (u16, TabletAssignment)| {
         let (first_slot, last_slot) = tablet_range(TabletId(tablet), tablets);
         TabletPlace {
             tablet: TabletId(tablet),
@@ -80,20 +84,20 @@ fn first_ring(cluster: ClusterId, nodes: Vec<Node>, tablets: u16, replicas: u32)
     RingMap { cluster, version: RingVersion(1), replicas, nodes, tablets }
 }
 
-fn first_node(founder: &Founder) -> Node {
+fn first_node(founder: &InitialMember) -> Node {
     Node {
         node_id: founder.node_id,
         uuid: founder.uuid,
         number: founder.number,
         address: founder.address.clone(),
         zone: founder.zone.clone(),
-        in_ring: InRing::ServiceIn,
+        in_ring: ServiceState::ServiceIn,
         action: MemberAction::None,
         operate: ActionProgress::Nothing,
     }
 }
 
-fn check_founders(founders: &[Founder], tablets: u16, replicas: u32) -> Result<(), String> {
+fn check_founders(founders: &[InitialMember], tablets: u16, replicas: u32) -> Result<(), String> {
     if founders.is_empty() {
         return Err("it has no members".into());
     }

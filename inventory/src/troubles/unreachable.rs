@@ -3,7 +3,7 @@
 
 use dkc_base::ids::HostAddress;
 
-use super::{Look, Severity, Trouble};
+use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::model::NodeName;
 use crate::observed::Silence;
 use crate::plan::Refusal;
@@ -43,12 +43,12 @@ fn told(host: &HostAddress, kind: Silence, message: &str) -> Diagnosis {
 /// Returns the problem of a node whose host does not answer. `is_heard` says whether the cluster's servers
 /// are still connected to the node.
 pub(super) fn silent(
-    look: &Look<'_>,
+    look: &DiagnosisContext<'_>,
     node: &NodeName,
     subject: String,
     (kind, message): (Silence, &str),
     is_heard: bool,
-) -> Trouble {
+) -> HealthProblem {
     let host = look.host_of(node);
     let Diagnosis { what, advice } = told(&host, kind, message);
     let is_way_lost = matches!(kind, Silence::Unreachable | Silence::Timeout);
@@ -56,7 +56,7 @@ pub(super) fn silent(
         let what = if is_way_lost { format!("works, but {host} does not answer this machine") } else { what };
         let advice =
             if is_way_lost { format!("allow ssh connections from this machine to {host}") } else { advice };
-        return Trouble::new(Severity::Notice, subject, what).advise(advice);
+        return HealthProblem::new(Severity::Notice, subject, what).advise(advice);
     }
     let severity = if node.is_server() { Severity::Weak } else { Severity::Outage };
     let lost = match node {
@@ -70,5 +70,5 @@ pub(super) fn silent(
     };
     let advice = [Some(advice), lost.filter(|_| is_way_lost || kind == Silence::Hangs)];
     let advice: Vec<String> = advice.into_iter().flatten().collect();
-    Trouble::new(severity, subject, what).advise(advice.join("; "))
+    HealthProblem::new(severity, subject, what).advise(advice.join("; "))
 }

@@ -9,7 +9,7 @@ use crate::ring_facts::RingFacts;
 
 /// A membership change, as described by the text that the ring's lock stores.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Doing {
+pub struct MembershipChange {
     /// The addresses of the joining members.
     pub come: Vec<NodeAddress>,
     /// The leaving members.
@@ -18,7 +18,7 @@ pub struct Doing {
     pub is_detached: bool,
 }
 
-impl Doing {
+impl MembershipChange {
     /// Returns the text for the lock, such as `grow c0 by 10.0.0.14:8020` or `replace No.2 of c0 by
     /// 10.0.0.14:8020`. Other releases parse and compare this text, so its format must not change.
     pub fn words(&self, cluster: &ClusterName) -> String {
@@ -33,11 +33,11 @@ impl Doing {
         }
     }
 
-    /// Parses a text that [`Doing::words`] produced.
-    pub fn parse(what: &str) -> Doing {
+    /// Parses a text that [`MembershipChange::words`] produced.
+    pub fn parse(what: &str) -> MembershipChange {
         let number = |word: &str| word.strip_prefix("No.")?.parse().ok().map(MemberNo);
         let after_by = what.split(' ').skip_while(|word| *word != "by").skip(1);
-        Doing {
+        MembershipChange {
             come: after_by
                 .filter(|word| number(word).is_none())
                 .filter_map(|word| word.parse().ok())
@@ -114,7 +114,7 @@ pub(super) fn left_words(what: &str, holder: &str, silent_ms: u64) -> String {
 
 /// Returns two lines of advice: how to continue an abandoned operation, and how to abort it.
 pub(super) fn ways(what: &str, cluster: &ClusterName) -> [String; 2] {
-    let command = Doing::parse(what).command(cluster);
+    let command = MembershipChange::parse(what).command(cluster);
     [format!("{command} continues it"), format!("ring abortmerge -n {cluster} undoes it")]
 }
 
@@ -134,7 +134,7 @@ mod tests {
     fn what_the_lock_says_is_read_back_and_typed_again() {
         let check = |what: &str, command: &str| {
             let cluster = "c0".parse().unwrap();
-            let doing = Doing::parse(what);
+            let doing = MembershipChange::parse(what);
             assert_eq!(
                 (doing.words(&cluster), doing.command(&cluster)),
                 (what.to_owned(), command.to_owned())

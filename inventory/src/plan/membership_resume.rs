@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterId, ClusterName, MemberNo, NodeAddress, NodeId, NodeUuid};
 use dkc_cluster::config::{NodeConfig, Role, layout};
 
-use super::doing::Doing;
-use crate::edit::{Fresh, add_members, remove_members};
+use super::membership_lock::MembershipChange;
+use crate::edit::{UuidSource, add_members, remove_members};
 use crate::model::{Inventory, NodeName, Server};
-use crate::observed::{NodeView, Observed};
+use crate::observed::{NodeView, ObservedState};
 use crate::ring_facts::RingFacts;
 
 /// The identifiers of a member.
@@ -32,10 +32,10 @@ struct Identity {
 pub fn as_begun(
     before: &Inventory,
     planned: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     name: &ClusterName,
     come: &[NodeAddress],
-    fresh: Fresh<'_>,
+    fresh: UuidSource<'_>,
 ) -> Option<Inventory> {
     let ring = RingFacts::of(planned, observed, name)?;
     let is_gone = |server: &&Server| come.contains(&server.address) && is_gone(&ring, observed, name, server);
@@ -78,7 +78,7 @@ pub fn as_begun(
 /// their join.
 pub(super) fn gone(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     ring: &RingFacts<'_>,
     name: &ClusterName,
 ) -> Vec<NodeName> {
@@ -87,13 +87,13 @@ pub(super) fn gone(
     gone.map(|server| NodeName::Server(name.clone(), server.number)).collect()
 }
 
-fn is_gone(ring: &RingFacts<'_>, observed: &Observed, name: &ClusterName, server: &Server) -> bool {
+fn is_gone(ring: &RingFacts<'_>, observed: &ObservedState, name: &ClusterName, server: &Server) -> bool {
     let view = view_of(observed, name, server);
     let is_marked = view.is_some_and(|view| view.is_removed && view.marker == Some(server.node_uuid));
     is_marked || ring.view.removed.contains_key(&server.node_uuid)
 }
 
-fn view_of(observed: &Observed, name: &ClusterName, server: &Server) -> Option<NodeView> {
+fn view_of(observed: &ObservedState, name: &ClusterName, server: &Server) -> Option<NodeView> {
     let facts = observed.facts(&server.address.host)?;
     Some(facts.node(&NodeName::Server(name.clone(), server.number)))
 }
@@ -108,7 +108,7 @@ fn in_ring(ring: &RingFacts<'_>, address: &NodeAddress) -> Option<Identity> {
 /// the ring. Returns the identity found there.
 fn on_host(
     ring: &RingFacts<'_>,
-    observed: &Observed,
+    observed: &ObservedState,
     name: &ClusterName,
     id: ClusterId,
     server: &Server,
@@ -118,7 +118,7 @@ fn on_host(
         .view
         .operation
         .as_ref()
-        .is_some_and(|running| Doing::parse(&running.what).come.contains(&server.address));
+        .is_some_and(|running| MembershipChange::parse(&running.what).come.contains(&server.address));
     let next = free(ring, server).node_id;
     facts.nodes.iter().find_map(|(node, view)| {
         let NodeName::Server(cluster, number) = node else { return None };

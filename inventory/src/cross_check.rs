@@ -8,14 +8,14 @@ use serde::Serialize;
 
 use crate::LISTED_MAX;
 use crate::model::{Inventory, NodeName, Server};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 
 /// The maximum number of lines per server in [`brief_text`].
 const BRIEF_LINES_MAX: usize = 3;
 
 /// The result of the cross-check for one server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Side {
+pub struct ServerCrossCheck {
     /// The server's member number.
     #[serde(rename = "No.")]
     pub number: u32,
@@ -34,7 +34,7 @@ struct Answer<'a> {
 }
 
 /// Cross-checks every server of a cluster. The list is empty if no server that knows the ring answered.
-pub fn sides(inventory: &Inventory, observed: &Observed, name: &ClusterName) -> Vec<Side> {
+pub fn sides(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Vec<ServerCrossCheck> {
     let servers = inventory.clusters.get(name).map(|c| c.servers.as_slice()).unwrap_or_default();
     let answers: Vec<Answer<'_>> = servers
         .iter()
@@ -56,7 +56,7 @@ fn answer(number: u32, status: &NodeStatus) -> Option<Answer<'_>> {
     }
 }
 
-fn side(server: &Server, answers: &[Answer<'_>], newest: RingVersion) -> Side {
+fn side(server: &Server, answers: &[Answer<'_>], newest: RingVersion) -> ServerCrossCheck {
     let mut wrong = Vec::new();
     match answers.iter().find(|answer| answer.number == server.number.0) {
         None => wrong.push("it does not answer or does not know the ring".to_owned()),
@@ -88,11 +88,11 @@ fn side(server: &Server, answers: &[Answer<'_>], newest: RingVersion) -> Side {
     };
     let agreed = best.map(|state| format!("ring version {newest}, {state}; {all}"));
     let lines = if is_good { agreed.into_iter().collect() } else { wrong };
-    Side { number: server.number.0, address: server.address.to_string(), is_good, lines }
+    ServerCrossCheck { number: server.number.0, address: server.address.to_string(), is_good, lines }
 }
 
 /// Formats the results as a heading with the cluster's name, followed by one block per server.
-pub fn text(name: &ClusterName, sides: &[Side]) -> String {
+pub fn text(name: &ClusterName, sides: &[ServerCrossCheck]) -> String {
     let mut out = format!("{name}: each server as the others see it\n");
     for side in sides {
         let mark = if side.is_good { "OK" } else { "NG" };
@@ -103,14 +103,18 @@ pub fn text(name: &ClusterName, sides: &[Side]) -> String {
 }
 
 /// Formats the results for a terminal. With more than [`LISTED_MAX`] servers, the good ones are only counted.
-pub fn brief_text(name: &ClusterName, sides: &[Side]) -> String {
+pub fn brief_text(name: &ClusterName, sides: &[ServerCrossCheck]) -> String {
     if sides.len() <= LISTED_MAX {
         return text(name, sides);
     }
-    let mut bad: Vec<Side> = sides.iter().filter(|side| !side.is_good).cloned().collect();
+    let mut bad: Vec<ServerCrossCheck> = sides.iter().filter(|side| !side.is_good).cloned().collect();
     for side in bad.iter_mut().filter(|side| side.lines.len() > BRIEF_LINES_MAX) {
         let more = side.lines.split_off(BRIEF_LINES_MAX - 1).len();
         side.lines.push(format!("… and {more} more"));
     }
     format!("{}  OK  {} of {} servers\n", text(name, &bad), sides.len() - bad.len(), sides.len())
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::ServerCrossCheck as Side;

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, NodeId};
 use dkc_cluster::config::layout;
-use dkc_cluster::control::{ControlReply, ControlRequest, Present, ROLL_CALL_MAX, RoleStatus, ServerStatus};
+use dkc_cluster::control::{
+    ControlReply, ControlRequest, ROLL_CALL_MAX, RoleStatus, RollCallAnswer, ServerStatus,
+};
 use dkc_inventory::model::{Inventory, NodeName, Server};
 use dkc_inventory::observed::{NodeView, RunState};
 use dkc_net::is_large;
@@ -20,26 +22,26 @@ use crate::authority;
 use crate::world::{ControlClient, World};
 
 /// The servers whose roll call answers suffice, so that their hosts need not be queried.
-pub type Heard = BTreeMap<NodeName, NodeView>;
+pub type RollCallViews = BTreeMap<NodeName, NodeView>;
 
-pub struct Roll<'a> {
+pub struct RollCaller<'a> {
     pub world: &'a World,
     pub inventory: &'a Inventory,
     /// Timeout of a daemon's reply.
     pub limit: Duration,
 }
 
-impl Roll<'_> {
+impl RollCaller<'_> {
     /// Runs a roll call in every large cluster, for the servers that `is_wanted` selects.
-    pub async fn call(&self, is_wanted: impl Fn(&Server) -> bool) -> Heard {
+    pub async fn call(&self, is_wanted: impl Fn(&Server) -> bool) -> RollCallViews {
         let calls = self.inventory.clusters.iter().map(|(name, cluster)| {
             self.call_cluster(name, cluster.servers.iter().filter(|server| is_wanted(server)).collect())
         });
         futures::future::join_all(calls).await.into_iter().flatten().collect()
     }
 
-    async fn call_cluster(&self, cluster: &ClusterName, servers: Vec<&Server>) -> Heard {
-        let mut heard = Heard::new();
+    async fn call_cluster(&self, cluster: &ClusterName, servers: Vec<&Server>) -> RollCallViews {
+        let mut heard = RollCallViews::new();
         if !is_large(servers.len()) {
             return heard;
         }
@@ -96,7 +98,10 @@ impl Roll<'_> {
 
 /// Converts a roll call answer to a node view. Returns `None` if the server is in an unusual state, because
 /// advice then needs facts from its host.
-fn view_of(server: &Server, Present { status, tokens, config_digest }: Present) -> Option<NodeView> {
+fn view_of(
+    server: &Server,
+    RollCallAnswer { status, tokens, config_digest }: RollCallAnswer,
+) -> Option<NodeView> {
     let RoleStatus::Server(said) = &status.role else { return None };
     let is_as_deployed = server.deployed.as_ref().is_none_or(|deployed| *deployed == config_digest);
     let is_usual = said.is_brief && said.trouble.is_none() && said.address == server.address;

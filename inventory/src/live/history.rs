@@ -5,7 +5,7 @@ use serde::Serialize;
 
 /// A cluster's history in equal time steps, as shown by `status --since`, `top` and the web page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Past {
+pub struct ClusterHistory {
     /// The cluster's name.
     pub cluster: String,
     /// The beginning of the first step, in seconds since the Unix epoch.
@@ -13,7 +13,7 @@ pub struct Past {
     /// The length of a step in seconds. It is always a whole number of minutes.
     pub step_s: u64,
     /// The history of each node, with servers before slaves.
-    pub nodes: Vec<NodePast>,
+    pub nodes: Vec<NodeHistory>,
     /// For each step, the operations of all servers in each of the `HEAT_RANGES` equal slot ranges.
     pub heat: Vec<Vec<u64>>,
     /// The busiest slot of any sample.
@@ -26,22 +26,22 @@ pub struct Past {
 
 /// One node's history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct NodePast {
+pub struct NodeHistory {
     /// The node's name, such as `c0-1`.
     pub node: String,
     /// One sample per step, or `None` if the node was not running then. Heat and events are moved out of the
-    /// samples into [`Past`].
+    /// samples into [`ClusterHistory`].
     pub samples: Vec<Option<Sample>>,
 }
 
-impl Past {
+impl ClusterHistory {
     /// Creates an empty history that covers the last `since_s` seconds in at most `steps + 1` steps.
-    pub fn new(cluster: String, now_s: u64, since_s: u64, steps: u64) -> Past {
+    pub fn new(cluster: String, now_s: u64, since_s: u64, steps: u64) -> ClusterHistory {
         let since_s = since_s.min(now_s);
         let step_s = since_s.div_ceil(steps).max(1).next_multiple_of(SAMPLE_S);
         let first = (now_s - since_s) / step_s;
         let heat = (first..=now_s / step_s).map(|_| vec![0; HEAT_RANGES]).collect();
-        Past {
+        ClusterHistory {
             cluster,
             from_s: first * step_s,
             step_s,
@@ -78,6 +78,6 @@ impl Past {
             samples[step] = Some(sample);
         }
         self.events.sort_by_key(|event| event.at_s);
-        self.nodes.push(NodePast { node, samples });
+        self.nodes.push(NodeHistory { node, samples });
     }
 }

@@ -7,7 +7,7 @@ use dkc_base::ids::{HostAddress, NodeAddress};
 use super::{Finding, Grade, finding};
 use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName, Server};
-use crate::observed::{Firewall, HostFacts, Observed, Obstacle, ServiceManager};
+use crate::observed::{Firewall, HostFacts, ObservedState, Obstacle, ServiceManager};
 use crate::plan::Refusal;
 
 /// The maximum number of a cluster's servers that one host probes, in addition to the servers on the next
@@ -91,7 +91,7 @@ fn tried_by<'a>(inventory: &Inventory, host: &HostAddress, servers: &'a [Server]
 /// Checks that this host can connect to every server that it needs.
 pub(super) fn mesh(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     address: &HostAddress,
     facts: &HostFacts,
 ) -> Vec<Finding> {
@@ -136,7 +136,7 @@ pub(super) fn mesh(
 }
 
 /// Returns the command that opens a server's port, if its host runs a known firewall.
-fn opening(observed: &Observed, NodeAddress { host, port }: &NodeAddress) -> Option<String> {
+fn opening(observed: &ObservedState, NodeAddress { host, port }: &NodeAddress) -> Option<String> {
     let command = observed.facts(host)?.obstacles.iter().find_map(|obstacle| match obstacle {
         Obstacle::Firewall(Firewall::Firewalld) => {
             Some(format!("firewall-cmd --permanent --add-port={port}/tcp && firewall-cmd --reload"))

@@ -11,7 +11,7 @@ const RUNS_MAX_BYTES: u64 = 64 * 1024 * 1024;
 
 /// A reference to a chunk of an earlier backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Kept {
+pub struct ChunkReference {
     /// The name of the backup that holds the file. It is in the same location as this backup.
     pub of: String,
     /// The file that lists the reused records. `None` means all records.
@@ -93,7 +93,7 @@ mod tests {
     use proptest::collection::btree_set;
     use proptest::prelude::*;
 
-    use super::super::Place;
+    use super::super::BackupLocation;
     use super::*;
 
     proptest! {
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn a_changed_file_of_runs_is_refused() {
         let directory = tempfile::tempdir().unwrap();
-        let store = Place::Directory(directory.path().into()).open().unwrap();
+        let store = BackupLocation::Directory(directory.path().into()).open().unwrap();
         let runs = Runs::of(vec![(5, 2), (7, 1), (20, 3)]);
         let written = runs.write(&*store, "00000-00001.kept".into()).unwrap();
         assert_eq!(Runs::read(&*store, &written).unwrap(), runs);

@@ -8,11 +8,11 @@ use dkc_cluster::control::RoleStatus;
 
 use crate::edit::plural;
 use crate::model::{Inventory, NodeName};
-use crate::observed::{NodeView, Observed, RunState};
+use crate::observed::{NodeView, ObservedState, RunState};
 
 /// Returns whether the cluster is bootstrapped. It also asks the servers, because the inventory may not have
 /// recorded it yet.
-pub(super) fn is_founded(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> bool {
+pub(super) fn is_founded(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> bool {
     let says_so = |node: &NodeName| {
         let status = observed.node(node).and_then(|view| view.status.as_ref());
         matches!(status.map(|s| &s.role), Some(RoleStatus::Server(server)) if server.is_founded)
@@ -30,7 +30,7 @@ pub(super) fn is_up(view: &NodeView) -> bool {
 /// Returns the running members. A member on an unreachable host counts if another server reports it as up.
 pub(super) fn members_up(
     inventory: &Inventory,
-    observed: &Observed,
+    observed: &ObservedState,
     cluster: &ClusterName,
 ) -> BTreeSet<MemberNo> {
     let mut up = BTreeSet::new();
@@ -45,7 +45,12 @@ pub(super) fn members_up(
     up
 }
 
-fn is_heard(inventory: &Inventory, observed: &Observed, cluster: &ClusterName, number: MemberNo) -> bool {
+fn is_heard(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+    number: MemberNo,
+) -> bool {
     inventory.servers_of(cluster).iter().any(|node| {
         let status = observed.node(node).and_then(|view| view.status.as_ref());
         let Some(RoleStatus::Server(server)) = status.map(|status| &status.role) else { return false };

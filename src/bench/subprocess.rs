@@ -14,7 +14,7 @@ pub const WORD: &str = "bench-load";
 
 /// The result of a load.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Ran {
+pub struct LoadResult {
     pub figures: Figures,
     /// The error of the first failed request.
     pub first_error: Option<String>,

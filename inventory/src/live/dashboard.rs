@@ -3,13 +3,13 @@
 use dkc_base::ids::{MemberNo, SlaveId, TabletId};
 use dkc_cluster::control::{Latency, NodeStatus, TabletStatus};
 
-use super::look::{Look, slave_said};
+use super::sample::{ClusterSample, slave_said};
 use crate::ring_facts::MergeProgress;
 use crate::status::{ServerReport, SlaveReport, State};
 
 /// The data for one refresh of `top`'s screen.
 #[derive(Debug, Clone)]
-pub struct Picture {
+pub struct Dashboard {
     /// The cluster's name.
     pub name: String,
     /// The cluster's overall state.
@@ -117,16 +117,16 @@ pub struct SlaveLine {
 
 /// The time between two samples, in milliseconds.
 #[derive(Clone, Copy)]
-struct Elapsed(u64);
-impl Elapsed {
+struct SampleInterval(u64);
+impl SampleInterval {
     fn per_s(self, before: u64, after: u64) -> u64 {
         after.saturating_sub(before).saturating_mul(1000) / self.0.max(1)
     }
 }
 
-impl Picture {
-    pub(super) fn of(before: Option<&Look>, now: &Look) -> Picture {
-        let elapsed = before.map(|before| Elapsed(now.at_ms.saturating_sub(before.at_ms)));
+impl Dashboard {
+    pub(super) fn of(before: Option<&ClusterSample>, now: &ClusterSample) -> Dashboard {
+        let elapsed = before.map(|before| SampleInterval(now.at_ms.saturating_sub(before.at_ms)));
         let server_before = |number| before?.cluster.server.iter().find(|server| server.number == number);
         let slave_before = |id| before?.slaves.iter().find(|slave| slave.id == id);
         let mut servers: Vec<ServerLine> = now
@@ -140,7 +140,7 @@ impl Picture {
         }
         let slaves = now.slaves.iter().map(|slave| SlaveLine::of(elapsed, slave_before(slave.id), slave));
         let ring = now.cluster.ring.as_ref();
-        Picture {
+        Dashboard {
             name: now.cluster.name.clone(),
             state: now.cluster.status,
             words: now.cluster.words(),
@@ -171,7 +171,7 @@ fn is_same_process(before: Option<&NodeStatus>, now: Option<&NodeStatus>) -> boo
 }
 
 impl ServerLine {
-    fn of(elapsed: Option<Elapsed>, before: Option<&ServerReport>, now: &ServerReport) -> ServerLine {
+    fn of(elapsed: Option<SampleInterval>, before: Option<&ServerReport>, now: &ServerReport) -> ServerLine {
         let rates = || {
             let (before, elapsed) = (before?, elapsed?);
             let is_same = is_same_process(before.long.as_deref(), now.long.as_deref());
@@ -197,7 +197,7 @@ impl ServerLine {
 }
 
 impl SlaveLine {
-    fn of(elapsed: Option<Elapsed>, before: Option<&SlaveReport>, now: &SlaveReport) -> SlaveLine {
+    fn of(elapsed: Option<SampleInterval>, before: Option<&SlaveReport>, now: &SlaveReport) -> SlaveLine {
         let said = slave_said(now);
         let then = before.and_then(slave_said).filter(|_| {
             is_same_process(before.and_then(|before| before.long.as_deref()), now.long.as_deref())
@@ -220,7 +220,11 @@ impl SlaveLine {
     }
 }
 
-fn tablets(elapsed: Option<Elapsed>, before: Option<&Look>, now: &Look) -> Vec<TabletLine> {
+fn tablets(
+    elapsed: Option<SampleInterval>,
+    before: Option<&ClusterSample>,
+    now: &ClusterSample,
+) -> Vec<TabletLine> {
     let leaders = now.leaders();
     let ring = now.ring.iter();
     let places = ring.flat_map(|ring| &ring.tablets);
@@ -249,7 +253,7 @@ fn tablets(elapsed: Option<Elapsed>, before: Option<&Look>, now: &Look) -> Vec<T
         .collect()
 }
 
-fn replicas(look: &Look, tablet: TabletId) -> impl Iterator<Item = (&ServerReport, &TabletStatus)> {
+fn replicas(look: &ClusterSample, tablet: TabletId) -> impl Iterator<Item = (&ServerReport, &TabletStatus)> {
     look.cluster.server.iter().filter_map(move |server| {
         let mut held = server.said()?.tablets.iter();
         Some((server, held.find(|held| held.tablet == tablet)?))
@@ -258,7 +262,12 @@ fn replicas(look: &Look, tablet: TabletId) -> impl Iterator<Item = (&ServerRepor
 
 /// Returns a tablet's request rate, summed over all replicas. The leader serves most requests, but leadership
 /// may have moved between the samples.
-fn operations_per_s(elapsed: Elapsed, before: &Look, now: &Look, tablet: TabletId) -> u64 {
+fn operations_per_s(
+    elapsed: SampleInterval,
+    before: &ClusterSample,
+    now: &ClusterSample,
+    tablet: TabletId,
+) -> u64 {
     replicas(now, tablet)
         .filter_map(|(server, held)| {
             let (earlier, then) =

@@ -167,7 +167,7 @@ fn with_each_server_once(words: &[String]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ancestors::{ELSEWHERE, advice};
+    use crate::legacy_words::{ELSEWHERE, advice};
 
     fn split(line: &str) -> Vec<String> {
         shlex::split(line).unwrap()

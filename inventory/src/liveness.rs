@@ -8,7 +8,7 @@ use dkc_cluster::control::ServerStatus;
 
 /// The combined reports on one member.
 #[derive(Debug, Clone, Default)]
-struct Heard {
+struct MemberLiveness {
     /// The member itself answered the shell.
     answers: bool,
     /// The member reported a problem, such as a full disk.
@@ -23,12 +23,12 @@ struct Heard {
 
 /// The liveness of each member, according to the servers that answered.
 #[derive(Debug, Clone)]
-pub struct Hearing(BTreeMap<NodeId, Heard>);
+pub struct ClusterLiveness(BTreeMap<NodeId, MemberLiveness>);
 
-impl Hearing {
+impl ClusterLiveness {
     /// Combines the statuses of the servers that answered.
-    pub fn of(statuses: &[&ServerStatus]) -> Hearing {
-        let mut all: BTreeMap<NodeId, Heard> = BTreeMap::new();
+    pub fn of(statuses: &[&ServerStatus]) -> ClusterLiveness {
+        let mut all: BTreeMap<NodeId, MemberLiveness> = BTreeMap::new();
         for status in statuses {
             let own = all.entry(status.node_id).or_default();
             (own.answers, own.is_hindered) = (true, status.trouble.is_some());
@@ -39,7 +39,7 @@ impl Hearing {
                 heard.silent_ms = heard.silent_ms.into_iter().chain(member.silent_ms).min();
             }
         }
-        Hearing(all)
+        ClusterLiveness(all)
     }
 
     /// Returns whether the member answered, or another server considers it up.
@@ -74,3 +74,7 @@ impl Hearing {
             && self.0.get(&node).is_some_and(|heard| !heard.is_hindered)
     }
 }
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::ClusterLiveness as Hearing;

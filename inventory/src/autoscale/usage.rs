@@ -9,23 +9,23 @@ use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus};
 use super::Rules;
 use super::rules::LOW_PERCENT_OF_HIGH;
 use crate::model::{Inventory, NodeName};
-use crate::observed::Observed;
+use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
 /// A sample of a cluster's usage at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Look {
+pub struct UsageSample {
     /// The time of the sample, in milliseconds on any monotonic clock.
     pub at_ms: u64,
     /// One entry for each registered server that is in the ring.
-    pub servers: Vec<ServerLook>,
+    pub servers: Vec<ServerUsage>,
     /// The reason, if any, why the membership must not change now.
     pub busy: Option<String>,
 }
 
 /// A sample of one server's usage. A measurement is `None` if the server did not report it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ServerLook {
+pub struct ServerUsage {
     /// The server's member number.
     pub number: MemberNo,
     /// Whether the server answers the shell, or other servers consider it up.
@@ -41,7 +41,7 @@ pub struct ServerLook {
     pub operations_per_s: Option<u64>,
 }
 
-impl Look {
+impl UsageSample {
     /// Describes the first measurement that exceeds its threshold, checking memory, disk and load in that
     /// order.
     pub fn high(&self, rules: &Rules) -> Option<String> {
@@ -81,7 +81,7 @@ impl Look {
             && load
     }
 
-    fn fullest(&self, of: impl Fn(&ServerLook) -> Option<u64>) -> Option<(MemberNo, u64)> {
+    fn fullest(&self, of: impl Fn(&ServerUsage) -> Option<u64>) -> Option<(MemberNo, u64)> {
         let known = self.servers.iter().filter_map(|server| Some((server.number, of(server)?)));
         known.max_by_key(|(_, percent)| *percent)
     }
@@ -97,9 +97,9 @@ impl Look {
 pub fn look(
     inventory: &Inventory,
     name: &ClusterName,
-    before: Option<(&Observed, u64)>,
-    now: (&Observed, u64),
-) -> Option<Look> {
+    before: Option<(&ObservedState, u64)>,
+    now: (&ObservedState, u64),
+) -> Option<UsageSample> {
     let cluster = inventory.clusters.get(name)?;
     let (observed, at_ms) = now;
     let facts = RingFacts::of(inventory, observed, name)?;
@@ -113,7 +113,7 @@ pub fn look(
             let done = count(own?).checked_sub(*counted.get(&server.number)?)?;
             Some(done.saturating_mul(1000) / passed_ms)
         });
-        ServerLook {
+        ServerUsage {
             number: server.number,
             is_up: facts.is_up(server.node_id),
             silent_ms: facts.silent_ms(server.node_id),
@@ -125,7 +125,7 @@ pub fn look(
     // Skip servers that never entered the ring because their `grow` was rolled back. They must not count as
     // dead.
     let members = cluster.servers.iter().filter(|server| facts.node(server.number).is_some());
-    Some(Look { at_ms, servers: members.map(server).collect(), busy: busy(&facts) })
+    Some(UsageSample { at_ms, servers: members.map(server).collect(), busy: busy(&facts) })
 }
 
 fn busy(facts: &RingFacts<'_>) -> Option<String> {
@@ -154,7 +154,11 @@ fn count(server: &ServerStatus) -> u64 {
     server.served.reads.saturating_add(server.served.writes)
 }
 
-fn operations(inventory: &Inventory, observed: &Observed, name: &ClusterName) -> BTreeMap<MemberNo, u64> {
+fn operations(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    name: &ClusterName,
+) -> BTreeMap<MemberNo, u64> {
     let nodes = inventory.servers_of(name).into_iter();
     let counted = nodes.filter_map(|node| {
         let NodeName::Server(_, number) = &node else { return None };

@@ -20,9 +20,9 @@ const FIRST_OF_SERVER: usize = 16;
 
 /// The schedule of the most recently queried merge.
 #[derive(Default)]
-pub struct Turns(Option<(RingVersion, BTreeMap<TabletId, Instant>)>);
+pub struct VoterChangeSchedule(Option<(RingVersion, BTreeMap<TabletId, Instant>)>);
 
-impl Turns {
+impl VoterChangeSchedule {
     /// Returns the time at which the tablet may change its voters. Each server computes the schedule itself,
     /// starting at its first call for this merge.
     pub fn of(&mut self, merge: &Merge, tablet: TabletId, now: Instant) -> Instant {
