@@ -11,7 +11,9 @@ pub mod background {
 }
 
 pub mod certificates {
-    pub use dkc_net::certificates::{CertificateError, Certificates, Newcomer, Signer, chain_until_s};
+    pub use dkc_net::certificates::{
+        CertificateError, Certificates, FirstCertificateRequest as Newcomer, Signer, chain_until_s,
+    };
 
     pub mod params {
         pub use dkc_net::certificates::params::{add_uris, leaf_params, params};
@@ -39,7 +41,7 @@ pub mod clock {
 }
 
 pub mod config {
-    pub use dkc_node::config::{ConfigError, InUse, Reload, ReloadError, read, reloaded};
+    pub use dkc_node::config::{ActiveConfig as InUse, ConfigError, Reload, ReloadError, read, reloaded};
 }
 
 pub mod control {

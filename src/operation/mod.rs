@@ -20,7 +20,7 @@ mod report;
 mod steps;
 
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::plan::{Operation, Refused};
+use dkc_inventory::plan::{Operation, PlanRefusals};
 
 pub use carry_out::{carry_out, resume};
 pub use each_host::{HostResults, on_each_host};
@@ -94,7 +94,7 @@ fn unreachable_error(kind: dkc_inventory::observed::Silence, message: String) ->
 }
 
 /// Returns a function that converts a refusal into a command error, prefixed with `verb`.
-pub fn refused(verb: &str) -> impl Fn(Refused) -> CommandError + '_ {
+pub fn refused(verb: &str) -> impl Fn(PlanRefusals) -> CommandError + '_ {
     move |refused| refused.problem(verb).into()
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use dkc_base::ids::Namespace;
 use output::OutputFile;
-use reader::{KeysWanted, PromptInput, Reader};
+use reader::{KeyCompletionRequest, PromptInput, Reader};
 
 use crate::batch::{Statement, statements};
 use crate::commands::data;
@@ -130,7 +130,7 @@ fn words_before(session: &Session) -> Vec<String> {
 }
 
 /// Answers tab completion's request for keys.
-async fn tell_keys(session: &Session, wanted: KeysWanted) {
+async fn tell_keys(session: &Session, wanted: KeyCompletionRequest) {
     let found = data::keys_with_prefix(session, &wanted.prefix, KEYS_MAX, KEYS_TIMEOUT).await;
     // The editor may have timed out already.
     let _ = wanted.answer.send(found);

@@ -36,7 +36,7 @@ pub enum PromptInput {
 }
 
 /// A request from tab completion for the cluster's keys that have a prefix.
-pub struct KeysWanted {
+pub struct KeyCompletionRequest {
     pub prefix: String,
     pub answer: mpsc::Sender<Vec<String>>,
 }
@@ -71,7 +71,8 @@ impl Reader {
     pub fn start(
         inventory_dir: &Path,
         has_color: bool,
-    ) -> Result<(Reader, tokio::sync::mpsc::Receiver<KeysWanted>, Option<History>), CommandError> {
+    ) -> Result<(Reader, tokio::sync::mpsc::Receiver<KeyCompletionRequest>, Option<History>), CommandError>
+    {
         let broken = |e: ReadlineError| CommandError::bug(format!("cannot start the line editor: {e}"));
         let config = config().map_err(broken)?;
         let history = History::open(&config);
@@ -92,7 +93,7 @@ impl Reader {
                 crate::complete::use_keys(move |prefix| {
                     let (answer, found) = mpsc::channel();
                     // If the channel is full, the request of an earlier Tab is still pending.
-                    let _ = ask_keys.try_send(KeysWanted { prefix: prefix.to_owned(), answer });
+                    let _ = ask_keys.try_send(KeyCompletionRequest { prefix: prefix.to_owned(), answer });
                     found.recv_timeout(KEYS_WAIT).unwrap_or_default()
                 });
                 while let Ok(request) = inbox.recv() {

@@ -186,7 +186,7 @@ impl Host {
         Ok(self.look_at(file).await?.bytes)
     }
 
-    async fn look_at(&self, file: &str) -> Result<FarFile, WorldError> {
+    async fn look_at(&self, file: &str) -> Result<RemoteFileInfo, WorldError> {
         let script = Script {
             what: "pull",
             text: LOOK,
@@ -199,7 +199,7 @@ impl Host {
         let parsed = || {
             let [bytes, mode, digest] = words.as_slice() else { return None };
             let mode = u32::from_str_radix(mode, 8).ok()? & MODE_BITS;
-            Some(FarFile { bytes: bytes.parse().ok()?, mode, digest: (*digest).to_owned() })
+            Some(RemoteFileInfo { bytes: bytes.parse().ok()?, mode, digest: (*digest).to_owned() })
         };
         parsed().ok_or_else(|| self.failed("pull", 0, b"invalid reply"))
     }
@@ -221,7 +221,7 @@ impl Host {
     }
 }
 
-struct FarFile {
+struct RemoteFileInfo {
     bytes: u64,
     mode: u32,
     digest: String,

@@ -101,7 +101,7 @@ settle "${1%/*}""#
 
 /// The expected content before a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Replaces<'a> {
+pub enum ExpectedContent<'a> {
     Anything,
     Nothing,
     Digest(&'a str),
@@ -114,7 +114,7 @@ pub struct NewFile<'a> {
     pub bytes: &'a [u8],
     pub mode: u32,
     pub operation: &'a str,
-    pub replaces: Replaces<'a>,
+    pub replaces: ExpectedContent<'a>,
 }
 
 impl Host {
@@ -122,9 +122,9 @@ impl Host {
     pub async fn write_file(&self, file: NewFile<'_>) -> Result<(), WorldError> {
         let (mode, digest) = (format!("{:o}", file.mode), digest_of(file.bytes));
         let replaces = match file.replaces {
-            Replaces::Anything => "*",
-            Replaces::Nothing => "-",
-            Replaces::Digest(digest) => digest,
+            ExpectedContent::Anything => "*",
+            ExpectedContent::Nothing => "-",
+            ExpectedContent::Digest(digest) => digest,
         };
         let output = self
             .run_as_owner(
@@ -198,6 +198,10 @@ pub struct Upload<'a> {
     pub operation: &'a str,
 }
 
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::ExpectedContent as Replaces;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -244,7 +248,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("node.yaml").display().to_string();
         let host = host();
-        let check = async |text: &str, replaces: Replaces<'_>, want: Result<(), &str>| {
+        let check = async |text: &str, replaces: ExpectedContent<'_>, want: Result<(), &str>| {
             let file = NewFile {
                 dir: dir.path().to_str().unwrap(),
                 path: &path,
@@ -259,12 +263,12 @@ mod tests {
         };
         let changed = Err("has changed since the plan was made");
         let (one, other) = (digest_of(b"one"), digest_of(b"other"));
-        check("one", Replaces::Digest(&other), changed).await;
-        check("one", Replaces::Nothing, Ok(())).await;
-        check("one", Replaces::Nothing, Ok(())).await;
-        check("two", Replaces::Nothing, changed).await;
-        check("two", Replaces::Digest(&one), Ok(())).await;
-        check("three", Replaces::Anything, Ok(())).await;
+        check("one", ExpectedContent::Digest(&other), changed).await;
+        check("one", ExpectedContent::Nothing, Ok(())).await;
+        check("one", ExpectedContent::Nothing, Ok(())).await;
+        check("two", ExpectedContent::Nothing, changed).await;
+        check("two", ExpectedContent::Digest(&one), Ok(())).await;
+        check("three", ExpectedContent::Anything, Ok(())).await;
         assert_eq!(std::fs::read(&path).unwrap(), b"three");
         let names: Vec<_> =
             std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();

@@ -1,5 +1,5 @@
 //! A log entry that panics and a replica whose data differs: each is found, and repaired by the command that
-//! `status` prints. The faults are injected through `runtime/src/injected.rs`, which release builds lack.
+//! `status` prints. The faults are injected through `runtime/raft/src/injected.rs`, which release builds lack.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;

@@ -177,4 +177,4 @@ fn rest_ms(since_ms: Option<u64>, now_ms: u64, whole_ms: u64) -> Option<u64> {
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::{ServerUsage as ServerLook, UsageSample as Look, usage as look};
+pub use self::{ServerUsage as ServerLook, UsageSample as Look};

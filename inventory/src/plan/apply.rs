@@ -16,7 +16,7 @@ use super::header::ring_version;
 use super::restart::{meta_leader_last, restart_steps, rolling_refusal};
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
 use super::timeouts::timeouts_refusal;
-use super::{Danger, HostAction, Operation, Plan, Refusal, Refused};
+use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal};
 use crate::config_drift::{ConfigAction, closed_by_reload, in_use};
 use crate::edit::record_deployed;
 use crate::model::{Inventory, NodeName};
@@ -43,7 +43,7 @@ pub fn apply(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &ApplyRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let nodes: Vec<NodeName> = request.clusters.iter().flat_map(|name| inventory.nodes_of(name)).collect();
     let mut refusals = parameter_refusals(inventory, &nodes);
     let places = places(inventory, observed, &nodes, &mut refusals);
@@ -64,7 +64,7 @@ pub fn apply(
     for (name, nodes) in by_cluster {
         refusals.extend(rolling.cluster(name, nodes, &mut plan));
     }
-    Refused::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
+    PlanRefusals::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
 
     plan.steps = rolling.steps.numbered();
     // Even a plan without restarts depends on the ring, because its health checks query these servers.

@@ -4,7 +4,7 @@ use dkc_base::ids::ClusterName;
 
 use super::header::endpoints;
 use super::steps::{Phase, Steps};
-use super::{ClusterAction, Danger, Operation, Plan, Refusal, Refused, Target};
+use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal, Target};
 use crate::model::Inventory;
 use crate::observed::ObservedState;
 use crate::ring_facts::{RingFacts, amount};
@@ -35,7 +35,7 @@ pub fn backup(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &BackupRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let BackupRequest { operation, cluster, name, description, directory, encrypt_to, parent, blocks_key } =
         request;
     let facts = serving(inventory, observed, cluster)?;
@@ -72,7 +72,7 @@ pub(super) fn serving<'a>(
     inventory: &Inventory,
     observed: &'a ObservedState,
     cluster: &ClusterName,
-) -> Result<RingFacts<'a>, Refused> {
+) -> Result<RingFacts<'a>, PlanRefusals> {
     Target::Servers { cluster: cluster.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let Some(facts) = RingFacts::of(inventory, observed, cluster) else {
         return Err(Refusal::no_ring(inventory, observed, cluster).into());

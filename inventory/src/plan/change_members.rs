@@ -21,7 +21,7 @@ use super::splitting::SplitPlan;
 use super::steps::{ObservedNode, Phase, Steps};
 use super::take_over::{self, Continuation};
 use super::{
-    ClusterAction, Danger, Endpoint, HostAction, Operation, Plan, Program, Refusal, Refused, Target,
+    ClusterAction, Danger, Endpoint, HostAction, Operation, Plan, PlanRefusals, Program, Refusal, Target,
 };
 use crate::edit::{plural, remove_members};
 use crate::generation::Generation;
@@ -71,11 +71,11 @@ pub fn change_members(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &MembersRequest,
-) -> Result<(Plan, RebalanceEstimate), Refused> {
+) -> Result<(Plan, RebalanceEstimate), PlanRefusals> {
     let planning = Membership::new(inventory, observed, request)?;
     let mut refusals = planning.refusals();
     let new = planning.new_places(&mut refusals);
-    Refused::unless_empty(refusals)?;
+    PlanRefusals::unless_empty(refusals)?;
 
     let mut steps = Steps::default();
     planning.begin_steps(&mut steps, &new);
@@ -128,7 +128,7 @@ impl<'a> Membership<'a> {
         inventory: &'a Inventory,
         observed: &'a ObservedState,
         request: &'a MembersRequest,
-    ) -> Result<Membership<'a>, Refused> {
+    ) -> Result<Membership<'a>, PlanRefusals> {
         let name = &request.cluster;
         let all = [request.come.clone(), request.leave.clone()].concat();
         if !all.is_empty() {

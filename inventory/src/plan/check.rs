@@ -21,7 +21,7 @@ use super::deploy::{
 };
 use super::header::ring_version;
 use super::steps::{ObservedNode, Phase, Steps, places};
-use super::{Danger, HostAction, Operation, Plan, Program, Refused};
+use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program};
 use crate::edit::record_deployed;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{EXPOSED_BY_MODE, NodeView, ObservedState};
@@ -47,7 +47,7 @@ pub fn mend(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &RepairRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     // Unreachable hosts are skipped. `check` reports them.
     let all = places(inventory, observed, &request.nodes, &mut Vec::new());
     let places: Vec<ObservedNode<'_>> =
@@ -55,7 +55,7 @@ pub fn mend(
     let nodes: Vec<NodeName> = places.iter().map(|place| place.node.clone()).collect();
     let mut refusals = parameter_refusals(inventory, &nodes);
     refusals.extend(timeouts_refusals(inventory, &nodes, &places));
-    Refused::unless_empty(refusals)?;
+    PlanRefusals::unless_empty(refusals)?;
 
     let authorities = Authorities::of(inventory, &request.authorities, &places);
     let mut steps = Steps::default();

@@ -17,7 +17,9 @@ use super::revive::{listens_elsewhere, move_steps, revive_steps};
 use super::revoke_access::{owed_steps, take_back_steps};
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::timeouts::timeouts_refusal;
-use super::{Danger, HostAction, Operation, PastPlan, Plan, Program, Refusal, Refused, Selection, unified};
+use super::{
+    Danger, HostAction, Operation, PastPlan, Plan, PlanRefusals, Program, Refusal, Selection, unified,
+};
 use crate::config_drift::{change_in_use, closed_by_reload, in_use};
 use crate::edit::record_deployed;
 use crate::model::{Inventory, NodeName};
@@ -61,7 +63,7 @@ pub fn deploy(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &DeployRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let nodes = request.selection.nodes(inventory)?;
     let mut refusals = parameter_refusals(inventory, &nodes);
     let places = places(inventory, observed, &nodes, &mut refusals);
@@ -70,7 +72,7 @@ pub fn deploy(
     refusals.extend(timeouts_refusals(inventory, &nodes, &places));
     let authorities = Authorities::of(inventory, &request.authorities, &places);
     refusals.extend(authorities.refusals(&places));
-    Refused::unless_empty(refusals)?;
+    PlanRefusals::unless_empty(refusals)?;
 
     let mut steps = Steps::default();
     authorities.steps(&mut steps, &places);

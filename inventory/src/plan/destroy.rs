@@ -10,7 +10,7 @@ use super::cluster_state::is_up;
 use super::deploy::ownership_refusal;
 use super::header::ring_version;
 use super::steps::{ObservedNode, Phase, Steps, places};
-use super::{Danger, HostAction, Operation, Plan, Refusal, Refused};
+use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal};
 use crate::edit::forget_deployed;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, ObservedState};
@@ -45,7 +45,7 @@ pub struct DestroyRequest {
 
 impl DestroyTarget {
     /// Returns the nodes to remove. Refuses if a name is unknown or installed slaves would be left behind.
-    pub fn nodes(&self, inventory: &Inventory) -> Result<Vec<NodeName>, Refused> {
+    pub fn nodes(&self, inventory: &Inventory) -> Result<Vec<NodeName>, PlanRefusals> {
         use super::Target;
         match self {
             DestroyTarget::Slave { id } => Target::Slaves { ids: vec![*id] }.nodes(inventory),
@@ -63,7 +63,7 @@ impl DestroyTarget {
     }
 
     /// Returns the hosts to observe before planning.
-    pub fn hosts(&self, inventory: &Inventory) -> Result<BTreeSet<HostAddress>, Refused> {
+    pub fn hosts(&self, inventory: &Inventory) -> Result<BTreeSet<HostAddress>, PlanRefusals> {
         let mut nodes = self.nodes(inventory)?;
         if let DestroyTarget::Cluster { name, .. } = self {
             // The host of a removed member may be unregistered or unreachable. Neither prevents the destroy.
@@ -106,7 +106,7 @@ pub fn destroy(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &DestroyRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
     let mut places = places(inventory, observed, &nodes, &mut refusals);
@@ -118,7 +118,7 @@ pub fn destroy(
         let uuid = inventory.uuid_of(&place.node)?;
         ownership_refusal(&place.host, &place.dir(), &place.facts.node(&place.node), uuid)
     }));
-    Refused::unless_empty(refusals)?;
+    PlanRefusals::unless_empty(refusals)?;
 
     let mut steps = Steps::default();
     for place in &present {

@@ -9,7 +9,7 @@ use dkc_cluster::config::{NodeConfig, Role, Vocabulary};
 use super::deploy::{config_step, host_refusals, node_refusal, program_steps, service_step, user_steps};
 use super::start::{is_kept, is_running, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, places};
-use super::{Danger, DeployRequest, HostAction, Operation, Plan, Program, Refused, Selection};
+use super::{Danger, DeployRequest, HostAction, Operation, Plan, PlanRefusals, Program, Selection};
 use crate::generation::Generation;
 use crate::model::{Cluster, Inventory, NodeName, Server, Slave};
 use crate::observed::ObservedState;
@@ -71,7 +71,7 @@ pub fn inventory_of(config: &NodeConfig) -> Option<(Inventory, NodeName)> {
 }
 
 /// Plans the remaining steps to get the slave running on this machine. The plan is empty if it already runs.
-pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, Refused> {
+pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, PlanRefusals> {
     let (mut inventory, node) = inventory_of(&request.config).expect("a slave's configuration");
     inventory.generation = request.generation;
     let deploy = DeployRequest {
@@ -87,7 +87,7 @@ pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, Ref
     refusals.extend(host_refusals(&inventory, &deploy.program, &places));
     refusals.extend(places.iter().filter_map(|place| node_refusal(&inventory, &deploy, place)));
     refusals.extend(places.iter().flat_map(|place| port_refusals(&inventory, place)));
-    Refused::unless_empty(refusals)?;
+    PlanRefusals::unless_empty(refusals)?;
     let mut steps = Steps::default();
     program_steps(&mut steps, &deploy, &places);
     user_steps(&mut steps, &inventory, &places);

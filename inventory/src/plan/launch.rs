@@ -18,8 +18,8 @@ use super::restore::is_left;
 use super::start::{founding_words, has_started, is_kept, is_running, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{
-    ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, PastPlan, Plan, Program, Refused,
-    Restoration, Selection, Target,
+    ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, PastPlan, Plan, PlanRefusals,
+    Program, Restoration, Selection, Target,
 };
 use crate::generation::Generation;
 use crate::model::Inventory;
@@ -51,7 +51,7 @@ pub fn launch(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &LaunchRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let nodes = inventory.nodes_of(name);
@@ -82,7 +82,7 @@ pub fn launch(
             Err(refusal) => refusals.push(refusal),
         }
     }
-    Refused::unless_empty(refusals)?;
+    PlanRefusals::unless_empty(refusals)?;
 
     let mut steps = Steps::default();
     authorities.steps(&mut steps, &places);

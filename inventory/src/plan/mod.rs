@@ -2,7 +2,7 @@
 //! changes.
 //!
 //! Each planner is a pure function, such as [`start()`] or [`deploy()`]. It takes the inventory (the wanted
-//! state), the observed facts of the hosts, and the command's arguments. It returns a plan, or [`Refused`]
+//! state), the observed facts of the hosts, and the command's arguments. It returns a plan, or [`PlanRefusals`]
 //! with the reasons why the command cannot run. The shell carries out plans in `src/operation/`.
 //!
 //! # Invariants
@@ -101,7 +101,7 @@ pub(crate) use ownership::ownership_refusal;
 pub use program::Program;
 pub(crate) use program::missing_tools;
 pub use recover::{RecoverRequest, SalvageFindings, check_found, recover, salvage};
-pub use refusal::{Refusal, Refused};
+pub use refusal::{PlanRefusals, Refusal};
 pub use replace::check_replacement;
 pub use rescue::{Rescue, RescueRequest, rescue};
 pub use restart::{RestartRequest, restart};
@@ -227,3 +227,7 @@ pub use self::{
     RepairRequest as MendRequest, RingSubcommand as RingWord, SalvageFindings as Found,
     SplitPlan as Splitting, UpgradeTarget as UpgradeTo,
 };
+
+// Names that releases up to 0.2.0 made public.
+#[doc(hidden)]
+pub use self::PlanRefusals as Refused;

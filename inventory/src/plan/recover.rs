@@ -22,8 +22,8 @@ use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals,
 use super::start::{founding_words, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, facts, places};
 use super::{
-    ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, Plan, Program, Refusal, Refused,
-    SalvageSource, Selection,
+    ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, Plan, PlanRefusals, Program,
+    Refusal, SalvageSource, Selection,
 };
 use crate::edit::{counted, plural};
 use crate::generation::Generation;
@@ -90,7 +90,7 @@ pub(super) fn not_recoverable(cluster: &ClusterName, why: String, next: String) 
 
 /// Returns the parts to salvage. Refuses if no data is readable, or if the readable servers form a majority
 /// and only need to be started.
-pub fn check_found(name: &ClusterName, found: &SalvageFindings) -> Result<SalvagePlan, Refused> {
+pub fn check_found(name: &ClusterName, found: &SalvageFindings) -> Result<SalvagePlan, PlanRefusals> {
     let salvage = found.salvage();
     if salvage.parts.is_empty() {
         let whys = found.damaged.iter().map(|(number, why)| format!("; No.{number}: {why}"));
@@ -107,7 +107,7 @@ pub fn check_found(name: &ClusterName, found: &SalvageFindings) -> Result<Salvag
 }
 
 /// Plans only the backup of the remaining data. The cluster is not changed.
-pub fn salvage(inventory: &Inventory, request: &RecoverRequest) -> Result<Plan, Refused> {
+pub fn salvage(inventory: &Inventory, request: &RecoverRequest) -> Result<Plan, PlanRefusals> {
     let salvage = check_found(&request.cluster, &request.found)?;
     let mut steps = Steps::default();
     salvage_step(&mut steps, request, &salvage);
@@ -125,7 +125,7 @@ pub fn recover(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &RecoverRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let name = &request.cluster;
     let salvage = check_found(name, &request.found)?;
     let servers = inventory.servers_of(name);
@@ -145,7 +145,7 @@ pub fn recover(
     for place in places.iter().filter(|place| place.node.is_server()) {
         refusals.extend(port_refusals(inventory, place));
     }
-    Refused::unless_empty(refusals)?;
+    PlanRefusals::unless_empty(refusals)?;
 
     let mut steps = Steps::default();
     salvage_step(&mut steps, request, &salvage);

@@ -97,27 +97,27 @@ fn silent_advice(host: &HostAddress, kind: Silence) -> Vec<String> {
 /// The error of a planner: one or more reasons to refuse a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", .reasons.iter().map(|r| r.to_string()).collect::<Vec<_>>().join("; "))]
-pub struct Refused {
+pub struct PlanRefusals {
     /// The refusals of all hosts, without duplicates. Never empty.
     pub reasons: Vec<Refusal>,
     /// Alternative commands that would carry out part of the request.
     pub instead: Vec<String>,
 }
 
-impl From<Refusal> for Refused {
+impl From<Refusal> for PlanRefusals {
     fn from(reason: Refusal) -> Self {
-        Refused { reasons: vec![reason], instead: Vec::new() }
+        PlanRefusals { reasons: vec![reason], instead: Vec::new() }
     }
 }
 
-impl Refused {
-    pub(super) fn unless_empty(reasons: Vec<Refusal>) -> Result<(), Refused> {
-        if reasons.is_empty() { Ok(()) } else { Err(Refused::of(reasons, Vec::new())) }
+impl PlanRefusals {
+    pub(super) fn unless_empty(reasons: Vec<Refusal>) -> Result<(), PlanRefusals> {
+        if reasons.is_empty() { Ok(()) } else { Err(PlanRefusals::of(reasons, Vec::new())) }
     }
 
     /// Suggests `--allow-silent` if unreachable hosts are the only reason. Only commands with that flag call
     /// this.
-    pub(super) fn or_without_silent(mut self, operation: &Operation) -> Refused {
+    pub(super) fn or_without_silent(mut self, operation: &Operation) -> PlanRefusals {
         if self.kind() == ProblemKind::Unreachable {
             self.instead.push(format!("or without these hosts: {} --allow-silent", operation.command));
         }
@@ -125,14 +125,14 @@ impl Refused {
     }
 
     /// Removes duplicate reasons, so that an unreachable host is reported once even if it has several nodes.
-    pub(super) fn of(reasons: Vec<Refusal>, instead: Vec<String>) -> Refused {
+    pub(super) fn of(reasons: Vec<Refusal>, instead: Vec<String>) -> PlanRefusals {
         let mut once: Vec<Refusal> = Vec::new();
         for reason in reasons {
             if !once.contains(&reason) {
                 once.push(reason);
             }
         }
-        Refused { reasons: once, instead }
+        PlanRefusals { reasons: once, instead }
     }
 
     /// Returns the most informative reason: the first that is not an unreachable host, or else the first of

@@ -3,7 +3,7 @@
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
 
-use super::{Refusal, Refused};
+use super::{PlanRefusals, Refusal};
 use crate::model::Inventory;
 
 /// Refuses a replacement at the address of the member that it replaces. A removed member can never rejoin.
@@ -12,7 +12,7 @@ pub fn check_replacement(
     cluster: &ClusterName,
     number: MemberNo,
     address: &NodeAddress,
-) -> Result<(), Refused> {
+) -> Result<(), PlanRefusals> {
     match inventory.server(cluster, number) {
         Some(server) if server.address == *address => Err(Refusal::own_address(address, number).into()),
         _ => Ok(()),

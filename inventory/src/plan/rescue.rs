@@ -12,7 +12,7 @@ use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 use super::membership_lock::MembershipChange;
 use super::ownership::has_held_data;
 use super::steps::{ObservedNode, places};
-use super::{Refusal, Refused, Target, take_over};
+use super::{PlanRefusals, Refusal, Target, take_over};
 use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::{HostFacts, NodeView, ObservedState};
@@ -56,12 +56,12 @@ pub fn rescue(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &RescueRequest,
-) -> Result<Rescue, Refused> {
+) -> Result<Rescue, PlanRefusals> {
     let RescueRequest { cluster, number, .. } = request;
     let target = Target::Servers { cluster: cluster.clone(), numbers: vec![*number] };
     let mut refusals = Vec::new();
     let found = places(inventory, observed, &target.nodes(inventory)?, &mut refusals);
-    Refused::unless_empty(refusals)?;
+    PlanRefusals::unless_empty(refusals)?;
     let (Some(place), Some(server)) = (found.first(), inventory.server(cluster, *number)) else {
         return Err(Refusal::ring_silent(cluster, "its host is not known").into());
     };
@@ -160,7 +160,7 @@ fn free_address(
     place: &ObservedNode<'_>,
     damaged: &Server,
     wanted: Option<u16>,
-) -> Result<NodeAddress, Refused> {
+) -> Result<NodeAddress, PlanRefusals> {
     let old = &damaged.address;
     let at = |port: u16| NodeAddress { port, ..old.clone() };
     let taken = ports_taken(inventory, place);

@@ -12,7 +12,7 @@ use super::start::{is_kept, is_running, ring_version_of, start_action, start_ref
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::timeouts::{timeouts, timeouts_refusal};
 use super::waves::{Wave, waves};
-use super::{Danger, HostAction, Operation, Plan, Refusal, Refused, Target};
+use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
 use crate::edit::counted;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
@@ -39,7 +39,7 @@ pub fn restart(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &RestartRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
     let mut places = places(inventory, observed, &nodes, &mut refusals);
@@ -59,7 +59,7 @@ pub fn restart(
             meta_leader_last(inventory, observed, cluster, &mut places, |place| &place.node);
         }
     }
-    Refused::unless_empty(refusals)?;
+    PlanRefusals::unless_empty(refusals)?;
     plan.ring_version = ring_version_of(inventory, observed, &request.target, &nodes);
     plan.steps = if request.rolling {
         let waves = waves_of(inventory, observed, request, &places);

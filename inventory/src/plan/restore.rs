@@ -10,7 +10,8 @@ use dkc_base::ids::ClusterName;
 use super::backup::{one_step, serving};
 use super::header::endpoints;
 use super::{
-    Action, ClusterAction, Danger, Endpoint, HostAction, Operation, Plan, Refusal, Refused, Restoration, Step,
+    Action, ClusterAction, Danger, Endpoint, HostAction, Operation, Plan, PlanRefusals, Refusal, Restoration,
+    Step,
 };
 use crate::edit::counted;
 use crate::model::Inventory;
@@ -45,7 +46,7 @@ pub fn restore(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &RestoreRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let RestoreRequest { operation, cluster, records, past } = request;
     let facts = serving(inventory, observed, cluster)?;
     let earlier = EarlierRestore::of(past, records, &endpoints(inventory, observed, cluster));

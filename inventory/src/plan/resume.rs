@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 
 use dkc_cluster::meta::MemberChange;
 
-use super::{Action, ClusterAction, HostAction, Plan, Refusal, Refused};
+use super::{Action, ClusterAction, HostAction, Plan, PlanRefusals, Refusal};
 use crate::generation::Generation;
 use crate::model::NodeName;
 
 impl Plan {
     /// Refuses if the inventory is no longer at the generation from which the plan's files were rendered.
     /// After any change, even an unrelated one, the operator must run the command again to make a new plan.
-    pub fn check_resumable(&self, now: Generation) -> Result<(), Refused> {
+    pub fn check_resumable(&self, now: Generation) -> Result<(), PlanRefusals> {
         if now == self.running {
             return Ok(());
         }

@@ -16,7 +16,7 @@ use super::membership_resume::gone;
 use super::ring_changes::RingChangeBuilder;
 use super::steps::{Phase, Steps};
 use super::take_over::{self, Continuation};
-use super::{ClusterAction, Danger, Lock, Operation, Plan, Refusal, Refused, Target, splitting};
+use super::{ClusterAction, Danger, Lock, Operation, Plan, PlanRefusals, Refusal, Target, splitting};
 use crate::generation::Generation;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
@@ -63,7 +63,11 @@ pub struct RingRequest {
 }
 
 /// Plans the subcommand. Refuses if its changes fail on a copy of the observed ring.
-pub fn ring(inventory: &Inventory, observed: &ObservedState, request: &RingRequest) -> Result<Plan, Refused> {
+pub fn ring(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &RingRequest,
+) -> Result<Plan, PlanRefusals> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: request.numbers.clone() }.nodes(inventory)?;
     let Some(facts) = RingFacts::of(inventory, observed, name) else {
@@ -128,7 +132,7 @@ pub fn ring(inventory: &Inventory, observed: &ObservedState, request: &RingReque
 
 /// Applies the plan's changes to a copy of the observed meta state, so that an illegal change is refused
 /// before the operator confirms it.
-fn check_legal(plan: &Plan, facts: &RingFacts<'_>, cluster: &ClusterName) -> Result<(), Refused> {
+fn check_legal(plan: &Plan, facts: &RingFacts<'_>, cluster: &ClusterName) -> Result<(), PlanRefusals> {
     let mut state = MetaState::from(facts.view);
     for step in &plan.steps {
         let command = match step.action.on_cluster() {
@@ -148,7 +152,7 @@ fn check_legal(plan: &Plan, facts: &RingFacts<'_>, cluster: &ClusterName) -> Res
     Ok(())
 }
 
-fn not_in_ring(cluster: &ClusterName, number: MemberNo) -> Refused {
+fn not_in_ring(cluster: &ClusterName, number: MemberNo) -> PlanRefusals {
     let why = format!("No.{number} has not joined it");
     Refusal::not_serving(cluster, &why).into()
 }

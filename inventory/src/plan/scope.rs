@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
 
-use super::{Refusal, Refused};
+use super::{PlanRefusals, Refusal};
 use crate::model::{Inventory, NodeName};
 use crate::names::suggestion;
 use crate::problem::ProblemKind;
@@ -39,7 +39,7 @@ pub enum Target {
 
 impl Selection {
     /// Returns the nodes to deploy, in order. Refuses if a name is unknown.
-    pub fn nodes(&self, inventory: &Inventory) -> Result<Vec<NodeName>, Refused> {
+    pub fn nodes(&self, inventory: &Inventory) -> Result<Vec<NodeName>, PlanRefusals> {
         self.check_names(inventory)?;
         let all = self.clusters.is_empty() && self.groups.is_empty() && self.hosts.is_empty();
         let is_meant = |node: &NodeName| {
@@ -54,7 +54,7 @@ impl Selection {
         self.hosts.contains(address) || self.groups.iter().any(|group| groups.contains(group))
     }
 
-    fn check_names(&self, inventory: &Inventory) -> Result<(), Refused> {
+    fn check_names(&self, inventory: &Inventory) -> Result<(), PlanRefusals> {
         let clusters = self.clusters.iter().filter(|name| !inventory.clusters.contains_key(name));
         let hosts = self.hosts.iter().filter(|name| inventory.host(name).is_none());
         let all_groups: BTreeSet<&String> = inventory.hosts.values().flat_map(|host| &host.group).collect();
@@ -70,18 +70,18 @@ impl Selection {
                 )
             }))
             .collect();
-        Refused::unless_empty(refusals)
+        PlanRefusals::unless_empty(refusals)
     }
 
     /// Returns the hosts to observe before planning.
-    pub fn hosts(&self, inventory: &Inventory) -> Result<BTreeSet<HostAddress>, Refused> {
+    pub fn hosts(&self, inventory: &Inventory) -> Result<BTreeSet<HostAddress>, PlanRefusals> {
         Ok(hosts_of(inventory, &self.nodes(inventory)?))
     }
 }
 
 impl Target {
     /// Returns the targeted nodes, in order and without duplicates. Refuses if a name is unknown.
-    pub fn nodes(&self, inventory: &Inventory) -> Result<Vec<NodeName>, Refused> {
+    pub fn nodes(&self, inventory: &Inventory) -> Result<Vec<NodeName>, PlanRefusals> {
         match self {
             Target::Servers { cluster, numbers } => servers(inventory, cluster, numbers),
             Target::Slaves { ids } if ids.is_empty() => {
@@ -93,7 +93,7 @@ impl Target {
                 let known = || inventory.slaves.keys().map(|id| id.to_string()).collect::<Vec<_>>();
                 let refusals =
                     unknown.map(|id| Refusal::unknown_name("slave", &id.to_string(), &known())).collect();
-                Refused::unless_empty(refusals)?;
+                PlanRefusals::unless_empty(refusals)?;
                 Ok(ids.into_iter().filter_map(|id| inventory.slave_node(*id)).collect())
             }
         }
@@ -101,7 +101,7 @@ impl Target {
 
     /// Returns the hosts to observe before planning. If servers are targeted, these are the hosts of all
     /// servers and slaves of the cluster.
-    pub fn hosts(&self, inventory: &Inventory) -> Result<BTreeSet<HostAddress>, Refused> {
+    pub fn hosts(&self, inventory: &Inventory) -> Result<BTreeSet<HostAddress>, PlanRefusals> {
         let mut nodes = self.nodes(inventory)?;
         if let Target::Servers { cluster, .. } = self {
             nodes = inventory.nodes_of(cluster);
@@ -114,7 +114,7 @@ fn servers(
     inventory: &Inventory,
     cluster: &ClusterName,
     numbers: &[MemberNo],
-) -> Result<Vec<NodeName>, Refused> {
+) -> Result<Vec<NodeName>, PlanRefusals> {
     if !inventory.clusters.contains_key(cluster) {
         return Err(unknown_cluster(inventory, cluster).into());
     }
@@ -128,7 +128,7 @@ fn servers(
         .iter()
         .filter(|n| inventory.server(cluster, ***n).is_none())
         .map(|n| Refusal::unknown_name("server No.", &n.to_string(), &known()));
-    Refused::unless_empty(refusals.collect())?;
+    PlanRefusals::unless_empty(refusals.collect())?;
     Ok(numbers.into_iter().map(|n| NodeName::Server(cluster.clone(), *n)).collect())
 }
 

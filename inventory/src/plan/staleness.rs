@@ -6,7 +6,7 @@
 use dkc_base::ids::RingVersion;
 use serde::{Deserialize, Serialize};
 
-use super::{Plan, Refusal, Refused};
+use super::{Plan, PlanRefusals, Refusal};
 use crate::generation::Generation;
 use crate::model::Inventory;
 use crate::problem::ProblemKind;
@@ -29,7 +29,7 @@ impl InventoryDigest {
 }
 
 /// Refuses if the inventory has changed since it was read. Saving it would overwrite that change.
-pub fn check_unchanged(read: &Inventory, now: &Inventory) -> Result<(), Refused> {
+pub fn check_unchanged(read: &Inventory, now: &Inventory) -> Result<(), PlanRefusals> {
     if InventoryDigest::of(read) == InventoryDigest::of(now) {
         Ok(())
     } else {
@@ -37,7 +37,7 @@ pub fn check_unchanged(read: &Inventory, now: &Inventory) -> Result<(), Refused>
     }
 }
 
-fn stale(planned: Generation, now: Generation) -> Refused {
+fn stale(planned: Generation, now: Generation) -> PlanRefusals {
     if planned == now {
         refuse_stale_content(now).into()
     } else {
@@ -47,7 +47,11 @@ fn stale(planned: Generation, now: Generation) -> Refused {
 
 impl Plan {
     /// Checks that the inventory's generation and the ring version are unchanged since the plan was made.
-    pub fn check_fresh(&self, now: Generation, ring_version: Option<RingVersion>) -> Result<(), Refused> {
+    pub fn check_fresh(
+        &self,
+        now: Generation,
+        ring_version: Option<RingVersion>,
+    ) -> Result<(), PlanRefusals> {
         if now != self.base {
             return Err(stale(self.base, now));
         }
@@ -61,7 +65,7 @@ impl Plan {
 
     /// Checks that `now` has the content from which the steps were made. Plans of earlier releases have no
     /// digest and always pass.
-    pub fn check_content(&self, now: &Inventory) -> Result<(), Refused> {
+    pub fn check_content(&self, now: &Inventory) -> Result<(), PlanRefusals> {
         if self.content.as_ref().is_none_or(|content| *content == InventoryDigest::of(now)) {
             Ok(())
         } else {

@@ -13,7 +13,7 @@ use super::cluster_state::{failures, is_founded, members_up, tolerated};
 use super::header::ring_version;
 use super::ownership::{has_held_data, ownership_refusal};
 use super::steps::{ObservedNode, Phase, Steps, places};
-use super::{Danger, HostAction, Operation, Plan, Refusal, Refused, Target};
+use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
 use crate::edit::{counted, plural, record_founded};
 use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName};
@@ -34,7 +34,7 @@ pub fn start(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &StartRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
     let places = places(inventory, observed, &nodes, &mut refusals);
@@ -48,7 +48,7 @@ pub fn start(
     if let Some(cluster) = unfounded {
         refusals.extend(founders_refusal(inventory, observed, cluster, &nodes));
     }
-    Refused::unless_empty(refusals).map_err(|mut refused| {
+    PlanRefusals::unless_empty(refusals).map_err(|mut refused| {
         refused.instead.extend(unfounded.is_none().then(|| those_that_answer(&refused, &places)).flatten());
         refused
     })?;
@@ -93,7 +93,7 @@ pub fn start(
 }
 
 /// If unreachable hosts are the only reason to refuse, returns the command that starts the reachable members.
-fn those_that_answer(refused: &Refused, places: &[ObservedNode<'_>]) -> Option<String> {
+fn those_that_answer(refused: &PlanRefusals, places: &[ObservedNode<'_>]) -> Option<String> {
     let is_silence = |reason: &Refusal| reason.silence.is_some();
     let members: Vec<String> = places
         .iter()

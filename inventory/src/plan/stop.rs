@@ -8,7 +8,7 @@ use dkc_base::ids::{ClusterName, MemberNo};
 use super::cluster_state::{failures, is_founded, is_up, members_up, tolerated};
 use super::start::{ring_version_of, words_about};
 use super::steps::{ObservedNode, Phase, Steps, facts, places};
-use super::{Danger, HostAction, Operation, Plan, Refusal, Refused, Target};
+use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
 
@@ -26,7 +26,11 @@ pub struct StopRequest {
 }
 
 /// Plans to stop the running nodes of the target. Refuses to lose the quorum, unless the request allows it.
-pub fn stop(inventory: &Inventory, observed: &ObservedState, request: &StopRequest) -> Result<Plan, Refused> {
+pub fn stop(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &StopRequest,
+) -> Result<Plan, PlanRefusals> {
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
     let places = places(inventory, observed, &nodes, &mut refusals);
@@ -47,7 +51,7 @@ pub fn stop(inventory: &Inventory, observed: &ObservedState, request: &StopReque
             refusals.extend(quorum(inventory, observed, cluster, &nodes, request, &mut plan))
         }
     }
-    Refused::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
+    PlanRefusals::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
 
     let mut steps = Steps::default();
     for place in &running {

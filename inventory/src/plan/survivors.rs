@@ -11,7 +11,7 @@ use super::cluster_state::is_up;
 use super::recover::not_recoverable;
 use super::start::words_about;
 use super::steps::{ObservedNode, Phase, Steps, facts};
-use super::{Danger, Endpoint, HostAction, Operation, Plan, Refused};
+use super::{Danger, Endpoint, HostAction, Operation, Plan, PlanRefusals};
 use crate::edit::{counted, plural};
 use crate::model::{Cluster, Inventory, NodeName, Server, node_dir};
 use crate::observed::{NodeView, ObservedState};
@@ -54,7 +54,7 @@ pub fn survivors(
     name: &ClusterName,
     lost: &BTreeSet<MemberNo>,
     allow_serving: bool,
-) -> Result<Survivors, Refused> {
+) -> Result<Survivors, PlanRefusals> {
     let nodes = super::Target::Servers { cluster: name.clone(), numbers: lost.iter().copied().collect() };
     nodes.nodes(inventory)?;
     let Some(cluster) = inventory.clusters.get(name) else { return Ok(Survivors::default()) };
@@ -85,10 +85,10 @@ pub fn survivors(
         refusals.extend(silent.iter().filter_map(|(_, address)| facts(observed, &address.host).err()));
         refusals.push(not_given_up(name, &silent));
     }
-    Refused::unless_empty(refusals)?;
+    PlanRefusals::unless_empty(refusals)?;
     if !found.running.is_empty() {
         let can = TabletAvailability::of(inventory, observed, cluster, name, &found.running, &startable);
-        Refused::unless_empty(
+        PlanRefusals::unless_empty(
             can.refusal(name, &found.running, &startable, allow_serving).into_iter().collect(),
         )?;
     }

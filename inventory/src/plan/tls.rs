@@ -20,7 +20,8 @@ use super::revoke_access::take_back_steps;
 use super::start::is_running;
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{
-    AuthorityStep, ClusterAction, Danger, HostAction, Operation, Plan, Refusal, Refused, Target, UNREGISTERED,
+    AuthorityStep, ClusterAction, Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target,
+    UNREGISTERED,
 };
 use crate::enrolled::tokens;
 use crate::model::{Inventory, NodeName};
@@ -89,20 +90,20 @@ pub fn rotate(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &RotateRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let nodes = inventory.nodes_of(name);
     let mut refusals = Vec::new();
     let places = places(inventory, observed, &nodes, &mut refusals);
-    Refused::unless_empty(refusals)?;
+    PlanRefusals::unless_empty(refusals)?;
     let (installed, others): (Vec<ObservedNode<'_>>, Vec<ObservedNode<'_>>) =
         places.into_iter().partition(|place| place.facts.node(&place.node).exists);
     if installed.is_empty() {
         let refusal = |place: ObservedNode<'_>| Refusal::not_installed(&place.host, &place.node);
-        Refused::unless_empty(others.into_iter().map(refusal).collect())?;
+        PlanRefusals::unless_empty(others.into_iter().map(refusal).collect())?;
     }
-    Refused::unless_empty(installed.iter().filter_map(cannot_read_key).collect())?;
+    PlanRefusals::unless_empty(installed.iter().filter_map(cannot_read_key).collect())?;
     if !request.authorities.contains_key(name) {
         return Err(Refusal::authority_lost(name).into());
     }
@@ -222,7 +223,7 @@ pub fn revoke(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &RevokeRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let Some((uuid, id)) = identity_of(inventory, observed, name, request.slave) else {

@@ -6,7 +6,7 @@ use dkc_cluster::meta::{NewToken, TokenEnd};
 use dkc_cluster::token::TokenId;
 
 use super::backup::{one_step, serving};
-use super::{ClusterAction, Danger, Operation, Plan, Refusal, Refused};
+use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal};
 use crate::edit::plural;
 use crate::enrolled::tokens;
 use crate::model::Inventory;
@@ -43,7 +43,7 @@ pub fn issue_token(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &IssueTokenRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let (cluster, token) = (&request.cluster, &request.token);
     let facts = serving(inventory, observed, cluster)?;
     let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
@@ -69,7 +69,7 @@ pub fn revoke_token(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &RevokeTokenRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let (cluster, id) = (&request.cluster, request.id);
     let facts = serving(inventory, observed, cluster)?;
     let known = tokens(inventory, observed, cluster).map(|view| view.tokens).unwrap_or_default();

@@ -23,7 +23,7 @@ use super::restart::{meta_leader_last, rolling_impact};
 use super::start::{is_running, start_action, start_refusals};
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
 use super::timeouts::{timeouts, timeouts_refusal};
-use super::{Danger, HostAction, Operation, Plan, Program, Refusal, Refused, Target};
+use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program, Refusal, Target};
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
 use crate::render;
@@ -74,7 +74,7 @@ pub fn upgrade(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &UpgradeRequest,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let mut nodes = inventory.nodes_of(name);
@@ -93,7 +93,7 @@ pub fn upgrade(
     let turn = |(place, goal)| NodeUpgrade::of(place, goal, is_serving, request);
     let mut turns: Vec<NodeUpgrade<'_>> = places.into_iter().zip(goals).filter_map(turn).collect();
     if turns.is_empty() {
-        Refused::unless_empty(refusals)?;
+        PlanRefusals::unless_empty(refusals)?;
         plan.undo = "not needed".into();
         return Ok(plan);
     }
@@ -104,7 +104,7 @@ pub fn upgrade(
     }
     let restarted = turns.iter().filter(|turn| turn.is_started && turn.place.node.is_server());
     refusals.extend(timeouts_refusal(name, restarted.filter_map(|turn| timeouts(&turn.place)), true));
-    Refused::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
+    PlanRefusals::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
 
     let gate = gate(inventory, observed, name, &turns);
     plan.ring_version = ring_version(observed, &nodes);

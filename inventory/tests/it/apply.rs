@@ -6,7 +6,7 @@ use dkc_inventory::config_drift;
 use dkc_inventory::edit::{self, RegisterPair, UnregisterPair};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{ObservedState, RunState, ServiceManager};
-use dkc_inventory::plan::{self, ApplyRequest, Plan, Refused, RestartRequest};
+use dkc_inventory::plan::{self, ApplyRequest, Plan, PlanRefusals, RestartRequest};
 
 use crate::change_members::Stage;
 use crate::lab::{self, operation, refused, servers, with_parameters};
@@ -24,7 +24,7 @@ fn running() -> (Inventory, ObservedState) {
     (stage.inventory, stage.observed)
 }
 
-fn planned(inventory: &Inventory, observed: &ObservedState) -> Result<Plan, Refused> {
+fn planned(inventory: &Inventory, observed: &ObservedState) -> Result<Plan, PlanRefusals> {
     let request = ApplyRequest {
         operation: operation("apply config -c c0"),
         clusters: vec!["c0".parse().unwrap()],

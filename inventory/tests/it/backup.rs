@@ -3,13 +3,13 @@
 use dkc_cluster::control::RoleStatus;
 use dkc_inventory::observed::HostView;
 use dkc_inventory::plan::{
-    self, Action, BackupRequest, HostAction, PastPlan, Plan, Refused, Restoration, RestoreRequest,
+    self, Action, BackupRequest, HostAction, PastPlan, Plan, PlanRefusals, Restoration, RestoreRequest,
 };
 
 use crate::change_members::Stage;
 use crate::lab::{operation, refused};
 
-fn backup(stage: &Stage) -> Result<Plan, Refused> {
+fn backup(stage: &Stage) -> Result<Plan, PlanRefusals> {
     let request = BackupRequest {
         operation: operation("backup create -n c0"),
         cluster: "c0".parse().unwrap(),
@@ -34,7 +34,7 @@ pub fn records(digest: &str) -> Restoration {
     }
 }
 
-fn restore_after(stage: &Stage, cluster: &str, past: Vec<PastPlan>) -> Result<Plan, Refused> {
+fn restore_after(stage: &Stage, cluster: &str, past: Vec<PastPlan>) -> Result<Plan, PlanRefusals> {
     let request = RestoreRequest {
         operation: operation("restore -n c0 --backup one"),
         cluster: cluster.parse().unwrap(),
@@ -44,7 +44,7 @@ fn restore_after(stage: &Stage, cluster: &str, past: Vec<PastPlan>) -> Result<Pl
     plan::restore(&stage.inventory, &stage.observed, &request)
 }
 
-fn restore(stage: &Stage, cluster: &str) -> Result<Plan, Refused> {
+fn restore(stage: &Stage, cluster: &str) -> Result<Plan, PlanRefusals> {
     restore_after(stage, cluster, Vec::new())
 }
 
@@ -132,7 +132,7 @@ fn an_interrupted_restore_begins_again_among_its_own_records_only() {
     assert!(!refuses(vec![founded, past(false)]), "that never happened");
 }
 
-fn backup_of_unknown() -> Result<Plan, Refused> {
+fn backup_of_unknown() -> Result<Plan, PlanRefusals> {
     let stage = Stage::three();
     let request = BackupRequest {
         operation: operation("backup create"),

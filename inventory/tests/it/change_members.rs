@@ -9,7 +9,7 @@ use dkc_inventory::autoscale::{self, Decision, Rules, Scaler};
 use dkc_inventory::model::{Inventory, NodeName, Server};
 use dkc_inventory::observed::{ObservedState, RunState};
 use dkc_inventory::plan::{
-    self, Danger, HostAction, Lock, MembersRequest, Plan, Program, Refused, RescueRequest, RingRequest,
+    self, Danger, HostAction, Lock, MembersRequest, Plan, PlanRefusals, Program, RescueRequest, RingRequest,
     RingSubcommand,
 };
 use dkc_inventory::{cross_check, edit, render};
@@ -106,16 +106,16 @@ impl Stage {
     }
 
     /// What the shell does before it plans: the newcomers get their entries, and their hosts answer.
-    pub fn plan(&mut self, come: &str, leave: &[u32]) -> Result<Plan, Refused> {
+    pub fn plan(&mut self, come: &str, leave: &[u32]) -> Result<Plan, PlanRefusals> {
         self.plan_with(come, leave, false)
     }
 
-    fn plan_with(&mut self, come: &str, leave: &[u32], allow: bool) -> Result<Plan, Refused> {
+    fn plan_with(&mut self, come: &str, leave: &[u32], allow: bool) -> Result<Plan, PlanRefusals> {
         let request = self.request(come, leave, allow);
         plan::change_members(&self.inventory, &self.observed, &request).map(|(plan, _)| plan)
     }
 
-    fn detach(&mut self, leave: &[u32]) -> Result<Plan, Refused> {
+    fn detach(&mut self, leave: &[u32]) -> Result<Plan, PlanRefusals> {
         let request = MembersRequest { is_detached: true, ..self.request("", leave, false) };
         plan::change_members(&self.inventory, &self.observed, &request).map(|(plan, _)| plan)
     }
@@ -152,7 +152,7 @@ impl Stage {
         }
     }
 
-    pub fn ring(&self, word: RingSubcommand, numbers: &[u32], take_over: bool) -> Result<Plan, Refused> {
+    pub fn ring(&self, word: RingSubcommand, numbers: &[u32], take_over: bool) -> Result<Plan, PlanRefusals> {
         let request = RingRequest {
             operation: operation("ring"),
             cluster: "c0".parse().unwrap(),
@@ -562,7 +562,7 @@ fn a_new_host_is_looked_at_like_one_of_a_deploy() {
     assert_eq!(refused(stage.plan("10.77.0.14", &[])), "Unreachable: 10.77.0.14: no reply within 5 s");
 }
 
-fn words(plan: Result<Plan, Refused>) -> Vec<String> {
+fn words(plan: Result<Plan, PlanRefusals>) -> Vec<String> {
     plan.unwrap().steps.iter().map(|step| step.action.words()).collect()
 }
 

@@ -11,7 +11,9 @@ use dkc_inventory::edit::{
 };
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, HostView, ObservedState, RunState, ServiceManager, Silence};
-use dkc_inventory::plan::{AuthorityView, DeployRequest, Operation, Program, Refused, Selection, Target};
+use dkc_inventory::plan::{
+    AuthorityView, DeployRequest, Operation, PlanRefusals, Program, Selection, Target,
+};
 use dkc_inventory::render::UnitHost;
 use uuid::Uuid;
 
@@ -268,7 +270,7 @@ pub fn run(inventory: &Inventory, observed: &mut ObservedState, node: &NodeName)
 }
 
 /// All refusals, one a line, with the kind of the whole.
-pub fn refused<T: std::fmt::Debug>(result: Result<T, Refused>) -> String {
+pub fn refused<T: std::fmt::Debug>(result: Result<T, PlanRefusals>) -> String {
     match result {
         Ok(value) => format!("not refused: {value:?}"),
         Err(refused) => {

@@ -7,7 +7,7 @@ use dkc_base::ids::HostAddress;
 use dkc_inventory::edit::{self, Change, EditError, EditOutcome, LaunchCluster, ModifyHost};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, LaunchRequest, PastPlan, Plan, Refused, Restoration};
+use dkc_inventory::plan::{self, LaunchRequest, PastPlan, Plan, PlanRefusals, Restoration};
 
 use crate::backup::records;
 use crate::lab::{self, bare_hosts, deploy_request, operation, refused, three_servers};
@@ -44,7 +44,7 @@ fn launched(inventory: &Inventory, request: &LaunchCluster) -> Result<EditOutcom
     })
 }
 
-fn planned(inventory: &Inventory, observed: &ObservedState) -> Result<Plan, Refused> {
+fn planned(inventory: &Inventory, observed: &ObservedState) -> Result<Plan, PlanRefusals> {
     planned_with(inventory, observed, None, Vec::new())
 }
 
@@ -53,7 +53,7 @@ fn planned_with(
     observed: &ObservedState,
     restore: Option<Restoration>,
     past: Vec<PastPlan>,
-) -> Result<Plan, Refused> {
+) -> Result<Plan, PlanRefusals> {
     let deploy = deploy_request();
     let request = LaunchRequest {
         operation: operation("launch"),

@@ -8,7 +8,7 @@ use dkc_cluster::salvage::{LogPosition, SalvagedReplica, SalvagedServer, Salvage
 use dkc_inventory::edit::{self, EditError, RecoverCluster, record_founded};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, ObservedState, RunState};
-use dkc_inventory::plan::{self, Endpoint, Plan, RecoverRequest, Refused, SalvageFindings};
+use dkc_inventory::plan::{self, Endpoint, Plan, PlanRefusals, RecoverRequest, SalvageFindings};
 
 use crate::change_members::Stage;
 use crate::lab::{self, deploy_request, operation, refused};
@@ -30,7 +30,11 @@ fn stopped(present: &[u32]) -> (Inventory, ObservedState) {
     (record_founded(&inventory, &name()).inventory, observed)
 }
 
-fn recoverable(inventory: &Inventory, observed: &ObservedState, lost: &[u32]) -> Result<Vec<u32>, Refused> {
+fn recoverable(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    lost: &[u32],
+) -> Result<Vec<u32>, PlanRefusals> {
     let lost: BTreeSet<MemberNo> = lost.iter().copied().map(MemberNo).collect();
     let left = plan::survivors(inventory, observed, &name(), &lost, false)?;
     assert!(left.running.is_empty(), "{left:?}");
@@ -93,7 +97,11 @@ fn recovered(inventory: &Inventory, servers: &str) -> Result<Inventory, EditErro
     edit::recover_cluster(inventory, &request, &mut fresh).map(|edited| edited.inventory)
 }
 
-fn planned(inventory: &Inventory, observed: &ObservedState, found: SalvageFindings) -> Result<Plan, Refused> {
+fn planned(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    found: SalvageFindings,
+) -> Result<Plan, PlanRefusals> {
     let after = recovered(inventory, "10.77.0.11:8020").unwrap();
     plan::recover(&after, observed, &request(inventory, found))
 }

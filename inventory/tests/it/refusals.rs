@@ -192,7 +192,7 @@ fn start(
     inventory: &Inventory,
     observed: &ObservedState,
     target: Target,
-) -> Result<plan::Plan, plan::Refused> {
+) -> Result<plan::Plan, plan::PlanRefusals> {
     plan::start(inventory, observed, &StartRequest { operation: operation("start"), target })
 }
 

@@ -6,7 +6,7 @@ use dkc_cluster::versions::{DiskFormats, ProgramVersions, VersionRange};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState, RunState};
 use dkc_inventory::plan::{
-    self, Action, ClusterAction, Plan, Program, Refused, UpgradeRequest, UpgradeTarget,
+    self, Action, ClusterAction, Plan, PlanRefusals, Program, UpgradeRequest, UpgradeTarget,
 };
 
 use crate::change_members::Stage;
@@ -74,7 +74,7 @@ fn request(to: UpgradeTarget) -> UpgradeRequest {
     }
 }
 
-fn planned(inventory: &Inventory, observed: &ObservedState, to: UpgradeTarget) -> Result<Plan, Refused> {
+fn planned(inventory: &Inventory, observed: &ObservedState, to: UpgradeTarget) -> Result<Plan, PlanRefusals> {
     plan::upgrade(inventory, observed, &request(to))
 }
 

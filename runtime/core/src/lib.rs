@@ -51,7 +51,8 @@ pub mod kv {
 
     pub mod channels {
         pub use dkc_kv::channels::{
-            Delivery, Inquiry, KEY, Listen, Message, Published, Question, Topic, TopicKind, Turn, Wait,
+            Delivery, KEY, LeaderQuery as Inquiry, LeaderQueryKind as Question, Listen, Message,
+            PublishedMessage as Published, Topic, TopicKind, Wait, WaitReply as Turn,
         };
     }
 
@@ -63,7 +64,7 @@ pub mod kv {
     }
 
     pub mod decimal {
-        pub use dkc_kv::decimal::{NoSum, float_text, parse_float, score_text, sum};
+        pub use dkc_kv::decimal::{SumError as NoSum, float_text, parse_float, score_text, sum};
     }
 
     pub mod events {
@@ -84,8 +85,8 @@ pub mod kv {
 
     pub mod number {
         pub use dkc_kv::number::{
-            Counted, Delta, NUMBER_MAX_BYTES, NotCounted, count, decimal, increment, parse, parse_exact,
-            parse_signed,
+            CounterError as NotCounted, CounterUpdate as Counted, Delta, NUMBER_MAX_BYTES, count, decimal,
+            increment, parse, parse_exact, parse_signed,
         };
     }
 
@@ -94,7 +95,8 @@ pub mod kv {
             Act, AddHow, Aggregate, BitField, BitFieldAct, BitOperator, Caller, Combination, Condition,
             Content, Effects, End, ExpireCondition, FieldAct, GeoAct, HashAct, HyperLogLogAct, KeyAct,
             LexBound, ListAct, Merge, NamespaceAct, OPERATIONS_MAX, Operation, Operations, Overflow, Part,
-            ScoreBound, Script, SetAct, SetAnswer, Sort, SortedSetAct, Span, StreamAct, StringAct, Which,
+            ScoreBound, Script, SetAct, SetAnswer, Sort, SortedSetAct, SortedSetRange as Which, Span,
+            StreamAct, StringAct,
         };
 
         pub mod geo {
@@ -103,8 +105,8 @@ pub mod kv {
 
         pub mod stream {
             pub use dkc_kv::operation::stream::{
-                Claim, GroupAct, IdRange, Keep, NAME_MAX_BYTES, NewId, Progress, StreamAct, StreamId,
-                StreamPage, StreamPart, Trim, entry_value_bytes,
+                Claim, GroupAct, IdRange, NAME_MAX_BYTES, NewId, Progress, StreamAct, StreamId, StreamPage,
+                StreamPart, Trim, TrimStrategy as Keep, entry_value_bytes,
             };
         }
     }
@@ -120,7 +122,7 @@ pub mod kv {
         };
 
         pub mod file {
-            pub use dkc_kv::rdb::file::{FieldExpiries, Purpose, SaveFile, Saved, is_one};
+            pub use dkc_kv::rdb::file::{FieldExpiries, Purpose, SaveFile, SavedKey as Saved, is_one};
         }
     }
 }
@@ -140,10 +142,11 @@ pub mod member {
 
 pub mod memcache {
     pub use dkc_memcache::{
-        Detail, ERROR, Foreign, KEY_MAX_BYTES, Keys, LINE_MAX_BYTES, LOGGED_IN, LOGIN_MAX_BYTES, Listed,
-        Listing, Login, LoginParser, MULTIGET_LINE_MAX_BYTES, Meta, Parsed, Parser, Request, RequestKind,
-        Usage, Uses, Verb, WRONG_LOGIN, WRONG_TYPE, write_end, write_listed, write_meta, write_prefix,
-        write_reply, write_server_error, write_stat, write_unknown, write_value_head, write_version,
+        AccessTable as Uses, Detail, ERROR, ForeignProtocol as Foreign, KEY_MAX_BYTES, Keys, LINE_MAX_BYTES,
+        LOGGED_IN, LOGIN_MAX_BYTES, ListedKey as Listed, Listing, Login, LoginParser,
+        MULTIGET_LINE_MAX_BYTES, MemcacheParseOutcome as Parsed, Meta, Parser, Request, RequestKind, Usage,
+        Verb, WRONG_LOGIN, WRONG_TYPE, write_end, write_listed, write_meta, write_prefix, write_reply,
+        write_server_error, write_stat, write_unknown, write_value_head, write_version,
     };
 
     pub mod binary {
@@ -183,17 +186,19 @@ pub mod mutant {
 
 pub mod resp {
     pub use dkc_kv::glob::{matches, topics_of};
-    pub use dkc_kv::operation::{Gather, gathered};
+    pub use dkc_kv::operation::{ReplyAggregation as Gather, gathered};
     pub use dkc_resp::{
-        ARGUMENTS_MAX, Access, Blocking, COMMAND_MAX_BYTES, COMMANDS, CROSS_SLOT, CommandInfo, Complexity,
-        ConnectionCommand, Cursor, Parsed, Parser, Replies, Request, SCAN_COUNT_DEFAULT, Scan, Subcommand,
-        Subscription, Version, command, find, find_whole, key_uses, matching, named, next_seed, remaining,
-        request, request_of_script, rows, time, whole_name, write_array_head, write_bulk_head, write_error,
-        write_push, write_value,
+        ARGUMENTS_MAX, Access, BlockingCommand as Blocking, COMMAND_MAX_BYTES, COMMANDS, CROSS_SLOT,
+        CommandInfo, Complexity, ConnectionCommand, Cursor, Parser, Replies, Request,
+        RespParseOutcome as Parsed, SCAN_COUNT_DEFAULT, Scan, Subcommand, Subscription, Version, command,
+        find, find_whole, key_uses, matching, named, next_seed, remaining, request, request_of_script, rows,
+        time, whole_name, write_array_head, write_bulk_head, write_error, write_push, write_value,
     };
 
     pub mod acl {
-        pub use dkc_resp::acl::{ALWAYS_ALLOWED, CATEGORIES, DEFAULT, Denied, User, commands_in, user_name};
+        pub use dkc_resp::acl::{
+            ALWAYS_ALLOWED, CATEGORIES, DEFAULT, MissingPermission as Denied, User, commands_in, user_name,
+        };
     }
 
     pub mod settings {

@@ -56,7 +56,7 @@ impl Message {
 
 /// A message that a tablet has applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Published {
+pub struct PublishedMessage {
     /// The position of the message, which is greater than all earlier positions in the tablet.
     pub position: u64,
     /// The namespace whose subscribers receive the message.
@@ -87,16 +87,16 @@ pub struct Topic {
 
 /// A leader query. The leader of the key's slot answers it, mostly from state that it keeps in memory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Inquiry {
+pub struct LeaderQuery {
     /// The routing key. It is [`KEY`] in the namespace, or the first key of a [`Wait`].
     pub key: Key,
     /// The content of the query.
-    pub question: Question,
+    pub question: LeaderQueryKind,
 }
 
 /// The kinds of leader queries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Question {
+pub enum LeaderQueryKind {
     /// Polls for messages. The reply is a [`Delivery`].
     Listen(Listen),
     /// `PUBSUB CHANNELS` and `SHARDCHANNELS`, with an optional pattern.
@@ -105,7 +105,7 @@ pub enum Question {
     Subscribers(TopicKind, Vec<Bytes>),
     /// `PUBSUB NUMPAT`
     Patterns,
-    /// Waits in the wait queues of a blocked client's keys. The reply is a packed [`Turn`].
+    /// Waits in the wait queues of a blocked client's keys. The reply is a packed [`WaitReply`].
     Wait(Wait),
     /// Asks for the namespace's quota. The reply is a packed `Option<Quota>`.
     Quota,
@@ -159,16 +159,16 @@ pub struct Wait {
 
 /// The reply to [`Wait`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Turn {
+pub struct WaitReply {
     /// The client's position in the wait queues. Earlier clients have smaller tickets.
     pub ticket: u64,
     /// Whether data is available and no earlier client is waiting for it.
     pub has_come: bool,
 }
 
-impl Inquiry {
+impl LeaderQuery {
     /// Creates a query that is routed to the slot of the namespace's channels.
-    pub fn new(namespace: Namespace, question: Question) -> Inquiry {
-        Inquiry { key: Key { namespace, bytes: KEY }, question }
+    pub fn new(namespace: Namespace, question: LeaderQueryKind) -> LeaderQuery {
+        LeaderQuery { key: Key { namespace, bytes: KEY }, question }
     }
 }

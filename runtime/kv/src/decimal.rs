@@ -25,7 +25,7 @@ pub fn parse_float(text: &[u8]) -> Option<f64> {
 
 /// The reason why two numbers cannot be added.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NoSum {
+pub enum SumError {
     /// One of the operands is not a valid number.
     NotANumber,
     /// The sum is infinite or NaN.
@@ -33,14 +33,17 @@ pub enum NoSum {
 }
 
 /// Adds two numbers that are given as text, and returns the sum as text.
-pub fn sum(one: &[u8], other: &[u8]) -> Result<String, NoSum> {
-    let (a, b) = (parse_float(one).ok_or(NoSum::NotANumber)?, parse_float(other).ok_or(NoSum::NotANumber)?);
+pub fn sum(one: &[u8], other: &[u8]) -> Result<String, SumError> {
+    let (a, b) =
+        (parse_float(one).ok_or(SumError::NotANumber)?, parse_float(other).ok_or(SumError::NotANumber)?);
     let float_sum = a + b;
     if !float_sum.is_finite() {
-        return Err(NoSum::Infinite);
+        return Err(SumError::Infinite);
     }
     match (parse(one), parse(other)) {
-        (Some(one), Some(other)) => one.checked_add(other).map_or(Err(NoSum::Infinite), |sum| Ok(print(sum))),
+        (Some(one), Some(other)) => {
+            one.checked_add(other).map_or(Err(SumError::Infinite), |sum| Ok(print(sum)))
+        }
         _ => Ok(trimmed(format!("{float_sum:.17}"))),
     }
 }
@@ -114,7 +117,7 @@ mod tests {
 
     #[test]
     fn sums_are_those_that_people_expect() {
-        let check = |one: &str, other: &str, want: Result<&str, NoSum>| {
+        let check = |one: &str, other: &str, want: Result<&str, SumError>| {
             assert_eq!(
                 sum(one.as_bytes(), other.as_bytes()).as_deref().map_err(|e| *e),
                 want,
@@ -126,13 +129,13 @@ mod tests {
         check("5.0e3", "2.0e2", Ok("5200"));
         check("3", "-3", Ok("0"));
         check("-1.5", "-1", Ok("-2.5"));
-        check("x", "1", Err(NoSum::NotANumber));
-        check(" 1", "1", Err(NoSum::NotANumber));
-        check("", "1", Err(NoSum::NotANumber));
-        check("inf", "1", Err(NoSum::Infinite));
+        check("x", "1", Err(SumError::NotANumber));
+        check(" 1", "1", Err(SumError::NotANumber));
+        check("", "1", Err(SumError::NotANumber));
+        check("inf", "1", Err(SumError::Infinite));
         check("1", "0e2147483647", Ok("1"));
         check("1", "0.000000000000000000e-2147483648", Ok("1"));
-        check("1e400", "1", Err(NoSum::NotANumber));
+        check("1e400", "1", Err(SumError::NotANumber));
         check("1e300", "1", Ok(&trimmed(format!("{:.17}", 1e300_f64))));
     }
 

@@ -172,7 +172,7 @@ pub enum Read {
     Operations(Box<Operations>),
     /// Asks the leader about publish/subscribe, wait queues or quotas. The tablet supplies only its position,
     /// and the server answers the query.
-    Channels(Box<channels::Inquiry>),
+    Channels(Box<channels::LeaderQuery>),
     /// Counts the keys that the tablet has evicted. The number is returned as `records` in [`Reply::Count`].
     Evicted {
         /// The namespace whose evictions are counted.

@@ -34,7 +34,7 @@ pub enum Delta {
 
 /// The reason why a counter cannot be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NotCounted {
+pub enum CounterError {
     /// The value is not a number by the rules of the protocol.
     NotANumber,
     /// The result does not fit into an i64.
@@ -43,7 +43,7 @@ pub enum NotCounted {
 
 /// The result of changing a counter.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Counted {
+pub struct CounterUpdate {
     /// The new number as text.
     pub number: Vec<u8>,
     /// The value to store, which is the number followed by any padding.
@@ -51,17 +51,17 @@ pub struct Counted {
 }
 
 /// Applies `delta` to the number in `value`.
-pub fn count(value: &[u8], delta: Delta) -> Result<Counted, NotCounted> {
+pub fn count(value: &[u8], delta: Delta) -> Result<CounterUpdate, CounterError> {
     match delta {
         Delta::Unsigned { by, is_decrement } => {
-            let (number, value) = increment(value, by, is_decrement).ok_or(NotCounted::NotANumber)?;
+            let (number, value) = increment(value, by, is_decrement).ok_or(CounterError::NotANumber)?;
             let (digits, start) = decimal(number);
-            Ok(Counted { number: digits[start..].to_vec(), value })
+            Ok(CounterUpdate { number: digits[start..].to_vec(), value })
         }
         Delta::Signed { by } => {
-            let number = parse_exact(value).ok_or(NotCounted::NotANumber)?;
-            let number = number.checked_add(by).ok_or(NotCounted::OutOfRange)?.to_string().into_bytes();
-            Ok(Counted { value: number.clone(), number })
+            let number = parse_exact(value).ok_or(CounterError::NotANumber)?;
+            let number = number.checked_add(by).ok_or(CounterError::OutOfRange)?.to_string().into_bytes();
+            Ok(CounterUpdate { value: number.clone(), number })
         }
     }
 }
@@ -178,25 +178,25 @@ mod tests {
 
     #[test]
     fn redis_counts_in_signed_numbers_and_refuses_what_does_not_fit() {
-        let check = |value: &str, by: i64, want: Result<&str, NotCounted>| {
+        let check = |value: &str, by: i64, want: Result<&str, CounterError>| {
             let got = count(value.as_bytes(), Delta::Signed { by });
-            let want = want.map(|text| Counted { number: text.into(), value: text.into() });
+            let want = want.map(|text| CounterUpdate { number: text.into(), value: text.into() });
             assert_eq!(got, want, "{value:?} by {by}");
         };
         check("5", -7, Ok("-2"));
         check("100", -91, Ok("9"));
         check("-9223372036854775808", 1, Ok("-9223372036854775807"));
-        check("9223372036854775807", 1, Err(NotCounted::OutOfRange));
-        check("-9223372036854775808", -1, Err(NotCounted::OutOfRange));
+        check("9223372036854775807", 1, Err(CounterError::OutOfRange));
+        check("-9223372036854775808", -1, Err(CounterError::OutOfRange));
         for value in ["", " 5", "5 ", "+5", "05", "-0", "-", "5x", "9223372036854775808", "-05", "1e3"] {
-            check(value, 1, Err(NotCounted::NotANumber));
+            check(value, 1, Err(CounterError::NotANumber));
         }
     }
 
     #[test]
     fn the_number_is_told_without_what_fills_the_value_up() {
         let delta = Delta::Unsigned { by: 1, is_decrement: true };
-        let counted = Counted { number: b"9".into(), value: b"9 ".into() };
+        let counted = CounterUpdate { number: b"9".into(), value: b"9 ".into() };
         assert_eq!(count(b"10", delta), Ok(counted));
     }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dkc_kv::number;
 
 use crate::line::Line;
-use crate::{BAD_FORMAT, Detail, ERROR, Listing, Parsed, RequestKind, request};
+use crate::{BAD_FORMAT, Detail, ERROR, Listing, MemcacheParseOutcome, RequestKind, request};
 
 /// memcached's slab classes. Clients list keys class by class, so dkc reports all keys in the first class.
 const CLASSES: RangeInclusive<u64> = 1..=63;
@@ -32,11 +32,11 @@ const BAD_CACHEDUMP: &[u8] = b"CLIENT_ERROR bad command line\r\n";
 const BAD_SLAB: &[u8] = b"CLIENT_ERROR Illegal slab id\r\n";
 
 /// Parses an administrative command. Returns `None` if the line holds another command.
-pub(super) fn command(taken: &Bytes, line: &Line) -> Option<Parsed> {
+pub(super) fn command(taken: &Bytes, line: &Line) -> Option<MemcacheParseOutcome> {
     let word = |n: usize| &taken[line.words[n].clone()];
     // For these commands, `noreply` also suppresses `ERROR`.
     let unless_quiet = |answer| if line.noreply { SILENCE } else { answer };
-    Some(Parsed::Answer(match word(0) {
+    Some(MemcacheParseOutcome::Answer(match word(0) {
         b"cache_memlimit" if line.count <= 3 => unless_quiet(cache_memlimit(word(1))),
         b"cache_memlimit" | b"lru" => unless_quiet(ERROR),
         b"watch" => unless_quiet(NO_WATCH),
@@ -61,8 +61,8 @@ fn cache_memlimit(limit_mib: &[u8]) -> &'static [u8] {
     }
 }
 
-fn lru_crawler(count: usize, verb: &[u8], argument: &[u8]) -> Parsed {
-    Parsed::Answer(match (count, verb) {
+fn lru_crawler(count: usize, verb: &[u8], argument: &[u8]) -> MemcacheParseOutcome {
+    MemcacheParseOutcome::Answer(match (count, verb) {
         (2, b"enable") => NO_CRAWLER_THREAD,
         (2, b"disable") => OK,
         (3, b"crawl" | b"sleep" | b"tocrawl") => NO_CRAWLER,
@@ -102,21 +102,23 @@ fn automove(mode: &[u8], ratio: &[u8]) -> &'static [u8] {
 }
 
 /// Parses `stats` and its arguments.
-pub(super) fn stats(taken: &Bytes, line: &Line) -> Parsed {
+pub(super) fn stats(taken: &Bytes, line: &Line) -> MemcacheParseOutcome {
     let word = |n: usize| taken.slice(line.words[n].clone());
     let kind = match &word(1)[..] {
         b"detail" => match &word(2)[..] {
             b"on" => RequestKind::Detail(Detail::On),
             b"off" => RequestKind::Detail(Detail::Off),
             b"dump" => RequestKind::Detail(Detail::Dump),
-            _ => return Parsed::Answer(DETAIL_USAGE),
+            _ => return MemcacheParseOutcome::Answer(DETAIL_USAGE),
         },
-        b"cachedump" if line.count < 4 => return Parsed::Answer(BAD_CACHEDUMP),
+        b"cachedump" if line.count < 4 => return MemcacheParseOutcome::Answer(BAD_CACHEDUMP),
         b"cachedump" => match (number::parse(&word(2)), number::parse(&word(3))) {
-            (Some(class), Some(_)) if class > *CLASSES.end() => return Parsed::Answer(BAD_SLAB),
-            (Some(class), Some(_)) if class != *CLASSES.start() => return Parsed::Answer(END),
+            (Some(class), Some(_)) if class > *CLASSES.end() => {
+                return MemcacheParseOutcome::Answer(BAD_SLAB);
+            }
+            (Some(class), Some(_)) if class != *CLASSES.start() => return MemcacheParseOutcome::Answer(END),
             (Some(_), Some(keys_max)) => RequestKind::List(Listing::Cachedump { keys_max }),
-            _ => return Parsed::Answer(BAD_FORMAT),
+            _ => return MemcacheParseOutcome::Answer(BAD_FORMAT),
         },
         _ => RequestKind::Stats { word: word(1) },
     };

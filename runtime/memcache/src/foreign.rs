@@ -11,33 +11,33 @@ const METHODS: [&[u8]; 9] =
 
 /// The protocol that a client spoke instead of memcached's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Foreign {
+pub enum ForeignProtocol {
     /// An HTTP request line, such as `GET / HTTP/1.1`.
     Http,
     /// A TLS ClientHello.
     Tls,
 }
 
-impl std::fmt::Display for Foreign {
+impl std::fmt::Display for ForeignProtocol {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Foreign::Http => "HTTP",
-            Foreign::Tls => "TLS",
+            ForeignProtocol::Http => "HTTP",
+            ForeignProtocol::Tls => "TLS",
         })
     }
 }
 
-impl Foreign {
+impl ForeignProtocol {
     /// Detects TLS from the first byte of a connection.
-    pub(super) fn of_first_byte(byte: u8) -> Option<Foreign> {
-        (byte == TLS_HANDSHAKE).then_some(Foreign::Tls)
+    pub(super) fn of_first_byte(byte: u8) -> Option<ForeignProtocol> {
+        (byte == TLS_HANDSHAKE).then_some(ForeignProtocol::Tls)
     }
 
     /// Detects an HTTP request line, such as `POST /path HTTP/1.1` or HTTP 0.9's `GET /path`.
-    pub(super) fn of_line(buffer: &[u8], line: &Line) -> Option<Foreign> {
+    pub(super) fn of_line(buffer: &[u8], line: &Line) -> Option<ForeignProtocol> {
         let word = |n: usize| &buffer[line.words[n].clone()];
         let names_version = line.count > 1 && buffer[line.last.clone()].starts_with(b"HTTP/");
         let is_request = METHODS.contains(&word(0)) && line.count > 1 && word(1).starts_with(b"/");
-        (names_version || is_request).then_some(Foreign::Http)
+        (names_version || is_request).then_some(ForeignProtocol::Http)
     }
 }

@@ -19,10 +19,10 @@
 //!   refused or used in full. memcached drops their upper bits.
 //! - The line of a `get`, `gets`, `gat` or `gats` is limited to [`MULTIGET_LINE_MAX_BYTES`]. memcached has no
 //!   limit for `get`, and closes the connection on a long `gat`.
-//! - A TLS handshake or an HTTP request line closes the connection ([`Foreign`]). memcached answers `ERROR`
+//! - A TLS handshake or an HTTP request line closes the connection ([`ForeignProtocol`]). memcached answers `ERROR`
 //!   to a request line without `HTTP/`.
 //! - `me` and the flags `h` and `l` of `mg` report only the accesses that one pair of one slave has seen
-//!   ([`Uses`]).
+//!   ([`AccessTable`]).
 //! - The flags `T` and `N` of `mg` take effect before `t` and `R`, in whatever order they are sent. The flag
 //!   `T` of `ma` takes effect even if the number gets longer.
 //! - dkc does not store whether a key was sent as base64. A reply uses the encoding of its request.
@@ -51,6 +51,7 @@
 
 #![warn(missing_docs)]
 
+mod access_table;
 mod admin;
 mod answer;
 pub mod binary;
@@ -64,26 +65,25 @@ mod meta;
 mod parse;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
-mod uses;
 
+pub use access_table::{AccessTable, Usage};
 pub use answer::{
     WRONG_TYPE, write_end, write_prefix, write_reply, write_server_error, write_stat, write_unknown,
     write_value_head, write_version,
 };
 use bytes::Bytes;
 use dkc_kv::{Command, Expiry, Key, Write};
-pub use foreign::Foreign;
+pub use foreign::ForeignProtocol;
 pub use keys::Keys;
-pub use listing::{Listed, Listing, write_listed};
+pub use listing::{ListedKey, Listing, write_listed};
 pub use login::{LOGGED_IN, LOGIN_MAX_BYTES, Login, LoginParser, WRONG_LOGIN};
 pub use meta::{Meta, Verb, write_meta};
 pub use parse::{LINE_MAX_BYTES, MULTIGET_LINE_MAX_BYTES, Parser};
-pub use uses::{Usage, Uses};
 
 /// The result of [`Parser::next`]. For every variant except `NeedMore`, the parser has consumed the
 /// corresponding input.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Parsed {
+pub enum MemcacheParseOutcome {
     /// The buffer does not contain a complete request yet.
     NeedMore {
         /// The minimum number of missing bytes, as a hint for reserving memory. It is at least 1.
@@ -96,7 +96,7 @@ pub enum Parsed {
     /// The caller must close the connection after sending the earlier replies, and must not parse further.
     Close,
     /// Like `Close`, because the client speaks another protocol.
-    Foreign(Foreign),
+    Foreign(ForeignProtocol),
 }
 
 /// A client's request, translated into the commands of `dkc-kv`.
@@ -108,8 +108,8 @@ pub struct Request {
     pub noreply: bool,
 }
 
-fn request(kind: RequestKind, noreply: bool) -> Parsed {
-    Parsed::Request(Request { kind, noreply })
+fn request(kind: RequestKind, noreply: bool) -> MemcacheParseOutcome {
+    MemcacheParseOutcome::Request(Request { kind, noreply })
 }
 
 /// The kinds of requests. Each variant says how the caller must reply.

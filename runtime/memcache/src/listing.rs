@@ -16,7 +16,7 @@ pub enum Listing {
 
 /// One key of a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Listed<'a> {
+pub struct ListedKey<'a> {
     /// The name of the key.
     pub key: &'a [u8],
     /// The expiry in seconds since the Unix epoch, or `None` if the key never expires.
@@ -28,8 +28,8 @@ pub struct Listed<'a> {
 }
 
 /// Appends the line for one key. Returns false and writes nothing if the format cannot represent the key.
-pub fn write_listed(out: &mut BytesMut, listing: Listing, listed: &Listed<'_>) -> bool {
-    let Listed { key, expires_at_s, version, value_bytes } = *listed;
+pub fn write_listed(out: &mut BytesMut, listing: Listing, listed: &ListedKey<'_>) -> bool {
+    let ListedKey { key, expires_at_s, version, value_bytes } = *listed;
     match listing {
         // memcached also reports the last access (`la`), whether the key was ever read (`fetch`) and its slab
         // class (`cls`).
@@ -70,7 +70,7 @@ mod tests {
     fn keys_are_spelled_as_memcached_spells_them() {
         let listed = |listing, key: &str, expires_at_s| {
             let mut out = BytesMut::new();
-            let listed = Listed { key: key.as_bytes(), expires_at_s, version: 7, value_bytes: 2 };
+            let listed = ListedKey { key: key.as_bytes(), expires_at_s, version: 7, value_bytes: 2 };
             let is_written = write_listed(&mut out, listing, &listed);
             assert_eq!(is_written, !out.is_empty());
             String::from_utf8(out.to_vec()).unwrap()

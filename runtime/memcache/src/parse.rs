@@ -14,7 +14,10 @@ use memchr::memchr;
 use crate::expiry::{expiry, expiry_of};
 use crate::line::{Line, WORDS_MAX};
 use crate::meta::{MetaLine, SetHead, Verb};
-use crate::{BAD_FORMAT, ERROR, Foreign, KEY_MAX_BYTES, Keys, Parsed, RequestKind, admin, request};
+use crate::{
+    BAD_FORMAT, ERROR, ForeignProtocol, KEY_MAX_BYTES, Keys, MemcacheParseOutcome, RequestKind, admin,
+    request,
+};
 
 /// The maximum length of an unfinished line, except for gets. As in memcached, a longer line closes the
 /// connection.
@@ -48,7 +51,7 @@ pub struct Parser {
 }
 
 /// The reason why a line is not a valid request.
-enum Refused {
+enum RequestLineError {
     /// The error to send. `noreply` suppresses it, unless it is the plain `ERROR`.
     With(&'static [u8]),
     /// The first word is unknown.
@@ -78,19 +81,19 @@ impl Parser {
     }
 
     /// Removes the next request from the buffer and returns it.
-    pub fn next(&mut self, buffer: &mut BytesMut) -> Parsed {
+    pub fn next(&mut self, buffer: &mut BytesMut) -> MemcacheParseOutcome {
         if self.is_over {
-            return Parsed::Close;
+            return MemcacheParseOutcome::Close;
         }
         if self.is_new && !buffer.is_empty() {
             self.is_new = false;
-            if let Some(foreign) = Foreign::of_first_byte(buffer[0]) {
-                return self.close(buffer, Parsed::Foreign(foreign));
+            if let Some(foreign) = ForeignProtocol::of_first_byte(buffer[0]) {
+                return self.close(buffer, MemcacheParseOutcome::Foreign(foreign));
             }
         }
         loop {
             if !self.swallow(buffer) {
-                return Parsed::NeedMore { bytes_min: self.swallow_bytes.min(LINE_MAX_BYTES) };
+                return MemcacheParseOutcome::NeedMore { bytes_min: self.swallow_bytes.min(LINE_MAX_BYTES) };
             }
             let Some(length) = memchr(b'\n', &buffer[self.searched_bytes..]) else {
                 self.searched_bytes = buffer.len();
@@ -105,7 +108,7 @@ impl Parser {
 
     /// Refuses a partly received value, because the caller has no memory for it. Returns `None` if the
     /// unfinished request has no value.
-    pub fn refuse_value(&mut self, buffer: &mut BytesMut) -> Option<Parsed> {
+    pub fn refuse_value(&mut self, buffer: &mut BytesMut) -> Option<MemcacheParseOutcome> {
         let end = memchr(b'\n', buffer)? + 1;
         let line = Line::split(buffer, end);
         let mode = store_mode(&buffer[line.words[0].clone()]);
@@ -116,8 +119,8 @@ impl Parser {
         self.searched_bytes = 0;
         Some(match self.unstored(buffer, &line, mode, value_bytes, OUT_OF_MEMORY) {
             Ok(parsed) => parsed,
-            Err(Refused::With(answer)) if !line.noreply => Parsed::Answer(answer),
-            Err(_) => Parsed::Answer(b""),
+            Err(RequestLineError::With(answer)) if !line.noreply => MemcacheParseOutcome::Answer(answer),
+            Err(_) => MemcacheParseOutcome::Answer(b""),
         })
     }
 
@@ -130,19 +133,21 @@ impl Parser {
         mode: Option<StoreMode>,
         value_bytes: usize,
         why: &'static [u8],
-    ) -> Result<Parsed, Refused> {
+    ) -> Result<MemcacheParseOutcome, RequestLineError> {
         let taken = buffer.split_to(line.end).freeze();
         self.swallow_bytes = value_bytes + 2;
         let key = match mode {
             Some(StoreMode::Set) => self.key(taken.slice(line.words[1].clone()))?,
-            Some(_) => return Err(Refused::With(why)),
-            None => meta_line(&taken, line, Verb::Set).set(&self.namespace).map_err(Refused::With)?.key,
+            Some(_) => return Err(RequestLineError::With(why)),
+            None => {
+                meta_line(&taken, line, Verb::Set).set(&self.namespace).map_err(RequestLineError::With)?.key
+            }
         };
         Ok(request(RequestKind::Unstored { key, why }, line.noreply))
     }
 
     /// Clears the buffer and ends parsing. Later calls of `next` return `Close`.
-    fn close(&mut self, buffer: &mut BytesMut, last: Parsed) -> Parsed {
+    fn close(&mut self, buffer: &mut BytesMut, last: MemcacheParseOutcome) -> MemcacheParseOutcome {
         buffer.clear();
         self.is_over = true;
         last
@@ -158,25 +163,29 @@ impl Parser {
 
     /// Parses the line that ends at `end`. Returns `None` if the line was consumed and `noreply` suppresses
     /// its fixed reply.
-    fn line(&mut self, buffer: &mut BytesMut, end: usize) -> Option<Parsed> {
+    fn line(&mut self, buffer: &mut BytesMut, end: usize) -> Option<MemcacheParseOutcome> {
         let line = Line::split(buffer, end);
         let noreply = line.noreply;
         let parsed = self.command(buffer, &line);
-        if !matches!(parsed, Ok(Parsed::NeedMore { .. })) {
+        if !matches!(parsed, Ok(MemcacheParseOutcome::NeedMore { .. })) {
             self.searched_bytes = 0;
         }
         match parsed {
-            Ok(Parsed::Answer(OK)) if noreply => None,
+            Ok(MemcacheParseOutcome::Answer(OK)) if noreply => None,
             // memcached checks the number of words before `noreply`, so a plain `ERROR` is always sent.
-            Err(Refused::With(answer)) if noreply && answer != ERROR => None,
+            Err(RequestLineError::With(answer)) if noreply && answer != ERROR => None,
             Ok(parsed) => Some(parsed),
-            Err(Refused::With(answer)) => Some(Parsed::Answer(answer)),
-            Err(Refused::Unknown) => Some(Parsed::Answer(ERROR)),
+            Err(RequestLineError::With(answer)) => Some(MemcacheParseOutcome::Answer(answer)),
+            Err(RequestLineError::Unknown) => Some(MemcacheParseOutcome::Answer(ERROR)),
         }
     }
 
     /// Parses the command on a complete line. Every result except `NeedMore` consumes at least that line.
-    fn command(&mut self, buffer: &mut BytesMut, line: &Line) -> Result<Parsed, Refused> {
+    fn command(
+        &mut self,
+        buffer: &mut BytesMut,
+        line: &Line,
+    ) -> Result<MemcacheParseOutcome, RequestLineError> {
         let mode = match &buffer[line.words[0].clone()] {
             b"get" | b"bget" => return self.get(buffer, line, false),
             b"gets" => return self.get(buffer, line, true),
@@ -190,7 +199,7 @@ impl Parser {
             None => {
                 let taken = buffer.split_to(line.end).freeze();
                 return match self.one_line(&taken, line) {
-                    Err(Refused::Unknown) => Ok(self.unknown(buffer, &taken, line)),
+                    Err(RequestLineError::Unknown) => Ok(self.unknown(buffer, &taken, line)),
                     parsed => parsed,
                 };
             }
@@ -198,7 +207,12 @@ impl Parser {
         self.store(buffer, line, mode)
     }
 
-    fn store(&mut self, buffer: &mut BytesMut, line: &Line, mode: StoreMode) -> Result<Parsed, Refused> {
+    fn store(
+        &mut self,
+        buffer: &mut BytesMut,
+        line: &Line,
+        mode: StoreMode,
+    ) -> Result<MemcacheParseOutcome, RequestLineError> {
         let words_min = if matches!(mode, StoreMode::Cas(_)) { 6 } else { 5 };
         let head = line.expect(words_min..=words_min + 1).and_then(|()| store_head(buffer, line, mode));
         let head = match head {
@@ -216,12 +230,12 @@ impl Parser {
         if buffer.len() < total {
             // The next call then finds the newline without searching the line again.
             self.searched_bytes = line.end - 1;
-            return Ok(Parsed::NeedMore { bytes_min: total - buffer.len() });
+            return Ok(MemcacheParseOutcome::NeedMore { bytes_min: total - buffer.len() });
         }
         let taken = buffer.split_to(total).freeze();
         let value_end = line.end + head.value_bytes;
         if &taken[value_end..] != b"\r\n" {
-            return Err(Refused::With(BAD_CHUNK));
+            return Err(RequestLineError::With(BAD_CHUNK));
         }
         let key = self.key(taken.slice(line.words[1].clone()))?;
         let StoreHead { mode, flags, expiry, .. } = head;
@@ -229,15 +243,19 @@ impl Parser {
         Ok(line.write(Write::Store { key, mode, flags, expiry, value }))
     }
 
-    fn meta_set(&mut self, buffer: &mut BytesMut, line: &Line) -> Result<Parsed, Refused> {
+    fn meta_set(
+        &mut self,
+        buffer: &mut BytesMut,
+        line: &Line,
+    ) -> Result<MemcacheParseOutcome, RequestLineError> {
         let Some(value_bytes) = meta_value_bytes(buffer, line) else {
             let answer = if line.count < 2 { ERROR } else { BAD_FORMAT };
             buffer.advance(line.end);
             return if line.count < 3 {
-                Err(Refused::With(answer))
+                Err(RequestLineError::With(answer))
             } else {
                 // The end of the data block is unknown, so the connection cannot continue.
-                Ok(self.close(buffer, Parsed::Answer(answer)))
+                Ok(self.close(buffer, MemcacheParseOutcome::Answer(answer)))
             };
         };
         if value_bytes > self.value_max_bytes {
@@ -246,12 +264,12 @@ impl Parser {
         let total = line.end + value_bytes + 2;
         if buffer.len() < total {
             self.searched_bytes = line.end - 1;
-            return Ok(Parsed::NeedMore { bytes_min: total - buffer.len() });
+            return Ok(MemcacheParseOutcome::NeedMore { bytes_min: total - buffer.len() });
         }
         let taken = buffer.split_to(total).freeze();
-        let head = meta_line(&taken, line, Verb::Set).set(&self.namespace).map_err(Refused::With)?;
+        let head = meta_line(&taken, line, Verb::Set).set(&self.namespace).map_err(RequestLineError::With)?;
         if &taken[total - 2..] != b"\r\n" {
-            return Err(Refused::With(BAD_CHUNK));
+            return Err(RequestLineError::With(BAD_CHUNK));
         }
         let SetHead { key, mode, flags, expiry, meta } = head;
         let value = taken.slice(line.end..total - 2);
@@ -259,7 +277,12 @@ impl Parser {
         Ok(request(RequestKind::Meta { command, meta }, false))
     }
 
-    fn get(&self, buffer: &mut BytesMut, line: &Line, with_version: bool) -> Result<Parsed, Refused> {
+    fn get(
+        &self,
+        buffer: &mut BytesMut,
+        line: &Line,
+        with_version: bool,
+    ) -> Result<MemcacheParseOutcome, RequestLineError> {
         let taken = get_line(buffer, line)?;
         let keys = self.keys(taken.slice(line.words[0].end..line.text_end))?;
         Ok(request(RequestKind::Get { keys, with_version }, false))
@@ -270,26 +293,26 @@ impl Parser {
         buffer: &mut BytesMut,
         line: &Line,
         with_version: bool,
-    ) -> Result<Parsed, Refused> {
+    ) -> Result<MemcacheParseOutcome, RequestLineError> {
         let taken = get_line(buffer, line)?;
-        let expiry = expiry(&taken[line.words[1].clone()]).ok_or(Refused::With(BAD_EXPTIME))?;
+        let expiry = expiry(&taken[line.words[1].clone()]).ok_or(RequestLineError::With(BAD_EXPTIME))?;
         let keys = self.keys(taken.slice(line.words[1].end..line.text_end))?;
         Ok(request(RequestKind::GetAndTouch { keys, expiry, with_version }, false))
     }
 
-    fn keys(&self, words: Bytes) -> Result<Keys, Refused> {
-        Keys::new(&self.namespace, words).ok_or(Refused::With(BAD_FORMAT))
+    fn keys(&self, words: Bytes) -> Result<Keys, RequestLineError> {
+        Keys::new(&self.namespace, words).ok_or(RequestLineError::With(BAD_FORMAT))
     }
 
-    fn key(&self, bytes: Bytes) -> Result<Key, Refused> {
+    fn key(&self, bytes: Bytes) -> Result<Key, RequestLineError> {
         if bytes.len() > KEY_MAX_BYTES {
-            return Err(Refused::With(BAD_FORMAT));
+            return Err(RequestLineError::With(BAD_FORMAT));
         }
         Ok(Key { namespace: self.namespace.clone(), bytes })
     }
 
     /// Parses a command without a data block. Its line has already been removed from the buffer.
-    fn one_line(&self, taken: &Bytes, line: &Line) -> Result<Parsed, Refused> {
+    fn one_line(&self, taken: &Bytes, line: &Line) -> Result<MemcacheParseOutcome, RequestLineError> {
         let word = |n: usize| &taken[line.words[n].clone()];
         let key = || self.key(taken.slice(line.words[1].clone()));
         match word(0) {
@@ -303,27 +326,27 @@ impl Parser {
                     _ => is_zero && line.noreply,
                 };
                 if !is_right {
-                    return Err(Refused::With(BAD_DELETE));
+                    return Err(RequestLineError::With(BAD_DELETE));
                 }
                 Ok(line.write(Write::Delete { key, version: None }))
             }
             command @ (b"incr" | b"decr") => {
                 line.expect(3..=4)?;
                 let key = key()?;
-                let by = number::parse(word(2)).ok_or(Refused::With(BAD_DELTA))?;
+                let by = number::parse(word(2)).ok_or(RequestLineError::With(BAD_DELTA))?;
                 Ok(line.write(Write::Increment { key, by, is_decrement: command == b"decr" }))
             }
             b"touch" => {
                 line.expect(3..=4)?;
                 let key = key()?;
-                let expiry = expiry(word(2)).ok_or(Refused::With(BAD_EXPTIME))?;
+                let expiry = expiry(word(2)).ok_or(RequestLineError::With(BAD_EXPTIME))?;
                 Ok(line.write(Write::Touch { key, expiry }))
             }
             b"flush_all" => {
                 line.expect(1..=3)?;
                 let has_delay = line.count > if line.noreply { 2 } else { 1 };
                 let seconds = if has_delay { number::parse_signed(word(1)) } else { Some(0) };
-                let seconds = seconds.ok_or(Refused::With(BAD_EXPTIME))?;
+                let seconds = seconds.ok_or(RequestLineError::With(BAD_EXPTIME))?;
                 let when = match expiry_of(seconds) {
                     Expiry::Never => Expiry::After(0),
                     when => when,
@@ -333,42 +356,46 @@ impl Parser {
             b"verbosity" => {
                 line.expect(2..=3)?;
                 let is_level = number::parse(word(1)).is_some();
-                if is_level { Ok(Parsed::Answer(OK)) } else { Err(Refused::With(BAD_FORMAT)) }
+                if is_level {
+                    Ok(MemcacheParseOutcome::Answer(OK))
+                } else {
+                    Err(RequestLineError::With(BAD_FORMAT))
+                }
             }
             b"stats" => Ok(admin::stats(taken, line)),
             b"version" => Ok(request(RequestKind::Version, false)),
-            b"mn" => Ok(Parsed::Answer(b"MN\r\n")),
+            b"mn" => Ok(MemcacheParseOutcome::Answer(b"MN\r\n")),
             command @ (b"mg" | b"md" | b"ma" | b"me") => {
-                let verb = Verb::of(command).ok_or(Refused::Unknown)?;
+                let verb = Verb::of(command).ok_or(RequestLineError::Unknown)?;
                 if line.count < 2 {
-                    return Err(Refused::With(if verb == Verb::Debug { BAD_FORMAT } else { ERROR }));
+                    return Err(RequestLineError::With(if verb == Verb::Debug { BAD_FORMAT } else { ERROR }));
                 }
                 let read = meta_line(taken, line, verb).command(&self.namespace);
-                let (command, meta) = read.map_err(Refused::With)?;
+                let (command, meta) = read.map_err(RequestLineError::With)?;
                 Ok(request(RequestKind::Meta { command, meta }, false))
             }
-            b"quit" => Ok(Parsed::Close),
-            _ => admin::command(taken, line).ok_or(Refused::Unknown),
+            b"quit" => Ok(MemcacheParseOutcome::Close),
+            _ => admin::command(taken, line).ok_or(RequestLineError::Unknown),
         }
     }
 
     /// Handles an unknown command. It closes the connection if the line is HTTP or seems to announce a data
     /// block.
-    fn unknown(&mut self, buffer: &mut BytesMut, taken: &[u8], line: &Line) -> Parsed {
-        match Foreign::of_line(taken, line) {
-            Some(foreign) => self.close(buffer, Parsed::Foreign(foreign)),
-            None if announces_data(taken, line) => self.close(buffer, Parsed::Answer(ERROR)),
-            None => Parsed::Answer(ERROR),
+    fn unknown(&mut self, buffer: &mut BytesMut, taken: &[u8], line: &Line) -> MemcacheParseOutcome {
+        match ForeignProtocol::of_line(taken, line) {
+            Some(foreign) => self.close(buffer, MemcacheParseOutcome::Foreign(foreign)),
+            None if announces_data(taken, line) => self.close(buffer, MemcacheParseOutcome::Answer(ERROR)),
+            None => MemcacheParseOutcome::Answer(ERROR),
         }
     }
 }
 
 impl Line {
-    fn expect(&self, counts: RangeInclusive<usize>) -> Result<(), Refused> {
-        if counts.contains(&self.count) { Ok(()) } else { Err(Refused::With(ERROR)) }
+    fn expect(&self, counts: RangeInclusive<usize>) -> Result<(), RequestLineError> {
+        if counts.contains(&self.count) { Ok(()) } else { Err(RequestLineError::With(ERROR)) }
     }
 
-    fn write(&self, write: Write) -> Parsed {
+    fn write(&self, write: Write) -> MemcacheParseOutcome {
         request(RequestKind::Write(write), self.noreply)
     }
 }
@@ -401,9 +428,9 @@ fn meta_line(taken: &Bytes, line: &Line, verb: Verb) -> MetaLine {
 }
 
 /// Consumes the line of a get, which must have at least one word after the command.
-fn get_line(buffer: &mut BytesMut, line: &Line) -> Result<Bytes, Refused> {
+fn get_line(buffer: &mut BytesMut, line: &Line) -> Result<Bytes, RequestLineError> {
     let taken = buffer.split_to(line.end).freeze();
-    if line.count < 2 { Err(Refused::With(ERROR)) } else { Ok(taken) }
+    if line.count < 2 { Err(RequestLineError::With(ERROR)) } else { Ok(taken) }
 }
 
 /// Returns whether an unknown line looks like `set` or `ms`. The data block that follows such a line would be
@@ -416,22 +443,22 @@ fn announces_data(taken: &[u8], line: &Line) -> bool {
 }
 
 /// Handles an unfinished line. It asks for more input, or closes the connection if the line is too long.
-fn unfinished(buffer: &BytesMut) -> Parsed {
+fn unfinished(buffer: &BytesMut) -> MemcacheParseOutcome {
     if buffer.len() > LINE_MAX_BYTES {
         let spaces = buffer.iter().take_while(|byte| **byte == b' ').count();
         let text = &buffer[spaces..];
         let is_get = [&b"get "[..], b"gets ", b"gat ", b"gats "].iter().any(|get| text.starts_with(get));
         if spaces > LEADING_SPACES_MAX || !is_get || buffer.len() > MULTIGET_LINE_MAX_BYTES {
-            return Parsed::Close;
+            return MemcacheParseOutcome::Close;
         }
     }
-    Parsed::NeedMore { bytes_min: 1 }
+    MemcacheParseOutcome::NeedMore { bytes_min: 1 }
 }
 
-fn store_head(buffer: &[u8], line: &Line, mode: StoreMode) -> Result<StoreHead, Refused> {
+fn store_head(buffer: &[u8], line: &Line, mode: StoreMode) -> Result<StoreHead, RequestLineError> {
     let word = |n: usize| &buffer[line.words[n].clone()];
     if line.words[1].len() > KEY_MAX_BYTES {
-        return Err(Refused::With(BAD_FORMAT));
+        return Err(RequestLineError::With(BAD_FORMAT));
     }
     let head = || {
         Some(StoreHead {
@@ -444,7 +471,7 @@ fn store_head(buffer: &[u8], line: &Line, mode: StoreMode) -> Result<StoreHead, 
             },
         })
     };
-    head().ok_or(Refused::With(BAD_FORMAT))
+    head().ok_or(RequestLineError::With(BAD_FORMAT))
 }
 
 /// Parses the length of a value. As in memcached, the length plus CRLF must fit into an i32.

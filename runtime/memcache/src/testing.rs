@@ -20,7 +20,7 @@ pub struct Server {
     input: BytesMut,
     output: BytesMut,
     replicas: Replicas,
-    uses: Uses,
+    uses: AccessTable,
     is_closed: bool,
 }
 
@@ -34,7 +34,7 @@ impl Server {
             input: BytesMut::new(),
             output: BytesMut::new(),
             replicas: Replicas::new(step_ms),
-            uses: Uses::default(),
+            uses: AccessTable::default(),
             is_closed: false,
         }
     }
@@ -57,10 +57,10 @@ impl Server {
                 continue;
             }
             match self.parser.next(&mut self.input) {
-                Parsed::NeedMore { .. } => return,
-                Parsed::Close | Parsed::Foreign(_) => self.is_closed = true,
-                Parsed::Answer(answer) => self.output.extend_from_slice(answer),
-                Parsed::Request(request) => self.serve(request),
+                MemcacheParseOutcome::NeedMore { .. } => return,
+                MemcacheParseOutcome::Close | MemcacheParseOutcome::Foreign(_) => self.is_closed = true,
+                MemcacheParseOutcome::Answer(answer) => self.output.extend_from_slice(answer),
+                MemcacheParseOutcome::Request(request) => self.serve(request),
             }
         }
     }

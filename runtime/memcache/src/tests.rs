@@ -245,11 +245,11 @@ proptest! {
         loop {
             let before = buffer.len();
             match parser.next(&mut buffer) {
-                Parsed::NeedMore { bytes_min } => {
+                MemcacheParseOutcome::NeedMore { bytes_min } => {
                     prop_assert!(bytes_min > 0);
                     break;
                 }
-                Parsed::Close if before == 0 => break,
+                MemcacheParseOutcome::Close if before == 0 => break,
                 _ => prop_assert!(buffer.len() < before),
             }
         }

@@ -205,7 +205,7 @@ impl Drop for Stream {
 }
 
 /// An incoming stream, with the identity that the connecting process claims.
-pub(crate) struct Incoming {
+pub(crate) struct IncomingStream {
     stream: Stream,
     opener: Identity,
     alpn: Alpn,
@@ -244,8 +244,9 @@ pub(super) async fn open(
     let listening = network.process(host).ok_or("connection refused")?;
     let (ours, theirs) = pair(&process, &listening);
     let (answer, answered) = oneshot::channel();
-    let incoming = Incoming { stream: theirs, opener: tls.identity(), alpn, answer };
-    let acceptor = acceptor.downcast_ref::<mpsc::UnboundedSender<Incoming>>().ok_or("connection refused")?;
+    let incoming = IncomingStream { stream: theirs, opener: tls.identity(), alpn, answer };
+    let acceptor =
+        acceptor.downcast_ref::<mpsc::UnboundedSender<IncomingStream>>().ok_or("connection refused")?;
     acceptor.send(incoming).map_err(|_| "connection refused")?;
     is_taken.store(true, Ordering::Relaxed);
     let peer = answered.await.map_err(|_| "the peer closed the connection")?;
@@ -269,13 +270,13 @@ pub(super) fn packet_counts(_: &Stream) -> PacketCounts {
 
 /// A simulated listening socket.
 pub(super) struct Socket {
-    incoming: tokio::sync::Mutex<mpsc::UnboundedReceiver<Incoming>>,
+    incoming: tokio::sync::Mutex<mpsc::UnboundedReceiver<IncomingStream>>,
     address: SocketAddr,
 }
 
 impl Socket {
     pub async fn bind(address: &NodeAddress) -> std::io::Result<Socket> {
-        let (acceptor, incoming) = mpsc::unbounded_channel::<Incoming>();
+        let (acceptor, incoming) = mpsc::unbounded_channel::<IncomingStream>();
         world().network().listen(address.host.as_str(), current(), Arc::new(acceptor));
         Ok(Socket { incoming: tokio::sync::Mutex::new(incoming), address: address_of(address) })
     }
@@ -284,7 +285,7 @@ impl Socket {
         Ok(self.address)
     }
 
-    pub async fn accept(&self) -> std::io::Result<(Incoming, SocketAddr)> {
+    pub async fn accept(&self) -> std::io::Result<(IncomingStream, SocketAddr)> {
         let incoming = self.incoming.lock().await.recv().await;
         incoming.map(|incoming| (incoming, self.address)).ok_or_else(reset)
     }
@@ -296,9 +297,9 @@ pub(super) async fn resolve(address: &NodeAddress) -> Vec<IpAddr> {
 
 pub(super) async fn shake_hands(
     tls: &Tls,
-    incoming: Incoming,
+    incoming: IncomingStream,
 ) -> Result<(Stream, u8, Result<Caller, TlsError>), TlsError> {
-    let Incoming { stream, opener, alpn, answer } = incoming;
+    let IncomingStream { stream, opener, alpn, answer } = incoming;
     // The connecting side may have given up.
     let _ = answer.send(tls.identity());
     let checked = tls

@@ -31,7 +31,7 @@ pub fn read(directory: &Path) -> Result<NodeConfig, ConfigError> {
 
 /// The configuration in use, shared by all parts of the node.
 #[derive(Clone)]
-pub struct InUse(Arc<Inner>);
+pub struct ActiveConfig(Arc<Inner>);
 
 struct Inner {
     directory: PathBuf,
@@ -55,11 +55,11 @@ pub enum ReloadError {
     Stopping,
 }
 
-impl InUse {
-    pub fn new(directory: &Path, mut config: NodeConfig) -> InUse {
+impl ActiveConfig {
+    pub fn new(directory: &Path, mut config: NodeConfig) -> ActiveConfig {
         // This retired parameter has no effect. Ignore it, so that changing it does not require a restart.
         config.parameters.retired_cache_bytes = None;
-        InUse(Arc::new(Inner {
+        ActiveConfig(Arc::new(Inner {
             directory: directory.to_owned(),
             config: watch::Sender::new(Arc::new(config)),
             reloading: Mutex::default(),
@@ -98,7 +98,7 @@ impl InUse {
 
 /// A new configuration that was validated and can be applied. No other reload starts while this value exists.
 pub struct Reload<'a> {
-    in_use: &'a InUse,
+    in_use: &'a ActiveConfig,
     pub wanted: Arc<NodeConfig>,
     pub change: ConfigChange,
     _alone: MutexGuard<'a, ()>,
@@ -153,7 +153,7 @@ parameters:
     async fn a_reload_takes_over_all_or_nothing() {
         let folder = tempfile::tempdir().expect("a folder");
         let config = NodeConfig::parse(CONFIG, "node.yaml").expect("a good one");
-        let in_use = InUse::new(folder.path(), config.clone());
+        let in_use = ActiveConfig::new(folder.path(), config.clone());
         let applied = std::cell::RefCell::new(Vec::new());
         let reload = async || {
             let reload = in_use.read_again().await?;

@@ -98,7 +98,7 @@ pub mod testing;
 mod tests;
 
 pub use command::{
-    Access, Blocking, COMMANDS, CommandInfo, Complexity, ConnectionCommand, Replies, Request,
+    Access, BlockingCommand, COMMANDS, CommandInfo, Complexity, ConnectionCommand, Replies, Request,
     SCAN_COUNT_DEFAULT, Scan, Subcommand, Subscription, find, find_whole, key_uses, matching, named,
     next_seed, request, request_of_script, rows, time, whole_name,
 };
@@ -107,4 +107,4 @@ pub use encode::{
     CROSS_SLOT, Version, command, remaining, write_array_head, write_bulk_head, write_error, write_push,
     write_value,
 };
-pub use parse::{ARGUMENTS_MAX, COMMAND_MAX_BYTES, Parsed, Parser};
+pub use parse::{ARGUMENTS_MAX, COMMAND_MAX_BYTES, Parser, RespParseOutcome};

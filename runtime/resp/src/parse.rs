@@ -24,7 +24,7 @@ pub const COMMAND_MAX_BYTES: usize = 64 * 1024 * 1024;
 /// The result of [`Parser::next`]. For every variant except `NeedMore`, the parser has consumed the
 /// corresponding input.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Parsed {
+pub enum RespParseOutcome {
     /// The input does not contain a complete command yet.
     NeedMore {
         /// The minimum number of missing bytes, as a hint for reserving memory. It is at least 1.
@@ -50,7 +50,7 @@ pub struct Parser {
     state: State,
     /// Whether anything other than empty lines has arrived.
     has_begun: bool,
-    /// The limit that caused the latest `Parsed::TooLarge`.
+    /// The limit that caused the latest `RespParseOutcome::TooLarge`.
     exceeded: Limit,
 }
 
@@ -75,7 +75,7 @@ enum State {
     Swallowing {
         missing: usize,
         bytes: usize,
-        why: Parsed,
+        why: RespParseOutcome,
     },
     Broken,
 }
@@ -92,7 +92,7 @@ impl Parser {
         Parser { value_max_bytes, state: State::Start, has_begun: false, exceeded: Limit::Value }
     }
 
-    /// Returns the error message for the latest [`Parsed::TooLarge`]. It names the limit that the command
+    /// Returns the error message for the latest [`RespParseOutcome::TooLarge`]. It names the limit that the command
     /// exceeded.
     pub fn too_large_error(&self) -> String {
         let (subject, limit, parameter) = match self.exceeded {
@@ -104,16 +104,16 @@ impl Parser {
     }
 
     /// Removes the next command from the input and returns it.
-    pub fn next(&mut self, input: &mut BytesMut) -> Parsed {
+    pub fn next(&mut self, input: &mut BytesMut) -> RespParseOutcome {
         loop {
             let step = match &mut self.state {
-                State::Broken => Some(Parsed::Foreign),
+                State::Broken => Some(RespParseOutcome::Foreign),
                 State::Start => self.start(input),
                 State::Strings { .. } => self.strings(input),
                 State::Swallowing { .. } => self.swallow(input),
             };
             if let Some(parsed) = step {
-                if matches!(parsed, Parsed::Broken(_) | Parsed::Foreign) {
+                if matches!(parsed, RespParseOutcome::Broken(_) | RespParseOutcome::Foreign) {
                     self.state = State::Broken;
                 }
                 return parsed;
@@ -127,22 +127,22 @@ impl Parser {
         let State::Strings { missing, at, .. } = &self.state else { return false };
         let (missing, at) = (*missing, *at);
         input.advance(at.min(input.len()));
-        self.state = State::Swallowing { missing, bytes: 0, why: Parsed::NoRoom };
+        self.state = State::Swallowing { missing, bytes: 0, why: RespParseOutcome::NoRoom };
         true
     }
 
-    fn start(&mut self, input: &mut BytesMut) -> Option<Parsed> {
+    fn start(&mut self, input: &mut BytesMut) -> Option<RespParseOutcome> {
         match input.first() {
-            None => Some(Parsed::NeedMore { bytes_min: 1 }),
+            None => Some(RespParseOutcome::NeedMore { bytes_min: 1 }),
             Some(b'*') => self.array(input),
             Some(_) => self.inline(input),
         }
     }
 
-    fn inline(&mut self, input: &mut BytesMut) -> Option<Parsed> {
+    fn inline(&mut self, input: &mut BytesMut) -> Option<RespParseOutcome> {
         let Some(end) = memchr::memchr(b'\n', &input[..input.len().min(LINE_MAX_BYTES)]) else {
             return Some(if input.len() < LINE_MAX_BYTES {
-                Parsed::NeedMore { bytes_min: 1 }
+                RespParseOutcome::NeedMore { bytes_min: 1 }
             } else {
                 broken("too big inline request")
             });
@@ -156,12 +156,12 @@ impl Parser {
         let is_http = !std::mem::replace(&mut self.has_begun, true) && is_request_line(&words)
             || first.eq_ignore_ascii_case(b"post")
             || first.eq_ignore_ascii_case(b"host:");
-        Some(if is_http { Parsed::Foreign } else { Parsed::Command(words) })
+        Some(if is_http { RespParseOutcome::Foreign } else { RespParseOutcome::Command(words) })
     }
 
-    fn array(&mut self, input: &mut BytesMut) -> Option<Parsed> {
+    fn array(&mut self, input: &mut BytesMut) -> Option<RespParseOutcome> {
         let (count, end) = match number(input, 1) {
-            Err(Line::Missing) => return Some(Parsed::NeedMore { bytes_min: 1 }),
+            Err(Line::Missing) => return Some(RespParseOutcome::NeedMore { bytes_min: 1 }),
             Err(Line::TooLong) => return Some(broken("too big mbulk count string")),
             Ok(found) => found,
         };
@@ -176,7 +176,7 @@ impl Parser {
         None
     }
 
-    fn strings(&mut self, input: &mut BytesMut) -> Option<Parsed> {
+    fn strings(&mut self, input: &mut BytesMut) -> Option<RespParseOutcome> {
         let State::Strings { found, missing, at } = &mut self.state else { return None };
         while *missing > 0 {
             let (length, begin) = match string_head(input, *at) {
@@ -186,13 +186,16 @@ impl Parser {
             if let Some(limit) = exceeded_limit(input, found, begin..begin + length, self.value_max_bytes) {
                 self.exceeded = limit;
                 input.advance(begin);
-                self.state =
-                    State::Swallowing { missing: *missing - 1, bytes: length + 2, why: Parsed::TooLarge };
+                self.state = State::Swallowing {
+                    missing: *missing - 1,
+                    bytes: length + 2,
+                    why: RespParseOutcome::TooLarge,
+                };
                 return None;
             }
             let end = begin + length + 2;
             if input.len() < end {
-                return Some(Parsed::NeedMore { bytes_min: end - input.len() });
+                return Some(RespParseOutcome::NeedMore { bytes_min: end - input.len() });
             }
             found.push(begin..begin + length);
             *missing -= 1;
@@ -201,17 +204,17 @@ impl Parser {
         let whole = input.split_to(*at).freeze();
         let words = found.iter().map(|range| whole.slice(range.clone())).collect();
         self.state = State::Start;
-        Some(Parsed::Command(words))
+        Some(RespParseOutcome::Command(words))
     }
 
-    fn swallow(&mut self, input: &mut BytesMut) -> Option<Parsed> {
+    fn swallow(&mut self, input: &mut BytesMut) -> Option<RespParseOutcome> {
         let State::Swallowing { missing, bytes, why } = &mut self.state else { return None };
         loop {
             let now = (*bytes).min(input.len());
             input.advance(now);
             *bytes -= now;
             if *bytes > 0 {
-                return Some(Parsed::NeedMore { bytes_min: 1 });
+                return Some(RespParseOutcome::NeedMore { bytes_min: 1 });
             }
             if *missing == 0 {
                 let why = why.clone();
@@ -259,20 +262,20 @@ fn is_request_line(words: &[Bytes]) -> bool {
     version.is_some_and(|minor| minor.len() == 1 && minor[0].is_ascii_digit())
 }
 
-fn broken(why: &str) -> Parsed {
-    Parsed::Broken(format!("ERR Protocol error: {why}"))
+fn broken(why: &str) -> RespParseOutcome {
+    RespParseOutcome::Broken(format!("ERR Protocol error: {why}"))
 }
 
 /// Parses the header of the bulk string at `at`. Returns the string's length and the offset of its first
 /// byte.
-fn string_head(input: &BytesMut, at: usize) -> Result<(usize, usize), Parsed> {
+fn string_head(input: &BytesMut, at: usize) -> Result<(usize, usize), RespParseOutcome> {
     match input.get(at) {
-        None => return Err(Parsed::NeedMore { bytes_min: 1 }),
+        None => return Err(RespParseOutcome::NeedMore { bytes_min: 1 }),
         Some(b'$') => {}
         Some(other) => return Err(broken(&format!("expected '$', got '{}'", other.escape_ascii()))),
     }
     match number(input, at + 1) {
-        Err(Line::Missing) => Err(Parsed::NeedMore { bytes_min: 1 }),
+        Err(Line::Missing) => Err(RespParseOutcome::NeedMore { bytes_min: 1 }),
         Err(Line::TooLong) => Err(broken("too big bulk count string")),
         Ok((Some(length), end)) if (0..=BULK_MAX_BYTES).contains(&length) => Ok((length as usize, end)),
         Ok(_) => Err(broken("invalid bulk length")),

@@ -9,22 +9,22 @@ use crate::*;
 
 const VALUE_MAX_BYTES: usize = 64;
 
-fn parsed(bytes: &[u8], piece: usize) -> Vec<Parsed> {
+fn parsed(bytes: &[u8], piece: usize) -> Vec<RespParseOutcome> {
     testing::parsed(bytes, piece, VALUE_MAX_BYTES)
 }
 
-fn check(bytes: &str, want: &[Parsed]) {
+fn check(bytes: &str, want: &[RespParseOutcome]) {
     for piece in [1, 2, 3, 7, bytes.len()] {
         assert_eq!(parsed(bytes.as_bytes(), piece), want, "{bytes:?} in pieces of {piece}");
     }
 }
 
-fn command(words: &[&str]) -> Parsed {
-    Parsed::Command(words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
+fn command(words: &[&str]) -> RespParseOutcome {
+    RespParseOutcome::Command(words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
 }
 
-fn broken(why: &str) -> Parsed {
-    Parsed::Broken(format!("ERR Protocol error: {why}"))
+fn broken(why: &str) -> RespParseOutcome {
+    RespParseOutcome::Broken(format!("ERR Protocol error: {why}"))
 }
 
 #[test]
@@ -42,14 +42,14 @@ fn commands_come_in_pieces_of_any_size() {
 fn a_string_that_is_too_long_is_swallowed_and_the_next_command_is_carried_out() {
     let long = "x".repeat(VALUE_MAX_BYTES + 1);
     let bytes = format!("*3\r\n$3\r\nSET\r\n${}\r\n{long}\r\n$1\r\nv\r\n*1\r\n$4\r\nPING\r\n", long.len());
-    check(&bytes, &[Parsed::TooLarge, command(&["PING"])]);
+    check(&bytes, &[RespParseOutcome::TooLarge, command(&["PING"])]);
 }
 
 #[test]
 fn an_http_request_of_any_method_ends_the_connection_at_its_first_line() {
     for line in ["PUT / HTTP/1.0", "get /x?y HTTP/1.1", "SET /k HTTP/1.1", "OPTIONS * HTTP/1.1"] {
-        check(&format!("{line}\r\n\r\nSET k v\r\n"), &[Parsed::Foreign]);
-        check(&format!("\r\n{line}\r\nSET k v\r\n"), &[Parsed::Foreign]);
+        check(&format!("{line}\r\n\r\nSET k v\r\n"), &[RespParseOutcome::Foreign]);
+        check(&format!("\r\n{line}\r\nSET k v\r\n"), &[RespParseOutcome::Foreign]);
     }
     // Only the first line of a connection is checked for a request line.
     check("PING\r\nSET k HTTP/1.1\r\n", &[command(&["PING"]), command(&["SET", "k", "HTTP/1.1"])]);
@@ -66,7 +66,7 @@ fn mistakes_are_told_in_the_words_of_redis() {
     check("*1\r\n$-1\r\n", &[broken("invalid bulk length")]);
     check("*1\r\n$536870913\r\n", &[broken("invalid bulk length")]);
     check("get \"k\n", &[broken("unbalanced quotes in request")]);
-    check("POST / HTTP/1.1\r\n", &[Parsed::Foreign]);
+    check("POST / HTTP/1.1\r\n", &[RespParseOutcome::Foreign]);
     let endless = "x".repeat(70_000);
     check(&endless, &[broken("too big inline request")]);
 }
@@ -75,10 +75,10 @@ fn mistakes_are_told_in_the_words_of_redis() {
 fn a_command_without_room_for_its_rest_is_swallowed() {
     let (mut parser, mut input) =
         (Parser::new(VALUE_MAX_BYTES), BytesMut::from("*2\r\n$3\r\nGET\r\n$9\r\nab"));
-    assert!(matches!(parser.next(&mut input), Parsed::NeedMore { bytes_min: 9 }));
+    assert!(matches!(parser.next(&mut input), RespParseOutcome::NeedMore { bytes_min: 9 }));
     assert!(parser.refuse(&mut input));
     input.extend_from_slice(b"cdefghi\r\n*1\r\n$4\r\nPING\r\n");
-    assert_eq!(parser.next(&mut input), Parsed::NoRoom);
+    assert_eq!(parser.next(&mut input), RespParseOutcome::NoRoom);
     assert_eq!(parser.next(&mut input), command(&["PING"]));
 }
 
@@ -166,7 +166,7 @@ proptest! {
             bytes.extend(word);
             bytes.extend(b"\r\n");
         }
-        let want = Parsed::Command(words.into_iter().map(Bytes::from).collect());
+        let want = RespParseOutcome::Command(words.into_iter().map(Bytes::from).collect());
         prop_assert_eq!(parsed(&bytes, size), vec![want]);
     }
 

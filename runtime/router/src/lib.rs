@@ -88,7 +88,7 @@ use dkc_cluster::ring::RingMap;
 use dkc_cluster::wire::Hello;
 use dkc_kv::{Command, Reply};
 use dkc_net::{Alpn, Peers, PushReceiver, Target, Tls};
-use in_flight::InFlight;
+use in_flight::InFlightCommand;
 use parking_lot::{Mutex, RwLock};
 pub use placement::Placement;
 use relay::RelayCounts;
@@ -305,7 +305,7 @@ impl Router {
         let batch = ReplyBatch::new(calls.len(), admit);
         self.shared.operations.fetch_add(calls.len() as u64, Ordering::Relaxed);
         let began = Instant::now();
-        let alone = |(index, call)| InFlight::begin(&self.shared, call, began, batch.clone(), index);
+        let alone = |(index, call)| InFlightCommand::begin(&self.shared, call, began, batch.clone(), index);
         if read_batch::may_share(&calls) {
             read_batch::send(&self.shared, calls, began, &batch).into_iter().for_each(alone)
         } else {
@@ -330,7 +330,7 @@ impl Router {
     ) -> impl Future<Output = Vec<Result<Reply, RouteError>>> + use<> {
         let batch = ReplyBatch::new(commands.len(), admit);
         self.shared.operations.fetch_add(commands.len() as u64, Ordering::Relaxed);
-        InFlight::begin_run(&self.shared, commands, &batch);
+        InFlightCommand::begin_run(&self.shared, commands, &batch);
         batch::all_done(batch)
     }
 

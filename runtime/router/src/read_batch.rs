@@ -14,7 +14,7 @@ use dkc_platform::activity::refused;
 use tokio::time::Instant;
 
 use crate::batch::ReplyBatch;
-use crate::in_flight::{ATTEMPT_MIN, InFlight};
+use crate::in_flight::{ATTEMPT_MIN, InFlightCommand};
 use crate::routes::{Route, View};
 use crate::session::TabletState;
 use crate::{Call, RouteError, Shared, TOO_SLOW, relay};
@@ -119,7 +119,7 @@ impl ReadsInFlight {
     }
 
     fn alone(&self, (index, call): IndexedCall) {
-        InFlight::begin(&self.shared, call, self.began, self.batch.clone(), index);
+        InFlightCommand::begin(&self.shared, call, self.began, self.batch.clone(), index);
     }
 }
 

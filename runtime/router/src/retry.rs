@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::Shared;
-use crate::in_flight::InFlight;
+use crate::in_flight::InFlightCommand;
 
 /// The retry queue. It needs no limit of its own, because callers limit the commands in flight.
 #[derive(Default)]
@@ -20,12 +20,12 @@ pub(super) struct Retries {
 #[derive(Default)]
 struct RetryQueue {
     /// The commands by due time. The second part of the key orders commands that are due at the same time.
-    by_due: BTreeMap<(Instant, u64), Box<InFlight>>,
+    by_due: BTreeMap<(Instant, u64), Box<InFlightCommand>>,
     count: u64,
 }
 
 impl Retries {
-    pub fn put(&self, due: Instant, operation: Box<InFlight>) {
+    pub fn put(&self, due: Instant, operation: Box<InFlightCommand>) {
         let is_next = {
             let mut waiting = self.waiting.lock();
             waiting.count += 1;
@@ -39,7 +39,7 @@ impl Retries {
     }
 
     #[expect(clippy::vec_box, reason = "the boxes travel on; their content is large and need not be moved")]
-    fn take_due(&self, now: Instant) -> Vec<Box<InFlight>> {
+    fn take_due(&self, now: Instant) -> Vec<Box<InFlightCommand>> {
         let mut waiting = self.waiting.lock();
         let later = waiting.by_due.split_off(&(now, u64::MAX));
         std::mem::replace(&mut waiting.by_due, later).into_values().collect()

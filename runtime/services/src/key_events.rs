@@ -3,7 +3,7 @@
 //!
 //! *Invariant:* a write never waits for its events. Events that do not fit into the buffer are dropped.
 
-use dkc_kv::channels::Published;
+use dkc_kv::channels::PublishedMessage;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -19,14 +19,14 @@ pub struct Outbox {
 /// The events that have accumulated since the outbox was last emptied.
 #[derive(Default)]
 pub struct PendingEvents {
-    pub events: Vec<Published>,
+    pub events: Vec<PublishedMessage>,
     /// The number of events that were dropped because the buffer was full.
     pub lost: u64,
     bytes: usize,
 }
 
 impl Outbox {
-    pub fn put(&self, events: Vec<Published>) {
+    pub fn put(&self, events: Vec<PublishedMessage>) {
         for event in events {
             let mut waiting = self.waiting.lock();
             waiting.bytes += event.message.size_bytes();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dkc_base::ids::Namespace;
-use dkc_kv::channels::{Delivery, Inquiry, Listen, Question, Topic, TopicKind, Turn, Wait};
+use dkc_kv::channels::{Delivery, LeaderQuery, LeaderQueryKind, Listen, Topic, TopicKind, Wait, WaitReply};
 use dkc_kv::codec::pack;
 use dkc_kv::glob::matches;
 use dkc_kv::operation::{Act, StreamAct};
@@ -19,19 +19,19 @@ pub const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Answers a query. The caller must have confirmed its leadership and read the tablet's message position
 /// `now`. A query that waits for a message or an element returns at `until` at the latest.
-pub async fn answer(host: &dyn ServiceHost, inquiry: &Inquiry, now: u64, until: Instant) -> Value {
+pub async fn answer(host: &dyn ServiceHost, inquiry: &LeaderQuery, now: u64, until: Instant) -> Value {
     let (channels, namespace) = (host.channels(), &inquiry.key.namespace);
     match &inquiry.question {
-        Question::Listen(listen) => {
+        LeaderQueryKind::Listen(listen) => {
             Value::Text(pack(&next_delivery(host, namespace, listen, now, until).await))
         }
-        Question::Names(kind, pattern) => Value::texts(
+        LeaderQueryKind::Names(kind, pattern) => Value::texts(
             channels
                 .names(namespace, *kind)
                 .into_iter()
                 .filter(|name| pattern.as_ref().is_none_or(|pattern| matches(pattern, name))),
         ),
-        Question::Subscribers(kind, names) => {
+        LeaderQueryKind::Subscribers(kind, names) => {
             let counted = names.iter().flat_map(|name| {
                 [
                     Value::Text(name.clone()),
@@ -40,9 +40,11 @@ pub async fn answer(host: &dyn ServiceHost, inquiry: &Inquiry, now: u64, until: 
             });
             Value::Array(counted.collect())
         }
-        Question::Wait(wait) => Value::Text(pack(&wait_for_element(host, namespace, wait, until).await)),
-        Question::Quota => Value::Text(pack(&host.quotas().of(namespace))),
-        Question::Patterns => Value::count(channels.names(namespace, TopicKind::Pattern).len()),
+        LeaderQueryKind::Wait(wait) => {
+            Value::Text(pack(&wait_for_element(host, namespace, wait, until).await))
+        }
+        LeaderQueryKind::Quota => Value::Text(pack(&host.quotas().of(namespace))),
+        LeaderQueryKind::Patterns => Value::count(channels.names(namespace, TopicKind::Pattern).len()),
     }
 }
 
@@ -52,7 +54,7 @@ async fn wait_for_element(
     namespace: &Namespace,
     wait: &Wait,
     until: Instant,
-) -> Turn {
+) -> WaitReply {
     let lines = host.wait_queues();
     let ticket = wait.ticket.unwrap_or_else(|| lines.ticket(host.now_ms()));
     let line = |look: &Operation| {
@@ -74,14 +76,14 @@ async fn wait_for_element(
                 Some(taken_until) => next = next.min(taken_until),
                 None if has_something(host, namespace, look) => {
                     lines.tell(&ids, ticket, *id);
-                    return Turn { ticket, has_come: true };
+                    return WaitReply { ticket, has_come: true };
                 }
                 None => {}
             }
         }
         let _ = tokio::time::timeout_at(next, wake.notified()).await;
     }
-    Turn { ticket, has_come: false }
+    WaitReply { ticket, has_come: false }
 }
 
 /// Returns whether the client should try its pop. This is only a hint, so it needs no lease. An invalid key

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
-use dkc_kv::channels::{Delivery, Listen, Message, Published, Topic, TopicKind};
+use dkc_kv::channels::{Delivery, Listen, Message, PublishedMessage, Topic, TopicKind};
 use dkc_kv::glob::topics_of;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -36,7 +36,7 @@ pub struct Channels {
 
 #[derive(Default)]
 struct RecentMessages {
-    messages: VecDeque<(Instant, Published)>,
+    messages: VecDeque<(Instant, PublishedMessage)>,
     bytes: usize,
     /// All messages after this position are still in `messages`.
     whole_behind: u64,
@@ -74,7 +74,7 @@ impl Channels {
     }
 
     /// Adds the messages of an applied entry, and discards old messages that exceed the limits.
-    pub fn add(&self, published: Vec<Published>, position: u64) {
+    pub fn add(&self, published: Vec<PublishedMessage>, position: u64) {
         let recent = &mut *self.recent.lock();
         recent.position = position;
         if !published.is_empty() {
@@ -140,7 +140,7 @@ impl Channels {
         }
         let first = recent.messages.partition_point(|(_, published)| published.position <= after);
         let (mut messages, mut bytes) = (Vec::new(), 0);
-        for (_, Published { position, namespace: of, message }) in recent.messages.range(first..) {
+        for (_, PublishedMessage { position, namespace: of, message }) in recent.messages.range(first..) {
             if of == namespace && topics_of(&listener.subscribers, message).next().is_some() {
                 messages.push((*position, message.clone()));
                 bytes += message.size_bytes();
@@ -223,7 +223,7 @@ mod tests {
         let large = message(KEPT_MAX_BYTES / 3);
         for position in 1..=3 {
             channels.add(
-                vec![Published { position, namespace: namespace.clone(), message: large.clone() }],
+                vec![PublishedMessage { position, namespace: namespace.clone(), message: large.clone() }],
                 position,
             );
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::ring::{RingMap, SLOTS, SlotId};
-use dkc_kv::channels::{Inquiry, Question};
+use dkc_kv::channels::{LeaderQuery, LeaderQueryKind};
 use dkc_kv::codec::unpack;
 use dkc_kv::quota::Quota;
 use dkc_kv::{Command, Read, Reply, Value};
@@ -56,7 +56,7 @@ impl<P: Protocol> Service<P> {
     /// Returns the quota of a namespace and the number of evicted keys, for statistics. `None` if there is no
     /// quota or the cluster does not answer in time.
     pub async fn quota_soon(&self, namespace: &Namespace) -> Option<(Quota, u64)> {
-        let question = Read::Channels(Box::new(Inquiry::new(namespace.clone(), Question::Quota)));
+        let question = Read::Channels(Box::new(LeaderQuery::new(namespace.clone(), LeaderQueryKind::Quota)));
         let Reply::Value(Value::Text(packed)) =
             soon(self.router.execute(Command::Read(question))).await?.ok()?
         else {

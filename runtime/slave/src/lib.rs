@@ -88,7 +88,7 @@ use dkc_cluster::control::ServerLink;
 use dkc_cluster::metrics;
 use dkc_net::certificates::{Certificates, Signer};
 use dkc_net::{Alpn, Identity, NodeRole, Target, Tls};
-use dkc_node::config::InUse;
+use dkc_node::config::ActiveConfig;
 use dkc_node::history::History;
 use dkc_node::prometheus::Text;
 use dkc_node::slave_error::SlaveError;
@@ -113,7 +113,7 @@ pub(crate) struct Slave {
     pub directory: PathBuf,
     /// The configuration at startup. A reload may have changed the dynamic parameters and the pairs since.
     pub config: NodeConfig,
-    pub in_use: InUse,
+    pub in_use: ActiveConfig,
     pub id: SlaveId,
     pairs: Pairs,
     pub router: Router,
@@ -257,7 +257,7 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
     let directory = directory.to_owned();
     let certificates = Certificates::new(tls, directory.clone());
     let slave = Arc::new(Slave {
-        in_use: InUse::new(&directory, config.clone()),
+        in_use: ActiveConfig::new(&directory, config.clone()),
         directory,
         config,
         id: role.id,

@@ -42,11 +42,11 @@ pub(crate) struct Memory {
 /// have been dropped.
 pub(crate) struct MemoryShare {
     memory: Arc<Memory>,
-    held: Mutex<Holding>,
+    held: Mutex<HeldMemory>,
 }
 
 #[derive(Default)]
-struct Holding {
+struct HeldMemory {
     used_bytes: usize,
     common_units: usize,
     reserve_units: usize,
@@ -134,7 +134,7 @@ impl Memory {
 
     /// Makes the base reservation for a new connection. Returns `None` if there is not enough free memory.
     pub fn connection(self: &Arc<Memory>) -> Option<Arc<MemoryShare>> {
-        let mut held = Holding::default();
+        let mut held = HeldMemory::default();
         self.take(&mut held, CONNECTION_UNITS, true)
             .then(|| Arc::new(MemoryShare { memory: self.clone(), held: Mutex::new(held) }))
     }
@@ -151,7 +151,7 @@ impl Memory {
         Some(InFlightPermit { _permits: self.in_flight.try_acquire_many(turn_units(bytes)).ok()? })
     }
 
-    fn take(&self, held: &mut Holding, units: usize, is_small: bool) -> bool {
+    fn take(&self, held: &mut HeldMemory, units: usize, is_small: bool) -> bool {
         let count = u32::try_from(units).unwrap_or(u32::MAX);
         if let Ok(taken) = self.common.free.try_acquire_many(count) {
             taken.forget();
@@ -182,7 +182,7 @@ fn turn_units(bytes: usize) -> u32 {
     }
 }
 
-impl Holding {
+impl HeldMemory {
     /// Returns how many more units must be reserved to cover `used_bytes`.
     fn missing_units(&self, used_bytes: usize) -> usize {
         units_of(used_bytes).saturating_sub(self.common_units + self.reserve_units)
@@ -194,7 +194,7 @@ fn units_of(used_bytes: usize) -> usize {
 }
 
 impl MemoryShare {
-    fn held(&self) -> MutexGuard<'_, Holding> {
+    fn held(&self) -> MutexGuard<'_, HeldMemory> {
         self.held.lock()
     }
 

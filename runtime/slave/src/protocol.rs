@@ -53,7 +53,7 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
 
     /// Parses the next request from the input. Until the connection is admitted, an implementation must
     /// accept only logins and must not wait for a large input.
-    fn parse(&mut self, input: &mut BytesMut) -> Parsed<Self>;
+    fn parse(&mut self, input: &mut BytesMut) -> ParseOutcome<Self>;
 
     /// Returns a request that [`Self::parse`] has deferred while waiting for more input. Called when no more
     /// input has arrived.
@@ -167,7 +167,7 @@ pub(crate) enum Fallback {
 }
 
 /// The result of parsing the beginning of the input.
-pub(crate) enum Parsed<P: Protocol> {
+pub(crate) enum ParseOutcome<P: Protocol> {
     /// The input has no complete request yet. At least `bytes_min` bytes are missing.
     NeedMore {
         bytes_min: usize,

@@ -8,7 +8,7 @@ use dkc_base::ids::Namespace;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::slot_of;
-use dkc_kv::number::{Counted, NotCounted};
+use dkc_kv::number::{CounterError, CounterUpdate};
 use dkc_kv::{
     Adjustment, Expiry, Feature, Initial, KEY_MAX_BYTES, Key, Recache, Record, Reply, StoreMode, Winner,
     Write, number,
@@ -275,7 +275,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         let counted = match (key_row.live(), &adjustment.initial) {
             (None, None) => return Ok(Reply::NotFound),
             (None, Some(Initial { value, .. })) => {
-                Ok(Counted { number: value.to_vec(), value: value.to_vec() })
+                Ok(CounterUpdate { number: value.to_vec(), value: value.to_vec() })
             }
             // memcached looks at this before it looks at the version.
             (Some(record), _) if record.value.is_empty() => return Ok(Reply::NotANumber),
@@ -284,10 +284,10 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             }
             (Some(record), _) => number::count(&record.value, adjustment.delta),
         };
-        let Counted { number, value } = match counted {
+        let CounterUpdate { number, value } = match counted {
             Ok(counted) => counted,
-            Err(NotCounted::NotANumber) => return Ok(Reply::NotANumber),
-            Err(NotCounted::OutOfRange) => return Ok(Reply::OutOfRange),
+            Err(CounterError::NotANumber) => return Ok(Reply::NotANumber),
+            Err(CounterError::OutOfRange) => return Ok(Reply::OutOfRange),
         };
         if value.len() > self.tablet.value_max_bytes {
             return Ok(Reply::TooLarge);

@@ -84,7 +84,7 @@ pub use budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, WORK_MAX_BYTES};
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::{SlotId, slot_of};
-use dkc_kv::channels::Published;
+use dkc_kv::channels::PublishedMessage;
 use dkc_kv::codec::BadBytes;
 use dkc_kv::events::KeyEvents;
 use dkc_kv::{Feature, Key, Read, Reply, Write};
@@ -207,7 +207,7 @@ pub struct Tablet {
     cursors: cursors::Cursors,
     absent_watches: watches::AbsentWatches,
     /// The messages that the last batch published.
-    published: Vec<Published>,
+    published: Vec<PublishedMessage>,
 }
 
 impl Tablet {
@@ -468,7 +468,7 @@ impl Tablet {
     }
 
     /// Takes the messages that the last batch published. Key events may belong to channels of another tablet.
-    pub fn take_published(&mut self) -> Vec<Published> {
+    pub fn take_published(&mut self) -> Vec<PublishedMessage> {
         std::mem::take(&mut self.published)
     }
 

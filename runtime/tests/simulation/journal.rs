@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
-use dkc_kv::channels::{Delivery, Inquiry, Listen, Question, Topic, TopicKind};
+use dkc_kv::channels::{Delivery, LeaderQuery, LeaderQueryKind, Listen, Topic, TopicKind};
 use dkc_kv::codec::unpack;
 use dkc_kv::operation::stream::IdRange;
 use dkc_kv::operation::{Act, Script, StreamAct};
@@ -78,9 +78,9 @@ impl Clients {
         let (mut base, mut after, mut heard) = (0, None, Vec::new());
         while !self.is_over.get() {
             let changes = vec![(Topic { kind: TopicKind::Channel, name: "numbers".into() }, 1)];
-            let inquiry = Inquiry::new(
+            let inquiry = LeaderQuery::new(
                 namespace(),
-                Question::Listen(Listen { listener: 1, base, generation: 1, changes, after }),
+                LeaderQueryKind::Listen(Listen { listener: 1, base, generation: 1, changes, after }),
             );
             if let Ok(Reply::Value(Value::Text(packed))) =
                 client.execute(Command::Read(Read::Channels(Box::new(inquiry)))).await

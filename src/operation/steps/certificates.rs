@@ -15,7 +15,7 @@ use super::StepError;
 use super::host::HostStep;
 use crate::authority::{self, Authority, Subject};
 use crate::world::WorldError;
-use crate::world::files::Replaces;
+use crate::world::files::ExpectedContent;
 
 const PUBLIC_MODE: u32 = 0o644;
 const PRIVATE_MODE: u32 = 0o600;
@@ -103,6 +103,6 @@ impl HostStep<'_> {
     }
 
     async fn write_in(&self, dir: &str, name: &str, text: &str, mode: u32) -> Result<(), StepError> {
-        Ok(self.write(&format!("{dir}/{name}"), text, mode, Replaces::Anything).await?)
+        Ok(self.write(&format!("{dir}/{name}"), text, mode, ExpectedContent::Anything).await?)
     }
 }

@@ -19,7 +19,7 @@ use super::service;
 use crate::authority::AuthorityError;
 use crate::interrupt::Interrupt;
 use crate::with_root;
-use crate::world::files::{NewFile, Replaces, Upload};
+use crate::world::files::{ExpectedContent, NewFile, Upload};
 use crate::world::program::Program;
 use crate::world::{Host, Input, STEP_LIMIT, Script, WorldError};
 
@@ -304,7 +304,7 @@ impl HostStep<'_> {
             HostAction::MakeUser { user, .. } => self.must("create user", MAKE_USER, &[user]).await,
             HostAction::MakeNode { dir, uuid, owner } => self.make_node(dir, *uuid, owner.as_deref()).await,
             HostAction::WriteFile { path, text, mode, replaces, .. } => {
-                let replaces = replaces.as_deref().map_or(Replaces::Nothing, Replaces::Digest);
+                let replaces = replaces.as_deref().map_or(ExpectedContent::Nothing, ExpectedContent::Digest);
                 Ok(self.write(path, text, *mode, replaces).await?)
             }
             HostAction::MakeAuthority { cluster, instead_of, .. } => {
@@ -441,7 +441,7 @@ impl HostStep<'_> {
         path: &str,
         text: &str,
         mode: u32,
-        replaces: Replaces<'_>,
+        replaces: ExpectedContent<'_>,
     ) -> Result<(), WorldError> {
         let operation = self.plan.operation.as_str();
         let dir = self.action.node_dir().unwrap_or_else(|| self.action.root());

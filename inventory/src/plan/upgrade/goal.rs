@@ -9,7 +9,7 @@ use dkc_cluster::versions::ProgramVersions;
 use super::UpgradeTarget;
 use crate::observed::HostFacts;
 use crate::plan::steps::ObservedNode;
-use crate::plan::{Refusal, Refused};
+use crate::plan::{PlanRefusals, Refusal};
 
 /// The program that a node should run after the upgrade.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(super) fn of(
     cluster: &ClusterName,
     to: &UpgradeTarget,
     places: &[ObservedNode<'_>],
-) -> Result<Vec<Goal>, Refused> {
+) -> Result<Vec<Goal>, PlanRefusals> {
     match to {
         UpgradeTarget::Program { program, versions, .. } => {
             let goal = |place: &ObservedNode<'_>| Goal {
@@ -61,7 +61,7 @@ pub(super) fn of(
     }
 }
 
-fn collect(goals: impl Iterator<Item = Result<Goal, Refusal>>) -> Result<Vec<Goal>, Refused> {
+fn collect(goals: impl Iterator<Item = Result<Goal, Refusal>>) -> Result<Vec<Goal>, PlanRefusals> {
     let (mut found, mut refusals) = (Vec::new(), Vec::new());
     for goal in goals {
         match goal {
@@ -69,7 +69,7 @@ fn collect(goals: impl Iterator<Item = Result<Goal, Refusal>>) -> Result<Vec<Goa
             Err(refusal) => refusals.push(refusal),
         }
     }
-    Refused::unless_empty(refusals).map(|()| found)
+    PlanRefusals::unless_empty(refusals).map(|()| found)
 }
 
 fn kept(place: &ObservedNode<'_>, digest: &str) -> Result<Goal, Refusal> {
@@ -93,7 +93,7 @@ fn versions_of(facts: &HostFacts, digest: &str) -> Option<ProgramVersions> {
 /// After an interrupted upgrade, the nodes that it did not reach still remember an older change, which must
 /// not be rolled back. They are recognised because their current program is the previous program of other
 /// nodes.
-fn before(cluster: &ClusterName, places: &[ObservedNode<'_>]) -> Result<Vec<Option<String>>, Refused> {
+fn before(cluster: &ClusterName, places: &[ObservedNode<'_>]) -> Result<Vec<Option<String>>, PlanRefusals> {
     let changes: Vec<Option<(String, String)>> = places
         .iter()
         .map(|place| {

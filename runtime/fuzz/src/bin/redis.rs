@@ -9,7 +9,7 @@ use dkc_cluster::ring::slot_of;
 use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Write};
 use dkc_resp::acl::User;
 use dkc_resp::testing::parsed;
-use dkc_resp::{Parsed, Request, Version, request, write_value};
+use dkc_resp::{Request, RespParseOutcome, Version, request, write_value};
 use dkc_tablet::testing::Replicas;
 use libfuzzer_sys::fuzz_target;
 
@@ -23,7 +23,7 @@ fuzz_target!(|data: &[u8]| {
     assert_eq!(whole, parsed(data, (*size).into(), VALUE_MAX_BYTES), "in pieces of {size}");
     let (mut replicas, mut out) = (Replicas::new(STEP_MS), BytesMut::new());
     for (seed, found) in (1..).zip(whole) {
-        let Parsed::Command(words) = found else { continue };
+        let RespParseOutcome::Command(words) = found else { continue };
         // If the words are valid ACL rules, the resulting user must survive a round trip through its text
         // form.
         if let Ok(user) = User::of_text("").with(words.iter().filter_map(|word| str::from_utf8(word).ok())) {

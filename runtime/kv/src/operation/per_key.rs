@@ -8,7 +8,7 @@ use crate::{Expiry, Value};
 
 /// The way in which the replies for the individual keys are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Gather {
+pub enum ReplyAggregation {
     /// An array with one element for each key, for `MGET`.
     Array,
     /// The sum of the integer replies, for `DEL` and `EXISTS`.
@@ -19,26 +19,28 @@ pub enum Gather {
 
 impl Operation {
     /// Splits the operation into one operation for each key. Returns `None` if the command must not be split.
-    pub fn split(&self) -> Option<(Vec<Operation>, Gather)> {
+    pub fn split(&self) -> Option<(Vec<Operation>, ReplyAggregation)> {
         let each = |others: &[Bytes], act: &dyn Fn() -> Act| {
             let keys = std::iter::once(&self.key).chain(others);
             keys.map(|key| Operation { key: key.clone(), act: act() }).collect()
         };
         match &self.act {
             Act::String(StringAct::GetMany { others }) => {
-                Some((each(others, &|| Act::String(StringAct::Get)), Gather::Array))
+                Some((each(others, &|| Act::String(StringAct::Get)), ReplyAggregation::Array))
             }
-            Act::Key(KeyAct::Exists { others }) => {
-                Some((each(others, &|| Act::Key(KeyAct::Exists { others: Vec::new() })), Gather::Sum))
-            }
-            Act::Key(KeyAct::Delete { others }) => {
-                Some((each(others, &|| Act::Key(KeyAct::Delete { others: Vec::new() })), Gather::Sum))
-            }
+            Act::Key(KeyAct::Exists { others }) => Some((
+                each(others, &|| Act::Key(KeyAct::Exists { others: Vec::new() })),
+                ReplyAggregation::Sum,
+            )),
+            Act::Key(KeyAct::Delete { others }) => Some((
+                each(others, &|| Act::Key(KeyAct::Delete { others: Vec::new() })),
+                ReplyAggregation::Sum,
+            )),
             Act::String(StringAct::SetMany { value, others, only_if_none: false }) => {
                 let first = std::iter::once((&self.key, value));
                 let set = |(key, value): (&Bytes, &Bytes)| Operation { key: key.clone(), act: set(value) };
                 let all = first.chain(others.iter().map(|(key, value)| (key, value))).map(set);
-                Some((all.collect(), Gather::Okay))
+                Some((all.collect(), ReplyAggregation::Okay))
             }
             _ => None,
         }
@@ -56,20 +58,20 @@ fn set(value: &Bytes) -> Act {
 
 /// Combines the replies for the individual keys. An error for one key becomes the whole reply, except in
 /// `MGET`, where it becomes nil.
-pub fn gathered(gather: Gather, answers: Vec<Value>) -> Value {
+pub fn gathered(gather: ReplyAggregation, answers: Vec<Value>) -> Value {
     let fault = answers.iter().find(|answer| matches!(answer, Value::Fault(_)));
     match (gather, fault) {
-        (Gather::Array, _) => Value::Array(
+        (ReplyAggregation::Array, _) => Value::Array(
             answers
                 .into_iter()
                 .map(|value| if matches!(value, Value::Fault(_)) { Value::Nil } else { value })
                 .collect(),
         ),
         (_, Some(fault)) => fault.clone(),
-        (Gather::Sum, None) => {
+        (ReplyAggregation::Sum, None) => {
             let number = |value: &Value| if let Value::Integer(number) = value { *number } else { 0 };
             Value::Integer(answers.iter().map(number).sum())
         }
-        (Gather::Okay, None) => Value::OKAY,
+        (ReplyAggregation::Okay, None) => Value::OKAY,
     }
 }

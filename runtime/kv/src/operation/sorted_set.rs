@@ -56,7 +56,7 @@ impl LexBound {
 
 /// A range of elements of a sorted set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Which {
+pub enum SortedSetRange {
     /// A range of ranks, counted from the lowest score. Negative ranks count from the end.
     Ranks(Span),
     /// A range of scores.
@@ -172,7 +172,7 @@ pub enum SortedSetAct {
     /// `ZCOUNT` and `ZLEXCOUNT`
     Count {
         /// The range to count.
-        which: Which,
+        which: SortedSetRange,
     },
     /// `ZRANK` and `ZREVRANK`
     Rank {
@@ -184,7 +184,7 @@ pub enum SortedSetAct {
     /// `ZRANGE` and its variants.
     Range {
         /// The range to return.
-        which: Which,
+        which: SortedSetRange,
         /// Whether to start at the highest score (`REV`). Ranks then count from there.
         is_reverse: bool,
         /// The `LIMIT`, which is applied in the direction of the reply.
@@ -197,7 +197,7 @@ pub enum SortedSetAct {
         /// The key of the sorted set to read, in the same slot.
         source: Bytes,
         /// The range to copy.
-        which: Which,
+        which: SortedSetRange,
         /// Whether to start at the highest score (`REV`). Ranks then count from there.
         is_reverse: bool,
         /// The `LIMIT`, which is applied in the direction of the range.
@@ -206,7 +206,7 @@ pub enum SortedSetAct {
     /// `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE`, `ZREMRANGEBYLEX`
     RemoveRange {
         /// The range to remove.
-        which: Which,
+        which: SortedSetRange,
     },
     /// `ZPOPMIN` and `ZPOPMAX`
     Pop {

@@ -81,7 +81,7 @@ pub enum NewId {
 
 /// The trimming strategy, which selects the entries to keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Keep {
+pub enum TrimStrategy {
     /// `MAXLEN`
     Newest(u64),
     /// `MINID`
@@ -91,7 +91,7 @@ pub enum Keep {
 /// The trimming options of `XADD` and `XTRIM`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trim {
-    pub keep: Keep,
+    pub keep: TrimStrategy,
     /// The maximum number of entries to remove, if trimming is approximate (`~`). Entries are then removed in
     /// multiples of 100.
     pub limit: Option<u64>,

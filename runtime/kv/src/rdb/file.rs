@@ -36,7 +36,7 @@ pub type FieldExpiries = Vec<(Bytes, u64)>;
 
 /// One key of an RDB file, with its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Saved {
+pub struct SavedKey {
     /// The database number, as in `SELECT`.
     pub database: u64,
     /// The name of the key.
@@ -105,7 +105,7 @@ impl<'r> SaveFile<'r> {
 
     /// Reads the next key. Returns `None` at the end of the file if the checksum is correct. The error is a
     /// message for the operator.
-    pub fn next_key(&mut self) -> Result<Option<Saved>, String> {
+    pub fn next_key(&mut self) -> Result<Option<SavedKey>, String> {
         self.read_key().map_err(|bad| match (&self.from.failure, self.unknown, self.from.at) {
             (Some(error), ..) if error.kind() == io::ErrorKind::UnexpectedEof => "it is cut short".to_owned(),
             (Some(error), ..) => error.to_string(),
@@ -129,7 +129,7 @@ impl<'r> SaveFile<'r> {
         Ok(())
     }
 
-    fn read_key(&mut self) -> Read<Option<Saved>> {
+    fn read_key(&mut self) -> Read<Option<SavedKey>> {
         if self.from.at == 0 {
             self.read_header()?;
         }
@@ -177,7 +177,7 @@ impl<'r> SaveFile<'r> {
         }
     }
 
-    fn read_value(&mut self, kind: u8, expires_at_ms: Option<u64>) -> Read<Saved> {
+    fn read_value(&mut self, kind: u8, expires_at_ms: Option<u64>) -> Read<SavedKey> {
         let is_known = match kind {
             0..=5 | MODULE | 9..=21 => true,
             VALKEY_EXPIRING_HASH => self.is_of_valkey,
@@ -205,7 +205,7 @@ impl<'r> SaveFile<'r> {
             }
             _ => Some(content(kind, from)?),
         };
-        Ok(Saved { database: self.database, key, content, expires_at_ms, field_expiries })
+        Ok(SavedKey { database: self.database, key, content, expires_at_ms, field_expiries })
     }
 }
 

@@ -11,7 +11,7 @@
 //! *Invariant:* no input makes decoding panic, and a compressed text expands to at most `EXPANSION_MAX` times
 //! its size.
 
-mod allowance;
+mod budget;
 pub mod file;
 mod packed;
 mod read;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::allowance::Allowance;
+use super::budget::DecodeBudget;
 use super::packed::{intset, listpack, ziplist, zipmap};
 use super::source::Source;
 use super::{BadDump, FOOTER_BYTES, RESTORE_ITEMS_MAX, Read, VERSION, crc64, kind, stream};
@@ -26,7 +26,7 @@ pub fn decode_any(payload: &Bytes) -> Read<Content> {
 pub fn decode_bounded(payload: &Bytes) -> Read<Option<Content>> {
     let mut body = body_of(payload, u16::MAX)?;
     let mut from = Source::new(&mut body);
-    from.allowance = Allowance::new(RESTORE_MAX_BYTES, RESTORE_ITEMS_MAX);
+    from.allowance = DecodeBudget::new(RESTORE_MAX_BYTES, RESTORE_ITEMS_MAX);
     match whole_content(&mut from) {
         Err(_) if from.allowance.is_exceeded => Ok(None),
         decoded => Ok(Some(decoded?).filter(|content| content.size_bytes() <= RESTORE_MAX_BYTES)),

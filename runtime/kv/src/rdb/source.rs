@@ -4,7 +4,7 @@ use std::io::{self, Read as _};
 
 use bytes::Bytes;
 
-use super::allowance::Allowance;
+use super::budget::DecodeBudget;
 use super::{BadDump, Read, crc64};
 use crate::Score;
 use crate::decimal::parse_float;
@@ -25,7 +25,7 @@ pub struct Source<'r> {
     pub crc: u64,
     /// The I/O error that stopped reading, if any.
     pub failure: Option<io::Error>,
-    pub allowance: Allowance,
+    pub allowance: DecodeBudget,
 }
 
 /// A length, or the code of a special string encoding (integer or compressed).
@@ -36,7 +36,7 @@ enum Length {
 
 impl<'r> Source<'r> {
     pub fn new(from: &'r mut dyn io::Read) -> Source<'r> {
-        Source { from, at: 0, crc: 0, failure: None, allowance: Allowance::UNLIMITED }
+        Source { from, at: 0, crc: 0, failure: None, allowance: DecodeBudget::UNLIMITED }
     }
 
     /// Returns the bytes that have not been read yet.
@@ -127,7 +127,7 @@ impl<'r> Source<'r> {
     }
 
     /// Reads a text that holds a packed collection, and returns its elements.
-    pub fn packed<T>(&mut self, unpack: fn(&Bytes, &mut Allowance) -> Read<T>) -> Read<T> {
+    pub fn packed<T>(&mut self, unpack: fn(&Bytes, &mut DecodeBudget) -> Read<T>) -> Read<T> {
         unpack(&self.text()?, &mut self.allowance)
     }
 

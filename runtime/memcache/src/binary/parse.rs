@@ -27,7 +27,7 @@ pub struct BinaryParser {
 }
 
 /// The header of a request, with the lengths of the body's parts.
-struct Announced {
+struct RequestHeader {
     head: Head,
     key_bytes: usize,
     extras_bytes: usize,
@@ -35,8 +35,8 @@ struct Announced {
     version: u64,
 }
 
-impl Announced {
-    fn read(mut head: &[u8]) -> Option<Announced> {
+impl RequestHeader {
+    fn read(mut head: &[u8]) -> Option<RequestHeader> {
         if head.get_u8() != BINARY_REQUEST {
             return None;
         }
@@ -46,7 +46,7 @@ impl Announced {
         head.advance(3);
         let (body_bytes, opaque) = (head.get_u32() as usize, head.get_u32());
         let head_of = Head { opcode, opaque };
-        Some(Announced { head: head_of, key_bytes, extras_bytes, body_bytes, version: head.get_u64() })
+        Some(RequestHeader { head: head_of, key_bytes, extras_bytes, body_bytes, version: head.get_u64() })
     }
 
     fn value_bytes(&self) -> usize {
@@ -95,7 +95,7 @@ impl BinaryParser {
         if buffer.len() < HEAD_BYTES {
             return Packet::NeedMore { bytes_min: HEAD_BYTES - buffer.len() };
         }
-        let Some(announced) = Announced::read(&buffer[..HEAD_BYTES]) else {
+        let Some(announced) = RequestHeader::read(&buffer[..HEAD_BYTES]) else {
             self.is_over = true;
             return Packet::Close;
         };
@@ -120,7 +120,7 @@ impl BinaryParser {
         self.body(buffer, &announced, opcode)
     }
 
-    fn body(&mut self, buffer: &mut BytesMut, announced: &Announced, opcode: Opcode) -> Packet {
+    fn body(&mut self, buffer: &mut BytesMut, announced: &RequestHeader, opcode: Opcode) -> Packet {
         let before_value = HEAD_BYTES + announced.extras_bytes + announced.key_bytes;
         if announced.value_bytes() > self.value_max_bytes {
             return if buffer.len() < before_value {
@@ -141,7 +141,7 @@ impl BinaryParser {
     /// Refuses a partly received value, because the caller has no memory for it. Returns `None` if the
     /// unfinished request has no value, or its key has not arrived yet.
     pub fn refuse_value(&mut self, buffer: &mut BytesMut) -> Option<Packet> {
-        let announced = Announced::read(buffer.get(..HEAD_BYTES)?)?;
+        let announced = RequestHeader::read(buffer.get(..HEAD_BYTES)?)?;
         let (opcode, _) = Opcode::of(announced.head.opcode)?;
         let is_value = announced.has_form_of(opcode) && announced.value_bytes() > 0;
         let is_there = buffer.len() >= HEAD_BYTES + announced.extras_bytes + announced.key_bytes;
@@ -152,7 +152,7 @@ impl BinaryParser {
     fn unstored(
         &mut self,
         buffer: &mut BytesMut,
-        announced: &Announced,
+        announced: &RequestHeader,
         opcode: Opcode,
         status: Status,
     ) -> Packet {
@@ -172,7 +172,7 @@ impl BinaryParser {
     fn leave_out(
         &mut self,
         buffer: &mut BytesMut,
-        announced: &Announced,
+        announced: &RequestHeader,
         there: usize,
         status: Status,
     ) -> Packet {
@@ -191,7 +191,7 @@ impl BinaryParser {
         Key { namespace: self.namespace.clone(), bytes }
     }
 
-    fn request(&mut self, announced: &Announced, opcode: Opcode, taken: &Bytes) -> BinaryRequest {
+    fn request(&mut self, announced: &RequestHeader, opcode: Opcode, taken: &Bytes) -> BinaryRequest {
         let key_at = HEAD_BYTES + announced.extras_bytes;
         let value_at = key_at + announced.key_bytes;
         let mut extras = &taken[HEAD_BYTES..key_at];

@@ -44,7 +44,7 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(250);
 const TRY_AGAIN_MAX_S: i64 = 600;
 
 /// A machine's request for its first certificate, together with the issuer that can sign it.
-pub struct Newcomer {
+pub struct FirstCertificateRequest {
     /// The new slave's UUID. It is derived from the public key, so the machine cannot choose it and a retry
     /// yields the same slave.
     pub node: NodeUuid,
@@ -126,14 +126,18 @@ impl Certificates {
 
     /// Parses the signing request of a machine without a certificate. Fails if the request is invalid or this
     /// server has no usable issuer.
-    pub fn newcomer(&self, request: &[u8]) -> Result<Newcomer, CertificateError> {
+    pub fn newcomer(&self, request: &[u8]) -> Result<FirstCertificateRequest, CertificateError> {
         let key = key_of(request)?;
         let issuer = LeafIssuer::open(&self.directory, self.tls.identity())?;
-        Ok(Newcomer { node: identity_of(&key), key, issuer })
+        Ok(FirstCertificateRequest { node: identity_of(&key), key, issuer })
     }
 
     /// Signs the first certificate of a slave and returns the chain in PEM.
-    pub fn enrol(&self, newcomer: &Newcomer, namespaces: &[Namespace]) -> Result<String, CertificateError> {
+    pub fn enrol(
+        &self,
+        newcomer: &FirstCertificateRequest,
+        namespaces: &[Namespace],
+    ) -> Result<String, CertificateError> {
         let now_s = clock::certificate_now_s();
         let identity =
             Identity { cluster: self.tls.identity().cluster, role: NodeRole::Slave, node: newcomer.node };

@@ -25,7 +25,7 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::meta::{META_ROW, MemberChange, MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::{SlotId, slot_of};
-use dkc_kv::channels::Published;
+use dkc_kv::channels::PublishedMessage;
 use dkc_kv::quota::Quota;
 use dkc_kv::{Feature, Read, Reply, Value, channels};
 use dkc_platform::blocking::LongRwLock;
@@ -172,7 +172,7 @@ pub struct Machine {
     pub(crate) channels: Channels,
     pub(crate) lines: WaitQueues,
     /// The key events of the last entry that must be published through another tablet.
-    events: Mutex<Vec<Published>>,
+    events: Mutex<Vec<PublishedMessage>>,
     /// The newest feature that a write has used and that is not yet recorded in the store.
     feature: Mutex<Feature>,
     stop: Mutex<Option<Stop>>,

@@ -63,7 +63,7 @@ impl WritePause {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_hold_ends_when_it_is_released_or_by_itself() {
         let hold = WritePause::default();
         assert_eq!(hold.held_until(), None);

@@ -12,7 +12,7 @@ pub use categories::commands_in;
 use dkc_cluster::config::PasswordHash;
 use dkc_kv::Value;
 use dkc_kv::channels::Topic;
-pub use selector::Denied;
+pub use selector::MissingPermission;
 use selector::Selector;
 
 pub use crate::command::CATEGORIES;
@@ -140,12 +140,12 @@ impl User {
 
     /// Checks whether the user may run a command. A single selector must allow the command with all its keys
     /// and channels.
-    pub fn check(&self, words: &[Bytes], request: &Request) -> Result<(), Denied> {
+    pub fn check(&self, words: &[Bytes], request: &Request) -> Result<(), MissingPermission> {
         let name = whole_name(words);
         if ALWAYS_ALLOWED.contains(&name) {
             return Ok(());
         }
-        let denials: Option<Vec<Denied>> =
+        let denials: Option<Vec<MissingPermission>> =
             self.selectors().map(|selector| selector.check(name, words, request).err()).collect();
         denials.into_iter().flatten().max().map_or(Ok(()), Err)
     }

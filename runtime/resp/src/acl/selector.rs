@@ -15,7 +15,7 @@ const UNKNOWN: &str = "Unknown command or category name in ACL";
 /// The permission that a command lacks. Later variants are more specific, and are preferred if several
 /// selectors deny a command.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Denied {
+pub enum MissingPermission {
     /// The command is not allowed. The name includes the subcommand.
     Command(&'static str),
     /// The first key that is not allowed.
@@ -24,13 +24,13 @@ pub enum Denied {
     Channel(Bytes),
 }
 
-impl Denied {
+impl MissingPermission {
     /// Returns the kind (`command`, `key` or `channel`) and the name of the denied object.
     pub fn what(&self) -> (&'static str, String) {
         match self {
-            Denied::Command(name) => ("command", (*name).to_owned()),
-            Denied::Key(key) => ("key", String::from_utf8_lossy(key).into()),
-            Denied::Channel(channel) => ("channel", String::from_utf8_lossy(channel).into()),
+            MissingPermission::Command(name) => ("command", (*name).to_owned()),
+            MissingPermission::Key(key) => ("key", String::from_utf8_lossy(key).into()),
+            MissingPermission::Channel(channel) => ("channel", String::from_utf8_lossy(channel).into()),
         }
     }
 
@@ -191,27 +191,32 @@ impl Selector {
         })
     }
 
-    pub fn check(&self, name: &'static str, words: &[Bytes], request: &Request) -> Result<(), Denied> {
+    pub fn check(
+        &self,
+        name: &'static str,
+        words: &[Bytes],
+        request: &Request,
+    ) -> Result<(), MissingPermission> {
         let has_argument = |(command, argument): &(&str, String)| {
             *command == name
                 && words.get(1).is_some_and(|first| first.eq_ignore_ascii_case(argument.as_bytes()))
         };
         if !self.commands.contains(name) && !self.first_arguments.iter().any(has_argument) {
-            return Err(Denied::Command(name));
+            return Err(MissingPermission::Command(name));
         }
         for (key, flags) in key_uses(name, request) {
             let (reads, writes) = (flags.contains("access"), !flags.starts_with("RO"));
             if !self.keys.iter().any(|known| {
                 known.reads >= reads && known.writes >= writes && matches(known.glob.as_bytes(), key)
             }) {
-                return Err(Denied::Key(key.clone()));
+                return Err(MissingPermission::Key(key.clone()));
             }
         }
         let (kind, channels) = match (request, request.operation().map(|operation| &operation.act)) {
             (_, Some(act))
                 if act.has_patterns() && !self.keys.iter().any(|known| known.reads && known.glob == "*") =>
             {
-                return Err(Denied::Key("*".into()));
+                return Err(MissingPermission::Key("*".into()));
             }
             (_, Some(Act::Publish(message))) => (TopicKind::Channel, std::slice::from_ref(&message.channel)),
             (Request::Subscription(change), _) if !change.is_ending => (change.kind, &change.names[..]),
@@ -220,7 +225,7 @@ impl Selector {
         channels
             .iter()
             .find(|name| !self.allows_channel(kind, name))
-            .map_or(Ok(()), |name| Err(Denied::Channel(name.clone())))
+            .map_or(Ok(()), |name| Err(MissingPermission::Channel(name.clone())))
     }
 }
 

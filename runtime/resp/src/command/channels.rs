@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dkc_kv::channels;
 use dkc_kv::channels::TopicKind::{Channel, Pattern, Shard};
-use dkc_kv::channels::{Message, Question, TopicKind};
+use dkc_kv::channels::{LeaderQueryKind, Message, TopicKind};
 use dkc_kv::operation::Act;
 
 use super::row::*;
@@ -39,7 +39,7 @@ const QUESTIONS: &[Subcommand] = &[
     ),
     subcommand(
         row("pubsub|numpat", 2, NoData, Constant, Scripts, NO_KEYS, PUBSUB | SLOW,
-            |_| Ok(Request::Channels(Question::Patterns))),
+            |_| Ok(Request::Channels(LeaderQueryKind::Patterns))),
         &["NUMPAT", "    Count the patterns that have subscribers."],
     ),
     subcommand(
@@ -85,9 +85,9 @@ fn names(words: &mut Words<'_>, kind: TopicKind) -> Parse {
     if words.left() > 1 {
         return Err(bad_syntax(words));
     }
-    Ok(Request::Channels(Question::Names(kind, words.next().ok())))
+    Ok(Request::Channels(LeaderQueryKind::Names(kind, words.next().ok())))
 }
 
 fn subscribers(words: &mut Words<'_>, kind: TopicKind) -> Parse {
-    Ok(Request::Channels(Question::Subscribers(kind, words.rest())))
+    Ok(Request::Channels(LeaderQueryKind::Subscribers(kind, words.rest())))
 }

@@ -32,7 +32,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 pub use channels::Subscription;
 pub use connection::{ConnectionCommand, Replies};
-use dkc_kv::channels::Question;
+use dkc_kv::channels::LeaderQueryKind;
 use dkc_kv::glob::matches;
 use dkc_kv::operation::{Act, NamespaceAct, Operation, Script};
 use dkc_kv::{Score, Value};
@@ -61,7 +61,7 @@ pub enum Request {
     /// An operation that the tablet of its key executes.
     Operation(Operation),
     /// An operation that is retried until it finds data or times out.
-    Blocking(Blocking),
+    Blocking(BlockingCommand),
     /// A scan of a collection, whose reply is then filtered with [`matching`].
     Matching {
         /// The scan of a hash, set or sorted set.
@@ -117,7 +117,7 @@ pub enum Request {
     /// `SUBSCRIBE`, `UNSUBSCRIBE` and their variants.
     Subscription(Subscription),
     /// `PUBSUB`
-    Channels(Question),
+    Channels(LeaderQueryKind),
 }
 
 impl Request {
@@ -145,7 +145,7 @@ impl Request {
         match self {
             Request::Operation(operation)
             | Request::Matching { operation, .. }
-            | Request::Blocking(Blocking { operation, .. }) => Some(operation),
+            | Request::Blocking(BlockingCommand { operation, .. }) => Some(operation),
             _ => None,
         }
     }
@@ -162,7 +162,7 @@ impl Request {
 
 /// A blocking command, such as `BLPOP` or `XREAD BLOCK`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Blocking {
+pub struct BlockingCommand {
     /// One non-blocking attempt. It returns nil or an empty reply while the keys have no data.
     pub operation: Operation,
     /// The timeout, or `None` to wait indefinitely.
@@ -291,7 +291,7 @@ fn on(key: Bytes, act: impl Into<Act>) -> Parse {
 
 /// Returns the request for an operation that waits for data.
 fn blocking(operation: Operation, timeout_ms: Option<u64>) -> Parse {
-    Ok(Request::Blocking(Blocking { operation, timeout_ms, nothing: Value::NilArray }))
+    Ok(Request::Blocking(BlockingCommand { operation, timeout_ms, nothing: Value::NilArray }))
 }
 
 fn score(number: f64) -> Score {

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use dkc_kv::decimal::parse_float;
-use dkc_kv::operation::{LexBound, Part, ScoreBound, Which};
+use dkc_kv::operation::{LexBound, Part, ScoreBound, SortedSetRange};
 
 use super::words::Words;
 use super::{Refused, SYNTAX, score};
 
 /// The meaning of the two bounds of a range.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum By {
+pub enum BoundKind {
     Rank,
     Score,
     Lex,
@@ -23,13 +23,13 @@ pub enum Form {
     /// `ZRANGESTORE`, which has the same options except for `WITHSCORES`.
     Stored,
     /// An older command that begins with the lowest element.
-    Up(By),
+    Up(BoundKind),
     /// An older command that begins with the highest element.
-    Down(By),
+    Down(BoundKind),
 }
 
 pub struct Range {
-    pub which: Which,
+    pub which: SortedSetRange,
     pub is_reverse: bool,
     pub part: Part,
     pub with_scores: bool,
@@ -39,11 +39,11 @@ pub struct Range {
 pub fn range(words: &mut Words<'_>, form: Form) -> Result<Range, Refused> {
     let (first, second) = (words.next()?, words.next()?);
     let (by, mut is_reverse, is_general) = match form {
-        Form::General | Form::Stored => (By::Rank, false, true),
+        Form::General | Form::Stored => (BoundKind::Rank, false, true),
         Form::Up(by) => (by, false, false),
         Form::Down(by) => (by, true, false),
     };
-    let (mut by_score, mut by_lex) = (by == By::Score, by == By::Lex);
+    let (mut by_score, mut by_lex) = (by == BoundKind::Score, by == BoundKind::Lex);
     let (mut with_scores, mut limit) = (false, None);
     while words.left() > 0 {
         if form != Form::Stored && words.takes("withscores") {
@@ -73,7 +73,7 @@ pub fn range(words: &mut Words<'_>, form: Form) -> Result<Range, Refused> {
     let which = match (by_score, by_lex) {
         (true, _) => scores(&mut bounds, is_reverse)?,
         (_, true) => lex(&mut bounds, is_reverse)?,
-        _ => Which::Ranks(bounds.span()?),
+        _ => SortedSetRange::Ranks(bounds.span()?),
     };
     // A negative offset selects nothing, and a negative count means no limit.
     let (offset, count) = limit.unwrap_or((0, -1));
@@ -81,10 +81,10 @@ pub fn range(words: &mut Words<'_>, form: Form) -> Result<Range, Refused> {
     Ok(Range { which, is_reverse, part, with_scores })
 }
 
-pub fn scores(words: &mut Words<'_>, is_reverse: bool) -> Result<Which, Refused> {
+pub fn scores(words: &mut Words<'_>, is_reverse: bool) -> Result<SortedSetRange, Refused> {
     let (first, second) = (score_bound(&words.next()?)?, score_bound(&words.next()?)?);
     let (min, max) = if is_reverse { (second, first) } else { (first, second) };
-    Ok(Which::Scores { min, max })
+    Ok(SortedSetRange::Scores { min, max })
 }
 
 fn score_bound(word: &Bytes) -> Result<ScoreBound, Refused> {
@@ -96,10 +96,10 @@ fn score_bound(word: &Bytes) -> Result<ScoreBound, Refused> {
     Ok(ScoreBound { score: score(number), is_exclusive })
 }
 
-pub fn lex(words: &mut Words<'_>, is_reverse: bool) -> Result<Which, Refused> {
+pub fn lex(words: &mut Words<'_>, is_reverse: bool) -> Result<SortedSetRange, Refused> {
     let (first, second) = (lex_bound(&words.next()?)?, lex_bound(&words.next()?)?);
     let (min, max) = if is_reverse { (second, first) } else { (first, second) };
-    Ok(Which::Lex { min, max })
+    Ok(SortedSetRange::Lex { min, max })
 }
 
 fn lex_bound(word: &Bytes) -> Result<LexBound, Refused> {

@@ -11,17 +11,17 @@ use super::{Parse, Request};
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("scripting", [
     row("eval", -3, RunsScript, Delegated, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
-        |words| call(words, By::Source, false)),
+        |words| call(words, ScriptReferenceKind::Source, false)),
     row("eval_ro", -3, RunsReader, Delegated, Scripts, movable(READ), SCRIPTING | SLOW,
-        |words| call(words, By::Source, true)),
+        |words| call(words, ScriptReferenceKind::Source, true)),
     row("evalsha", -3, RunsScript, Delegated, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
-        |words| call(words, By::Digest, false)),
+        |words| call(words, ScriptReferenceKind::Digest, false)),
     row("evalsha_ro", -3, RunsReader, Delegated, Scripts, movable(READ), SCRIPTING | SLOW,
-        |words| call(words, By::Digest, true)),
+        |words| call(words, ScriptReferenceKind::Digest, true)),
     row("fcall", -3, RunsScript, Delegated, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
-        |words| call(words, By::Function, false)),
+        |words| call(words, ScriptReferenceKind::Function, false)),
     row("fcall_ro", -3, RunsReader, Delegated, Scripts, movable(READ), SCRIPTING | SLOW,
-        |words| call(words, By::Function, true)),
+        |words| call(words, ScriptReferenceKind::Function, true)),
     container("function", NO_KEYS, FUNCTION),
     container("script", NO_KEYS, SCRIPT),
 ]);
@@ -90,13 +90,13 @@ const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
 
 /// How a call names the code to run.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum By {
+enum ScriptReferenceKind {
     Source,
     Digest,
     Function,
 }
 
-fn call(words: &mut Words<'_>, by: By, is_read_only: bool) -> Parse {
+fn call(words: &mut Words<'_>, by: ScriptReferenceKind, is_read_only: bool) -> Parse {
     let named = words.next()?;
     let count = usize::try_from(words.integer()?).map_err(|_| "ERR Number of keys can't be negative")?;
     if count > words.left() {
@@ -106,11 +106,13 @@ fn call(words: &mut Words<'_>, by: By, is_read_only: bool) -> Parse {
     let arguments = keys.split_off(count);
     let mut script = Script { keys, arguments, is_read_only, seed: words.seed, ..Script::default() };
     match by {
-        By::Source => script.source = named,
-        By::Digest => script.digest = named.to_ascii_lowercase().into(),
-        By::Function => script.caller.function = Some(String::from_utf8_lossy(&named).into()),
+        ScriptReferenceKind::Source => script.source = named,
+        ScriptReferenceKind::Digest => script.digest = named.to_ascii_lowercase().into(),
+        ScriptReferenceKind::Function => {
+            script.caller.function = Some(String::from_utf8_lossy(&named).into())
+        }
     }
-    Ok(Request::Script { script: Box::new(script), is_by_digest: by == By::Digest })
+    Ok(Request::Script { script: Box::new(script), is_by_digest: by == ScriptReferenceKind::Digest })
 }
 
 fn flush(words: &mut Words<'_>, bad_option: &'static str) -> Parse {

@@ -3,9 +3,11 @@
 use dkc_kv::decimal::parse_float;
 use dkc_kv::operation::Combination::{Difference, Intersection, Union};
 use dkc_kv::operation::SortedSetAct::*;
-use dkc_kv::operation::{AddHow, Aggregate, Combination, Condition, Merge, Operation, SortedSetAct, Which};
+use dkc_kv::operation::{
+    AddHow, Aggregate, Combination, Condition, Merge, Operation, SortedSetAct, SortedSetRange,
+};
 
-use super::ranges::{self, By, Form};
+use super::ranges::{self, BoundKind, Form};
 use super::row::*;
 use super::words::Words;
 use super::{Parse, Refused, Request, SYNTAX, blocking, hashes, lists, on, operation, scans, score, sets};
@@ -43,9 +45,9 @@ pub const ROWS: &[CommandInfo] = &group("sorted-set", [
     row("zrandmember", -2, Reads, PerItem, Basic, one(READ), ZSET | SLOW, random),
     row("zrange", -4, Reads, Logarithmic, Basic, one(READ), ZSET | SLOW, |words| range(words, Form::General)),
     row("zrangebylex", -4, Reads, Logarithmic, Basic, one(READ), ZSET | SLOW,
-        |words| range(words, Form::Up(By::Lex))),
+        |words| range(words, Form::Up(BoundKind::Lex))),
     row("zrangebyscore", -4, Reads, Logarithmic, Basic, one(READ), ZSET | SLOW,
-        |words| range(words, Form::Up(By::Score))),
+        |words| range(words, Form::Up(BoundKind::Score))),
     row("zrangestore", -5, Grows, Logarithmic, Basic, two(REPLACE, READ), ZSET | SLOW, range_into),
     row("zrank", 3, Reads, Logarithmic, Basic, one(READ), ZSET | FAST,
         |words| on(words.next()?, Rank { member: words.next()?, is_reverse: false })),
@@ -54,15 +56,15 @@ pub const ROWS: &[CommandInfo] = &group("sorted-set", [
     row("zremrangebylex", 4, Writes, Logarithmic, Basic, one(DELETE), ZSET | SLOW,
         |words| on(words.next()?, RemoveRange { which: ranges::lex(words, false)? })),
     row("zremrangebyrank", 4, Writes, Logarithmic, Basic, one(DELETE), ZSET | SLOW,
-        |words| on(words.next()?, RemoveRange { which: Which::Ranks(words.span()?) })),
+        |words| on(words.next()?, RemoveRange { which: SortedSetRange::Ranks(words.span()?) })),
     row("zremrangebyscore", 4, Writes, Logarithmic, Basic, one(DELETE), ZSET | SLOW,
         |words| on(words.next()?, RemoveRange { which: ranges::scores(words, false)? })),
     row("zrevrange", -4, Reads, Logarithmic, Basic, one(READ), ZSET | SLOW,
-        |words| range(words, Form::Down(By::Rank))),
+        |words| range(words, Form::Down(BoundKind::Rank))),
     row("zrevrangebylex", -4, Reads, Logarithmic, Basic, one(READ), ZSET | SLOW,
-        |words| range(words, Form::Down(By::Lex))),
+        |words| range(words, Form::Down(BoundKind::Lex))),
     row("zrevrangebyscore", -4, Reads, Logarithmic, Basic, one(READ), ZSET | SLOW,
-        |words| range(words, Form::Down(By::Score))),
+        |words| range(words, Form::Down(BoundKind::Score))),
     row("zrevrank", 3, Reads, Logarithmic, Basic, one(READ), ZSET | FAST,
         |words| on(words.next()?, Rank { member: words.next()?, is_reverse: true })),
     row("zscan", -3, Reads, Constant, Basic, one(READ), ZSET | SLOW,

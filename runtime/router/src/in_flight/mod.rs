@@ -49,7 +49,7 @@ const WRITE_OVERTIME_MAX: Duration = Duration::from_secs(120);
 const CONNECTING_FAILURES_MAX: u32 = 4;
 
 /// One command and the state of its attempts.
-pub(super) struct InFlight {
+pub(super) struct InFlightCommand {
     shared: Arc<Shared>,
     request: Request,
     /// The target tablet, for a command without a key.
@@ -124,10 +124,10 @@ enum NextStep {
     Later,
 }
 
-impl InFlight {
+impl InFlightCommand {
     /// Makes the first attempt.
     pub fn begin(shared: &Arc<Shared>, call: Call, began: Instant, batch: Arc<ReplyBatch>, index: usize) {
-        InFlight::new(shared, call, began, batch, index).send();
+        InFlightCommand::new(shared, call, began, batch, index).send();
     }
 
     fn new(
@@ -136,7 +136,7 @@ impl InFlight {
         began: Instant,
         batch: Arc<ReplyBatch>,
         index: usize,
-    ) -> Box<InFlight> {
+    ) -> Box<InFlightCommand> {
         let deadline = began + shared.deadline();
         let request = Request {
             ring_version: RingVersion(0),
@@ -150,7 +150,7 @@ impl InFlight {
             timeout_ms: 0,
             command: call.command,
         };
-        Box::new(InFlight {
+        Box::new(InFlightCommand {
             shared: shared.clone(),
             request,
             tablet: call.tablet,
@@ -586,7 +586,7 @@ impl InFlight {
     }
 }
 
-impl Receive for InFlight {
+impl Receive for InFlightCommand {
     fn receive(mut self: Box<Self>, answer: Result<Frame, NetError>) {
         if self.followers.sent > 0 {
             return self.receive_run(answer);

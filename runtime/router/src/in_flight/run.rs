@@ -19,7 +19,7 @@ use dkc_kv::{Command, Read, Reply, logged_read};
 use dkc_net::{Client, NetError, Receive};
 use tokio::time::Instant;
 
-use super::{InFlight, LastError, NextStep};
+use super::{InFlightCommand, LastError, NextStep};
 use crate::batch::{Outcome, ReplyBatch};
 use crate::late_reply::{LateReplies, LateReply};
 use crate::routes::View;
@@ -32,7 +32,7 @@ const ATTEMPT_MAX_BYTES: usize = 4 * 1024 * 1024;
 /// The commands behind the head of a run.
 #[derive(Default)]
 pub(super) struct Followers {
-    pub all: VecDeque<Box<InFlight>>,
+    pub all: VecDeque<Box<InFlightCommand>>,
     /// The number of followers that the current attempt carries.
     pub sent: usize,
 }
@@ -45,7 +45,7 @@ pub(super) enum LoggedRead {
     Operations,
 }
 
-impl InFlight {
+impl InFlightCommand {
     /// Makes the first attempt of a run.
     pub fn begin_run(shared: &Arc<Shared>, commands: Vec<Command>, batch: &Arc<ReplyBatch>) {
         let began = Instant::now();
@@ -58,16 +58,16 @@ impl InFlight {
                 }
                 write => (None, write),
             };
-            let mut member = InFlight::new(shared, Call::from(command), began, batch.clone(), index);
+            let mut member = InFlightCommand::new(shared, Call::from(command), began, batch.clone(), index);
             member.logged_read = logged_read;
             member
         };
-        if let Some(head) = InFlight::head_of(commands.into_iter().enumerate().map(member).collect()) {
+        if let Some(head) = InFlightCommand::head_of(commands.into_iter().enumerate().map(member).collect()) {
             head.send();
         }
     }
 
-    fn head_of(mut members: VecDeque<Box<InFlight>>) -> Option<Box<InFlight>> {
+    fn head_of(mut members: VecDeque<Box<InFlightCommand>>) -> Option<Box<InFlightCommand>> {
         let mut head = members.pop_front()?;
         head.followers.all = members;
         Some(head)
@@ -150,7 +150,7 @@ impl InFlight {
                 }
             }
         }
-        let Some(mut head) = InFlight::head_of(left) else { return };
+        let Some(mut head) = InFlightCommand::head_of(left) else { return };
         if last_reply.is_some() {
             head.renew_deadline();
         }
@@ -176,7 +176,7 @@ impl InFlight {
             Err(error) => error,
             outcome => {
                 self.complete(outcome);
-                if let Some(mut head) = InFlight::head_of(followers) {
+                if let Some(mut head) = InFlightCommand::head_of(followers) {
                     head.renew_deadline();
                     head.send();
                 }

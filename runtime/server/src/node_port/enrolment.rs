@@ -10,7 +10,7 @@ use dkc_cluster::meta::{MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::Node;
 use dkc_cluster::token::SecretHash;
 use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Enrolment, WIRE_VERSION_PAGES};
-use dkc_net::certificates::{Certificates, Newcomer};
+use dkc_net::certificates::{Certificates, FirstCertificateRequest};
 use dkc_raft::ProposeError;
 use sha2::{Digest, Sha256};
 
@@ -98,7 +98,7 @@ impl Enroller {
 
     fn sign(
         &self,
-        newcomer: &Newcomer,
+        newcomer: &FirstCertificateRequest,
         slave: dkc_base::ids::SlaveId,
         namespaces: Vec<dkc_base::ids::Namespace>,
     ) -> Result<Enrolment, EnrolFailure> {

@@ -14,7 +14,7 @@ use dkc_base::ids::NodeId;
 
 /// The reason why a server accepts no writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Hindrance {
+pub enum UnavailableReason {
     Down { silent: Duration },
     Declining,
 }
@@ -26,7 +26,7 @@ pub struct GossipSummary {
     pub oldest_wire: u8,
     /// The operations per second of all servers together.
     pub load_per_s: u64,
-    pub hindered: BTreeMap<NodeId, Hindrance>,
+    pub hindered: BTreeMap<NodeId, UnavailableReason>,
 }
 
 impl GossipSummary {
@@ -35,8 +35,8 @@ impl GossipSummary {
         out.put_u64(self.load_per_s);
         for (node, hindrance) in &self.hindered {
             let (kind, silent) = match hindrance {
-                Hindrance::Down { silent } => (0, *silent),
-                Hindrance::Declining => (1, Duration::ZERO),
+                UnavailableReason::Down { silent } => (0, *silent),
+                UnavailableReason::Declining => (1, Duration::ZERO),
             };
             out.put_u64(node.0);
             out.put_u8(kind);
@@ -51,7 +51,10 @@ impl GossipSummary {
             let (node, kind) = (NodeId(bytes.try_get_u64().ok()?), bytes.try_get_u8().ok()?);
             let silent = Duration::from_millis(bytes.try_get_u64().ok()?);
             // Treat an unknown kind from a later release as `Declining`.
-            hindered.insert(node, if kind == 0 { Hindrance::Down { silent } } else { Hindrance::Declining });
+            hindered.insert(
+                node,
+                if kind == 0 { UnavailableReason::Down { silent } } else { UnavailableReason::Declining },
+            );
         }
         Some(GossipSummary { oldest_wire, load_per_s, hindered })
     }
@@ -63,8 +66,8 @@ mod tests {
 
     #[test]
     fn it_has_its_golden_bytes_and_only_whole_entries_are_read() {
-        let down = Hindrance::Down { silent: Duration::from_millis(258) };
-        let hindered = [(NodeId(4), down), (NodeId(9), Hindrance::Declining)].into();
+        let down = UnavailableReason::Down { silent: Duration::from_millis(258) };
+        let hindered = [(NodeId(4), down), (NodeId(9), UnavailableReason::Declining)].into();
         let hearsay = GossipSummary { oldest_wire: 7, load_per_s: 5, hindered };
         let mut bytes = Vec::new();
         hearsay.encode(&mut bytes);

@@ -12,7 +12,7 @@ use dkc_raft::{PeerSet, Transport, patience};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::gossip::{GossipSummary, Hindrance};
+use super::gossip::{GossipSummary, UnavailableReason};
 
 /// The prefix of a `PeerControl` that announces that a server declines leadership. Its node id (u64) follows.
 const STOPPING: &[u8] = b"\x01stopping";
@@ -71,8 +71,9 @@ impl Liveness {
             return node == self.node
                 || self.transport.link(node).is_some_and(|link| link.state().is_connected);
         }
-        let is_up =
-            |hearsay: &GossipSummary| !matches!(hearsay.hindered.get(&node), Some(Hindrance::Down { .. }));
+        let is_up = |hearsay: &GossipSummary| {
+            !matches!(hearsay.hindered.get(&node), Some(UnavailableReason::Down { .. }))
+        };
         self.by_hearsay(is_up) == Some(true) && self.transport.target(node).is_some()
     }
 
@@ -103,10 +104,12 @@ impl Liveness {
 
     /// Returns the servers that are down or declining, for gossip. A server counts as down only after a
     /// connection attempt has failed.
-    pub fn hindered(&self) -> BTreeMap<NodeId, Hindrance> {
+    pub fn hindered(&self) -> BTreeMap<NodeId, UnavailableReason> {
         let hindrance = |node: NodeId| match self.silent_for(node) {
-            Some(silent) => self.transport.link(node)?.has_failed().then_some(Hindrance::Down { silent }),
-            None => self.is_declining(node).then_some(Hindrance::Declining),
+            Some(silent) => {
+                self.transport.link(node)?.has_failed().then_some(UnavailableReason::Down { silent })
+            }
+            None => self.is_declining(node).then_some(UnavailableReason::Declining),
         };
         self.transport.others().into_iter().filter_map(|node| Some((node, hindrance(node)?))).collect()
     }
@@ -120,7 +123,7 @@ impl Liveness {
         Some(match &*self.told.lock() {
             GossipReply::Hearsay(at, hearsay) if !self.is_watched(node) => {
                 match hearsay.hindered.get(&node) {
-                    Some(Hindrance::Down { silent }) => silent.saturating_add(at.elapsed()),
+                    Some(UnavailableReason::Down { silent }) => silent.saturating_add(at.elapsed()),
                     _ => at.elapsed(),
                 }
             }
@@ -138,7 +141,7 @@ impl Liveness {
     /// accepts no writes.
     pub fn is_declining(&self, node: NodeId) -> bool {
         if !self.is_watched(node) {
-            return self.by_hearsay(|heard| heard.hindered.get(&node) == Some(&Hindrance::Declining))
+            return self.by_hearsay(|heard| heard.hindered.get(&node) == Some(&UnavailableReason::Declining))
                 == Some(true);
         }
         let draining = self.draining.lock();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dkc_base::ids::{NodeId, RingVersion};
 use dkc_cluster::config::{NodeConfig, Parameters, ServerRole};
 use dkc_cluster::wire::Hello;
-use dkc_node::config::InUse;
+use dkc_node::config::ActiveConfig;
 use dkc_platform::histogram::Histogram;
 use dkc_raft::Tuning;
 use tokio::time::Instant;
@@ -18,7 +18,7 @@ pub struct LocalNode {
     /// The configuration at the start. Its dynamic parameters may be outdated, so read those from `in_use`.
     config: NodeConfig,
     role: ServerRole,
-    in_use: InUse,
+    in_use: ActiveConfig,
     tuning: Arc<Tuning>,
     write_latency: Arc<Histogram>,
     started: Instant,
@@ -26,7 +26,7 @@ pub struct LocalNode {
 
 impl LocalNode {
     pub fn new(directory: &Path, config: NodeConfig, role: ServerRole) -> LocalNode {
-        let in_use = InUse::new(directory, config.clone());
+        let in_use = ActiveConfig::new(directory, config.clone());
         let tuning = Tuning::of(&config.parameters, memory::queue_bytes(&config.parameters));
         LocalNode { in_use, tuning, write_latency: Arc::default(), config, role, started: Instant::now() }
     }
@@ -43,7 +43,7 @@ impl LocalNode {
         &self.role
     }
 
-    pub fn in_use(&self) -> &InUse {
+    pub fn in_use(&self) -> &ActiveConfig {
         &self.in_use
     }
 

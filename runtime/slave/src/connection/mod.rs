@@ -34,7 +34,7 @@ use crate::admission::Admission;
 use crate::batch::PipelineBatch;
 use crate::memory::MemoryShare;
 use crate::output::Output;
-use crate::protocol::{Commands, Flow, Outcome, Parsed, Protocol, Request, Service};
+use crate::protocol::{Commands, Flow, Outcome, ParseOutcome, Protocol, Request, Service};
 use crate::read_cache::ReadCache;
 use crate::statistics::add;
 use crate::timeouts::{WaitReason, WaitState};
@@ -196,10 +196,10 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
                 Some(request) => request,
                 None if self.skipped.is_some() => return Next::Close,
                 None => match self.protocol.parse(&mut self.input) {
-                    Parsed::Request(request) => request,
-                    Parsed::NeedMore { bytes_min } => return Next::Read(bytes_min),
-                    Parsed::Alone(request) => return Next::Alone(request),
-                    Parsed::Close => return Next::Close,
+                    ParseOutcome::Request(request) => request,
+                    ParseOutcome::NeedMore { bytes_min } => return Next::Read(bytes_min),
+                    ParseOutcome::Alone(request) => return Next::Alone(request),
+                    ParseOutcome::Close => return Next::Close,
                 },
             };
             if self.socket.is_broken() && only_reads(&request) {

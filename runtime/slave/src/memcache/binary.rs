@@ -15,7 +15,7 @@ use super::stats::stats;
 use super::{Alone, Answer, Memcache, VERSION, is_over_quota};
 use crate::admission::Admission;
 use crate::output::Output;
-use crate::protocol::{Commands, Parsed, Part, Request, Service};
+use crate::protocol::{Commands, ParseOutcome, Part, Request, Service};
 
 /// How a packet is answered.
 #[derive(Debug, Clone, Copy)]
@@ -35,10 +35,10 @@ pub(crate) enum AlonePacket {
 }
 
 /// Converts a parsed packet into a request. Logins are checked here.
-pub(super) fn understood(packet: Packet, admission: &mut Admission) -> Parsed<Memcache> {
+pub(super) fn understood(packet: Packet, admission: &mut Admission) -> ParseOutcome<Memcache> {
     let (head, request) = match packet {
-        Packet::NeedMore { bytes_min } => return Parsed::NeedMore { bytes_min },
-        Packet::Close => return Parsed::Close,
+        Packet::NeedMore { bytes_min } => return ParseOutcome::NeedMore { bytes_min },
+        Packet::Close => return ParseOutcome::Close,
         Packet::Request(head, request) => (head, request),
     };
     let (commands, form) = match request {
@@ -54,10 +54,10 @@ pub(super) fn understood(packet: Packet, admission: &mut Admission) -> Parsed<Me
             (Commands::One(delete), Form::Status(status))
         }
         BinaryRequest::Flush { when } => {
-            return Parsed::Alone(Alone::Packet(head, AlonePacket::Flush(when)));
+            return ParseOutcome::Alone(Alone::Packet(head, AlonePacket::Flush(when)));
         }
         BinaryRequest::Stats { word } => {
-            return Parsed::Alone(Alone::Packet(head, AlonePacket::Stats(word)));
+            return ParseOutcome::Alone(Alone::Packet(head, AlonePacket::Stats(word)));
         }
         BinaryRequest::Answer(status) => (Commands::None, Form::Status(status)),
         BinaryRequest::Version => (Commands::None, Form::Version),
@@ -71,7 +71,7 @@ pub(super) fn understood(packet: Packet, admission: &mut Admission) -> Parsed<Me
             (Commands::None, if is_right { Form::LoggedIn } else { Form::Status(Status::Unauthenticated) })
         }
     };
-    Parsed::Request(Request { commands, answer: Answer::Packet(head, form) })
+    ParseOutcome::Request(Request { commands, answer: Answer::Packet(head, form) })
 }
 
 pub(super) fn answer(

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use dkc_kv::operation::{Act, KeyAct, StringAct};
 use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
-use dkc_memcache::{KEY_MAX_BYTES, Listed, Listing, write_end, write_listed};
+use dkc_memcache::{KEY_MAX_BYTES, ListedKey, Listing, write_end, write_listed};
 use dkc_router::RouteError;
 
 use super::Memcache;
@@ -89,14 +89,14 @@ fn about(service: &Service<Memcache>, key: &Bytes) -> Command {
 }
 
 /// Parses the reply to [`about`]. Returns `None` if the key was deleted or does not hold a string.
-fn listed(key: &Bytes, outcome: Outcome) -> Result<Option<Listed<'_>>, RouteError> {
+fn listed(key: &Bytes, outcome: Outcome) -> Result<Option<ListedKey<'_>>, RouteError> {
     let Reply::Value(Value::Array(answers)) = outcome? else { return Ok(None) };
     let [Value::Integer(expires_at_s), Value::Integer(version @ 1..), Value::Integer(value_bytes)] =
         answers[..]
     else {
         return Ok(None);
     };
-    Ok(Some(Listed {
+    Ok(Some(ListedKey {
         key,
         expires_at_s: u64::try_from(expires_at_s).ok(),
         version: version as u64,

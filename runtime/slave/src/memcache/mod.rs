@@ -18,8 +18,8 @@ use dkc_kv::quota::{DISKS_FULL, NO_SPACE};
 use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Winner, Write};
 use dkc_memcache::binary::{BINARY_REQUEST, BinaryParser, Head, Packet, Status, write_failure};
 use dkc_memcache::{
-    Detail, Keys, LOGGED_IN, Login, LoginParser, Meta, Parsed as Found, Parser, RequestKind, Verb,
-    WRONG_LOGIN, write_server_error,
+    Detail, Keys, LOGGED_IN, Login, LoginParser, MemcacheParseOutcome as Found, Meta, Parser, RequestKind,
+    Verb, WRONG_LOGIN, write_server_error,
 };
 use dkc_platform::clock;
 use dkc_router::RouteError;
@@ -30,7 +30,7 @@ use crate::admission::Admission;
 use crate::memory::MemoryShare;
 use crate::output::Output;
 use crate::protocol::{
-    CommandTarget, Commands, Fallback, Flow, Outcome, Parsed, Part, Protocol, Request, Service,
+    CommandTarget, Commands, Fallback, Flow, Outcome, ParseOutcome, Part, Protocol, Request, Service,
 };
 use crate::upstream::Dialect;
 
@@ -158,7 +158,7 @@ impl Protocol for Memcache {
         &self.admission
     }
 
-    fn parse(&mut self, input: &mut BytesMut) -> Parsed<Memcache> {
+    fn parse(&mut self, input: &mut BytesMut) -> ParseOutcome<Memcache> {
         if let (false, Some(first)) = (self.has_begun, input.first()) {
             self.has_begun = true;
             let parser = || BinaryParser::new(self.service.namespace.clone(), self.service.value_max_bytes);
@@ -166,7 +166,7 @@ impl Protocol for Memcache {
         }
         if let Some(parser) = &mut self.binary {
             if self.admission.is_over() {
-                return Parsed::Close;
+                return ParseOutcome::Close;
             }
             let refused = self.refused_packet.take();
             let packet = refused.unwrap_or_else(|| parser.next(input, self.admission.is_admitted()));
@@ -176,17 +176,17 @@ impl Protocol for Memcache {
             return self.log_in(input);
         }
         if let Some(walk) = self.walk.take() {
-            return Parsed::Alone(Alone::List(walk));
+            return ParseOutcome::Alone(Alone::List(walk));
         }
         let found = self.refused.take().unwrap_or_else(|| self.parser.next(input));
         match found {
-            Found::NeedMore { bytes_min } => Parsed::NeedMore { bytes_min },
+            Found::NeedMore { bytes_min } => ParseOutcome::NeedMore { bytes_min },
             Found::Request(request) => understood(request.kind, request.noreply),
             Found::Answer(text) => answered(text),
-            Found::Close => Parsed::Close,
+            Found::Close => ParseOutcome::Close,
             Found::Foreign(what) => {
                 tracing::warn!(protocol = %what, "client connection closed: not memcached's text protocol");
-                Parsed::Close
+                ParseOutcome::Close
             }
         }
     }
@@ -290,17 +290,17 @@ impl Protocol for Memcache {
 }
 
 impl Memcache {
-    fn log_in(&mut self, input: &mut BytesMut) -> Parsed<Memcache> {
+    fn log_in(&mut self, input: &mut BytesMut) -> ParseOutcome<Memcache> {
         if self.admission.is_over() {
-            return Parsed::Close;
+            return ParseOutcome::Close;
         }
         match self.login.next(input) {
-            Login::NeedMore { bytes_min } => Parsed::NeedMore { bytes_min },
+            Login::NeedMore { bytes_min } => ParseOutcome::NeedMore { bytes_min },
             Login::Refused(text) => answered(text),
             Login::Shown { user, password } => {
                 answered(if self.admission.log_in(&user, &password) { LOGGED_IN } else { WRONG_LOGIN })
             }
-            Login::Close => Parsed::Close,
+            Login::Close => ParseOutcome::Close,
         }
     }
 }
@@ -312,11 +312,11 @@ fn is_over_quota(error: &RouteError) -> bool {
 }
 
 /// Returns a request that needs no command and has this fixed reply.
-fn answered(text: &'static [u8]) -> Parsed<Memcache> {
-    Parsed::Request(Request { commands: Commands::None, answer: Answer::Text(text) })
+fn answered(text: &'static [u8]) -> ParseOutcome<Memcache> {
+    ParseOutcome::Request(Request { commands: Commands::None, answer: Answer::Text(text) })
 }
 
-fn understood(kind: RequestKind, noreply: bool) -> Parsed<Memcache> {
+fn understood(kind: RequestKind, noreply: bool) -> ParseOutcome<Memcache> {
     let (commands, answer) = match kind {
         RequestKind::Get { keys, with_version } => {
             let answer = Answer::Get { with_version, is_touch: false };
@@ -342,11 +342,11 @@ fn understood(kind: RequestKind, noreply: bool) -> Parsed<Memcache> {
             };
             (Commands::One(command), Answer::Meta { meta, kind })
         }
-        RequestKind::FlushAll { when } => return Parsed::Alone(Alone::FlushAll { when, noreply }),
+        RequestKind::FlushAll { when } => return ParseOutcome::Alone(Alone::FlushAll { when, noreply }),
         RequestKind::Version => (Commands::None, Answer::Version),
-        RequestKind::Stats { word } => return Parsed::Alone(Alone::Stats { word }),
-        RequestKind::Detail(detail) => return Parsed::Alone(Alone::Detail(detail)),
-        RequestKind::List(listing) => return Parsed::Alone(Alone::List(ListingProgress::new(listing))),
+        RequestKind::Stats { word } => return ParseOutcome::Alone(Alone::Stats { word }),
+        RequestKind::Detail(detail) => return ParseOutcome::Alone(Alone::Detail(detail)),
+        RequestKind::List(listing) => return ParseOutcome::Alone(Alone::List(ListingProgress::new(listing))),
     };
-    Parsed::Request(Request { commands, answer })
+    ParseOutcome::Request(Request { commands, answer })
 }

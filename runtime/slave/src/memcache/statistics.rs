@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU64;
 
 use dkc_kv::{Delta, Reply, StoreMode, Write};
-use dkc_memcache::Uses;
+use dkc_memcache::AccessTable;
 
 use super::detail::{PrefixAccess, Prefixes};
 use crate::statistics::{Counters, add, counters};
@@ -38,7 +38,7 @@ pub(crate) struct Statistics {
     pub commands: CommandCounters,
     pub prefixes: Prefixes,
     /// The access history of keys, which `mg` and `me` report. As in memcached, a reset does not clear it.
-    pub uses: Uses,
+    pub uses: AccessTable,
 }
 
 impl Counters for Statistics {

@@ -1,6 +1,6 @@
 //! Writes outcomes as Redis's replies.
 
-use dkc_kv::operation::{Gather, gathered};
+use dkc_kv::operation::{ReplyAggregation, gathered};
 use dkc_kv::quota::NO_SPACE;
 use dkc_kv::{Record, Reply, Value};
 use dkc_platform::clock;
@@ -42,7 +42,7 @@ impl Resp {
                 }
                 self.tell_outcome(outcome, output);
             }
-            Answer::Gathered(Gather::Array, count) => return self.each(*count, part, output),
+            Answer::Gathered(ReplyAggregation::Array, count) => return self.each(*count, part, output),
             Answer::Gathered(gather, count) => return self.gather(*gather, *count, part, output),
         }
         Flow::GoOn
@@ -72,7 +72,13 @@ impl Resp {
 
     /// Collects the partial results of a multi-key command, which are all small, and writes the combined
     /// reply after the last one.
-    fn gather(&mut self, gather: Gather, count: usize, part: Part<'_>, output: &mut Output) -> Flow {
+    fn gather(
+        &mut self,
+        gather: ReplyAggregation,
+        count: usize,
+        part: Part<'_>,
+        output: &mut Output,
+    ) -> Flow {
         // If some of the writes may have been applied, the outcome of the whole command is unknown.
         let is_not_done = |outcome: &Outcome| outcome.as_ref().is_err_and(RouteError::is_not_carried_out);
         let has_begun = part.outcomes.len() < count || !part.outcomes.iter().all(is_not_done);

@@ -13,7 +13,7 @@ use dkc_router::RouteError;
 
 use super::answer::value_of;
 use super::{Alone, Answer, Resp, as_command};
-use crate::protocol::{CommandTarget, Commands, Outcome, Parsed, Request};
+use crate::protocol::{CommandTarget, Commands, Outcome, ParseOutcome, Request};
 
 /// How the reply to a barrier is built from its tablet's answer.
 #[derive(Debug, Clone)]
@@ -118,8 +118,8 @@ pub(super) fn unpublished(error: &RouteError) -> Value {
 
 impl Resp {
     /// Turns a request that would run alone into a barrier, if it is a single command.
-    pub(super) fn as_barrier(&mut self, parsed: Parsed<Resp>) -> Parsed<Resp> {
-        let Parsed::Alone(request) = parsed else { return parsed };
+    pub(super) fn as_barrier(&mut self, parsed: ParseOutcome<Resp>) -> ParseOutcome<Resp> {
+        let ParseOutcome::Alone(request) = parsed else { return parsed };
         let one = |operation| as_command(Operations::one(self.namespace.clone(), operation));
         let (command, form) = match request {
             Alone::Operation(operation) => (one(operation), Form::Plain),
@@ -129,9 +129,9 @@ impl Resp {
             }
             Alone::Exec => match self.transaction.take_as_command(&self.namespace) {
                 Some(transaction) => transaction,
-                None => return Parsed::Alone(Alone::Exec),
+                None => return ParseOutcome::Alone(Alone::Exec),
             },
-            other => return Parsed::Alone(other),
+            other => return ParseOutcome::Alone(other),
         };
         let answer = Answer::Barrier {
             leaves_messages: form.has_messages() || self.scripts_leave_messages(&command),
@@ -139,7 +139,7 @@ impl Resp {
             is_heard: !self.is_unheard,
             preamble: std::mem::take(&mut self.preamble),
         };
-        Parsed::Request(Request { commands: Commands::One(command), answer })
+        ParseOutcome::Request(Request { commands: Commands::One(command), answer })
     }
 
     /// Returns whether the source of a script contains `PUBLISH` while the channels are in another slot.

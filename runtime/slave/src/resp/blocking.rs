@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
-use dkc_kv::channels::{Inquiry, Question, Turn, Wait};
+use dkc_kv::channels::{LeaderQuery, LeaderQueryKind, Wait, WaitReply};
 use dkc_kv::codec::unpack;
 use dkc_kv::operation::stream::StreamId;
 use dkc_kv::operation::{Act, KeyAct, ListAct, StreamAct};
 use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
-use dkc_resp::{Blocking, write_error};
+use dkc_resp::{BlockingCommand, write_error};
 use dkc_router::RouteError;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -21,7 +21,7 @@ use crate::output::Output;
 const POLL: Duration = Duration::from_millis(20);
 
 impl Resp {
-    pub(super) async fn block(&mut self, mut blocking: Blocking, output: &mut Output) {
+    pub(super) async fn block(&mut self, mut blocking: BlockingCommand, output: &mut Output) {
         if !self.is_in_one_slot(blocking.operation.keys()) {
             return write_error(output.buffer(), self.cross_slot());
         }
@@ -81,10 +81,10 @@ impl Resp {
     /// attempt the pop now.
     async fn turn(&self, pop: &Operation, wait: Wait) -> Result<(Option<u64>, bool), RouteError> {
         let key = Key { namespace: self.namespace.clone(), bytes: pop.key.clone() };
-        let inquiry = Inquiry { key, question: Question::Wait(wait) };
+        let inquiry = LeaderQuery { key, question: LeaderQueryKind::Wait(wait) };
         match self.service.router.execute(Command::Read(Read::Channels(Box::new(inquiry)))).await {
             Ok(Reply::Value(Value::Text(turn))) => {
-                let Turn { ticket, has_come } =
+                let WaitReply { ticket, has_come } =
                     unpack(&turn, "turn").map_err(|bad| RouteError::Refused(bad.to_string()))?;
                 Ok((Some(ticket), has_come))
             }

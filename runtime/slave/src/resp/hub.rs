@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use dkc_base::ids::Namespace;
-use dkc_kv::channels::{Delivery, Inquiry, Listen, Message, Question, Topic, TopicKind};
+use dkc_kv::channels::{Delivery, LeaderQuery, LeaderQueryKind, Listen, Message, Topic, TopicKind};
 use dkc_kv::codec::unpack;
 use dkc_kv::glob::topics_of;
 use dkc_kv::{Command, Read, Value};
@@ -57,17 +57,17 @@ impl Hubs {
 pub async fn inquire(
     router: &Router,
     namespace: &Namespace,
-    question: Question,
+    question: LeaderQueryKind,
 ) -> Result<Value, RouteError> {
     value_of(
         router
-            .execute(Command::Read(Read::Channels(Box::new(Inquiry::new(namespace.clone(), question)))))
+            .execute(Command::Read(Read::Channels(Box::new(LeaderQuery::new(namespace.clone(), question)))))
             .await,
     )
 }
 
 async fn listen(router: &Router, namespace: &Namespace, listen: Listen) -> Result<Delivery, RouteError> {
-    match inquire(router, namespace, Question::Listen(listen)).await? {
+    match inquire(router, namespace, LeaderQueryKind::Listen(listen)).await? {
         Value::Text(packed) => {
             unpack(&packed, "delivery").map_err(|bad| RouteError::Refused(bad.to_string()))
         }

@@ -35,12 +35,12 @@ use bytes::{Bytes, BytesMut};
 use clients::{Client, ClientDetails, Clients};
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
-use dkc_kv::operation::{Act, Gather, KeyAct, SetAnswer, StringAct};
+use dkc_kv::operation::{Act, KeyAct, ReplyAggregation, SetAnswer, StringAct};
 use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, StoreMode, Value, Write};
 use dkc_platform::random;
 use dkc_resp::acl::{ALWAYS_ALLOWED, User};
 use dkc_resp::settings::Library;
-use dkc_resp::{Blocking, Parser, Subscription, Version};
+use dkc_resp::{BlockingCommand, Parser, Subscription, Version};
 use hub::Hubs;
 use replies::ReplySuppression;
 use scan_positions::ScanPositions;
@@ -56,7 +56,9 @@ use watch::Preamble;
 use crate::admission::Admission;
 use crate::memory::MemoryShare;
 use crate::output::Output;
-use crate::protocol::{CommandTarget, Commands, Flow, Outcome, Parsed, Part, Protocol, Request, Service};
+use crate::protocol::{
+    CommandTarget, Commands, Flow, Outcome, ParseOutcome, Part, Protocol, Request, Service,
+};
 use crate::upstream::Dialect;
 
 /// The Redis version that the slave reports. Clients derive the supported commands from it.
@@ -110,7 +112,7 @@ pub(super) struct Resp {
     /// The replies that are owed since a deferred `WATCH`.
     preamble: Preamble,
     /// A parsed request that waits until the deferred `WATCH` before it has run.
-    postponed: Option<Box<Parsed<Resp>>>,
+    postponed: Option<Box<ParseOutcome<Resp>>>,
     /// Present while the connection has subscriptions.
     subscriber: Option<Subscriber>,
     unanswered: ReplySuppression,
@@ -135,7 +137,7 @@ pub(super) enum Answer {
         is_count: bool,
     },
     /// The reply combines the outcomes of this number of commands.
-    Gathered(Gather, usize),
+    Gathered(ReplyAggregation, usize),
     /// The reply is built from the outcome of a barrier's single command.
     Barrier {
         form: Form,
@@ -151,7 +153,7 @@ pub(super) enum Answer {
 /// A request that runs outside a batch, unless [`Resp::as_barrier`] converts it.
 pub(super) enum Alone {
     Operation(Operation),
-    Blocking(Blocking),
+    Blocking(BlockingCommand),
     Matching {
         operation: Operation,
         pattern: Bytes,
@@ -228,12 +230,12 @@ impl Protocol for Resp {
         &self.admission
     }
 
-    fn parse(&mut self, input: &mut BytesMut) -> Parsed<Resp> {
+    fn parse(&mut self, input: &mut BytesMut) -> ParseOutcome<Resp> {
         if let Some(parsed) = self.postponed.take() {
             return self.as_barrier(*parsed);
         }
         if self.is_closing {
-            return Parsed::Close;
+            return ParseOutcome::Close;
         }
         loop {
             let parsed = self.next(input);
@@ -295,13 +297,13 @@ impl Protocol for Resp {
         let mut count = usize::from(self.held.take().is_some() | self.postponed.take().is_some());
         loop {
             match self.parser.next(input) {
-                dkc_resp::Parsed::Command(_) | dkc_resp::Parsed::TooLarge | dkc_resp::Parsed::NoRoom => {
-                    count += 1
-                }
+                dkc_resp::RespParseOutcome::Command(_)
+                | dkc_resp::RespParseOutcome::TooLarge
+                | dkc_resp::RespParseOutcome::NoRoom => count += 1,
                 // The rest of an unfinished command is discarded as it arrives.
-                dkc_resp::Parsed::NeedMore { .. } if self.parser.refuse(input) => {}
-                dkc_resp::Parsed::NeedMore { .. } => return count,
-                dkc_resp::Parsed::Broken(_) | dkc_resp::Parsed::Foreign => {
+                dkc_resp::RespParseOutcome::NeedMore { .. } if self.parser.refuse(input) => {}
+                dkc_resp::RespParseOutcome::NeedMore { .. } => return count,
+                dkc_resp::RespParseOutcome::Broken(_) | dkc_resp::RespParseOutcome::Foreign => {
                     input.clear();
                     return count;
                 }
@@ -351,20 +353,20 @@ fn text(text: impl Into<String>) -> Value {
     Value::Text(Bytes::from(text.into()))
 }
 
-fn error(why: impl Into<Arc<str>>) -> Parsed<Resp> {
+fn error(why: impl Into<Arc<str>>) -> ParseOutcome<Resp> {
     known_as(Answer::Error(why.into()))
 }
 
-fn known(value: Value) -> Parsed<Resp> {
+fn known(value: Value) -> ParseOutcome<Resp> {
     known_as(Answer::Known(value))
 }
 
-fn known_as(answer: Answer) -> Parsed<Resp> {
-    Parsed::Request(Request { commands: Commands::None, answer })
+fn known_as(answer: Answer) -> ParseOutcome<Resp> {
+    ParseOutcome::Request(Request { commands: Commands::None, answer })
 }
 
 impl Resp {
-    fn next(&mut self, input: &mut BytesMut) -> Parsed<Resp> {
+    fn next(&mut self, input: &mut BytesMut) -> ParseOutcome<Resp> {
         if let Some(held) = self.held.take() {
             return self.begin(&held.0, held.1);
         }
@@ -375,35 +377,37 @@ impl Resp {
             return refused;
         }
         match parsed {
-            dkc_resp::Parsed::NeedMore { bytes_min } => Parsed::NeedMore { bytes_min },
-            dkc_resp::Parsed::Command(words) => self.understand(words),
-            dkc_resp::Parsed::TooLarge => self.refused(self.parser.too_large_error()),
-            dkc_resp::Parsed::NoRoom => self.refused(NO_ROOM.to_owned()),
-            dkc_resp::Parsed::Broken(why) => {
+            dkc_resp::RespParseOutcome::NeedMore { bytes_min } => ParseOutcome::NeedMore { bytes_min },
+            dkc_resp::RespParseOutcome::Command(words) => self.understand(words),
+            dkc_resp::RespParseOutcome::TooLarge => self.refused(self.parser.too_large_error()),
+            dkc_resp::RespParseOutcome::NoRoom => self.refused(NO_ROOM.to_owned()),
+            dkc_resp::RespParseOutcome::Broken(why) => {
                 self.is_closing = true;
                 error(why)
             }
-            dkc_resp::Parsed::Foreign => {
+            dkc_resp::RespParseOutcome::Foreign => {
                 tracing::warn!(protocol = "HTTP", "client connection closed: not RESP");
-                Parsed::Close
+                ParseOutcome::Close
             }
         }
     }
 
     fn refused_before_login(
         &mut self,
-        parsed: &dkc_resp::Parsed,
+        parsed: &dkc_resp::RespParseOutcome,
         input_bytes: usize,
-    ) -> Option<Parsed<Resp>> {
+    ) -> Option<ParseOutcome<Resp>> {
         let is_login =
             |name: &Bytes| ALWAYS_ALLOWED.iter().any(|word| name.eq_ignore_ascii_case(word.as_bytes()));
         match parsed {
-            dkc_resp::Parsed::Command(words) if is_login(&words[0]) => None,
-            dkc_resp::Parsed::Broken(_) | dkc_resp::Parsed::Foreign => None,
-            dkc_resp::Parsed::NeedMore { bytes_min } if input_bytes + bytes_min <= BEFORE_LOGIN_MAX_BYTES => {
+            dkc_resp::RespParseOutcome::Command(words) if is_login(&words[0]) => None,
+            dkc_resp::RespParseOutcome::Broken(_) | dkc_resp::RespParseOutcome::Foreign => None,
+            dkc_resp::RespParseOutcome::NeedMore { bytes_min }
+                if input_bytes + bytes_min <= BEFORE_LOGIN_MAX_BYTES =>
+            {
                 None
             }
-            dkc_resp::Parsed::NeedMore { .. } => {
+            dkc_resp::RespParseOutcome::NeedMore { .. } => {
                 self.is_closing = true;
                 Some(error("ERR Protocol error: unauthenticated bulk length"))
             }
@@ -413,12 +417,12 @@ impl Resp {
 
     /// Returns an error reply for a command that is refused before it is sent, and makes an open transaction
     /// fail at `EXEC`.
-    fn refused(&mut self, why: impl Into<Arc<str>>) -> Parsed<Resp> {
+    fn refused(&mut self, why: impl Into<Arc<str>>) -> ParseOutcome<Resp> {
         self.transaction.spoil();
         error(why)
     }
 
-    fn understand(&mut self, words: Vec<Bytes>) -> Parsed<Resp> {
+    fn understand(&mut self, words: Vec<Bytes>) -> ParseOutcome<Resp> {
         self.service.statistics.count_command();
         self.seed = dkc_resp::next_seed(self.seed);
         let request = match dkc_resp::request(&words, self.seed) {
@@ -429,7 +433,7 @@ impl Resp {
         let is_paused = self.service.common.clients.paused_until(|| self.is_write(&request)).is_some();
         if is_paused || !keys.is_empty() || !self.is_user_fresh() || self.lacks_library(&request) {
             self.held = Some(Box::new((words, request)));
-            return Parsed::Alone(Alone::Prepare(keys));
+            return ParseOutcome::Alone(Alone::Prepare(keys));
         }
         self.begin(&words, request)
     }
@@ -448,7 +452,7 @@ impl Resp {
         script.caller.function.as_deref().is_some_and(lacks)
     }
 
-    fn begin(&mut self, words: &[Bytes], request: dkc_resp::Request) -> Parsed<Resp> {
+    fn begin(&mut self, words: &[Bytes], request: dkc_resp::Request) -> ParseOutcome<Resp> {
         if let Err(why) = self.check_rights(words, &request) {
             return self.refused(why);
         }
@@ -466,7 +470,7 @@ impl Resp {
         parsed
     }
 
-    fn route(&mut self, words: &[Bytes], request: dkc_resp::Request) -> Parsed<Resp> {
+    fn route(&mut self, words: &[Bytes], request: dkc_resp::Request) -> ParseOutcome<Resp> {
         if let Some(answer) = self.answer_to_subscriber(words, &request) {
             return known(answer);
         }
@@ -477,35 +481,35 @@ impl Resp {
         }
         match request {
             dkc_resp::Request::Operation(operation) => self.operation(operation),
-            dkc_resp::Request::Blocking(blocking) => Parsed::Alone(Alone::Blocking(blocking)),
+            dkc_resp::Request::Blocking(blocking) => ParseOutcome::Alone(Alone::Blocking(blocking)),
             dkc_resp::Request::Matching { operation, pattern, in_pairs } => {
-                Parsed::Alone(Alone::Matching { operation, pattern, in_pairs })
+                ParseOutcome::Alone(Alone::Matching { operation, pattern, in_pairs })
             }
             dkc_resp::Request::Known(value) => known(value),
             dkc_resp::Request::Script { script, is_by_digest } => {
                 match self.script_operation(script, is_by_digest) {
                     Ok(operation) if self.is_in_one_slot(operation.keys()) => {
-                        Parsed::Alone(Alone::Script(operation))
+                        ParseOutcome::Alone(Alone::Script(operation))
                     }
                     Ok(_) => error(self.cross_slot()),
                     Err(why) => error(why),
                 }
             }
-            dkc_resp::Request::Subscription(change) => Parsed::Alone(Alone::Subscription(change)),
+            dkc_resp::Request::Subscription(change) => ParseOutcome::Alone(Alone::Subscription(change)),
             dkc_resp::Request::Channels(_)
             | dkc_resp::Request::Scan(_)
             | dkc_resp::Request::Keys { .. }
             | dkc_resp::Request::RandomKey
             | dkc_resp::Request::Count
             | dkc_resp::Request::Flush
-            | dkc_resp::Request::Connection(_) => Parsed::Alone(Alone::Server(request)),
+            | dkc_resp::Request::Connection(_) => ParseOutcome::Alone(Alone::Server(request)),
             dkc_resp::Request::Multi => {
                 self.transaction.open();
                 known(Value::OKAY)
             }
             dkc_resp::Request::Exec => error("ERR EXEC without MULTI"),
             dkc_resp::Request::Discard => error("ERR DISCARD without MULTI"),
-            dkc_resp::Request::Watch { keys } => Parsed::Alone(Alone::Watch { keys }),
+            dkc_resp::Request::Watch { keys } => ParseOutcome::Alone(Alone::Watch { keys }),
             dkc_resp::Request::Unwatch => {
                 self.transaction = Transaction::default();
                 known(Value::OKAY)
@@ -558,27 +562,27 @@ impl Resp {
         keys.all(|key| key == first || slot_of(&self.namespace, key) == slot)
     }
 
-    fn operation(&mut self, operation: Operation) -> Parsed<Resp> {
+    fn operation(&mut self, operation: Operation) -> ParseOutcome<Resp> {
         // A message may announce earlier writes to any tablet, so `PUBLISH` becomes a barrier.
         let is_single = operation.keys().nth(1).is_none() && !matches!(operation.act, Act::Publish(_));
         if is_single {
             let is_read = !operation.act.is_write();
             let is_count = matches!(operation.act, Act::Key(KeyAct::Delete { .. }));
             let command = command(&self.namespace, operation);
-            return Parsed::Request(Request {
+            return ParseOutcome::Request(Request {
                 commands: Commands::One(command),
                 answer: Answer::One { is_read, is_count },
             });
         }
         if self.is_in_one_slot(operation.keys()) {
             // An ordinary command of a batch has only one key, so this one becomes a barrier.
-            return Parsed::Alone(Alone::Operation(operation));
+            return ParseOutcome::Alone(Alone::Operation(operation));
         }
         let Some((operations, gather)) = operation.split() else { return self.refused(self.cross_slot()) };
         let commands: Vec<Command> =
             operations.into_iter().map(|operation| command(&self.namespace, operation)).collect();
         let count = commands.len();
-        Parsed::Request(Request {
+        ParseOutcome::Request(Request {
             commands: Commands::Many(Many { commands: Arc::new(commands), taken: 0 }),
             answer: Answer::Gathered(gather, count),
         })

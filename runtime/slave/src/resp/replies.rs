@@ -2,7 +2,7 @@
 
 use dkc_resp::Replies;
 
-use super::{Answer, Parsed, Resp};
+use super::{Answer, ParseOutcome, Resp};
 
 /// The upcoming commands whose replies are suppressed.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -45,11 +45,11 @@ impl ReplySuppression {
 
 impl Resp {
     /// Removes the reply from a parsed request if `CLIENT REPLY` suppresses it.
-    pub(super) fn heard(&mut self, mut parsed: Parsed<Resp>) -> Parsed<Resp> {
-        if matches!(parsed, Parsed::Request(_) | Parsed::Alone(_)) && self.held.is_none() {
+    pub(super) fn heard(&mut self, mut parsed: ParseOutcome<Resp>) -> ParseOutcome<Resp> {
+        if matches!(parsed, ParseOutcome::Request(_) | ParseOutcome::Alone(_)) && self.held.is_none() {
             self.is_unheard = self.unanswered.take();
         }
-        if let Parsed::Request(request) = &mut parsed
+        if let ParseOutcome::Request(request) = &mut parsed
             && self.is_unheard
         {
             request.answer = Answer::Unheard;

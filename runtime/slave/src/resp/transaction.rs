@@ -25,7 +25,7 @@ use super::barriers::Form;
 use super::{Alone, Resp, as_command, known};
 use crate::memory::MemoryShare;
 use crate::output::Output;
-use crate::protocol::Parsed;
+use crate::protocol::ParseOutcome;
 
 pub(super) const QUEUED: Value = Value::Word(Bytes::from_static(b"QUEUED"));
 
@@ -159,7 +159,11 @@ impl Transaction {
 }
 
 impl Resp {
-    pub(super) fn within_transaction(&mut self, request: dkc_resp::Request, bytes: usize) -> Parsed<Resp> {
+    pub(super) fn within_transaction(
+        &mut self,
+        request: dkc_resp::Request,
+        bytes: usize,
+    ) -> ParseOutcome<Resp> {
         let is_in_one_slot =
             self.namespace.tag().is_some() && self.service.upstream.is_none() && !self.transaction.is_sealed;
         let request =
@@ -171,7 +175,7 @@ impl Resp {
             dkc_resp::Request::Watch { .. } => {
                 return self.refused_but_not_spoiled("ERR WATCH inside MULTI is not allowed");
             }
-            dkc_resp::Request::Exec => return Parsed::Alone(Alone::Exec),
+            dkc_resp::Request::Exec => return ParseOutcome::Alone(Alone::Exec),
             dkc_resp::Request::Discard => {
                 self.transaction = Transaction::default();
                 return known(Value::OKAY);
@@ -221,11 +225,11 @@ impl Resp {
         self.queue(queued)
     }
 
-    fn refused_but_not_spoiled(&mut self, why: &'static str) -> Parsed<Resp> {
+    fn refused_but_not_spoiled(&mut self, why: &'static str) -> ParseOutcome<Resp> {
         super::error(why)
     }
 
-    fn queue(&mut self, mut queued: QueuedCommand) -> Parsed<Resp> {
+    fn queue(&mut self, mut queued: QueuedCommand) -> ParseOutcome<Resp> {
         if self.transaction.queue.len() >= OPERATIONS_MAX {
             return self.refused(format!("ERR a transaction queues at most {OPERATIONS_MAX} commands"));
         }

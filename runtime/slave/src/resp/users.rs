@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dkc_kv::number::parse_exact;
 use dkc_kv::{Score, Value};
 use dkc_net::tls::new_secret;
-use dkc_resp::acl::{CATEGORIES, DEFAULT, Denied, User, commands_in, user_name};
+use dkc_resp::acl::{CATEGORIES, DEFAULT, MissingPermission, User, commands_in, user_name};
 use dkc_resp::{ConnectionCommand, Request, settings};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -181,7 +181,7 @@ impl Resp {
                     Err(denied) => {
                         let ((kind, name), verb) = (
                             denied.what(),
-                            if matches!(denied, Denied::Command(_)) { "run" } else { "access" },
+                            if matches!(denied, MissingPermission::Command(_)) { "run" } else { "access" },
                         );
                         text(format!("This user has no permissions to {verb} the '{name}' {kind}"))
                     }

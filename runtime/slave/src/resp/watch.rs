@@ -18,7 +18,7 @@ use super::answer::value_of;
 use super::transaction::QUEUED;
 use super::{Alone, Answer, Resp, as_command};
 use crate::output::Output;
-use crate::protocol::{Parsed, Request};
+use crate::protocol::{ParseOutcome, Request};
 
 /// The requests from a deferred `WATCH` on, whose replies have not been written yet.
 #[derive(Debug, Clone, Copy, Default)]
@@ -30,28 +30,28 @@ pub(crate) struct Preamble {
 
 impl Resp {
     /// Returns the request to execute next, or `None` if this one was added to the preamble.
-    pub(super) fn defer_watch(&mut self, parsed: Parsed<Resp>) -> Option<Parsed<Resp>> {
+    pub(super) fn defer_watch(&mut self, parsed: ParseOutcome<Resp>) -> Option<ParseOutcome<Resp>> {
         match parsed {
-            Parsed::Alone(Alone::Watch { keys }) if !self.is_unheard && self.can_watch(&keys) => {
+            ParseOutcome::Alone(Alone::Watch { keys }) if !self.is_unheard && self.can_watch(&keys) => {
                 self.transaction.defer_watches(keys);
                 self.preamble.watches += 1;
                 None
             }
             parsed if self.preamble.watches == 0 => Some(parsed),
-            Parsed::Request(Request { answer: Answer::Known(value), .. })
+            ParseOutcome::Request(Request { answer: Answer::Known(value), .. })
                 if self.transaction.is_open() && value == other_reply(self.preamble.others) =>
             {
                 self.preamble.others += 1;
                 None
             }
-            parsed @ Parsed::NeedMore { .. } => Some(parsed),
-            parsed @ Parsed::Alone(Alone::Exec) if self.transaction.is_one_command() => {
+            parsed @ ParseOutcome::NeedMore { .. } => Some(parsed),
+            parsed @ ParseOutcome::Alone(Alone::Exec) if self.transaction.is_one_command() => {
                 self.transaction.take_deferred_watches();
                 Some(parsed)
             }
             parsed => {
                 self.postponed = Some(Box::new(parsed));
-                self.take_deferred_watch().map(Parsed::Alone)
+                self.take_deferred_watch().map(ParseOutcome::Alone)
             }
         }
     }

@@ -11,7 +11,7 @@ use dkc_kv::{
     VALUE_MAX_BYTES_LIMIT, Value,
 };
 use dkc_resp::Request;
-use dkc_resp::acl::{Denied, User};
+use dkc_resp::acl::{MissingPermission, User};
 
 use super::unlogged::{EvaluationFacts, sees_expiry};
 use super::{Host, Leader, ScriptAbort, Shortage};
@@ -194,9 +194,11 @@ impl<R: Rows> Host for RunningScript<'_, '_, '_, R> {
         };
         if let Err(denied) = self.check(words, &request) {
             let what = match denied {
-                Denied::Command(_) => "run this command or subcommand",
-                Denied::Key(_) => "access at least one of the keys mentioned in the command arguments",
-                Denied::Channel(_) => "publish to the channel mentioned in the command",
+                MissingPermission::Command(_) => "run this command or subcommand",
+                MissingPermission::Key(_) => {
+                    "access at least one of the keys mentioned in the command arguments"
+                }
+                MissingPermission::Channel(_) => "publish to the channel mentioned in the command",
             };
             return Ok(Value::error(format!("ERR The user executing the script can't {what}")));
         }
@@ -306,7 +308,7 @@ impl<R: Rows> RunningScript<'_, '_, '_, R> {
         Ok(answer)
     }
 
-    fn check(&self, words: &[Bytes], request: &Request) -> Result<(), Denied> {
+    fn check(&self, words: &[Bytes], request: &Request) -> Result<(), MissingPermission> {
         self.user.as_ref().map_or(Ok(()), |user| user.check(words, request))
     }
 }

@@ -68,7 +68,7 @@ impl<R: Rows> View<'_, R> {
         Ok(all)
     }
 
-    /// Loads random names and values, as `Draw::ranks` chooses them. No other element is loaded.
+    /// Loads random names and values, as `XorshiftRng::ranks` chooses them. No other element is loaded.
     pub fn drawn(
         &self,
         open: Option<&OpenCollection>,
@@ -78,7 +78,7 @@ impl<R: Rows> View<'_, R> {
         let Some(open) = open else { return Ok(Vec::new()) };
         self.check_count_before_trees(open.head.elements)?;
         check_count(u64::try_from(count).unwrap_or(0).min(open.head.elements))?;
-        let ranks = Draw::new(seed).ranks(open.head.elements, count);
+        let ranks = XorshiftRng::new(seed).ranks(open.head.elements, count);
         let mut distinct = ranks.clone();
         distinct.sort_unstable();
         distinct.dedup();
@@ -189,11 +189,11 @@ impl<R: Rows> ApplyContext<'_, R> {
 }
 
 /// A xorshift generator. The seed is part of the command, so every replica draws the same numbers.
-pub struct Draw(u64);
+pub struct XorshiftRng(u64);
 
-impl Draw {
-    pub fn new(seed: u64) -> Draw {
-        Draw(seed | 1)
+impl XorshiftRng {
+    pub fn new(seed: u64) -> XorshiftRng {
+        XorshiftRng(seed | 1)
     }
 
     fn below(&mut self, bound: u64) -> u64 {

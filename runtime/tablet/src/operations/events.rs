@@ -8,11 +8,11 @@
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
-use dkc_kv::channels::Published;
+use dkc_kv::channels::PublishedMessage;
 use dkc_kv::operation::stream::GroupAct;
 use dkc_kv::operation::{
     Act, Combination, End, FieldAct, GeoAct, HashAct, HyperLogLogAct, KeyAct, ListAct, SetAct, SortedSetAct,
-    StreamAct, StringAct, Which,
+    SortedSetRange, StreamAct, StringAct,
 };
 use dkc_kv::{Expiry, Key, Operation, StoreMode, Write};
 
@@ -41,7 +41,11 @@ impl<R: Rows> ApplyContext<'_, R> {
     pub fn notify(&mut self, key: &Key, class: char, event: &'static str) {
         for message in self.tablet.events(&key.namespace).messages(class, event, &key.bytes) {
             let position = self.tablet.next_version();
-            self.tablet.published.push(Published { position, namespace: key.namespace.clone(), message });
+            self.tablet.published.push(PublishedMessage {
+                position,
+                namespace: key.namespace.clone(),
+                message,
+            });
         }
     }
 
@@ -317,9 +321,9 @@ fn of_sorted_set(act: &SortedSetAct, exists: bool) -> Option<&'static str> {
         Add { how, .. } if !how.increments => "zadd",
         Add { .. } | IncrementBy { .. } => "zincr",
         Remove { .. } => "zrem",
-        RemoveRange { which: Which::Ranks(_) } => "zremrangebyrank",
-        RemoveRange { which: Which::Scores { .. } } => "zremrangebyscore",
-        RemoveRange { which: Which::Lex { .. } } => "zremrangebylex",
+        RemoveRange { which: SortedSetRange::Ranks(_) } => "zremrangebyrank",
+        RemoveRange { which: SortedSetRange::Scores { .. } } => "zremrangebyscore",
+        RemoveRange { which: SortedSetRange::Lex { .. } } => "zremrangebylex",
         Pop { is_highest, .. } | PopOne { is_highest, .. } | PopFirst { is_highest, .. } => {
             if *is_highest {
                 "zpopmax"

@@ -1,8 +1,8 @@
 //! Implements the hash commands. Each field is an element. See also `field_order` and `field_expiry`.
 
 use bytes::Bytes;
-use dkc_kv::decimal::NoSum;
-use dkc_kv::number::{Delta, NotCounted};
+use dkc_kv::decimal::SumError;
+use dkc_kv::number::{CounterError, Delta};
 use dkc_kv::operation::HashAct;
 use dkc_kv::{Fault, Key, Value, decimal, number};
 
@@ -117,8 +117,8 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let old = self.view().field(open.as_ref(), field)?;
                 let counted = match number::count(old.as_deref().unwrap_or(b"0"), Delta::Signed { by: *by }) {
                     Ok(counted) => counted,
-                    Err(NotCounted::NotANumber) => return fault(Fault::HashNotAnInteger),
-                    Err(NotCounted::OutOfRange) => return fault(Fault::Overflow),
+                    Err(CounterError::NotANumber) => return fault(Fault::HashNotAnInteger),
+                    Err(CounterError::OutOfRange) => return fault(Fault::Overflow),
                 };
                 let number = number::parse_exact(&counted.number).unwrap_or_default();
                 self.set_field(key, field, counted.value.into())?;
@@ -129,8 +129,8 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let old = self.view().field(open.as_ref(), field)?;
                 let sum = match decimal::sum(old.as_deref().unwrap_or(b"0"), by) {
                     Ok(sum) => Bytes::from(sum),
-                    Err(NoSum::NotANumber) => return fault(Fault::HashNotAFloat),
-                    Err(NoSum::Infinite) => return fault(Fault::Infinite),
+                    Err(SumError::NotANumber) => return fault(Fault::HashNotAFloat),
+                    Err(SumError::Infinite) => return fault(Fault::Infinite),
                 };
                 self.set_field(key, field, sum.clone())?;
                 Ok(Value::Text(sum))

@@ -40,7 +40,7 @@ mod transaction;
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
-use dkc_kv::channels::Published;
+use dkc_kv::channels::PublishedMessage;
 use dkc_kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, Operation, Operations};
 use dkc_kv::{Fault, Feature, Key, Reply, Value};
 pub use transaction::{Step, abort_text};
@@ -184,7 +184,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             Act::Stream(act) => self.stream(&key, act),
             Act::Publish(message) => {
                 let position = self.tablet.next_version();
-                self.tablet.published.push(Published {
+                self.tablet.published.push(PublishedMessage {
                     position,
                     namespace: key.namespace,
                     message: message.clone(),

@@ -1,7 +1,7 @@
 //! Selects the elements of a sorted set by a range of ranks, scores or members.
 
 use bytes::Bytes;
-use dkc_kv::operation::{LexBound, Part, ScoreBound, Span, Which};
+use dkc_kv::operation::{LexBound, Part, ScoreBound, SortedSetRange, Span};
 
 use super::collection::check_count;
 use super::layout::OpenCollection;
@@ -32,12 +32,14 @@ impl<R: Rows> View<'_, R> {
     pub(super) fn range(
         &self,
         open: &OpenCollection,
-        which: &Which,
+        which: &SortedSetRange,
         is_reverse: bool,
         part: Part,
     ) -> ActResult<Elements, R> {
         let which = match which {
-            Which::Ranks(span) if is_reverse => Which::Ranks(from_the_end(*span, open.head.elements)),
+            SortedSetRange::Ranks(span) if is_reverse => {
+                SortedSetRange::Ranks(from_the_end(*span, open.head.elements))
+            }
             which => which.clone(),
         };
         let (stretch, count) = (self.stretch(open, &which)?, part.count.unwrap_or(u64::MAX));
@@ -57,27 +59,29 @@ impl<R: Rows> View<'_, R> {
         }
         let end = i64::try_from(count).unwrap_or(i64::MAX) - 1;
         let part = Part { offset: 0, count: None };
-        self.range(open, &Which::Ranks(Span { start: 0, end }), is_highest, part)
+        self.range(open, &SortedSetRange::Ranks(Span { start: 0, end }), is_highest, part)
     }
 
     /// Loads a whole range in ascending order.
-    pub(super) fn which(&self, open: &OpenCollection, which: &Which) -> ActResult<Elements, R> {
+    pub(super) fn which(&self, open: &OpenCollection, which: &SortedSetRange) -> ActResult<Elements, R> {
         self.window(open, &self.stretch(open, which)?, 0, u64::MAX)
     }
 
     /// Counts the elements of a range without loading them.
-    pub(super) fn count_in_range(&self, open: &OpenCollection, which: &Which) -> ActResult<u64, R> {
+    pub(super) fn count_in_range(&self, open: &OpenCollection, which: &SortedSetRange) -> ActResult<u64, R> {
         self.length_of(open, &self.stretch(open, which)?)
     }
 
-    fn stretch<'w>(&self, open: &OpenCollection, which: &'w Which) -> ActResult<IndexRange<'w>, R> {
+    fn stretch<'w>(&self, open: &OpenCollection, which: &'w SortedSetRange) -> ActResult<IndexRange<'w>, R> {
         Ok(match which {
-            Which::Ranks(span) => IndexRange::Ranks(span.of_elements(open.head.elements).unwrap_or_default()),
-            Which::Scores { min, max } => IndexRange::Names(
+            SortedSetRange::Ranks(span) => {
+                IndexRange::Ranks(span.of_elements(open.head.elements).unwrap_or_default())
+            }
+            SortedSetRange::Scores { min, max } => IndexRange::Names(
                 score_position(min, min.is_exclusive),
                 score_position(max, !max.is_exclusive),
             ),
-            Which::Lex { min, max } => match self.only_score(open)? {
+            SortedSetRange::Lex { min, max } => match self.only_score(open)? {
                 Some(score) => {
                     IndexRange::Names(member_position(min, score, false), member_position(max, score, true))
                 }

@@ -2,7 +2,7 @@
 //! and member serves ranges and ranks.
 
 use bytes::Bytes;
-use dkc_kv::operation::{AddHow, Condition, SortedSetAct, Which};
+use dkc_kv::operation::{AddHow, Condition, SortedSetAct, SortedSetRange};
 use dkc_kv::{Fault, Key, Score, Value};
 
 use super::layout::{OpenCollection, entry_key};
@@ -215,7 +215,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Implements `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE` and `ZREMRANGEBYLEX`.
-    fn remove_range(&mut self, key: &Key, which: &Which) -> ActResult<Value, R> {
+    fn remove_range(&mut self, key: &Key, which: &SortedSetRange) -> ActResult<Value, R> {
         let Some(mut open) = self.view().open(key, CollectionKind::SortedSet)? else {
             return Ok(Value::Integer(0));
         };

@@ -1,8 +1,8 @@
 //! Implements the string commands. A command that needs only a part of the value uses `paged_string`.
 
 use bytes::Bytes;
-use dkc_kv::decimal::NoSum;
-use dkc_kv::number::{Delta, NotCounted};
+use dkc_kv::decimal::SumError;
+use dkc_kv::number::{CounterError, Delta};
 use dkc_kv::operation::{BitFieldAct, BitOperator, Condition, SetAnswer, StringAct};
 use dkc_kv::{Expiry, Fault, Key, Recache, Record, Value, decimal, number};
 
@@ -156,8 +156,8 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let text = self.view().text(key)?;
                 let sum = match decimal::sum(text.as_deref().unwrap_or(b"0"), by) {
                     Ok(sum) => Bytes::from(sum),
-                    Err(NoSum::NotANumber) => return fault(Fault::NotAFloat),
-                    Err(NoSum::Infinite) => return fault(Fault::Infinite),
+                    Err(SumError::NotANumber) => return fault(Fault::NotAFloat),
+                    Err(SumError::Infinite) => return fault(Fault::Infinite),
                 };
                 self.change_string(key, sum.clone())?;
                 Ok(Value::Text(sum))
@@ -238,8 +238,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         let text = self.view().text(key)?;
         let counted = match number::count(text.as_deref().unwrap_or(b"0"), Delta::Signed { by }) {
             Ok(counted) => counted,
-            Err(NotCounted::NotANumber) => return fault(Fault::NotAnInteger),
-            Err(NotCounted::OutOfRange) => return fault(Fault::Overflow),
+            Err(CounterError::NotANumber) => return fault(Fault::NotAnInteger),
+            Err(CounterError::OutOfRange) => return fault(Fault::Overflow),
         };
         let number = number::parse_exact(&counted.number).unwrap_or_default();
         self.change_string(key, counted.value.into())?;

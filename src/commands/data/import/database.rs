@@ -16,7 +16,7 @@ use dkc_kv::operation::{
     Act, AddHow, Content, End, FieldAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, Span, StreamAct,
     StringAct,
 };
-use dkc_kv::rdb::file::{FieldExpiries, Saved};
+use dkc_kv::rdb::file::{FieldExpiries, SavedKey};
 use dkc_kv::{
     Expiry, Fault, Key, Operation, Operations, Read, Reply, Score, VALUE_MAX_BYTES_LIMIT, Value, Write,
 };
@@ -187,7 +187,7 @@ impl Database {
     }
 
     /// Reads the value and all expiry times of an existing key. `database` is only copied into the result.
-    pub fn load(&self, database: u64, key: &Bytes) -> Result<Saved, String> {
+    pub fn load(&self, database: u64, key: &Bytes) -> Result<SavedKey, String> {
         let get = Read::Get { key: Key { namespace: self.namespace.clone(), bytes: key.clone() } };
         let content = match self.reply(&get)? {
             Reply::Record(record) => Content::String(record.value),
@@ -197,7 +197,7 @@ impl Database {
             if let Content::Hash(pairs) = &content { self.field_expiries(key, pairs)? } else { Vec::new() };
         let expires_at_ms =
             self.unshifted(&self.read(key, Act::Key(KeyAct::ExpiresAt { in_seconds: false }))?);
-        Ok(Saved { database, key: key.clone(), content: Some(content), expires_at_ms, field_expiries })
+        Ok(SavedKey { database, key: key.clone(), content: Some(content), expires_at_ms, field_expiries })
     }
 
     fn field_expiries(&self, key: &Bytes, pairs: &[(Bytes, Bytes)]) -> Result<FieldExpiries, String> {

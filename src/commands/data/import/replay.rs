@@ -14,7 +14,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use dkc_kv::operation::{Act, GeoAct, HyperLogLogAct, KeyAct, SetAct, SortedSetAct, StringAct};
-use dkc_kv::rdb::file::{SaveFile, Saved};
+use dkc_kv::rdb::file::{SaveFile, SavedKey};
 use dkc_kv::{Expiry, Operation};
 
 use super::aof::{Command, Commands};
@@ -25,7 +25,7 @@ use super::step::{self, Step};
 use crate::error::CommandError;
 
 /// A key with its content, or a lost key: its database, its name and the reason.
-pub type ReplayedKey = Result<Saved, (u64, Bytes, String)>;
+pub type ReplayedKey = Result<SavedKey, (u64, Bytes, String)>;
 
 /// The keys that are held in memory, in any database.
 enum HeldKeys {
@@ -76,7 +76,7 @@ pub struct Replay {
 /// One item read from the append-only files.
 enum Event {
     File,
-    Key(Saved),
+    Key(SavedKey),
     Libraries(u64),
     Command(Command),
 }
@@ -117,7 +117,7 @@ impl Replay {
 
     /// Returns the database in which a key of the snapshot ends up, or `None` if the key was flushed or is
     /// held in memory.
-    pub fn destination(&self, saved: &Saved) -> Option<u64> {
+    pub fn destination(&self, saved: &SavedKey) -> Option<u64> {
         if self.is_snapshot_flushed || self.held.contains(&saved.key) {
             return None;
         }
@@ -226,7 +226,7 @@ impl Replay {
                 let target = self.keyspace(database)?;
                 target.delete(&to);
                 match value {
-                    Ok(saved) => target.store(Saved { key: to, ..saved }),
+                    Ok(saved) => target.store(SavedKey { key: to, ..saved }),
                     Err(why) => target.lose(&to, why),
                 }
             }
@@ -257,7 +257,7 @@ impl Keyspace {
         self.lost.insert(key.clone(), why);
     }
 
-    fn store(&mut self, Saved { key, content, expires_at_ms, field_expiries, .. }: Saved) {
+    fn store(&mut self, SavedKey { key, content, expires_at_ms, field_expiries, .. }: SavedKey) {
         let Some(content) = content else { return self.lose(&key, FOREIGN_TYPE.into()) };
         let expiry = expires_at_ms.map_or(Expiry::Never, Expiry::At);
         if let Err(why) = self.database.store(&key, content, expiry, field_expiries) {

@@ -7,7 +7,7 @@ use dkc_cluster::control::{Blob, ExportedContent, ExportedRecord};
 use dkc_kv::KEY_MAX_BYTES;
 use dkc_kv::operation::Content;
 use dkc_kv::operation::stream::{NAME_MAX_BYTES, StreamId, StreamPart};
-use dkc_kv::rdb::file::Saved;
+use dkc_kv::rdb::file::SavedKey;
 
 use crate::commands::data::quoted;
 
@@ -79,7 +79,7 @@ impl Converter {
     }
 
     /// Returns the records of a key, or none if the key is left out.
-    pub fn records(&mut self, saved: Saved) -> Vec<ExportedRecord> {
+    pub fn records(&mut self, saved: SavedKey) -> Vec<ExportedRecord> {
         let (database, key) = (saved.database, saved.key.clone());
         if !self.is_wanted(database, &key) {
             return Vec::new();
@@ -126,7 +126,7 @@ impl Converter {
     }
 }
 
-fn record(Saved { key, content, expires_at_ms, field_expiries, .. }: Saved) -> Option<ExportedRecord> {
+fn record(SavedKey { key, content, expires_at_ms, field_expiries, .. }: SavedKey) -> Option<ExportedRecord> {
     let blob = |bytes: &Bytes| Blob::from_bytes(bytes);
     let content = match content? {
         Content::String(value) => ExportedContent::String(blob(&value)),

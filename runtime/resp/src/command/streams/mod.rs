@@ -4,7 +4,7 @@ mod groups;
 mod ids;
 
 use dkc_kv::operation::StreamAct;
-use dkc_kv::operation::stream::{GroupAct, IdRange, Keep, NewId, StreamId, Trim};
+use dkc_kv::operation::stream::{GroupAct, IdRange, NewId, StreamId, Trim, TrimStrategy};
 
 use super::row::*;
 use super::subcommands::{bad_syntax, help};
@@ -139,9 +139,9 @@ fn options(words: &mut Words<'_>, is_add: bool) -> Result<(Option<Trim>, bool), 
             }
             is_rough = !option(words, "=") && option(words, "~");
             keep = Some(if is_length {
-                Keep::Newest(unsigned(words, "ERR The MAXLEN argument must be >= 0.")?)
+                TrimStrategy::Newest(unsigned(words, "ERR The MAXLEN argument must be >= 0.")?)
             } else {
-                Keep::From(ids::exact(&words.next()?)?)
+                TrimStrategy::From(ids::exact(&words.next()?)?)
             });
         } else if option(words, "limit") {
             limit = Some(zero_is_all(unsigned(words, "ERR The LIMIT argument must be >= 0.")?));

@@ -1,7 +1,7 @@
 //! Adds, deletes and trims the entries of a stream.
 
 use bytes::Bytes;
-use dkc_kv::operation::stream::{IdRange, Keep, NewId, StreamId, Trim, entry_value_bytes};
+use dkc_kv::operation::stream::{IdRange, NewId, StreamId, Trim, TrimStrategy, entry_value_bytes};
 use dkc_kv::{Fault, Key, Value};
 
 use super::rows::{Stream, id_value};
@@ -68,8 +68,10 @@ impl<R: Rows> ApplyContext<'_, R> {
             |count: u64| if limit.is_none() || count == length { count } else { count - count % TRIM_STEP };
         let most = limit.unwrap_or(u64::MAX).min(ELEMENTS_MAX as u64);
         let range = match keep {
-            Keep::Newest(count) => IdRange::first(rounded(length.saturating_sub(count).min(most))),
-            Keep::From(id) => IdRange { end: id.previous().unwrap_or_default(), ..IdRange::first(most) },
+            TrimStrategy::Newest(count) => IdRange::first(rounded(length.saturating_sub(count).min(most))),
+            TrimStrategy::From(id) => {
+                IdRange { end: id.previous().unwrap_or_default(), ..IdRange::first(most) }
+            }
         };
         let mut ids = self.view().entry_ids(stream, range)?;
         ids.truncate(rounded(ids.len() as u64) as usize);

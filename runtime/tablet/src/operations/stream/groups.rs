@@ -6,8 +6,8 @@ use dkc_kv::operation::stream::{Claim, GroupAct, IdRange, Progress, StreamId};
 use dkc_kv::{Fault, Key, Value};
 
 use super::rows::{
-    Group, Pending, Stream, answer_bytes, check_name, entry_value, entry_values, id_value, key_in, keyed,
-    name_of,
+    Group, PendingEntry, Stream, answer_bytes, check_name, entry_value, entry_values, id_value, key_in,
+    keyed, name_of,
 };
 use crate::Rows;
 use crate::apply::ApplyContext;
@@ -157,7 +157,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
         }
         let delivery =
-            Pending { consumer: consumer.clone(), delivered_ms: self.tablet.clock_ms(), deliveries: 1 };
+            PendingEntry { consumer: consumer.clone(), delivered_ms: self.tablet.clock_ms(), deliveries: 1 };
         let mut found = Vec::new();
         for (key, after) in keys.iter().zip(after) {
             let (mut stream, group) = self.view().existing_group(key, name, REST)?;
@@ -182,7 +182,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         name: &[u8],
         mut group: Group,
         count: u64,
-        delivery: Option<&Pending>,
+        delivery: Option<&PendingEntry>,
     ) -> ActResult<Option<Value>, R> {
         let entries = self.view().entries(stream, IdRange::behind(group.last, count))?;
         if entries.is_empty() {
@@ -205,7 +205,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         stream: &mut Stream,
         name: &[u8],
         range: IdRange,
-        delivery: &Pending,
+        delivery: &PendingEntry,
     ) -> ActResult<Value, R> {
         let mut entries = Vec::new();
         for (id, before) in self.view().pending(stream, name, Some(&delivery.consumer), range, &|_| true)? {
@@ -217,7 +217,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 stream,
                 name,
                 id,
-                Some(Pending { deliveries: before.deliveries.saturating_add(1), ..delivery.clone() }),
+                Some(PendingEntry { deliveries: before.deliveries.saturating_add(1), ..delivery.clone() }),
             )?;
             let entry = entry_value(entry);
             self.meter.reserve_answer(entry.size_bytes())?;
@@ -239,7 +239,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         };
         let now_ms = self.tablet.clock_ms();
         let before =
-            match self.view().typed::<Pending>(&stream.open, &key_in(PENDING, group, &name_of(id)))? {
+            match self.view().typed::<PendingEntry>(&stream.open, &key_in(PENDING, group, &name_of(id)))? {
                 Some(pending) if now_ms.saturating_sub(pending.delivered_ms) >= claim.idle_min_ms => {
                     pending.deliveries
                 }
@@ -247,7 +247,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 _ => return Ok(ClaimOutcome::Left),
             };
         let said_ms = claim.delivered_ms.or_else(|| now_ms.checked_sub(claim.idle_ms?));
-        let pending = Pending {
+        let pending = PendingEntry {
             consumer: claim.consumer.clone(),
             delivered_ms: said_ms.unwrap_or(now_ms).min(now_ms),
             deliveries: claim.deliveries.unwrap_or(before.saturating_add(u64::from(!claim.only_ids))),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dkc_kv::operation::stream::IdRange;
 use dkc_kv::{Key, Value};
 
-use super::rows::{Consumer, Group, Pending, Stream, entry_value, entry_values, id_value, key_in};
+use super::rows::{Consumer, Group, PendingEntry, Stream, entry_value, entry_values, id_value, key_in};
 use crate::Rows;
 use crate::head::marks::{GROUP, PENDING};
 use crate::operations::ActResult;
@@ -76,7 +76,7 @@ impl<R: Rows> View<'_, R> {
     fn whole_group(&self, stream: &Stream, name: Bytes, group: Group, range: IdRange) -> ActResult<Value, R> {
         let pending = |of: Option<&Bytes>| -> ActResult<Value, R> {
             let all = self.pending(stream, &name, of.map(|of| &of[..]), range, &|_| true)?;
-            Ok(array(all, |(id, Pending { consumer, delivered_ms, deliveries })| {
+            Ok(array(all, |(id, PendingEntry { consumer, delivered_ms, deliveries })| {
                 let owner = of.is_none().then_some(Value::Text(consumer));
                 Value::Array(
                     [id_value(id)]
@@ -153,7 +153,7 @@ impl<R: Rows> View<'_, R> {
         idle_min_ms: u64,
         of: Option<&Bytes>,
     ) -> ActResult<Value, R> {
-        let is_idle = |pending: &Pending| self.idle_ms(pending.delivered_ms) >= idle_min_ms;
+        let is_idle = |pending: &PendingEntry| self.idle_ms(pending.delivered_ms) >= idle_min_ms;
         Ok(array(self.pending(stream, group, of.map(|of| &of[..]), range, &is_idle)?, |(id, pending)| {
             let idle = number(self.idle_ms(pending.delivered_ms));
             Value::Array(vec![id_value(id), Value::Text(pending.consumer), idle, number(pending.deliveries)])

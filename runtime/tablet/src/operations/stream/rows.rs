@@ -6,7 +6,7 @@
 //! 'g' group                                            → `Group`
 //! 'h' u16 length, group, consumer                      → `Consumer`
 //! 'i' u16 length, group, u16 length, consumer, u128 id → nothing: the pending entries of one consumer
-//! 'p' u16 length, group, u128 id                       → `Pending`
+//! 'p' u16 length, group, u128 id                       → `PendingEntry`
 //! 'r' u128 id with all bits inverted                   → nothing: only streams without a tree use it
 //! ```
 //!
@@ -54,7 +54,7 @@ pub struct Consumer {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Pending {
+pub struct PendingEntry {
     pub consumer: Bytes,
     pub delivered_ms: u64,
     pub deliveries: u64,
@@ -298,9 +298,9 @@ impl<R: Rows> View<'_, R> {
         group: &[u8],
         consumer: Option<&[u8]>,
         range: IdRange,
-        is_wanted: &dyn Fn(&Pending) -> bool,
-    ) -> ActResult<Vec<(StreamId, Pending)>, R> {
-        let is_loaded = |pending: &Pending| {
+        is_wanted: &dyn Fn(&PendingEntry) -> bool,
+    ) -> ActResult<Vec<(StreamId, PendingEntry)>, R> {
+        let is_loaded = |pending: &PendingEntry| {
             let is_wanted =
                 consumer.is_none_or(|consumer| pending.consumer == consumer) && is_wanted(pending);
             if is_wanted {
@@ -365,7 +365,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         match key.split_first() {
             Some((&REVERSED, _)) => return Ok(()),
             Some((&PENDING, name)) => {
-                let ((group, id), pending) = (split_group(name), self.view().decoded::<Pending>(value)?);
+                let ((group, id), pending) = (split_group(name), self.view().decoded::<PendingEntry>(value)?);
                 self.set_entry(open, &by_consumer(group, &pending.consumer, id), Some(&[]))?;
             }
             _ => {}
@@ -441,13 +441,13 @@ impl<R: Rows> ApplyContext<'_, R> {
         stream: &mut Stream,
         group: &[u8],
         id: StreamId,
-        new: Option<Pending>,
+        new: Option<PendingEntry>,
     ) -> ActResult<bool, R> {
         self.check_changes()?;
         let (id, packed) = (name_of(id), new.as_ref().map(pack));
         let key = key_in(PENDING, group, &id);
         let old = self.swap_entry(&mut stream.open, &key, packed.as_deref())?;
-        let old: Option<Pending> = old.map(|old| self.view().decoded(&old)).transpose()?;
+        let old: Option<PendingEntry> = old.map(|old| self.view().decoded(&old)).transpose()?;
         let [from, to] = [&old, &new].map(|pending| pending.as_ref().map(|pending| &pending.consumer));
         for (consumer, change) in [(from, -1), (to, 1)].into_iter().filter(|_| from != to) {
             let Some(consumer) = consumer else { continue };

@@ -5,7 +5,7 @@ use dkc_kv::codec::pack;
 use dkc_kv::operation::stream::{StreamId, StreamPage, StreamPart};
 use dkc_kv::{Fault, Key, Value};
 
-use super::rows::{Consumer, Group, Pending, State, Stream, check_name, id_of, split_group};
+use super::rows::{Consumer, Group, PendingEntry, State, Stream, check_name, id_of, split_group};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{BY_CONSUMER, CONSUMER, ELEMENT, GROUP, REVERSED, STATE};
@@ -71,7 +71,7 @@ impl<R: Rows> View<'_, R> {
             }
             _ => {
                 let (group, id) = split_group(name);
-                let Pending { consumer, delivered_ms, deliveries } = self.decoded(value)?;
+                let PendingEntry { consumer, delivered_ms, deliveries } = self.decoded(value)?;
                 StreamPart::Pending {
                     group: Bytes::copy_from_slice(group),
                     consumer,
@@ -134,7 +134,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                         &mut stream,
                         &group,
                         id,
-                        Some(Pending { consumer, delivered_ms, deliveries }),
+                        Some(PendingEntry { consumer, delivered_ms, deliveries }),
                     )?;
                 }
             }

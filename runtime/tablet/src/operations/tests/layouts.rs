@@ -1,6 +1,6 @@
 //! Runs the same random commands on collections stored as rows, stored as trees, and partly converted.
 
-use super::super::collection::Draw;
+use super::super::collection::XorshiftRng;
 use super::*;
 use crate::head::marks;
 
@@ -172,7 +172,7 @@ fn random_ranks_are_those_of_a_whole_shuffle() {
             state ^= state << 17;
             all.swap(at as usize, (at + state % (length - at)) as usize);
         }
-        assert_eq!(Draw::new(77).ranks(length, count as i64), all[..count.min(length) as usize]);
+        assert_eq!(XorshiftRng::new(77).ranks(length, count as i64), all[..count.min(length) as usize]);
     }
 }
 

@@ -345,7 +345,7 @@ impl Model {
                     sorted.iter().map(|(m, score)| (*score, m.clone())).collect();
                 members.sort();
                 let act = SortedSetAct::Range {
-                    which: dkc_kv::operation::Which::Ranks(all),
+                    which: dkc_kv::operation::SortedSetRange::Ranks(all),
                     is_reverse: false,
                     part: dkc_kv::operation::Part { offset: 0, count: None },
                     with_scores: false,

@@ -30,15 +30,15 @@ pub struct Usage {
 }
 
 /// The table of recent accesses through one pair.
-pub struct Uses(Box<[AtomicU64]>);
+pub struct AccessTable(Box<[AtomicU64]>);
 
-impl Default for Uses {
-    fn default() -> Uses {
-        Uses((0..PLACES).map(|_| AtomicU64::new(0)).collect())
+impl Default for AccessTable {
+    fn default() -> AccessTable {
+        AccessTable((0..PLACES).map(|_| AtomicU64::new(0)).collect())
     }
 }
 
-impl Uses {
+impl AccessTable {
     /// Updates the access state of a key from the reply to a command.
     pub fn note(&self, key: &[u8], reply: &Reply, now_ms: u64) {
         let place = self.place(key);
@@ -50,7 +50,7 @@ impl Uses {
         }
     }
 
-    /// Like [`Uses::note`], but for a meta command. Returns the previous access state, which
+    /// Like [`AccessTable::note`], but for a meta command. Returns the previous access state, which
     /// [`crate::write_meta`] needs.
     pub fn note_meta(&self, meta: &Meta, key: &[u8], reply: &Reply, now_ms: u64) -> Usage {
         let usage = match reply {
@@ -76,20 +76,20 @@ impl Uses {
         Usage { is_fetched, idle_s: now_ms.saturating_sub(since_ms) / 1000 }
     }
 
-    fn place(&self, key: &[u8]) -> Place<'_> {
+    fn place(&self, key: &[u8]) -> AccessBucket<'_> {
         let fingerprint = fingerprint("", key);
-        Place { value: &self.0[fingerprint as usize % PLACES], key: fingerprint & !TIME }
+        AccessBucket { value: &self.0[fingerprint as usize % PLACES], key: fingerprint & !TIME }
     }
 }
 
 /// The bucket of a key, which other keys may share.
-struct Place<'u> {
+struct AccessBucket<'u> {
     value: &'u AtomicU64,
     /// The high bits of the key's fingerprint.
     key: u64,
 }
 
-impl Place<'_> {
+impl AccessBucket<'_> {
     /// Returns the time of the last access, if the bucket currently holds this key.
     fn last(&self) -> Option<u64> {
         let found = self.value.load(Ordering::Relaxed);
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn what_was_replaced_elsewhere_counts_as_unused() {
-        let (uses, old) = (Uses::default(), modified_at(BEGAN_MS));
+        let (uses, old) = (AccessTable::default(), modified_at(BEGAN_MS));
         assert_eq!(uses.of(b"a", &old, BEGAN_MS + 7_000), Usage { is_fetched: false, idle_s: 7 });
         uses.note(b"a", &Reply::Record(old.clone()), BEGAN_MS + 7_000);
         assert_eq!(uses.of(b"a", &old, BEGAN_MS + 9_900), Usage { is_fetched: true, idle_s: 2 });
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_key_whose_place_another_one_takes_counts_as_unused() {
-        let (uses, record) = (Uses::default(), modified_at(BEGAN_MS));
+        let (uses, record) = (AccessTable::default(), modified_at(BEGAN_MS));
         let keys: Vec<String> = (0..4 * PLACES).map(|number| format!("k{number}")).collect();
         keys.iter().for_each(|key| uses.note(key.as_bytes(), &Reply::Touched, BEGAN_MS));
         let is_known = |key: &&String| uses.of(key.as_bytes(), &record, BEGAN_MS).is_fetched;

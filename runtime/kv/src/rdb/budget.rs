@@ -4,18 +4,18 @@
 use super::{BadDump, Read};
 
 /// The amounts that a decoder may still produce.
-pub struct Allowance {
+pub struct DecodeBudget {
     expanded_bytes: usize,
     items: usize,
     /// Whether decoding stopped because of this limit, rather than because the payload is damaged.
     pub is_exceeded: bool,
 }
 
-impl Allowance {
-    pub const UNLIMITED: Allowance = Allowance::new(usize::MAX, usize::MAX);
+impl DecodeBudget {
+    pub const UNLIMITED: DecodeBudget = DecodeBudget::new(usize::MAX, usize::MAX);
 
-    pub const fn new(expanded_bytes: usize, items: usize) -> Allowance {
-        Allowance { expanded_bytes, items, is_exceeded: false }
+    pub const fn new(expanded_bytes: usize, items: usize) -> DecodeBudget {
+        DecodeBudget { expanded_bytes, items, is_exceeded: false }
     }
 
     /// Counts a compressed text before it is decompressed.
