@@ -42,6 +42,7 @@ impl Operation {
                 let all = first.chain(others.iter().map(|(key, value)| (key, value))).map(set);
                 Some((all.collect(), ReplyAggregation::Okay))
             }
+            #[expect(clippy::wildcard_enum_match_arm, reason = "a new command is atomic unless it is listed here")]
             _ => None,
         }
     }
