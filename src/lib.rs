@@ -52,11 +52,9 @@
 //! To add a verb, create its module in `commands` and add a variant to [`cli::Command`]. The compiler then
 //! requires you to decide in `dispatch` whether the verb is audited and whether it supports `--dry-run`.
 
-pub mod archive;
 mod arguments;
 mod authority;
 mod batch;
-mod bench;
 pub mod cli;
 mod commands;
 mod complete;
@@ -85,6 +83,7 @@ use std::pin::Pin;
 use std::process::ExitCode;
 
 use cli::CommandLine;
+pub use dkc_archive as archive;
 use error::{CommandError, Exit};
 use interrupt::Interrupt;
 use session::Session;
@@ -103,8 +102,8 @@ pub fn main() -> ExitCode {
         return status;
     }
     if let Some(rest) = daemon_arguments(&arguments) {
-        return match bench::subprocess::asked(&rest) {
-            Some(load) => bench::subprocess::main(load),
+        return match dkc_load::subprocess::asked(&rest) {
+            Some(load) => dkc_load::subprocess::main(load),
             None => dkcd::main_from(rest),
         };
     }

@@ -5,7 +5,6 @@ mod attributes;
 mod cas;
 mod companion;
 mod export;
-mod export_formats;
 mod import;
 mod keys;
 mod outcome;
@@ -13,7 +12,6 @@ mod prompt;
 mod queue;
 mod sealed;
 mod server;
-mod stream_export;
 mod sub;
 mod user;
 mod values;
@@ -23,6 +21,7 @@ use std::time::Duration;
 pub use attributes::HISTORY_MAX;
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
+use dkc_base::text::quoted;
 use dkc_cluster::control::DataRequest;
 use dkc_kv::{Command, Expiry, Key, StoreMode, Value, Write};
 use outcome::{print, print_done, print_number, print_outcome};
@@ -35,7 +34,6 @@ use values::{Style, ValueArgs};
 use crate::arguments::{CLUSTER, OfCluster};
 use crate::error::CommandError;
 use crate::session::Session;
-use crate::ui::in_one_line;
 
 const DEFAULT_NAMESPACE: &str = "default";
 /// Maximum number of keys in one request for a key listing.
@@ -371,9 +369,4 @@ fn key_command(
         }
         _ => return Err(CommandError::bug("handled before")),
     })
-}
-
-/// Returns the bytes in double quotes, with control characters escaped.
-fn quoted(bytes: &[u8]) -> String {
-    format!("\"{}\"", in_one_line(bytes).replace('"', "\\\""))
 }

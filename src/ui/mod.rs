@@ -7,7 +7,6 @@
 //! *Invariant:* a closed standard output is not an error. The output is dropped and the command continues.
 
 mod ask;
-mod escape;
 mod host_replies;
 mod listing;
 pub mod numbers;
@@ -24,12 +23,12 @@ use std::io::{IsTerminal, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::Mutex;
-
 pub use ask::Answer;
-pub use escape::in_one_line;
+pub use dkc_base::text::in_one_line;
+use dkc_base::text::{bytes_for_terminal, for_terminal};
 pub use host_replies::HostReplies;
 pub use listing::{Format, Listing};
+use parking_lot::Mutex;
 pub use progress::Progress;
 pub use transfers::Transfers;
 
@@ -132,7 +131,7 @@ impl Ui {
     /// Writes data that need not be text, such as a stored value.
     pub fn data_bytes(&self, bytes: &[u8]) {
         if self.is_stdout_terminal() {
-            self.write(escape::bytes_for_terminal(bytes).as_bytes())
+            self.write(bytes_for_terminal(bytes).as_bytes())
         } else {
             self.write(bytes)
         }
@@ -204,7 +203,7 @@ impl Ui {
 
     /// Escapes the text if standard error is a terminal.
     fn quiet<'a>(&self, text: &'a str) -> Cow<'a, str> {
-        if self.inner.is_stderr_terminal { escape::for_terminal(text) } else { Cow::Borrowed(text) }
+        if self.inner.is_stderr_terminal { for_terminal(text) } else { Cow::Borrowed(text) }
     }
 
     fn talk(&self, text: &str) {

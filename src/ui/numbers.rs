@@ -1,8 +1,8 @@
 //! Formats numbers for people, in short form and with their unit.
 
-use std::fmt::Display;
 use std::time::Duration;
 
+pub use dkc_base::text::count;
 pub use dkc_base::units::format_size as bytes;
 use dkc_cluster::control::NodeStatus;
 pub use dkc_inventory::status::duration;
@@ -24,15 +24,6 @@ pub fn rate(per_s: Option<u64>) -> String {
         Some(count) if count < 10_000 => count.to_string(),
         Some(count) if count < 1_000_000 => format!("{}.{}k", count / 1_000, count % 1_000 / 100),
         Some(count) => format!("{}.{}M", count / 1_000_000, count % 1_000_000 / 100_000),
-    }
-}
-
-/// Formats a count with its noun, as in `1 file`, `2 files` or `3 entries`.
-pub fn count<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
-    match noun.strip_suffix("ry") {
-        _ if count == N::from(1) => format!("1 {noun}"),
-        Some(stem) => format!("{count} {stem}ries"),
-        None => format!("{count} {noun}s"),
     }
 }
 

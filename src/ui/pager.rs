@@ -3,9 +3,10 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use dkc_base::text::for_terminal;
 use dkc_inventory::plan::Screen;
 
-use super::{Ui, escape};
+use super::Ui;
 
 /// Exit statuses with which `sh` reports that it could not start a program.
 const NOT_STARTED: [i32; 2] = [126, 127];
@@ -31,7 +32,7 @@ impl Ui {
         let Ok(mut child) = command.arg(pager).stdin(Stdio::piped()).spawn() else { return false };
         if let Some(mut input) = child.stdin.take() {
             // The operator may quit the pager before it has read everything.
-            let _ = input.write_all(escape::for_terminal(text).as_bytes());
+            let _ = input.write_all(for_terminal(text).as_bytes());
         }
         child.wait().is_ok_and(|status| !NOT_STARTED.contains(&status.code().unwrap_or(0)))
     }

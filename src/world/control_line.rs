@@ -16,14 +16,14 @@ pub fn no_daemon(host: &HostAddress, dir: &str, reason: &str) -> WorldError {
 }
 
 pub fn encode(request: &ControlRequest) -> Result<String, String> {
-    serde_json::to_string(request).map(|line| line + "\n").map_err(|error| error.to_string())
+    request.to_json().map(|line| line + "\n").map_err(|error| error.to_string())
 }
 
 pub fn decode(line: &str) -> Result<ControlReply, String> {
     if line.is_empty() {
         return Err("connection closed".into());
     }
-    serde_json::from_str(line).map_err(|error| format!("invalid reply: {error}"))
+    ControlReply::from_json(line).map_err(|error| format!("invalid reply: {error}"))
 }
 
 /// Sends a line and waits for the reply.

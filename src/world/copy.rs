@@ -10,9 +10,9 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use dkc_platform::with_digest;
 use sha2::{Digest as _, Sha256};
 
-use super::files::with_digest;
 use super::{Host, Input, OnBytes, STEP_LIMIT, Script, WorldError};
 
 /// Number of bytes to read from a host at a time.

@@ -41,12 +41,15 @@ fn garbage_on_every_port_disturbs_nobody(here: &Here, pair_port: u16) {
     here.ok("data set -n c0 k before");
     // A node may close the connection at any point, so errors of reads and writes do not count.
     for port in [here.port(0), here.port(1), pair_port] {
-        for _ in 0..3 {
+        for round in 0..3 {
             let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the node listens");
             stream.set_read_timeout(limit).unwrap();
             stream.set_write_timeout(limit).unwrap();
             let _ = stream.write_all(&noise(200_000));
-            let _ = stream.shutdown(Shutdown::Write);
+            // In the first round, the client keeps the connection open.
+            if round > 0 {
+                let _ = stream.shutdown(Shutdown::Write);
+            }
             let _ = stream.read_to_end(&mut Vec::new());
         }
     }

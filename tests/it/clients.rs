@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::backup::Two;
 use crate::here::Here;
+use crate::support::shared::free_port;
 use crate::support::wait_for;
 
 /// Debian's, which has the packages, whatever else is called so.
@@ -28,11 +29,6 @@ pub fn runs(program: &str, words: &[&str]) -> String {
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{program} {words:?}: {said}");
     said
-}
-
-fn free_port() -> u16 {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("its address").port()
 }
 
 #[test]

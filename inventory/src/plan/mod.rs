@@ -223,11 +223,7 @@ pub struct Step {
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
 pub use self::{
-    DriftCause as Cause, InventoryDigest as Content, MembershipChange as Doing, RecordedFact as Record,
-    RepairRequest as MendRequest, RingSubcommand as RingWord, SalvageFindings as Found,
-    SplitPlan as Splitting, UpgradeTarget as UpgradeTo,
+    DriftCause as Cause, InventoryDigest as Content, MembershipChange as Doing, PlanRefusals as Refused,
+    RecordedFact as Record, RepairRequest as MendRequest, RingSubcommand as RingWord,
+    SalvageFindings as Found, SplitPlan as Splitting, UpgradeTarget as UpgradeTo,
 };
-
-// Names that releases up to 0.2.0 made public.
-#[doc(hidden)]
-pub use self::PlanRefusals as Refused;

@@ -1,4 +1,4 @@
-//! Defines the identifiers, the units and the fault-injection switches that the other crates of dkc share.
+//! Defines the identifiers, units, text escaping and fault-injection switches that the crates of dkc share.
 //!
 //! This crate is at the bottom of the dependency graph. The shell (`dkc`) and the daemon both use it, so a
 //! name, an address or a size is validated by the same rules wherever it is entered. The crate only parses
@@ -37,4 +37,5 @@
 
 pub mod ids;
 pub mod mutant;
+pub mod text;
 pub mod units;

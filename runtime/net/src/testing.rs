@@ -45,6 +45,12 @@ pub struct Authority {
     root: TempDir,
 }
 
+impl Default for Authority {
+    fn default() -> Authority {
+        Authority::new()
+    }
+}
+
 impl Authority {
     pub fn new() -> Authority {
         Authority::of(ClusterId(Uuid::new_v4()))

@@ -135,12 +135,11 @@ async fn answer_word(line: &str, handler: &dyn Handler) -> String {
 }
 
 async fn answer_json(line: &str, handler: &dyn Handler) -> Vec<u8> {
-    let reply = match serde_json::from_str(line) {
+    let reply = match ControlRequest::from_json(line) {
         Ok(request) => handler.handle(request).await,
         Err(e) => ControlReply::refusal(format!("invalid request: {e}")),
     };
-    serde_json::to_vec(&reply)
-        .unwrap_or_else(|e| format!("{{\"error\":{{\"message\":\"{e}\"}}}}").into_bytes())
+    reply.to_json().unwrap_or_else(|e| format!("{{\"error\":{{\"message\":\"{e}\"}}}}")).into_bytes()
 }
 
 /// Builds the reply to a request to reload the certificates.

@@ -61,6 +61,7 @@ pub mod names;
 pub mod notify;
 pub mod random;
 pub mod recent;
+pub mod remote_file;
 pub mod resident;
 #[cfg(feature = "simulation")]
 pub mod simulation;

@@ -2,7 +2,19 @@
 //! process, pause one and kill it as `kill -9` would.
 
 #[cfg(not(feature = "simulation"))]
-pub use tokio::task::{spawn, spawn_blocking};
+use std::pin::Pin;
+
+#[cfg(not(feature = "simulation"))]
+pub use tokio::task::spawn_blocking;
+
+/// Spawns a future on the runtime.
+#[cfg(not(feature = "simulation"))]
+pub fn spawn<F>(future: F) -> tokio::task::JoinHandle<F::Output>
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    tokio::spawn(of_this_node(future))
+}
 
 /// Spawns a processor-intensive future on a thread of its own. The runtime has few threads, and only one on a
 /// host with two cores.
@@ -16,9 +28,13 @@ where
 }
 
 /// Wraps a future for a `JoinSet`, so that a simulation knows which node its task belongs to.
+///
+/// The box hides the future's type. Otherwise tokio's task code would be compiled again for every future.
 #[cfg(not(feature = "simulation"))]
-pub fn of_this_node<F: Future>(future: F) -> F {
-    future
+pub fn of_this_node<F: Future + Send + 'static>(
+    future: F,
+) -> Pin<Box<dyn Future<Output = F::Output> + Send>> {
+    Box::pin(future)
 }
 
 #[cfg(feature = "simulation")]

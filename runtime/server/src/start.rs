@@ -168,14 +168,14 @@ async fn start(
     // The start succeeded, so a damage marker from an earlier start is obsolete. The data may have been
     // restored since.
     let _ = std::fs::remove_file(damaged);
-    tasks.spawn(server.certificates().clone().keep(Signer::Own));
+    tasks.spawn(of_this_node(server.certificates().clone().keep(Signer::Own)));
     let handler = Arc::new(crate::control::ServerControl { server: server.clone(), router });
     let history = History::new(&directory, handler.clone());
-    tasks.spawn(history.clone().keep());
-    tasks.spawn(note_merges(server.meta().group().clone()));
-    tasks.spawn(control::serve(control, history.clone()));
+    tasks.spawn(of_this_node(history.clone().keep()));
+    tasks.spawn(of_this_node(note_merges(server.meta().group().clone())));
+    tasks.spawn(of_this_node(control::serve(control, history.clone())));
     let in_use = server.local().in_use().subscribe();
-    tasks.spawn(metrics_port::serve(in_use, |parameters| parameters.metrics_port, handler));
+    tasks.spawn(of_this_node(metrics_port::serve(in_use, |parameters| parameters.metrics_port, handler)));
     tracing::info!(node = %server.local().id(), address = %server.local().role().listen, release = env!("CARGO_PKG_VERSION"), "serving");
     Ok(ServerProcess { server, tasks, history, socket })
 }

@@ -94,6 +94,7 @@ use dkc_node::prometheus::Text;
 use dkc_node::slave_error::SlaveError;
 use dkc_node::{control, metrics_port};
 use dkc_platform::resident::resident_bytes;
+use dkc_platform::task::of_this_node;
 use dkc_platform::unix_socket;
 use dkc_router::{Router, RouterOptions};
 use endpoints::SharedResources;
@@ -274,9 +275,9 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
     slave.pairs.replace(&possible, sockets, Duration::ZERO, &async {}.boxed().shared());
     let mut tasks = serve(&slave);
     let history = History::new(&slave.directory, slave.clone());
-    tasks.spawn(history.clone().keep());
-    tasks.spawn(control::serve(control, history.clone()));
-    tasks.spawn(async move { own.tracked.keep_young().await });
+    tasks.spawn(of_this_node(history.clone().keep()));
+    tasks.spawn(of_this_node(control::serve(control, history.clone())));
+    tasks.spawn(of_this_node(async move { own.tracked.keep_young().await }));
     tracing::info!(id = %slave.id, pairs = role.pairs.len(), "serving");
     Ok(RunningSlave { slave, history, tasks })
 }
@@ -284,11 +285,15 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
 /// Starts the slave's background loops. They end when the result is dropped.
 fn serve(slave: &Arc<Slave>) -> tokio::task::JoinSet<()> {
     let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn(slave.certificates.clone().keep(signer(slave.clone())));
-    tasks.spawn(saved_ring::keep(slave.clone()));
+    tasks.spawn(of_this_node(slave.certificates.clone().keep(signer(slave.clone()))));
+    tasks.spawn(of_this_node(saved_ring::keep(slave.clone())));
     let in_use = slave.in_use.subscribe();
-    tasks.spawn(metrics_port::serve(in_use, |parameters| parameters.slave_metrics_port, slave.clone()));
-    tasks.spawn(slave.timeouts.clone().run());
+    tasks.spawn(of_this_node(metrics_port::serve(
+        in_use,
+        |parameters| parameters.slave_metrics_port,
+        slave.clone(),
+    )));
+    tasks.spawn(of_this_node(slave.timeouts.clone().run()));
     tasks
 }
 

@@ -9,12 +9,12 @@ mod place;
 use std::time::Duration;
 
 use dkc_base::units::Unit;
+use dkc_load::{Figures, Load, LoadResult, Protocol};
 use own_slave::OwnSlave;
 use place::{LoadLocation, run_on_host};
 use serde::Serialize;
 
 use crate::arguments::OfCluster;
-use crate::bench::{self, Figures, Load, LoadResult, Protocol};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
@@ -46,16 +46,16 @@ pub struct Args {
     #[arg(long, value_name = "N", conflicts_with = "address", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub idle_slaves: Option<u32>,
     /// Number of concurrent connections
-    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=i64::from(bench::CLIENTS_MAX)))]
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=i64::from(dkc_load::CLIENTS_MAX)))]
     pub clients: u32,
     /// Requests in flight per connection
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(bench::PIPELINE_MAX)))]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(dkc_load::PIPELINE_MAX)))]
     pub pipeline: u32,
     /// Percentage of reads; the rest are writes
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100))]
     pub reads: u32,
     /// Keys per read request; each counts as one operation
-    #[arg(long, value_name = "KEYS", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(bench::KEYS_PER_READ_MAX)))]
+    #[arg(long, value_name = "KEYS", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(dkc_load::KEYS_PER_READ_MAX)))]
     pub multiget: u32,
     /// Use a few keys far more often than the rest (Zipf's law), as applications do
     #[arg(long, conflicts_with = "fill")]
@@ -164,7 +164,7 @@ impl Args {
 }
 
 async fn run_here(load: &Load) -> Result<LoadResult, CommandError> {
-    bench::run(load).await.map_err(|cause| {
+    dkc_load::run(load).await.map_err(|cause| {
         failed(format!("bench of {}", load.target))
             .cause(cause.to_string())
             .now("no request was sent")

@@ -6,9 +6,9 @@ use std::time::Duration;
 use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
 use dkc_cluster::config::{Pair, Protocol as PairProtocol, layout};
 use dkc_inventory::model::{self, Inventory, NodeName};
+use dkc_load::{LoadResult, Protocol, subprocess};
 
 use super::{Args, failed};
-use crate::bench::{LoadResult, Protocol, subprocess};
 use crate::error::{CommandError, Exit};
 use crate::session::Session;
 use crate::world::{Input, Script, WorldError};

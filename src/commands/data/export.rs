@@ -12,8 +12,8 @@ use dkc_cluster::control::{BadBase64, Blob, ControlReply, ControlRequest, DataRe
 use dkc_kv::Reply;
 use dkc_platform::durable_file;
 
-use super::stream_export::{RedisCommands, STREAM_MAX_BYTES};
-use super::{Server, export_formats};
+use super::Server;
+use crate::archive::commands::{self, RedisCommands, STREAM_MAX_BYTES};
 use crate::archive::lines;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -161,7 +161,7 @@ fn bytes_of(
     let bytes = match format {
         Form::Json => Ok(Some(lines::record_line(&record).into_bytes())),
         Form::Redis => redis.add(record).map(Some),
-        Form::Memcached => export_formats::memcached(&record),
+        Form::Memcached => commands::memcached(&record),
     };
     bytes.map_err(invalid_record)
 }

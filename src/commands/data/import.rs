@@ -5,24 +5,12 @@
 //!
 //! *Invariant:* data that is not stored is always reported.
 
-mod aof;
-mod database;
-mod input;
-mod json;
-mod json_record;
-mod manifest;
-mod replay;
-mod saved;
-mod source;
-mod step;
-
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use dkc_archive::import::{Files, ImportError, ImportLimits, Source};
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord, IMPORT_RECORDS};
-use saved::ImportLimits;
-use source::{Files, Source};
 
 use super::{DEFAULT_NAMESPACE, Server};
 use crate::error::{CommandError, Exit, codes};
@@ -153,7 +141,7 @@ async fn store(
         Import { server, keeps_existing: args.keep_existing, is_kept: false, stored: 0, kept: 0 };
     let (mut batch, mut batch_bytes) = (Vec::new(), 0);
     let outcome = loop {
-        let record = match source.next() {
+        let record = match source.next_record() {
             Ok(Some(record)) => record,
             end => break end,
         };
@@ -174,7 +162,7 @@ async fn store(
     let kept = if kept == 0 { String::new() } else { format!(", {kept} kept as they were") };
     let words = format!("{}{place}{kept}{}", numbers::count(stored, "record"), expired_text(source));
     progress.end("import", &words, outcome.is_ok());
-    outcome.map(|_| ()).map_err(|error| error.now(format!("{stored} records are stored")))
+    outcome.map(|_| ()).map_err(|error| command_error(error).now(format!("{stored} records are stored")))
 }
 
 /// Sends batches to the server, and counts the records that were stored and the existing keys that were kept.
@@ -216,6 +204,16 @@ impl Import<'_> {
     }
 }
 
-fn nothing_changed(error: CommandError) -> CommandError {
-    error.now("nothing changed")
+fn nothing_changed(error: ImportError) -> CommandError {
+    command_error(error).now("nothing changed")
+}
+
+fn command_error(error: ImportError) -> CommandError {
+    let what = error.to_string();
+    match error {
+        ImportError::Unreadable { why, .. } => CommandError::new(&codes::EXPORT_FILE, what).cause(why),
+        ImportError::Invalid { why, .. } => CommandError::new(&codes::NOT_AN_EXPORT, what).cause(why),
+        ImportError::Refused { why, .. } => CommandError::new(&codes::DATA_REFUSED, what).cause(why),
+        ImportError::NoDatabases => CommandError::new(&codes::USAGE, what),
+    }
 }

@@ -99,5 +99,5 @@ pub static LIMITS: &[Limit] = &[
     count("Nodes that `logs --follow` follows", logs::follow::FOLLOWED_MAX as u64, "nodes"),
     bytes("One file in the archive of `report` (a longer file is cut to its end)", report::FILE_MAX_BYTES),
     bytes("All files of `report` together, before they are compressed", report::REPORT_MAX_BYTES),
-    count("Clients of `bench`", crate::bench::CLIENTS_MAX as u64, "clients"),
+    count("Clients of `bench`", dkc_load::CLIENTS_MAX as u64, "clients"),
 ];

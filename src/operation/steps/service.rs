@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use dkc_cluster::config::layout;
 use dkc_inventory::observed::ServiceManager;
+use dkc_platform::with_digest;
 
 use crate::world::digest::digest_of;
-use crate::world::files::with_digest;
 use crate::world::{Host, Input, STEP_LIMIT, Script, WorldError};
 
 /// The timeout for stopping a node. A graceful stop transfers leaderships first, and the unit's own limit is

@@ -27,6 +27,7 @@ mod data;
 mod exported;
 mod health;
 mod history;
+mod json;
 mod latency;
 mod replicas;
 #[cfg(test)]

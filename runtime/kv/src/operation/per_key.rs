@@ -19,6 +19,7 @@ pub enum ReplyAggregation {
 
 impl Operation {
     /// Splits the operation into one operation for each key. Returns `None` if the command must not be split.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a new command is atomic unless it is listed here")]
     pub fn split(&self) -> Option<(Vec<Operation>, ReplyAggregation)> {
         let each = |others: &[Bytes], act: &dyn Fn() -> Act| {
             let keys = std::iter::once(&self.key).chain(others);
@@ -42,7 +43,6 @@ impl Operation {
                 let all = first.chain(others.iter().map(|(key, value)| (key, value))).map(set);
                 Some((all.collect(), ReplyAggregation::Okay))
             }
-            #[expect(clippy::wildcard_enum_match_arm, reason = "a new command is atomic unless it is listed here")]
             _ => None,
         }
     }

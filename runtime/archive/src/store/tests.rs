@@ -12,7 +12,7 @@ use super::retry::RetryPolicy;
 use super::{Store, folders};
 
 #[allow(dead_code, reason = "only the tests of the whole program look into its directory")]
-#[path = "../../../tests/it/support/s3.rs"]
+#[path = "../../../../tests/it/support/s3.rs"]
 mod s3;
 
 #[path = "faults_tests.rs"]

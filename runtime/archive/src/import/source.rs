@@ -10,10 +10,9 @@ use dkc_kv::rdb::file::{Purpose, SaveFile};
 use super::aof::Commands;
 use super::input::{Format, Input, invalid};
 use super::json::JsonRecords;
-use super::manifest;
 use super::replay::{Replay, ReplayedKey};
 use super::saved::{Converter, ImportLimits};
-use crate::error::{CommandError, codes};
+use super::{ImportError, manifest};
 
 /// One file or pipe, or the files that a manifest lists.
 pub struct Files {
@@ -28,7 +27,7 @@ pub struct Files {
 }
 
 impl Files {
-    pub fn open(path: &Path, limits: ImportLimits) -> Result<Files, CommandError> {
+    pub fn open(path: &Path, limits: ImportLimits) -> Result<Files, ImportError> {
         let manifest = if path == Path::new("-") { None } else { manifest::find(path)? };
         let Some(manifest) = manifest else {
             let mut files = Files::of(Input::open(path)?, limits)?;
@@ -47,11 +46,10 @@ impl Files {
         Ok(Files { inputs, limits, replay, is_incomplete: false, notes: note.into_iter().collect() })
     }
 
-    pub fn of(input: Input, limits: ImportLimits) -> Result<Files, CommandError> {
+    fn of(input: Input, limits: ImportLimits) -> Result<Files, ImportError> {
         let format = input.format;
         if format == Format::Json && limits.database.is_some() {
-            let what = "--database is for RDB files and append-only files, and this is neither";
-            return Err(CommandError::new(&codes::USAGE, what));
+            return Err(ImportError::NoDatabases);
         }
         let mut inputs = vec![input];
         let replay = match format {
@@ -64,7 +62,7 @@ impl Files {
 
     /// Validates the input and returns the number of records. A pipe cannot be read twice, so it is skipped
     /// and the result is 0.
-    pub fn check(&mut self) -> Result<u64, CommandError> {
+    pub fn check(&mut self) -> Result<u64, ImportError> {
         let mut total = 0;
         if self.inputs[0].is_file() {
             let mut reader = self.reader()?;
@@ -88,7 +86,7 @@ impl Files {
     }
 
     /// Starts a pass over the first input. Give the reader to [`Files::source`].
-    pub fn reader(&mut self) -> Result<Box<dyn BufRead>, CommandError> {
+    pub fn reader(&mut self) -> Result<Box<dyn BufRead>, ImportError> {
         self.inputs[0].read()
     }
 
@@ -131,19 +129,20 @@ pub struct Source<'r> {
 }
 
 impl Source<'_> {
-    /// Returns the namespace that an export names in its header. Call this before [`Source::next`].
-    pub fn namespace(&mut self) -> Result<Option<Namespace>, CommandError> {
+    /// Returns the namespace that an export names in its header. Call this before [`Source::next_record`].
+    pub fn namespace(&mut self) -> Result<Option<Namespace>, ImportError> {
         let Some(json) = &mut self.json else { return Ok(None) };
         json.namespace().map_err(|why| invalid(&self.files.inputs[0].name, why))
     }
 
     /// Reads and counts all remaining records.
-    pub fn count(&mut self) -> Result<u64, CommandError> {
-        std::iter::from_fn(|| self.next().transpose()).try_fold(0, |count, record| record.map(|_| count + 1))
+    pub fn count(&mut self) -> Result<u64, ImportError> {
+        std::iter::from_fn(|| self.next_record().transpose())
+            .try_fold(0, |count, record| record.map(|_| count + 1))
     }
 
     /// Returns the next record, or `None` at the end of a valid file.
-    pub fn next(&mut self) -> Result<Option<ExportedRecord>, CommandError> {
+    pub fn next_record(&mut self) -> Result<Option<ExportedRecord>, ImportError> {
         let Files { inputs, limits, .. } = self.files;
         let name = &inputs[0].name;
         let record = match &mut self.json {
@@ -153,8 +152,8 @@ impl Source<'_> {
                     return Ok(None);
                 };
                 if let Some(why) = limits.refusal(&record) {
-                    let error = CommandError::new(&codes::DATA_REFUSED, format!("{name} cannot be imported"));
-                    return Err(error.cause(format!("line {line}: a key {why}")));
+                    let why = format!("line {line}: a key {why}");
+                    return Err(ImportError::Refused { name: name.clone(), why });
                 }
                 Some(record)
             }

@@ -1,10 +1,11 @@
-//! Escapes text for a terminal. Untrusted bytes from hosts, files and stored values may contain sequences
-//! that move the cursor, answer questions or hide earlier output.
+//! Prepares text for messages. Untrusted bytes from hosts, files and stored values may contain sequences that
+//! move the cursor of a terminal, answer questions or hide earlier output.
 //!
-//! *Invariant:* the result contains no control characters except line breaks and tabs, and nothing that
+//! *Invariant:* escaped text contains no control characters except line breaks and tabs, and nothing that
 //! changes the text direction.
 
 use std::borrow::Cow;
+use std::fmt::Display;
 
 /// Escapes control characters, for example as `\u{1b}`.
 pub fn for_terminal(text: &str) -> Cow<'_, str> {
@@ -42,6 +43,20 @@ pub fn in_one_line(bytes: &[u8]) -> String {
         chunk.invalid().iter().for_each(|byte| out.push_str(&format!("\\x{byte:02x}")));
     }
     out
+}
+
+/// Returns the bytes in double quotes, with control characters escaped.
+pub fn quoted(bytes: &[u8]) -> String {
+    format!("\"{}\"", in_one_line(bytes).replace('"', "\\\""))
+}
+
+/// Formats a count with its noun, as in `1 file`, `2 files` or `3 entries`.
+pub fn count<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+    match noun.strip_suffix("ry") {
+        _ if count == N::from(1) => format!("1 {noun}"),
+        Some(stem) => format!("{count} {stem}ries"),
+        None => format!("{count} {noun}s"),
+    }
 }
 
 /// Returns whether a character must be escaped: a control character (C0, DEL, C1) other than newline and tab,

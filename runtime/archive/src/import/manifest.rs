@@ -9,8 +9,8 @@ use std::fs;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use super::ImportError;
 use super::input::{Input, cannot_read, invalid, read_failure};
-use crate::error::CommandError;
 
 const MANIFEST_MAX_BYTES: u64 = 1024 * 1024;
 /// The suffixes to try for each listed file, because a directory may have been compressed file by file.
@@ -46,7 +46,7 @@ fn directory_of(path: &Path) -> &Path {
 
 /// Finds the manifest for `path`, which may be the manifest itself, its directory, or a file that it lists.
 /// Returns `None` for a standalone file.
-pub fn find(path: &Path) -> Result<Option<PathBuf>, CommandError> {
+pub fn find(path: &Path) -> Result<Option<PathBuf>, ImportError> {
     let name = path.display().to_string();
     if path.is_dir() {
         fs::read_dir(path).map_err(|error| cannot_read(&name, &error))?;
@@ -69,7 +69,7 @@ pub fn find(path: &Path) -> Result<Option<PathBuf>, CommandError> {
 }
 
 /// Opens the base file and the incremental files, in the order in which Redis loads them.
-pub fn open(manifest: &Path) -> Result<Vec<Input>, CommandError> {
+pub fn open(manifest: &Path) -> Result<Vec<Input>, ImportError> {
     let open = |name: &String| {
         let paths = SUFFIXES.map(|suffix| directory_of(manifest).join(format!("{name}{suffix}")));
         match paths.iter().find(|path| path.is_file()) {
@@ -82,7 +82,7 @@ pub fn open(manifest: &Path) -> Result<Vec<Input>, CommandError> {
     names(manifest)?.iter().map(open).collect()
 }
 
-fn names(manifest: &Path) -> Result<Vec<String>, CommandError> {
+fn names(manifest: &Path) -> Result<Vec<String>, ImportError> {
     let mut input = Input::open(manifest)?;
     let mut text = String::new();
     let read = input.read()?.take(MANIFEST_MAX_BYTES + 1).read_to_string(&mut text);

@@ -9,7 +9,7 @@ use std::path::Path;
 use dkc_kv::rdb::file;
 use dkc_kv::rdb::file::{Purpose, SaveFile};
 
-use crate::error::{CommandError, codes};
+use super::ImportError;
 
 /// Number of bytes read to detect the format. They cover the auxiliary fields at the start of an RDB file,
 /// and the header of a tar archive.
@@ -48,7 +48,7 @@ pub struct Input {
 }
 
 impl Input {
-    pub fn open(path: &Path) -> Result<Input, CommandError> {
+    pub fn open(path: &Path) -> Result<Input, ImportError> {
         if path == Path::new("-") {
             return Input::new("standard input".into(), Box::new(io::stdin()), None);
         }
@@ -62,7 +62,7 @@ impl Input {
         Input::new(name, from, Some((file, metadata.len())))
     }
 
-    pub fn new(name: String, from: Box<dyn Read>, file: Option<(File, u64)>) -> Result<Input, CommandError> {
+    pub fn new(name: String, from: Box<dyn Read>, file: Option<(File, u64)>) -> Result<Input, ImportError> {
         let (head, from) =
             decompressed(from).and_then(with_head).map_err(|error| read_error(&name, &error))?;
         let format = format_of(&head).map_err(|why| invalid(&name, why))?;
@@ -74,7 +74,7 @@ impl Input {
     }
 
     /// Starts a pass over the decompressed bytes. The previous pass must have ended.
-    pub fn read(&mut self) -> Result<Box<dyn BufRead>, CommandError> {
+    pub fn read(&mut self) -> Result<Box<dyn BufRead>, ImportError> {
         match (self.unread.take(), &self.file) {
             (Some(unread), _) => Ok(unread),
             (None, Some((file, length))) => match rewound(file, *length).and_then(decompressed) {
@@ -137,14 +137,14 @@ pub fn read_failure(error: &io::Error) -> String {
 }
 
 /// Converts a read error, distinguishing an OS error from damaged compressed data.
-fn read_error(name: &str, error: &io::Error) -> CommandError {
+fn read_error(name: &str, error: &io::Error) -> ImportError {
     if error.raw_os_error().is_some() { cannot_read(name, error) } else { invalid(name, read_failure(error)) }
 }
 
-pub fn invalid(name: &str, why: String) -> CommandError {
-    CommandError::new(&codes::NOT_AN_EXPORT, format!("{name} cannot be imported")).cause(why)
+pub fn invalid(name: &str, why: String) -> ImportError {
+    ImportError::Invalid { name: name.into(), why }
 }
 
-pub fn cannot_read(name: &str, error: &io::Error) -> CommandError {
-    CommandError::new(&codes::EXPORT_FILE, format!("cannot read {name}")).cause(error.to_string())
+pub fn cannot_read(name: &str, error: &io::Error) -> ImportError {
+    ImportError::Unreadable { name: name.into(), why: error.to_string() }
 }

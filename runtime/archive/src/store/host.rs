@@ -9,10 +9,12 @@ use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
+use dkc_platform::remote_file::WRITE;
+use dkc_platform::with_digest;
+use sha2::{Digest as _, Sha256};
+
 use super::super::{ArchiveError, FILE_MODE};
 use super::{NewFile, Store, join_path};
-use crate::world::digest::digest_of;
-use crate::world::files::{WRITE, with_digest};
 
 /// Options for ssh: no prompts, a connect timeout, and keep-alives that detect a dead connection.
 const OPTIONS: [&str; 8] = [
@@ -185,8 +187,8 @@ impl Store for HostStore {
 
     fn replace(&self, file: &str, bytes: &[u8]) -> Result<(), ArchiveError> {
         let script = format!("umask 077; mkdir -p \"${{1%/*}}\" || exit\n{WRITE}");
-        let written =
-            self.run(&script, file, &["new", &format!("{FILE_MODE:o}"), &digest_of(bytes), "*"], bytes);
+        let digest = hex::encode(Sha256::digest(bytes));
+        let written = self.run(&script, file, &["new", &format!("{FILE_MODE:o}"), &digest, "*"], bytes);
         written.map(drop).map_err(ArchiveError::file("write", &self.path(file)))
     }
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::input::read_failure;
 use super::json_record::{self, Fields};
-use crate::archive::lines::{Header, LINE_MAX_BYTES, Lines};
+use crate::lines::{Header, LINE_MAX_BYTES, Lines};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Maximum number of distinct ignored fields that warnings name.

@@ -1,15 +1,36 @@
-//! Defines the file formats of exports and backups.
+//! Reads and writes the files in which data leaves and enters a cluster: exports, backups and the files of Redis.
 //!
-//! An export is a file of JSON lines (see [`lines`]). A backup is a manifest and a set of compressed,
-//! optionally encrypted exports, called chunks. It is stored in a directory on this machine or on another
-//! host, or in an S3 bucket (see [`store`]).
+//! An export is a file of JSON lines. A backup is a manifest and a set of compressed, optionally encrypted
+//! exports, called chunks. Only the shell uses this crate, which it re-exports as `dkc::archive`. The crate never
+//! contacts a node: the shell fetches and sends the records. Every record passes through this code, so it is
+//! optimised in a release build, unlike the shell.
 //!
-//! *Invariant:* a backup is listed only once it is complete and durable. Until then it is named `NAME.part`
-//! in a local directory, and has no manifest elsewhere.
+//! ```text
+//! records ──▶ lines ─────────────────────────────────────▶ an export ─┐
+//!    │          └──▶ chunk ──▶ seal ──▶ store ───────────▶ a backup   ├─▶ import ──▶ records
+//!    │            (zstd)      (age)   (directory, host, S3)           │
+//!    └──────▶ commands ──▶ Redis or memcached commands     RDB, AOF ──┘
+//! ```
+//!
+//! # Invariants
+//!
+//! - A backup is listed only once it is complete and durable. Until then it is named `NAME.part` in a local
+//!   directory, and has no manifest elsewhere.
+//! - Every pass of an import over a file reads the same bytes, even if Redis appends to the file or replaces it.
+//! - An import reports all data that it leaves out.
+//!
+//! # Where to start reading
+//!
+//! 1. [`lines`] defines the format of a record, which exports and backups share.
+//! 2. [`Manifest`] describes a backup. [`UnfinishedBackup`] writes one, and [`Backup`] reads one.
+//! 3. [`store`] hides the differences between the three kinds of location.
+//! 4. [`import::Files`] is the entry point of an import.
 
 mod blocks;
 mod chunk;
+pub mod commands;
 mod finished;
+pub mod import;
 mod increment;
 pub mod lines;
 mod manifest;

@@ -1,6 +1,24 @@
-//! Implements the load generator of `dkc bench`. It opens many connections, each with a fixed number of
-//! requests in flight. It speaks the memcached text protocol and RESP, so it can also measure memcached and
-//! Redis.
+//! Implements the load generator of `dkc bench`.
+//!
+//! It opens many connections, each with a fixed number of requests in flight. It speaks the memcached text
+//! protocol and RESP, so it can also measure memcached and Redis. Only the shell uses this crate. It is optimised
+//! in a release build, unlike the shell, so that the generator does not limit what it measures.
+//!
+//! ```text
+//! Load ──▶ run ──▶ one task for each connection ──▶ slave, memcached or Redis
+//!                    workload ─▶ protocol ─▶ histogram ──▶ Figures
+//! ```
+//!
+//! # Invariants
+//!
+//! - The generator writes and deletes only keys that start with `bench:`.
+//! - It depends on no other crate of dkc, so it shares no parser with the server that it measures.
+//!
+//! # Where to start reading
+//!
+//! 1. [`Load`] holds the parameters of a run, and [`Figures`] holds its results.
+//! 2. [`run`] starts the connections and adds up their counts.
+//! 3. [`subprocess`] runs the same load on a slave's host.
 
 mod cleanup;
 mod histogram;
@@ -8,19 +26,19 @@ mod protocol;
 pub mod subprocess;
 mod workload;
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-
-use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use cleanup::WrittenKeys;
 pub use histogram::Histogram;
 pub use protocol::Protocol;
 use protocol::{ReplyStatus, next_answer, write_get, write_set};
+use serde::{Deserialize, Serialize};
 pub use subprocess::LoadResult;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use workload::{Generator, Values};
 
 /// Maximum number of connections in one run.
@@ -99,7 +117,13 @@ impl ReplyGaps {
 }
 
 /// Runs the load and returns its figures, with the first error if there were any.
-pub async fn run(load: &Load) -> std::io::Result<LoadResult> {
+///
+/// The future is boxed so that it is compiled in this crate, with optimisation, and not in the caller's.
+pub fn run(load: &Load) -> Pin<Box<dyn Future<Output = std::io::Result<LoadResult>> + Send + '_>> {
+    Box::pin(run_clients(load))
+}
+
+async fn run_clients(load: &Load) -> std::io::Result<LoadResult> {
     // Connect once first, so that a wrong address fails at once instead of producing a run full of errors.
     TcpStream::connect(&load.target).await?;
     let written = Arc::new(WrittenKeys::below(if load.removes { load.keys } else { 0 }));

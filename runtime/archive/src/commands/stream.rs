@@ -7,11 +7,11 @@
 
 use std::collections::BTreeSet;
 
+use dkc_base::text::{count, quoted};
 use dkc_cluster::control::{BadBase64, Blob, ExportedContent, ExportedRecord};
 use dkc_kv::operation::stream::{StreamId, StreamPart};
 
-use super::{export_formats, quoted};
-use crate::ui::numbers;
+use super::record::redis;
 
 /// Size limit of a stream that is held in memory.
 pub const STREAM_MAX_BYTES: usize = 256 * 1024 * 1024;
@@ -48,7 +48,7 @@ impl RedisCommands {
         let mut out = if record.continues { Vec::new() } else { self.finish()? };
         let ExportedContent::Stream(parts) = &record.content else {
             self.with_flags += u64::from(record.flags != 0);
-            out.extend(export_formats::redis(&record)?);
+            out.extend(redis(&record)?);
             return Ok(out);
         };
         let key = record.key.to_bytes()?;
@@ -72,7 +72,7 @@ impl RedisCommands {
         stream.held.push(record);
         if stream.bytes > self.stream_max_bytes {
             for record in stream.held.drain(..) {
-                out.extend(export_formats::redis(&record)?);
+                out.extend(redis(&record)?);
             }
         }
         Ok(out)
@@ -85,7 +85,7 @@ impl RedisCommands {
             return stream.commands();
         }
         if !stream.missing.is_empty() {
-            let (key, count) = (quoted(&stream.key), numbers::count(stream.missing.len(), "pending entry"));
+            let (key, count) = (quoted(&stream.key), count(stream.missing.len(), "pending entry"));
             self.lost.push(format!("{key}: {count} had been trimmed or deleted"));
         }
         Ok(Vec::new())
@@ -106,7 +106,7 @@ impl Stream {
                     parts.push(part);
                 }
             }
-            out.extend(export_formats::redis(&record)?);
+            out.extend(redis(&record)?);
         }
         // XDEL would record trimmed entries as deleted, which changes the lag that groups report.
         let first = self.entries.first().copied();
@@ -146,7 +146,7 @@ mod tests {
         let entry = StreamPart::Entry { id: StreamId(2, 0), fields: vec![text("f"), text("v")] };
         let mut commands = RedisCommands::new(10);
         for record in [record(vec![entry], false), record(vec![pending(1), pending(2)], true)] {
-            assert_eq!(commands.add(record.clone()).unwrap(), export_formats::redis(&record).unwrap());
+            assert_eq!(commands.add(record.clone()).unwrap(), redis(&record).unwrap());
         }
         assert!(commands.finish().unwrap().is_empty());
         assert_eq!(commands.lost, ["\"s\": 1 pending entry had been trimmed or deleted"]);

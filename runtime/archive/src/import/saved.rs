@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
+use dkc_base::text::quoted;
 use dkc_cluster::control::{Blob, ExportedContent, ExportedRecord};
 use dkc_kv::KEY_MAX_BYTES;
 use dkc_kv::operation::Content;
 use dkc_kv::operation::stream::{NAME_MAX_BYTES, StreamId, StreamPart};
 use dkc_kv::rdb::file::SavedKey;
-
-use crate::commands::data::quoted;
 
 /// Target size of each record when a large collection is split into several.
 const PIECE_BYTES: usize = 1024 * 1024;

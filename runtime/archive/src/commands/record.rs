@@ -1,4 +1,4 @@
-//! Encodes exported records as commands that `redis-cli --pipe` or a memcached port can load.
+//! Encodes one record as Redis commands or as a memcached command.
 
 use dkc_cluster::control::{BadBase64, Blob, ExportedContent, ExportedRecord};
 use dkc_kv::operation::stream::StreamPart;

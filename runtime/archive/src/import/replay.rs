@@ -17,12 +17,12 @@ use dkc_kv::operation::{Act, GeoAct, HyperLogLogAct, KeyAct, SetAct, SortedSetAc
 use dkc_kv::rdb::file::{SaveFile, SavedKey};
 use dkc_kv::{Expiry, Operation};
 
+use super::ImportError;
 use super::aof::{Command, Commands};
 use super::database::Database;
 use super::input::{Format, Input, invalid};
 use super::saved::{FOREIGN_TYPE, ImportLimits};
 use super::step::{self, Step};
-use crate::error::CommandError;
 
 /// A key with its content, or a lost key: its database, its name and the reason.
 pub type ReplayedKey = Result<SavedKey, (u64, Bytes, String)>;
@@ -82,7 +82,7 @@ enum Event {
 }
 
 impl Replay {
-    pub fn run(inputs: &mut [Input], limits: ImportLimits) -> Result<Replay, CommandError> {
+    pub fn run(inputs: &mut [Input], limits: ImportLimits) -> Result<Replay, ImportError> {
         let mut held = HeldKeys::All;
         if inputs.iter().all(Input::is_file) && matches!(inputs[0].format, Format::Snapshot(_)) {
             held = HeldKeys::Named(RandomState::new(), HashSet::new());
@@ -317,7 +317,7 @@ fn targets(operation: &Operation) -> Vec<Bytes> {
 fn read(
     inputs: &mut [Input],
     visit: &mut dyn FnMut(Event) -> Result<(), String>,
-) -> Result<Option<String>, CommandError> {
+) -> Result<Option<String>, ImportError> {
     let last = inputs.len() - 1;
     for (index, input) in inputs.iter_mut().enumerate() {
         let has_snapshot = index == 0 && matches!(input.format, Format::Snapshot(_));

@@ -53,7 +53,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::bench::Protocol;
+    use crate::Protocol;
 
     #[test]
     fn a_load_travels_as_one_argument() {
