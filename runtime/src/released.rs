@@ -1,10 +1,10 @@
 //! The paths under which releases up to 0.2.0 offered the parts of the daemon.
 //!
-//! This file only re-exports, so that programs written against those releases keep compiling. New code should use
-//! the crates that own the items.
+//! This file only re-exports, so that programs written against those releases keep compiling. New code should
+//! use the crates that own the items.
 //!
-//! *Invariant:* every path here keeps compiling. If you move or rename an item, change the right-hand side of its
-//! line, for example to `pub use dkc_kv::NewName as OldName`. Do not add new items.
+//! *Invariant:* every path here keeps compiling. If you move or rename an item, change the right-hand side of
+//! its line, for example to `pub use dkc_kv::NewName as OldName`. Do not add new items.
 
 pub mod background {
     pub use dkc_platform::background::{BackgroundError, DetachHandle as Detached, own_program, start, step};

@@ -9,13 +9,14 @@ use crate::backup::Two;
 use crate::clients::{PYTHON, runs};
 use crate::export::Redis;
 use crate::here::Here;
+use crate::support::shared::free_port;
 use crate::support::wait_for;
 
 pub const LIMIT: Duration = Duration::from_secs(90);
 
 /// Starts a slave for each cluster and namespace, and answers with their ports.
 pub fn slaves<const N: usize>(here: &Here, all: [(&str, &str); N]) -> [String; N] {
-    let ports = all.map(|_| here.free_port().to_string());
+    let ports = all.map(|_| free_port().to_string());
     for (id, ((cluster, namespace), port)) in all.iter().zip(&ports).enumerate() {
         here.ok(&format!("register slave -n {cluster} --host 127.0.0.1 --id {id}"));
         here.ok(&format!(
@@ -38,7 +39,7 @@ pub fn ask(port: &str, line: &str) -> String {
 
 /// Gives slave 0 one more pair, and answers with its port. It is not deployed yet.
 pub fn pair(here: &Here, options: &str) -> String {
-    let port = here.free_port();
+    let port = free_port();
     here.ok(&format!("register pair --id 0 --listen 127.0.0.1:{port} {options}"));
     port.to_string()
 }

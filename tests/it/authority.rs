@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use crate::here::Here;
+use crate::support::shared::free_port;
 
 /// A new key: its file, and the public key.
 fn key(here: &Here, name: &str) -> (String, String) {
@@ -50,7 +51,7 @@ fn the_authority_of_a_lost_inventory_is_imported_and_the_cluster_grows() {
     assert!(here.exits(&import, 3).contains("fetch HOST"));
     let said = here.ok(&format!("fetch --local --data-dir {} 127.0.0.1", here.data()));
     assert!(said.contains("authority import"), "{said}");
-    let grow = format!("grow -n c0 127.0.0.1:{} --yes", here.free_port());
+    let grow = format!("grow -n c0 127.0.0.1:{} --yes", free_port());
     let refused = here.exits(&grow, 4);
     assert!(refused.contains("DKC-E0450") && refused.contains("authority import"), "{refused}");
     assert!(here.run("check").stderr.windows(16).any(|part| part == b"authority import"), "check says it");

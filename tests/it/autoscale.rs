@@ -3,6 +3,7 @@
 
 use crate::cuts::cut_after_each_step;
 use crate::here::Here;
+use crate::support::shared::free_port;
 
 #[test]
 fn a_cluster_grows_onto_a_spare_and_shrinks_back_and_each_step_is_in_the_audit() {
@@ -17,7 +18,7 @@ fn a_cluster_grows_onto_a_spare_and_shrinks_back_and_each_step_is_in_the_audit()
     let spare = here.stage.state().join("spare").display().to_string();
     here.ok(&format!("register host --local --data-dir {spare} --group pool 127.0.0.2"));
 
-    let grow = format!("autoscale -n c0 --min 2 --max 3 --spares @pool --port {} --once", here.free_port());
+    let grow = format!("autoscale -n c0 --min 2 --max 3 --spares @pool --port {} --once", free_port());
     here.exits(&grow, 5);
     let said = here.ok(&format!("{grow} --dry-run"));
     assert!(said.contains("1 server, but --min is 2") && said.contains("127.0.0.2"), "{said}");

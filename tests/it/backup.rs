@@ -6,7 +6,6 @@ mod round_trip;
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -15,6 +14,7 @@ use crate::export::{content, records};
 use crate::here::Here;
 use crate::support::cluster::founded_on_disks;
 use crate::support::lab::Lab;
+use crate::support::shared::free_port;
 use crate::support::wait_for;
 use crate::support::writer::{acknowledged, end_writer, start_fast_writer, wait_until_acknowledged};
 
@@ -27,9 +27,7 @@ pub struct Two {
 impl Two {
     pub fn started(small: u32) -> Two {
         let here = Here::registered(2);
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let port = listener.local_addr().expect("its address").port();
-        drop(listener);
+        let port = free_port();
         here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 5 127.0.0.1:{port}"));
         here.deploy();
         let two = Two { here };
@@ -302,7 +300,7 @@ fn a_backup_with_a_value_that_is_too_large_is_refused_before_a_cluster_is_made()
     let here = Here::running(1);
     here.ok(&format!("data set -n c0 k {}", "x".repeat(100_001)));
     here.ok("backup create -n c0 --backup one --yes");
-    let port = here.free_port();
+    let port = free_port();
     let restore = format!("restore -n c1 --backup one 127.0.0.1:{port} --tablets 1 --yes --config");
     assert!(here.exits(&format!("{restore} value_max_bytes=100000"), 4).contains("value_max_bytes=100001"));
     assert!(!here.ok("list cluster").contains("c1"));

@@ -3,6 +3,7 @@
 
 use crate::support::cluster::{founded, talk};
 use crate::support::lab::Lab;
+use crate::support::shared::free_port;
 
 const SET_AND_GET: &str = "set joined 0 0 3\r\nyes\r\nget joined\r\nquit\r\n";
 
@@ -91,7 +92,7 @@ fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_rev
 fn a_slave_that_was_started_by_hand_in_any_directory_is_stopped_and_adopted() {
     let here = crate::here::Here::registered(1);
     here.ok("-y -c 'deploy; start cluster'");
-    let (state, listen) = (here.stage.state(), format!("127.0.0.1:{}", here.free_port()));
+    let (state, listen) = (here.stage.state(), format!("127.0.0.1:{}", free_port()));
     std::fs::write(state.join("token"), here.run("token issue --yes").stdout).unwrap();
     let dir = state.join("my proxy").display().to_string();
     let mut slave = std::process::Command::new("timeout");

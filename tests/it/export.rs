@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -13,6 +13,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::here::Here;
+use crate::support::shared::free_port;
 use crate::support::wait_for;
 use crate::transcripts;
 
@@ -181,7 +182,7 @@ impl Redis {
     pub fn with(lines: &str) -> Redis {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("redis.conf"), lines).unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = free_port();
         let child = Command::new("redis-server")
             .current_dir(&directory)
             .args(["redis.conf", "--port", &port.to_string(), "--bind", "127.0.0.1"])
@@ -247,7 +248,7 @@ fn redis_and_memcached_load_what_is_exported_for_them() {
 
 /// Loads the commands into a memcached of this machine and answers what it has of the key `plain`.
 fn load_into_memcached(commands: &[u8]) -> String {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = free_port();
     let mut child = Command::new("memcached")
         .args(["-l", "127.0.0.1", "-u", "root", "-p", &port.to_string()])
         .spawn()

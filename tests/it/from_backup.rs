@@ -10,6 +10,7 @@ use crate::export::{content, records};
 use crate::here::Here;
 use crate::support::cluster::talk;
 use crate::support::lab::Lab;
+use crate::support::shared::free_port;
 use crate::support::wait_for;
 
 /// The file of a chunk of this backup.
@@ -36,7 +37,7 @@ fn a_restore_into_new_members_is_killed_after_each_step_and_ends_in_the_same_rec
     here.ok("token issue -n c0 --yes");
     here.ok("backup create -n c0 --backup one --yes");
 
-    let port = here.free_port();
+    let port = free_port();
     let line = format!("restore -n c1 --backup one --replicas 1 --tablets 3 127.0.0.1:{port}");
     let chunk = chunk(&here.stage.inventory().join("backups/one"));
     let (whole, before) = (damage(&chunk), here.ok("history -o json"));

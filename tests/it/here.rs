@@ -2,13 +2,14 @@
 //! is left when the handle is dropped.
 
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
 use crate::support::cluster::PACE;
 use crate::support::program::preinstall;
+use crate::support::shared::free_port;
 use crate::support::terminal::Terminal;
 use crate::transcripts::Stage;
 
@@ -22,12 +23,10 @@ pub struct Here {
 }
 
 impl Here {
-    /// One host, and so many ports that were free a moment ago for a cluster `c0` of as many servers.
+    /// Registers one host, and reserves a port for each server of a cluster `c0`.
     pub fn bare(servers: usize) -> Here {
         let stage = Stage::empty();
-        let listeners: Vec<TcpListener> =
-            (0..servers).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
-        let ports: Vec<u16> = listeners.iter().map(|l| l.local_addr().expect("its address").port()).collect();
+        let ports = (0..servers).map(|_| free_port()).collect();
         let here = Here { stage, ports };
         here.ok(&format!("register host --local --data-dir {} 127.0.0.1", here.data()));
         // No systemd of this machine is touched.
@@ -78,12 +77,6 @@ impl Here {
 
     pub fn port(&self, number: usize) -> u16 {
         self.ports[number]
-    }
-
-    /// No process listened there a moment ago.
-    pub fn free_port(&self) -> u16 {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        listener.local_addr().expect("its address").port()
     }
 
     /// What a daemon answers on its control socket; nothing if it does not run.

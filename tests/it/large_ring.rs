@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::applications::{LIMIT, ask, slaves};
 use crate::here::Here;
 use crate::support::program::preinstall;
+use crate::support::shared::free_port;
 use crate::support::wait_for;
 
 const SERVERS: usize = 17;
@@ -83,7 +84,7 @@ fn status_hears_servers_by_a_roll_call_and_looks_at_the_hosts_of_unusual_ones(he
     let inventory = std::fs::read_to_string(&path).unwrap();
     let mut closed: serde_yaml::Value = serde_yaml::from_str(&inventory).unwrap();
     let fourth = &mut closed["hosts"]["127.0.0.4"];
-    (fourth["local"], fourth["port"]) = (false.into(), here.free_port().into());
+    (fourth["local"], fourth["port"]) = (false.into(), free_port().into());
     std::fs::write(&path, serde_yaml::to_string(&closed).unwrap()).unwrap();
     wait_until_said("", &[]);
     wait_until_said(

@@ -4,6 +4,7 @@ use crate::cuts::cut_after_each_step;
 use crate::here::Here;
 use crate::support::cluster::talk;
 use crate::support::lab::Lab;
+use crate::support::shared::free_port;
 
 #[test]
 fn a_launch_that_is_killed_after_each_of_its_steps_is_resumed_to_a_cluster_that_serves() {
@@ -87,7 +88,7 @@ fn a_server_is_detached_and_attached_with_a_shell_that_is_killed_after_each_step
 fn a_cluster_is_built_by_attaching_a_fresh_server_to_a_single_one() {
     let here = Here::running(1);
     here.ok("data set -n c0 k v");
-    let attach = format!("attach -n c0 127.0.0.1:{}", here.free_port());
+    let attach = format!("attach -n c0 127.0.0.1:{}", free_port());
     let plan = here.exits(&format!("{attach} --dry-run --exit-code"), 10);
     assert!(plan.contains("register No.1") && plan.contains("start c0-1"), "{plan}");
     here.ok(&format!("{attach} --yes"));

@@ -6,6 +6,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use crate::here::Here;
+use crate::support::shared::free_port;
 
 /// Runs a command while a second shell registers a configuration group each time that the first one runs
 /// anything on a host. What the second one has saved must be there afterwards; what the first one did must be
@@ -44,7 +45,7 @@ fn with_a_second_operator(here: &Here, line: &str) -> String {
 #[test]
 fn what_another_operator_saves_while_a_command_looks_at_hosts_stays() {
     let here = Here::bare(1);
-    let port = |_| here.free_port();
+    let port = |_| free_port();
     let [second, third, fourth] = [0, 1, 2].map(port);
     let spare = here.stage.state().join("spare").display().to_string();
     with_a_second_operator(
@@ -105,7 +106,7 @@ fn what_is_edited_by_hand_during_the_steps_stays_and_is_still_to_be_deployed() {
 #[test]
 fn undo_writes_no_inventory_that_contradicts_itself_and_follows_a_link() {
     let here = Here::registered(1);
-    let address = format!("127.0.0.2:{}", here.free_port());
+    let address = format!("127.0.0.2:{}", free_port());
     here.ok("-y -c 'deploy; start cluster'");
     here.ok(&format!("register host --local --data-dir {}-2 127.0.0.2", here.data()));
     here.ok(&format!("register cluster -n c1 {address}"));

@@ -6,6 +6,7 @@ use crate::applications::{LIMIT, ask, pair, slaves};
 use crate::clients::runs;
 use crate::export::Redis;
 use crate::here::Here;
+use crate::support::shared::free_port;
 use crate::support::wait_for;
 
 fn tell(redis: &Redis, line: &str) -> String {
@@ -22,7 +23,7 @@ fn says(port: &str, line: &str, want: &str) {
 fn an_upstream_is_reached_with_tls_a_user_and_a_database_or_the_cause_is_named() {
     let here = Here::registered(1);
     slaves(&here, [("c0", "default")]);
-    let (at, port) = (here.stage.state().display().to_string(), here.free_port());
+    let (at, port) = (here.stage.state().display().to_string(), free_port());
     let certificates = "new='openssl req -x509 -newkey ed25519 -nodes'
         for name in ca other; do $new -subj /CN=$name -keyout $name.key -out $name; done
         $new -subj /CN=redis -keyout key -out crt -CA ca -CAkey ca.key \
@@ -60,7 +61,7 @@ fn an_upstream_is_reached_with_tls_a_user_and_a_database_or_the_cause_is_named()
 fn keys_come_from_every_master_of_a_cluster_and_from_the_one_that_a_sentinel_names() {
     let here = Here::registered(1);
     slaves(&here, [("c0", "default")]);
-    let buses = [here.free_port(), here.free_port()];
+    let buses = [free_port(), free_port()];
     let nodes = buses.map(|bus| Redis::with(&format!("cluster-enabled yes\ncluster-port {bus}")));
     tell(&nodes[0], "cluster addslotsrange 0 8000");
     tell(&nodes[1], "cluster addslotsrange 8001 16383");

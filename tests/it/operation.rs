@@ -3,6 +3,7 @@
 
 use crate::cuts::cut_after_one_more_step;
 use crate::here::Here;
+use crate::support::shared::free_port;
 
 #[test]
 fn a_ring_that_changed_while_the_operator_thought_is_not_touched() {
@@ -112,8 +113,7 @@ fn autoscale_goes_on_with_its_own_step_and_with_nobody_elses() {
     let spare = here.stage.state().join("spare").display().to_string();
     here.ok(&format!("register host --local --data-dir {spare} --group pool 127.0.0.2"));
     let resumed = |here: &Here| here.ok("audit list -o json").matches("resume op-").count();
-    let grow =
-        format!("autoscale -n c0 --min 2 --max 3 --spares @pool --port {} --once --yes", here.free_port());
+    let grow = format!("autoscale -n c0 --min 2 --max 3 --spares @pool --port {} --once --yes", free_port());
     cut_after_one_more_step(&here, &grow).expect("a step");
     here.ok(&grow);
     assert_eq!(resumed(&here), 1);

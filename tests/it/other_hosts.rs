@@ -9,6 +9,7 @@ use crate::applications::LIMIT;
 use crate::here::Here;
 use crate::support::cluster::talk;
 use crate::support::lab::{Lab, PASSWORD};
+use crate::support::shared::free_port;
 use crate::support::wait_for;
 
 fn fingerprint(lab: &Lab, kind: &str) -> String {
@@ -250,7 +251,7 @@ fn a_host_gets_the_build_of_its_architecture_which_is_tried_before_a_node_is_mad
 #[test]
 fn a_detached_server_joins_another_cluster_and_what_it_leaves_is_deleted_after_a_question() {
     let here = Here::registered(2);
-    here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 2 127.0.0.1:{}", here.free_port()));
+    here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 2 127.0.0.1:{}", free_port()));
     for line in
         ["deploy --yes", "start cluster -n c0 --yes", "start cluster -n c1 --yes", "data set -n c0 k v"]
     {

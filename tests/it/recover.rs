@@ -17,6 +17,7 @@ use crate::here::Here;
 use crate::support::cluster::founded;
 use crate::support::elastic::is_running;
 use crate::support::lab::Lab;
+use crate::support::shared::free_port;
 use crate::support::wait_for;
 use crate::support::writer::{
     all_acknowledged_are_there, end_writer, start_fast_writer, wait_until_acknowledged,
@@ -205,9 +206,7 @@ fn a_server_with_a_damaged_log_is_replaced_on_its_own_host_and_not_recovered() {
     let said = here.exits("start cluster -n c0 --no 2 --yes", 8);
     assert!(said.contains("the Raft log is damaged") && said.contains("`dkc rescue` replaces it"), "{said}");
     assert!(here.exits("recover -n c0", 4).contains("No.0, No.1, No.2 still run"));
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let port = listener.local_addr().expect("its address").port();
-    drop(listener);
+    let port = free_port();
     here.ok(&format!("replace -n c0 --no 2 --address 127.0.0.1:{port} --yes"));
     assert!(here.ok("status cluster -n c0 --short").contains("c0: running"));
     assert_eq!(content(&ring.exported()), before);

@@ -39,7 +39,8 @@ pub struct RegisterCluster {
     pub tablets: Option<u16>,
     /// The configuration group to attach the cluster to. It must be registered.
     pub config: Option<ConfigName>,
-    /// Parameters for this cluster alone. They are checked against the parameter table in `dkc_cluster::config`.
+    /// Parameters for this cluster alone. They are checked against the parameter table in
+    /// `dkc_cluster::config`.
     pub parameters: Overrides,
 }
 

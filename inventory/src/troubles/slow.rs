@@ -1,7 +1,7 @@
 //! Detects degraded disks, network links and clocks.
 //!
-//! Servers measure themselves and each other over 30 seconds ([`dkc_cluster::control::Health`]). A brief spike
-//! is therefore not reported, and a problem disappears soon after its cause does.
+//! Servers measure themselves and each other over 30 seconds ([`dkc_cluster::control::Health`]). A brief
+//! spike is therefore not reported, and a problem disappears soon after its cause does.
 //!
 //! *Invariant:* slowness that all servers share is not reported. A healthy cluster has no problems here,
 //! whatever its network latency and disk speed.

@@ -1,9 +1,10 @@
-//! Reads and writes the files in which data leaves and enters a cluster: exports, backups and the files of Redis.
+//! Reads and writes the files in which data leaves and enters a cluster: exports, backups and the files of
+//! Redis.
 //!
 //! An export is a file of JSON lines. A backup is a manifest and a set of compressed, optionally encrypted
-//! exports, called chunks. Only the shell uses this crate, which it re-exports as `dkc::archive`. The crate never
-//! contacts a node: the shell fetches and sends the records. Every record passes through this code, so it is
-//! optimised in a release build, unlike the shell.
+//! exports, called chunks. Only the shell uses this crate, which it re-exports as `dkc::archive`. The crate
+//! never contacts a node: the shell fetches and sends the records. Every record passes through this code, so
+//! it is optimised in a release build, unlike the shell.
 //!
 //! ```text
 //! records ──▶ lines ─────────────────────────────────────▶ an export ─┐
@@ -16,7 +17,8 @@
 //!
 //! - A backup is listed only once it is complete and durable. Until then it is named `NAME.part` in a local
 //!   directory, and has no manifest elsewhere.
-//! - Every pass of an import over a file reads the same bytes, even if Redis appends to the file or replaces it.
+//! - Every pass of an import over a file reads the same bytes, even if Redis appends to the file or replaces
+//!   it.
 //! - An import reports all data that it leaves out.
 //!
 //! # Where to start reading

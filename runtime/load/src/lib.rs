@@ -1,8 +1,8 @@
 //! Implements the load generator of `dkc bench`.
 //!
 //! It opens many connections, each with a fixed number of requests in flight. It speaks the memcached text
-//! protocol and RESP, so it can also measure memcached and Redis. Only the shell uses this crate. It is optimised
-//! in a release build, unlike the shell, so that the generator does not limit what it measures.
+//! protocol and RESP, so it can also measure memcached and Redis. Only the shell uses this crate. It is
+//! optimised in a release build, unlike the shell, so that the generator does not limit what it measures.
 //!
 //! ```text
 //! Load ──▶ run ──▶ one task for each connection ──▶ slave, memcached or Redis

@@ -19,8 +19,8 @@
 //!   refused or used in full. memcached drops their upper bits.
 //! - The line of a `get`, `gets`, `gat` or `gats` is limited to [`MULTIGET_LINE_MAX_BYTES`]. memcached has no
 //!   limit for `get`, and closes the connection on a long `gat`.
-//! - A TLS handshake or an HTTP request line closes the connection ([`ForeignProtocol`]). memcached answers `ERROR`
-//!   to a request line without `HTTP/`.
+//! - A TLS handshake or an HTTP request line closes the connection ([`ForeignProtocol`]). memcached answers
+//!   `ERROR` to a request line without `HTTP/`.
 //! - `me` and the flags `h` and `l` of `mg` report only the accesses that one pair of one slave has seen
 //!   ([`AccessTable`]).
 //! - The flags `T` and `N` of `mg` take effect before `t` and `R`, in whatever order they are sent. The flag

@@ -19,7 +19,7 @@ use crate::connection_slots::{ConnectedSlaves, ConnectionSlot, ConnectionSlots};
 use crate::download::{Download, Downloads};
 use crate::handshakes::{Handshakes, MemberSources};
 use crate::identity::{NodeRole, Peer};
-use crate::stream::{Incoming, Socket, Stream};
+use crate::stream::{IncomingStream, Socket, Stream};
 use crate::tls::{Alpn, Caller, Tls, TlsError};
 use crate::{NetError, connection, download, newcomer, refusal_words, stream};
 
@@ -185,7 +185,7 @@ struct Handshake {
 impl Handshake {
     async fn run(
         &self,
-        stream: Incoming,
+        stream: IncomingStream,
         address: SocketAddr,
         admit: &impl Admit,
     ) -> Result<HandshakeOutcome, TlsError> {

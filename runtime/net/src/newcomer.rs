@@ -10,7 +10,8 @@
 //! server -> peer   EnrolAnswer   the server then closes the connection
 //! ```
 //!
-//! *Invariant:* any other frame from the peer ends the connection. At most one [`EnrolRequest`] reaches the caller.
+//! *Invariant:* any other frame from the peer ends the connection. At most one [`EnrolRequest`] reaches the
+//! caller.
 
 use dkc_base::ids::GroupId;
 use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Kind};

@@ -22,7 +22,7 @@ pub(crate) type Stream = TlsStream<BufReader<TcpStream>>;
 /// The size of the buffer below TLS. It saves system calls, because rustls reads only 4 KiB at a time.
 const READ_BYTES: usize = 32 * 1024;
 /// A stream before the handshake.
-pub(super) type Incoming = TcpStream;
+pub(super) type IncomingStream = TcpStream;
 
 /// Connects and performs the TLS handshake. Returns the stream, its wire version, and the peer's identity and
 /// address. Sets `is_taken` as soon as the TCP connection is established.
@@ -65,7 +65,7 @@ impl Socket {
         self.0.local_addr()
     }
 
-    pub async fn accept(&self) -> std::io::Result<(Incoming, SocketAddr)> {
+    pub async fn accept(&self) -> std::io::Result<(IncomingStream, SocketAddr)> {
         self.0.accept().await
     }
 }
@@ -80,7 +80,7 @@ pub(super) async fn resolve(address: &NodeAddress) -> Vec<IpAddr> {
 /// the identity check. If that check fails, the caller can still send a refusal on the stream.
 pub(super) async fn shake_hands(
     tls: &Tls,
-    stream: Incoming,
+    stream: IncomingStream,
 ) -> Result<(Stream, u8, Result<Caller, TlsError>), TlsError> {
     let failed = |error: std::io::Error| TlsError::Handshake(explain(&error));
     stream.set_nodelay(true).map_err(failed)?;

@@ -1,5 +1,5 @@
-//! Holds the shell scripts that write a file durably on another host. The shell runs them over SSH for the files
-//! of nodes, and `dkc-archive` runs them for backups.
+//! Holds the shell scripts that write a file durably on another host. The shell runs them over SSH for the
+//! files of nodes, and `dkc-archive` runs them for backups.
 
 /// Prefixes a script with the shell functions for hashing, syncing and naming a temporary file.
 #[macro_export]

@@ -14,12 +14,15 @@ const SYN_RECEIVED: &str = "03";
 
 /// Returns the peers with a half-open connection to `port`. Their packets arrive here, but the replies may
 /// not reach them. The result is cached.
-#[cfg(not(feature = "simulation"))]
 pub fn half_open_to(port: u16) -> BTreeSet<IpAddr> {
     use nix::sys::resource::{UsageWho, getrusage};
     use nix::sys::time::TimeValLike;
 
     static LAST: parking_lot::Mutex<CachedScan> = parking_lot::Mutex::new(CachedScan(None));
+    // A simulated host has no such table.
+    if cfg!(feature = "simulation") {
+        return BTreeSet::new();
+    }
     let used = || {
         let usage = getrusage(UsageWho::RUSAGE_THREAD).map(|it| it.user_time() + it.system_time());
         Duration::from_micros(usage.map_or(0, |time| time.num_microseconds().unsigned_abs()))
@@ -52,12 +55,6 @@ impl CachedScan {
         self.0 = Some((port, now + (took * Self::STANDS_TIMES).min(Self::STANDS_MAX), asking.clone()));
         asking
     }
-}
-
-/// Returns no peers, because a simulated host has no such table.
-#[cfg(feature = "simulation")]
-pub fn half_open_to(_: u16) -> BTreeSet<IpAddr> {
-    BTreeSet::new()
 }
 
 /// Finds the half-open connections in a table with the columns `sl local_address rem_address st …`.

@@ -92,8 +92,8 @@ impl Parser {
         Parser { value_max_bytes, state: State::Start, has_begun: false, exceeded: Limit::Value }
     }
 
-    /// Returns the error message for the latest [`RespParseOutcome::TooLarge`]. It names the limit that the command
-    /// exceeded.
+    /// Returns the error message for the latest [`RespParseOutcome::TooLarge`]. It names the limit that the
+    /// command exceeded.
     pub fn too_large_error(&self) -> String {
         let (subject, limit, parameter) = match self.exceeded {
             Limit::Value => ("value", self.value_max_bytes, " (value_max_bytes)"),

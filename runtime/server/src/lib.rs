@@ -2,8 +2,8 @@
 //! ring.
 //!
 //! `dkcd` starts a server through [`ServerProcess`], and the simulation starts the same code through
-//! [`RunningServer`]. The crate connects the lower crates and runs the background loops. It leaves consensus to
-//! `dkc-raft`, the execution of commands to `dkc-tablet`, and the placement of data to `dkc-cluster`.
+//! [`RunningServer`]. The crate connects the lower crates and runs the background loops. It leaves consensus
+//! to `dkc-raft`, the execution of commands to `dkc-tablet`, and the placement of data to `dkc-cluster`.
 //!
 //! ```text
 //!    slaves, other servers            shell                  meta state, timers

@@ -17,8 +17,8 @@ use dkc_raft::Transport;
 use futures::future::BoxFuture;
 use sha2::{Digest, Sha256};
 
-/// The body of the `PeerControl` request. The reply is a `RollCallAnswer` in JSON, and any other reply counts as
-/// absent.
+/// The body of the `PeerControl` request. The reply is a `RollCallAnswer` in JSON, and any other reply counts
+/// as absent.
 pub const ROLL_CALL: &[u8] = b"\x01roll-call";
 /// The timeout for a reply. The shell contacts slower servers directly.
 const ANSWER_MAX: Duration = Duration::from_secs(1);

@@ -45,8 +45,8 @@ const PERSIST: Duration = Duration::from_millis(if cfg!(feature = "simulation") 
 
 /// The prefix of the `PeerControl` request, followed by a `LineageReport`.
 const RUNS: &[u8] = b"\x01runs";
-/// The prefix of the reply, followed by an optional `RunMark`. A release without this check replies with other
-/// bytes and remembers nothing.
+/// The prefix of the reply, followed by an optional `RunMark`. A release without this check replies with
+/// other bytes and remembers nothing.
 const REMEMBERED: &[u8] = b"\x01remembered";
 
 /// Runs the rollback check for this server, and answers the checks of other servers.

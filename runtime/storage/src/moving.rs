@@ -2,9 +2,9 @@
 //! live values of one key range again, unchanged, into new files. The old files then have no live value left
 //! and can be deleted.
 //!
-//! *Invariant:* the ingestion lock ([`IngestionGuard`]) is held from reading the rows until they are registered.
-//! Otherwise older rows could be written over newer ones. Only the location of rows changes, so a crash at
-//! any point loses nothing.
+//! *Invariant:* the ingestion lock ([`IngestionGuard`]) is held from reading the rows until they are
+//! registered. Otherwise older rows could be written over newer ones. Only the location of rows changes, so a
+//! crash at any point loses nothing.
 
 use bytes::Bytes;
 use dkc_base::mutant;

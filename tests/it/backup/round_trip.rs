@@ -12,6 +12,7 @@ use dkc_kv::{KEY_MAX_BYTES, VALUE_MAX_BYTES_DEFAULT};
 use super::client::{Answer, Client, Words, words};
 use crate::applications::{LIMIT, slaves};
 use crate::here::Here;
+use crate::support::shared::free_port;
 use crate::support::wait_for;
 
 const RANDOM_COMMANDS: usize = 1500;
@@ -182,12 +183,12 @@ fn fill(redis: &mut Client, memcached_port: &str) {
 #[test]
 fn random_and_extreme_data_survives_backup_and_restore_and_export_and_import() {
     let here = Here::registered(1);
-    here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 3 127.0.0.1:{}", here.free_port()));
+    here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 3 127.0.0.1:{}", free_port()));
     // The backed-up cluster has more in this namespace than the quota of the other one allows.
     here.ok("modify config -c c0 quotas=default-2:1GB:lru,{jobs}:1GB:refuse");
     here.ok("modify config -c c1 quotas=default-2:1MB:lru");
     let pair = |id: usize, options: &str| {
-        let port = here.free_port().to_string();
+        let port = free_port().to_string();
         here.ok(&format!("register pair --id {id} --listen 127.0.0.1:{port} {options}"));
         port
     };

@@ -10,6 +10,7 @@ use serde_json::json;
 use super::address;
 use crate::here::Here;
 use crate::support::browser::{Browser, ENTER, TAB};
+use crate::support::shared::free_port;
 use crate::support::terminal::Terminal;
 use crate::support::wait_for;
 
@@ -93,7 +94,7 @@ impl Playground {
 
     fn launches_a_cluster(&self) {
         self.dkc(&format!("register host --local --data-dir {}/second 127.0.0.2", self.here.data()));
-        let port = self.here.free_port().to_string();
+        let port = free_port().to_string();
         let fields = [("New name", "c1"), ("How many", "1"), ("Hosts", "127.0.0.2"), ("Port", &port)];
         self.submit("Launch a cluster", &fields).shows("impact:").click("Apply");
         self.ends("done");
@@ -110,7 +111,7 @@ impl Playground {
 
     fn grows_while_a_shell_changes_another_cluster(&self) {
         self.dkc("modify config -c c0 merge_bytes_per_s=65536; apply config -c c0; bench -n c0 --fill --keys 2000 --size 4000");
-        let server = format!("127.0.0.1:{}", self.here.free_port());
+        let server = format!("127.0.0.1:{}", free_port());
         self.view("form/grow/c0").press(&format!("{server}{ENTER}"));
         self.page.shows("Apply?").shows("impact:").shows("undo:").shows(&format!("grow --name c0 {server}"));
         self.picture("plan");
@@ -172,7 +173,7 @@ impl Playground {
             &[
                 ("New or", "copy"),
                 ("Backup", "b1"),
-                ("New servers", &format!("127.0.0.1:{}", self.here.free_port())),
+                ("New servers", &format!("127.0.0.1:{}", free_port())),
                 place,
             ],
         )

@@ -50,7 +50,8 @@ pub(super) fn of(
             collect(before(cluster, places)?.iter().zip(places).map(|(digest, place)| {
                 match digest {
                     Some(digest) => kept(place, digest),
-                    // The node keeps its current program. A node without one is refused later as not installed.
+                    // The node keeps its current program. A node without one is refused later as not
+                    // installed.
                     None => {
                         let digest = place.facts.node(&place.node).program.unwrap_or_default();
                         Ok(Goal { versions: versions_of(place.facts, &digest), digest })

@@ -1,8 +1,8 @@
 //! Reads the records of an export, of an RDB file or of append-only files, for `data import`.
 //!
-//! [`Files`] opens the input and recognises its format. [`Source`] makes one pass over its records. Append-only
-//! files hold commands instead of values, so they are first replayed in memory, on the same state machine that
-//! the servers use.
+//! [`Files`] opens the input and recognises its format. [`Source`] makes one pass over its records.
+//! Append-only files hold commands instead of values, so they are first replayed in memory, on the same state
+//! machine that the servers use.
 
 mod aof;
 mod database;

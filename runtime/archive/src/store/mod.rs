@@ -1,8 +1,8 @@
 //! Abstracts over the locations of backups: a directory on this machine or on another host, or a prefix of an
 //! S3 bucket.
 //!
-//! A [`BackupLocation`] names a location, and can be written as text and parsed again, for example in a plan. Opening
-//! it returns a [`Store`], which reads and writes files by name.
+//! A [`BackupLocation`] names a location, and can be written as text and parsed again, for example in a plan.
+//! Opening it returns a [`Store`], which reads and writes files by name.
 //!
 //! *Invariant:* a [`BackupLocation`] contains no secrets.
 

@@ -1,7 +1,8 @@
 //! Converts control messages to and from JSON.
 //!
-//! Use these functions instead of `serde_json`. They are not generic, so the large code that serde derives for the
-//! messages is compiled once, here and with optimisation, and not in every crate that sends or receives them.
+//! Use these functions instead of `serde_json`. They are not generic, so the large code that serde derives
+//! for the messages is compiled once, here and with optimisation, and not in every crate that sends or
+//! receives them.
 
 use super::{ControlReply, ControlRequest};
 

@@ -271,8 +271,8 @@ pub enum ControlReply {
         /// The time of the snapshot at the server that took it, in milliseconds since the Unix epoch.
         taken_at_ms: u64,
     },
-    /// The reply to `SnapshotPage` and `SalvagePage`. It is `None` if this node does not have, or no longer has,
-    /// that snapshot of the tablet.
+    /// The reply to `SnapshotPage` and `SalvagePage`. It is `None` if this node does not have, or no longer
+    /// has, that snapshot of the tablet.
     CutPage(Option<SnapshotPage>),
     /// The reply to `Salvage`.
     Salvaged(Box<SalvagedServer>),

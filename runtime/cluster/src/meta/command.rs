@@ -162,7 +162,7 @@ pub enum MetaCommand {
         tablet: TabletId,
         /// The node that dropped it.
         node: NodeId,
-        /// The replica's [`Leaving::since`](super::Leaving::since). It keeps a late report from being counted
+        /// The replica's [`since`](super::LeavingReplica::since). It keeps a late report from being counted
         /// for a later replica.
         since: RingVersion,
     },

@@ -22,8 +22,8 @@
 //! RingWatch  u64 ring version: asks for the map once it is newer than this
 //! ```
 //!
-//! The bodies `Hello`, `Refusal`, `CertifyOutcome`, `EnrolRequest`, `EnrolAnswer`, `RingIs` and `RingDiffers` consist of
-//! a format version byte and postcard.
+//! The bodies `Hello`, `Refusal`, `CertifyOutcome`, `EnrolRequest`, `EnrolAnswer`, `RingIs` and `RingDiffers`
+//! consist of a format version byte and postcard.
 //!
 //! *Invariant:* decoding consumes the whole body or fails. Decoded keys and values are slices of the frame,
 //! not copies.

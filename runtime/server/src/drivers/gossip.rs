@@ -15,8 +15,8 @@ use crate::state::gossip::GossipSummary;
 use crate::state::liveness::Liveness;
 use crate::state::load::ServerLoads;
 
-/// The body of the `PeerControl` request. The reply repeats it and appends a `GossipSummary`, unless the replying
-/// server does not watch all others. A release without gossip replies with other bytes.
+/// The body of the `PeerControl` request. The reply repeats it and appends a `GossipSummary`, unless the
+/// replying server does not watch all others. A release without gossip replies with other bytes.
 const SEEN: &[u8] = b"\x01seen";
 
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
