@@ -14,6 +14,8 @@
 //!  crate     purpose                                             depends on
 //!  --------  --------------------------------------------------  -------------------------------
 //!  dkcd      command line, supervisor, start of either role      server, slave
+//!  archive   exports, backups and imports, for the shell         platform, tablet, memcache
+//!  load      load generator, for the shell
 //!  server    server role: holds replicas, carries out changes    raft, router, node
 //!  slave     slave role: the proxy for applications              router, node, memcache, script
 //!  raft      one Raft group, built on openraft                   log, storage, services
@@ -32,7 +34,7 @@
 //!  memcache  the memcached protocols                             cluster
 //!  cluster   ring, meta state, configuration, wire protocol      kv
 //!  kv        key-value commands, replies and their encodings     base
-//!  base      identifiers, units and test mutants
+//!  base      identifiers, units, text and test mutants
 //! ```
 //!
 //! `runtime/fuzz` contains the fuzz targets. A write passes through the crates in this order:
