@@ -117,7 +117,7 @@ fn a_user_whom_only_a_module_or_nobody_knows_works_and_is_named() {
 #[test]
 fn a_server_whose_host_only_a_module_knows_is_founded_and_takes_data() {
     let machine = Machine::new();
-    let port = free_port();
+    let port = crate::support::shared::free_port();
     let lines = format!(
         "export DKC_INVENTORY=$PWD/inventory HOME=$PWD
          set -e
