@@ -65,6 +65,7 @@ pub mod document;
 mod duration;
 pub mod edit;
 pub mod enrolled;
+pub mod error_ids;
 pub mod generation;
 mod listeners;
 pub mod live;

@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, SlaveId};
 use dkc_cluster::config::{Parameters, RetiredParameter};
 
-use crate::comments;
 use crate::document::Document;
 use crate::edit::{self, EditError};
 use crate::model::{Cluster, INVENTORY_VERSION, Inventory};
 use crate::problem::{Problem, ProblemKind};
+use crate::{comments, error_ids};
 
 /// Why a file is not a valid inventory. Lines and columns count from 1.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -33,7 +33,7 @@ impl YamlError {
     /// Converts the error to the form that the shell prints.
     pub fn problem(&self) -> Problem {
         Problem {
-            code: "DKC-E0310",
+            code: error_ids::INVENTORY_BROKEN,
             kind: ProblemKind::UnknownName,
             what: format!("{}:{}:{}: invalid inventory", self.file, self.line, self.column),
             cause: vec![self.message.clone()],

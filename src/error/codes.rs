@@ -15,8 +15,8 @@
 //! | 08 | files of the inventory |
 //! | 09 | bugs in dkc |
 //!
-//! The pure crates do not know exit statuses, so they refer to ids as strings. A test checks that those ids
-//! exist here.
+//! A row that says `inventory` in place of a number takes it from [`dkc_inventory::error_ids`], because that
+//! crate reports the error. Look there too when you choose a new number.
 //!
 //! *Invariant:* an id is never reused and never changes its meaning. Rows are only added.
 
@@ -57,11 +57,28 @@ pub fn find(word: &str) -> Option<&'static Code> {
     ALL.iter().copied().find(|code| code.number == number)
 }
 
+/// Returns the number in an id such as `DKC-E0810`.
+const fn number_in(id: &str) -> u16 {
+    match u16::from_str_radix(id.split_at("DKC-E".len()).1, 10) {
+        Ok(number) => number,
+        Err(_) => panic!("an error id ends with a number"),
+    }
+}
+
+macro_rules! number {
+    ($name:ident, inventory) => {
+        number_in(dkc_inventory::error_ids::$name)
+    };
+    ($name:ident, $number:literal) => {
+        $number
+    };
+}
+
 /// Defines a static for each row and collects all of them in `ALL`.
 macro_rules! codes {
-    ($($name:ident = $number:literal, $exit:ident, $english:literal, $japanese:literal;)+) => {
+    ($($name:ident = $number:tt, $exit:ident, $english:literal, $japanese:literal;)+) => {
         $(pub static $name: Code =
-            Code { number: $number, exit: Exit::$exit, english: $english, japanese: $japanese };)+
+            Code { number: number!($name, $number), exit: Exit::$exit, english: $english, japanese: $japanese };)+
         /// All error ids.
         pub static ALL: &[&Code] = &[$(&$name),+];
     };
@@ -106,238 +123,238 @@ codes! {
         "Unknown error id. `explain` without an id lists all.",
         "その番号のエラーはありません。番号なしの `explain` で一覧を表示できます。";
 
-    BAD_VALUE = 210, Usage,
+    BAD_VALUE = inventory, Usage,
         "A value is invalid; the error shows the rule. Nothing was changed.",
         "指定された値は使用できません。違反した規則が表示されます。何も変更されていません。";
-    NOTHING_GIVEN = 211, Usage,
+    NOTHING_GIVEN = inventory, Usage,
         "The command needs at least one target.",
         "対象が指定されていません。";
-    ADDRESS_TWICE = 212, Usage,
+    ADDRESS_TWICE = inventory, Usage,
         "The same address was given more than once. Every server needs its own.",
         "同じアドレスが重複して指定されています。サーバごとに異なるアドレスが必要です。";
-    LOCAL_WITH_LOGIN = 213, Usage,
+    LOCAL_WITH_LOGIN = inventory, Usage,
         "--local means this machine without SSH, so it excludes an SSH user, port or key.",
         "--local は SSH を使わずこのマシンを操作する指定のため、SSH のユーザ、ポート、鍵とは併用できません。";
-    UNKNOWN_HOST = 301, Unknown,
+    UNKNOWN_HOST = inventory, Unknown,
         "The host is not registered. `list host` lists registered hosts; `register host` adds one.",
         "その名前のホストは登録されていません。`list host` で登録済みのホストを確認し、`register host` で追加してください。";
-    UNKNOWN_CLUSTER = 302, Unknown,
+    UNKNOWN_CLUSTER = inventory, Unknown,
         "The cluster is not registered. `list cluster` lists registered clusters.",
         "その名前のクラスタは登録されていません。`list cluster` で登録済みのクラスタを確認できます。";
-    UNKNOWN_SLAVE = 303, Unknown,
+    UNKNOWN_SLAVE = inventory, Unknown,
         "No slave has this id. `list slave` lists registered slaves.",
         "その ID のスレーブは登録されていません。`list slave` で登録済みのスレーブを確認できます。";
-    UNKNOWN_PAIR = 304, Unknown,
+    UNKNOWN_PAIR = inventory, Unknown,
         "The slave has no pair with this listen address. `show slave` lists its pairs.",
         "そのスレーブには該当する待ち受けアドレスのペアがありません。`show slave` で確認できます。";
-    UNKNOWN_NAME = 305, Unknown,
+    UNKNOWN_NAME = inventory, Unknown,
         "The name is not registered. dkc suggests the closest matches.",
         "その名前のものは登録されていません。近い名前が候補として表示されます。";
-    UNKNOWN_CONFIG = 306, Unknown,
+    UNKNOWN_CONFIG = inventory, Unknown,
         "No configuration group has this name. `list config` lists registered groups; `register config` adds one.",
         "その名前の設定グループは登録されていません。`list config` で登録済みのグループを確認し、`register config` で追加してください。";
-    INVENTORY_BROKEN = 310, Unknown,
+    INVENTORY_BROKEN = inventory, Unknown,
         "The inventory file is invalid: it is truncated, was edited incorrectly, or has a field unknown to this version. The error shows the line. dkc never falls back to an older copy by itself: correct the line, or restore the previous generation with `undo --broken`.",
         "インベントリファイルが不正です。途中で切れている、手作業での編集に誤りがある、または未知の項目があります。該当行が表示されます。古い世代が自動的に使われることはありません。その行を修正するか、`undo --broken` で前の世代に戻してください。";
-    ALREADY_REGISTERED = 401, Refused,
+    ALREADY_REGISTERED = inventory, Refused,
         "It is already registered with different values; the error shows them. Use `modify` to change it. Registering the same values again succeeds.",
         "すでに異なる内容で登録されています。差異が表示されます。変更には `modify` を使用してください。同じ内容での再登録はエラーになりません。";
-    IN_USE = 402, Refused,
+    IN_USE = inventory, Refused,
         "It cannot be removed because it is in use; the error names the user. Remove that first.",
         "他から使用されているため削除できません。使用元が表示されますので、先にそちらを削除してください。";
-    ADDRESS_TAKEN = 403, Refused,
+    ADDRESS_TAKEN = inventory, Refused,
         "Another registered server already has this address.",
         "そのアドレスはすでに他のサーバに割り当てられています。";
-    LISTEN_TAKEN = 404, Refused,
+    LISTEN_TAKEN = inventory, Refused,
         "Another slave on the same host already listens there.",
         "同じホストの他のスレーブがすでにそのアドレスで待ち受けています。";
-    NOT_LOOPBACK = 405, Refused,
+    NOT_LOOPBACK = inventory, Refused,
         "Other hosts could reach this address, and a port without a password gives full access to the data. Listen on loopback or a Unix socket, or add --password: applications then use TLS and a password.",
         "そのアドレスには他のホストから接続できます。パスワードのないポートでは、接続するだけで全データを読み書きできます。ループバックまたは Unix ソケットで待ち受けるか、--password を付けてください。その場合、アプリケーションは TLS とパスワードで接続します。";
     TOO_MANY_REPLICAS = 406, Refused,
         "Two replicas of the same data never share a server, so there cannot be more replicas than servers.",
         "同じデータの複製が同一サーバに置かれることはないため、複製数はサーバ数を超えられません。";
-    FIXED = 407, Refused,
+    FIXED = inventory, Refused,
         "This is fixed once the cluster is founded or the node is installed; the error shows the reason.",
         "クラスタの形成後、またはノードの配置後は変更できません。理由が表示されます。";
-    DEPLOYED = 408, Refused,
+    DEPLOYED = inventory, Refused,
         "It is installed on hosts; unregistering it would leave files and running programs behind. Remove it from the hosts first, or add --forget and clean up by hand.",
         "ホストに配置済みです。登録だけを消すとファイルと実行中のプログラムが残ります。先にホストから削除するか、--forget を付けて手作業で片付けてください。";
-    TOO_FEW_HOSTS = 409, Refused,
+    TOO_FEW_HOSTS = inventory, Refused,
         "A cluster is launched on hosts without any registered node, and too few of the named hosts are free. Register more hosts, or name others with --from.",
         "クラスタは登録済みノードのないホスト上に起動されますが、指定されたホストに空きが足りません。ホストを追加登録するか、--from で別のホストを指定してください。";
-    FOREIGN_ROOT = 420, Refused,
+    FOREIGN_ROOT = inventory, Refused,
         "The data directory on the host contains other files. dkc writes and removes only files under its own marker. Choose another directory with `modify host --data-dir`.",
         "ホストのディレクトリに dkc 以外のファイルがあります。dkc は自身の印があるものだけを書き込み、削除します。`modify host --data-dir` で別のディレクトリを指定してください。";
-    ROOT_NOT_WRITABLE = 421, Refused,
+    ROOT_NOT_WRITABLE = inventory, Refused,
         "The login user cannot write to the data directory on the host. Change its owner, or choose another directory with `modify host --data-dir`.",
         "ログインユーザにディレクトリへの書き込み権限がありません。所有者を変更するか、`modify host --data-dir` で別のディレクトリを指定してください。";
-    ARCHITECTURE = 422, Refused,
+    ARCHITECTURE = inventory, Refused,
         "The host cannot run this program: it has another CPU architecture, an older C library, a directory mounted with noexec, or lacks a standard tool. A build for another architecture is looked for beside the program, as dkc-aarch64 or dkc-x86_64.",
         "ホストでこのプログラムを実行できません（CPU アーキテクチャの違い、古い C ライブラリ、noexec でのマウント、標準ツールの不足）。別のアーキテクチャ用のビルドは dkc-aarch64 または dkc-x86_64 という名前でプログラムと同じ場所に置いてください。";
-    DISK_SPACE = 423, Refused,
+    DISK_SPACE = inventory, Refused,
         "The host has too little free disk space in the data directory; the error shows how much is free and how much is needed.",
         "ホストの空きディスク容量が不足しています。空き容量と必要な容量が表示されます。";
-    CLOCK = 424, Refused,
+    CLOCK = inventory, Refused,
         "The host's clock differs too much from this machine's, which breaks certificates and expiry times. Synchronise it, for example with chrony.",
         "ホストの時計がこのマシンと大きくずれています。証明書や有効期限が正しく扱えません。chrony などで時刻を合わせてください。";
-    FOREIGN_NODE = 425, Refused,
+    FOREIGN_NODE = inventory, Refused,
         "The directory on the host belongs to another node. Inspect it, and move it away if it is no longer needed.",
         "ホストのディレクトリには別のノードの印があります。内容を確認し、不要であれば移動してください。";
-    UNMARKED_NODE = 426, Refused,
+    UNMARKED_NODE = inventory, Refused,
         "The directory on the host contains files but no dkc marker, so dkc does not touch it.",
         "ホストのディレクトリに dkc の印のないファイルがあります。他の用途のものとみなします。";
-    FOREIGN_DATA = 427, Refused,
+    FOREIGN_DATA = inventory, Refused,
         "The data on the host belongs to another node and must not be overwritten: a data directory always belongs to the same node.",
         "ホスト上のデータは別のノードのものです。データディレクトリは一つのノードに固有であり、上書きできません。";
-    LOST_DATA = 428, Refused,
+    LOST_DATA = inventory, Refused,
         "A server of a running ring has lost its data. If it restarted empty, its vote could undo acknowledged writes. Check that its disk is mounted. If the data is gone, run `rescue`, or `replace` to move to another host. An older copy of the data is refused.",
         "稼働中のリングのサーバがデータを失っています。投票に参加していたため、空のまま起動すると応答済みの書き込みが失われる恐れがあります。ディスクがマウントされているか確認してください。データが失われている場合は `rescue` を、別のホストへ移す場合は `replace` を実行してください。";
-    PUT_BACK = 470, Refused,
+    PUT_BACK = inventory, Refused,
         "The server's data was restored from an older copy, such as a snapshot of a virtual machine or disk, and another server knows of a later state. The server may lack writes that it acknowledged, so it must not vote again. Use `rescue` or `replace`, which copy its data from the other replicas. You can roll back a whole cluster only to copies from a single moment: made while all servers were stopped, or by one snapshot of all. Otherwise `restore` a backup into a new cluster.",
         "サーバのデータが古いコピー（仮想マシンのスナップショットや復元したディスク）に戻されており、他のサーバがより新しい状態を記憶しています。応答済みの書き込みが失われている恐れがあるため、このサーバは投票に参加できません。`rescue` または `replace` で置き換えてください。データは他のレプリカから復元されます。クラスタ全体を戻せるのは、同一時点のコピー（全サーバ停止中に作成したもの、または全体を一括したスナップショット）だけです。時点が異なるコピーは互いに矛盾するため、バックアップを新しいクラスタに `restore` してください。";
-    NOT_RECOVERABLE = 471, Refused,
+    NOT_RECOVERABLE = inventory, Refused,
         "`recover` abandons the old cluster, so it is only for a cluster that has permanently lost its quorum. It reads stopped servers, and you must name each unreachable server with --lost. It refuses if the remaining servers are a majority, because `start cluster` then serves again without loss. If no server can be read, restore a backup.",
         "`recover` は元のクラスタを放棄するため、定足数を永久に失ったクラスタにのみ使用できます。停止中のサーバだけを読み取り、応答しないサーバは --lost で一つずつ指定する必要があります。残ったサーバが過半数であれば拒否されます。その場合は `start cluster` によって何も失わずに再開できます。読み取れるサーバが一つもない場合は、バックアップからの復元だけが手段です。";
-    NOT_RESCUABLE = 472, Refused,
+    NOT_RESCUABLE = inventory, Refused,
         "`rescue` discards the damaged server's data and copies everything from the other servers, so they must hold a majority of every tablet's replicas. Start them first. If they are lost, `recover` reads the remaining data, including the damaged server's.",
         "`rescue` は破損したサーバのデータを破棄し、すべてを他のサーバから取得します。そのため、すべてのタブレットの複製の過半数が他のサーバに必要です。先に他のサーバを起動してください。それらが失われている場合は、`recover` が残っているデータを読み取ります。";
-    NOT_DAMAGED = 473, Refused,
+    NOT_DAMAGED = inventory, Refused,
         "A server that cannot read its data reports that when it starts, and this server has not. If it is stopped, start it. To move it, use `replace`. If you know that its data is bad although it starts, add --allow-undamaged.",
         "データを読めないサーバは起動時にそれを報告しますが、このサーバは報告していません。停止しているなら起動し、移動するなら `replace` を使用してください。起動はするもののデータが不良だとわかっている場合は、--allow-undamaged を付けてください。";
-    DAMAGED = 474, Refused,
+    DAMAGED = inventory, Refused,
         "A server cannot read its log or its state. It may have lost acknowledged writes, so it does not start or vote. `rescue` rebuilds it on the same host from the other replicas, and keeps the damaged directory.",
         "サーバが自身のログまたは状態を読めないため、起動しません。応答済みの書き込みが失われている恐れがあり、投票に参加できません。`rescue` を使うと、他のレプリカのデータから同じホスト上に復旧します。破損したディレクトリは残ります。";
     NOT_REPAIRABLE = 475, Refused,
         "The repair does not fit the current state of the tablet's replicas, or a server that it needs does not answer. Nothing was changed. `status` prints the command that applies now.",
         "この修復はタブレットのレプリカの現在の状態に合わないか、必要なサーバーが応答しません。何も変更されていません。現在必要なコマンドは `status` に表示されます。";
-    SOCKET_PATH = 429, Refused,
+    SOCKET_PATH = inventory, Refused,
         "The control socket's path would exceed the system's limit. Choose a shorter data directory.",
         "制御ソケットのパスが長すぎます。より短いデータディレクトリを指定してください。";
-    PORT_TAKEN = 430, Refused,
+    PORT_TAKEN = inventory, Refused,
         "Another program on the host already listens on the port. Stop it, or register another port.",
         "ホスト上の別のプログラムがそのポートを使用しています。停止するか、別のポートを登録してください。";
-    NOT_INSTALLED = 431, Refused,
+    NOT_INSTALLED = inventory, Refused,
         "The node is not installed on its host yet. `deploy` installs it.",
         "ノードがホストに配置されていません。`deploy` で配置してください。";
-    DRIFT = 432, Refused,
+    DRIFT = inventory, Refused,
         "The configuration on the host differs from the inventory. `deploy` updates it; `deploy --dry-run` shows the difference.",
         "ホスト上の設定がインベントリと異なります。`deploy` で反映してください。差分は `deploy --dry-run` で確認できます。";
-    SLAVES_USE = 433, Refused,
+    SLAVES_USE = inventory, Refused,
         "A running slave uses the cluster; its applications would fail. Stop the slave first.",
         "実行中のスレーブがクラスタを使用しています。先にスレーブを停止してください。";
-    QUORUM = 434, Refused,
+    QUORUM = inventory, Refused,
         "The cluster would lose its quorum. Start the other servers first, or stop the whole cluster.",
         "停止するサーバが多すぎ、クラスタがサービスを継続できなくなります。先に他のサーバを復旧するか、クラスタ全体を停止してください。";
-    FOUNDERS_MISSING = 435, Refused,
+    FOUNDERS_MISSING = inventory, Refused,
         "Founding the ring requires all servers that the cluster was registered with. Start the whole cluster.",
         "リングの形成には登録時の全サーバが必要です。クラスタ全体を起動してください。";
-    PARAMETERS = 436, Refused,
+    PARAMETERS = inventory, Refused,
         "A cluster parameter is invalid; the error shows which one and why. Change it with `modify config`.",
         "クラスタの設定項目が不正です。項目と理由が表示されます。`modify cluster` または `register config` で変更してください。";
-    NO_PAIR = 437, Refused,
+    NO_PAIR = inventory, Refused,
         "The slave has no pair, so applications cannot reach it. `register pair` adds one.",
         "スレーブにペアが登録されていないため、アプリケーションから接続できません。`register pair` で追加してください。";
-    SLAVES_LEFT = 438, Refused,
+    SLAVES_LEFT = inventory, Refused,
         "Slaves of the cluster are still installed. Destroy them first, or add --with-slaves.",
         "削除しようとするクラスタのスレーブがまだホストに導入されています。先にスレーブを削除するか、--with-slaves を付けてください。";
-    RING_SILENT = 440, Refused,
+    RING_SILENT = inventory, Refused,
         "No server that knows the ring answers. Members can change only while the cluster runs: start it first.",
         "リングを知るサーバが応答しないため、メンバーを変更できません。メンバーの変更はクラスタの稼働中にのみ可能です。先に起動してください。";
-    NOT_SERVING = 441, Refused,
+    NOT_SERVING = inventory, Refused,
         "Part of the cluster has no leader, so a membership change could not be committed. Start its servers first; `status cluster` shows which are down.",
         "クラスタの一部にリーダーがいないため、メンバーを変更できません。先にサーバを復旧してください。`status cluster` で停止中のサーバを確認できます。";
-    RING_QUORUM = 442, Refused,
+    RING_QUORUM = inventory, Refused,
         "Too few replicas of some data would be left running to form a quorum. Start the other servers first.",
         "残るメンバーのうち稼働中のものだけでは、一部のデータの複製が過半数に達しません。先に他のサーバを復旧してください。";
-    DEGRADED = 443, Refused,
+    DEGRADED = inventory, Refused,
         "A remaining member is down, so no further failure would be tolerated while data moves. Start or replace it first, or proceed with --allow-no-tolerance.",
         "残るべきメンバーが停止しています。データの移動中にさらに障害が起きると耐えられません。先に復旧または交換してください。それでも続行する場合は --allow-no-tolerance を付けてください。";
-    LAST_SERVER = 444, Refused,
+    LAST_SERVER = inventory, Refused,
         "A cluster needs at least one server. `destroy cluster` removes the whole cluster.",
         "クラスタには少なくとも 1 台のサーバが必要です。全体を削除するには `destroy cluster` を使用してください。";
-    MERGING = 445, Refused,
+    MERGING = inventory, Refused,
         "A merge started with `ring merge` is running. Wait until it completes, or roll it back with `ring abortmerge`.",
         "`ring` コマンドで開始されたマージがすでに実行中です。終了を待つか、`ring abortmerge` で取り消してください。";
-    OWN_ADDRESS = 446, Refused,
+    OWN_ADDRESS = inventory, Refused,
         "The new server has the address of the server it replaces. A removed server cannot return, and both run for a while: use another host or port.",
         "新しいサーバのアドレスが交換対象と同じです。離脱したメンバーは復帰できず、一時的に両方が存在するため、別のホストまたはポートを指定してください。";
-    ILLEGAL_WORD = 447, Refused,
+    ILLEGAL_WORD = inventory, Refused,
         "The ring's state does not allow this command. The error shows the state and which command comes next; `status cluster` shows each member's state.",
         "リングの現在の状態ではそのコマンドを実行できません。メッセージに状態と次に使うコマンドが示されます。各メンバーの状態は `status cluster` で確認できます。";
-    EXPOSED = 448, Refused,
+    EXPOSED = inventory, Refused,
         "Other users of the host can write to the data directory, or to the directory of the user's systemd socket, and could replace dkc's program. Change its owner or mode; `check` shows it.",
         "データディレクトリまたは XDG_RUNTIME_DIR に他の利用者が書き込めるため、プログラムを差し替えられる恐れがあります。所有者か権限を直してください。";
-    CLOSED_NODE = 449, Refused,
+    CLOSED_NODE = inventory, Refused,
         "The node runs as its cluster's system user, and only the group of the login user who deployed it can access its directory. The current login user is not in that group. Log in as the user who deployed it, or add the current user to the group.",
         "ノードはクラスタ専用のシステムユーザで動作し、そのディレクトリはデプロイしたログインユーザのグループにだけ開かれています。現在のログインユーザはそのグループに属していません。デプロイしたユーザでログインするか、グループに追加してください。";
-    AUTHORITY_LOST = 450, Refused,
+    AUTHORITY_LOST = inventory, Refused,
         "A certificate is needed, but the key of the cluster's certificate authority is not next to this machine's inventory. A founded cluster trusts only one authority, so dkc never creates another. Bring it back with `authority import`, or work from the machine that has it.",
         "クラスタの認証局の鍵がこのマシンのインベントリの隣にないため、証明書を発行できません。創設済みのクラスタは一つの認証局だけを信頼するので、代わりの認証局が作られることはありません。`authority import` で戻すか、鍵のあるマシンで作業してください。";
-    NOT_EMPTY = 451, Refused,
+    NOT_EMPTY = inventory, Refused,
         "A restore needs an empty cluster, because its records would mix with those that are there. Restore into a new cluster, or remove the records first.",
         "リストア先のクラスタは空でなければなりません。既存のレコードと混ざるためです。新しいクラスタにリストアするか、先にレコードを削除してください。";
-    TIMEOUTS = 460, Refused,
+    TIMEOUTS = inventory, Refused,
         "During a rolling restart, servers with the old and the new election timeouts run together. With these values, a leader could answer a read from its lease after a new leader was elected. Change the timeouts in two steps, or restart all servers at once.",
         "サーバを 1 台ずつ再起動する間、リーダーとフォロワーの選出タイムアウトが異なります。この値では、別のリーダーが選出された後に古いリーダーがリースで読み出しに応答するおそれがあります。2 段階に分けて変更するか、全サーバを同時に再起動してください。";
-    PROGRAM_NOT_KEPT = 490, Refused,
+    PROGRAM_NOT_KEPT = inventory, Refused,
         "A host no longer has the program with that digest. Hosts keep each node's current and previous program, and the newest others. Name the file instead: `upgrade --to FILE`.",
         "指定したダイジェストのプログラムがホストに残っていません。ホストにはノードが使用中のもの、その前のもの、および最新のものだけが残ります。`upgrade --to ファイル` で指定してください。";
-    PROGRAM_SILENT = 491, Refused,
+    PROGRAM_SILENT = inventory, Refused,
         "The program comes from an old release that does not report its wire and disk format versions, so dkc cannot tell whether the nodes would start. Keep the current program, or name another release: `upgrade --to FILE`.",
         "そのプログラムは対応する通信・ディスク形式の版を示さない古いリリースのもので、ノードが起動できるか判断できません。現在のプログラムを使い続けるか、`upgrade --to ファイル` で別のリリースを指定してください。";
-    DISK_FORMAT = 492, Refused,
+    DISK_FORMAT = inventory, Refused,
         "The program cannot read the node's data, because a newer program wrote it. Nothing was changed. Use a program that reads this format.",
         "ノードのディスクの形式をそのプログラムは読めません。より新しいプログラムが書いたものです。何も変更されていません。その形式を読めるプログラムを使用してください。";
-    WIRE_VERSIONS = 493, Refused,
+    WIRE_VERSIONS = inventory, Refused,
         "During a rolling upgrade, the old and new programs must talk to each other, but these two share no wire version. Upgrade to an intermediate release first.",
         "順次更新の間、新旧のプログラムは互いに通信する必要がありますが、共通の通信版がありません。先に中間のリリースへ更新してください。";
-    NO_PROGRAM_BEFORE = 494, Refused,
+    NO_PROGRAM_BEFORE = inventory, Refused,
         "No node of the cluster has a record of a previous program, so there is nothing to roll back to. You can name a program that the hosts still have: `upgrade --to DIGEST`.",
         "クラスタのどのノードにも以前のプログラムの記録がないため、戻す先がありません。ホストに残るプログラムは `upgrade --to ダイジェスト` で指定できます。";
-    PROGRAM_BEFORE_UNCLEAR = 495, Refused,
+    PROGRAM_BEFORE_UNCLEAR = inventory, Refused,
         "Some nodes were moved from one program to another and some the opposite way, so dkc cannot tell which is the previous program. Name it: `upgrade --to DIGEST`.",
         "ノードごとにプログラムの変更方向が異なるため、どれが以前のものか判断できません。`upgrade --to ダイジェスト` で指定してください。";
     NOT_A_PROGRAM = 496, Refused,
         "dkc cannot deploy this file: it is unreadable, is not a Linux program, or does not report its wire and disk format versions. Nothing was changed.",
         "そのファイルは dkc が配布できるプログラムではありません。読めない、Linux 用でない、または対応する通信・ディスク形式の版を示していません。何も変更されていません。";
-    PROGRAM_TOO_OLD = 499, Refused,
+    PROGRAM_TOO_OLD = inventory, Refused,
         "A node runs an earlier release that does not support the request or a setting that it needs. Nothing was changed. Upgrade the cluster first.",
         "ノードのプログラムが古く、要求された操作、または設定に必要な項目に対応していません。何も変更されていません。先にクラスタを upgrade してください。";
     NOTHING_STAGED = 312, Unknown,
         "No change is staged for the cluster. Stage one with `grow`, `shrink` or `replace` and --stage; `plan list` lists staged changes.",
         "そのクラスタに準備済みの変更はありません。`grow`、`shrink`、`replace` に --stage を付けると準備できます。`plan list` で一覧を表示できます。";
-    OPERATION_RUNS = 603, Busy,
+    OPERATION_RUNS = inventory, Busy,
         "Another membership operation holds the cluster's lock, and the error shows who started it. Wait for it to finish. If its shell has exited, the error says so after half a minute. You can then continue the operation from any machine with the same command, or undo it with `ring abortmerge`. With servers or shells of earlier releases, dkc cannot tell that the shell has exited: if the operation was abandoned, use `ring abortmerge --take-over`.",
         "別の操作がクラスタのメンバーを変更中です。誰が何を行っているかが表示されます。同時に実行できる操作は一つだけです。終了を待ってください。そのシェルが終了している場合は30秒後にその旨が表示されます。その後はどのマシンからでも、同じコマンドで続行するか、`ring abortmerge` で取り消すことができます。以前のリリースのサーバーやシェルでは判別できません。誰も続行しない場合は `ring abortmerge --take-over` を使用してください。";
     STALE_STAGE = 604, Busy,
         "The staged change has a newer version than the one given. Nothing was changed. `plan show` shows the current version.",
         "指定された版は現在準備されているものと異なります。表示後に変更が加えられました。何も変更されていません。`plan show` で現在の内容を確認してください。";
-    STALE_GENERATION = 601, Busy,
+    STALE_GENERATION = inventory, Busy,
         "The inventory has changed since the plan was made. Nothing was changed. Run the command again to make a new plan.",
         "計画の作成後にインベントリが変更されたため、計画は無効です。何も変更されていません。もう一度コマンドを実行すると新しい計画が作成されます。";
-    STALE_RING = 602, Busy,
+    STALE_RING = inventory, Busy,
         "The ring has changed since the plan was made. Nothing was changed. Run the command again to make a new plan.",
         "計画の作成後にリングが変更されました。何も変更されていません。もう一度コマンドを実行してください。";
-    NOT_ASKED = 700, Unreachable,
+    NOT_ASKED = inventory, Unreachable,
         "The host was not queried; its state is unknown.",
         "ホストへの問い合わせが行われていないため、状態が不明です。";
-    UNREACHABLE = 701, Unreachable,
+    UNREACHABLE = inventory, Unreachable,
         "The host is unreachable: it is down, the address or port is wrong, or a firewall blocks the connection.",
         "ホストに接続できません。停止しているか、アドレスやポートの誤り、またはファイアウォールが考えられます。";
-    HOST_TIMEOUT = 702, Unreachable,
+    HOST_TIMEOUT = inventory, Unreachable,
         "The host did not answer before the timeout. Its state is unknown; it may be overloaded or disconnected.",
         "ホストが時間内に応答しませんでした。状態は不明です。過負荷またはネットワークの切断が考えられます。";
-    LOGIN = 703, Unreachable,
+    LOGIN = inventory, Unreachable,
         "The host refused the login. Check the user with `show host`, and your key or password.",
         "ホストにログインできませんでした。`show host` でユーザを、また鍵やパスワードが正しいかを確認してください。";
-    HOST_KEY_UNKNOWN = 704, Unreachable,
+    HOST_KEY_UNKNOWN = inventory, Unreachable,
         "The host's key is unknown and there was no terminal to confirm it on. Compare the fingerprint with the one on the host's console, then pin it with `trust update` or `modify host --host-key`.",
         "ホスト鍵が未登録で、確認できる人もいませんでした。ホストのコンソールで指紋を確認し、`trust update` または `modify host --host-key` で登録してください。";
-    HOST_KEY_CHANGED = 705, Unreachable,
+    HOST_KEY_CHANGED = inventory, Unreachable,
         "The host presents a different key than the pinned one: it was reinstalled, or someone intercepts the connection. Nothing was sent to it. Find out why; if the new key is right, run `trust update HOST`.",
         "ホスト鍵が登録済みのものと異なります。再インストールされたか、第三者が介在している恐れがあります。何も送信されていません。原因を確認し、正当であれば `trust update ホスト` を実行してください。";
-    HOST_TROUBLE = 706, Unreachable,
+    HOST_TROUBLE = inventory, Unreachable,
         "The host gave an unexpected reply; the error shows it. `check host HOST` shows more.",
         "ホストの応答が正常ではありません。応答内容が表示されます。`check ホスト` で詳しく調べてください。";
 
@@ -494,7 +511,7 @@ mod tests {
         }
     }
 
-    /// The pure crates refer to ids as strings. Each of those ids must have a row here.
+    /// Every id that the inventory crate defines or that a message mentions must have a row here.
     #[test]
     fn every_id_that_the_sources_name_is_in_the_registry() {
         for dir in ["inventory/src", "src"] {

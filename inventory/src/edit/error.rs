@@ -2,6 +2,7 @@
 
 use dkc_base::ids::{ClusterName, ConfigName, HostAddress, MemberNo, NodeAddress, SlaveId};
 
+use crate::error_ids;
 use crate::names::suggestion;
 use crate::problem::{Problem, ProblemKind};
 
@@ -187,23 +188,23 @@ impl EditError {
     pub fn code(&self) -> &'static str {
         use EditError::*;
         match self {
-            UnknownHost { .. } => "DKC-E0301",
-            UnknownCluster { .. } => "DKC-E0302",
-            UnknownSlave { .. } => "DKC-E0303",
-            UnknownPair { .. } => "DKC-E0304",
-            UnknownConfig { .. } => "DKC-E0306",
-            Different { .. } => "DKC-E0401",
-            InUse { .. } => "DKC-E0402",
-            AddressTaken { .. } => "DKC-E0403",
-            ListenTaken { .. } => "DKC-E0404",
-            TooFewHosts { .. } => "DKC-E0409",
-            NotLoopback { .. } => "DKC-E0405",
-            Fixed { .. } => "DKC-E0407",
-            Deployed { .. } => "DKC-E0408",
-            BadValue { .. } => "DKC-E0210",
-            Nothing { .. } => "DKC-E0211",
-            AddressTwice { .. } => "DKC-E0212",
-            LocalWithLogin => "DKC-E0213",
+            UnknownHost { .. } => error_ids::UNKNOWN_HOST,
+            UnknownCluster { .. } => error_ids::UNKNOWN_CLUSTER,
+            UnknownSlave { .. } => error_ids::UNKNOWN_SLAVE,
+            UnknownPair { .. } => error_ids::UNKNOWN_PAIR,
+            UnknownConfig { .. } => error_ids::UNKNOWN_CONFIG,
+            Different { .. } => error_ids::ALREADY_REGISTERED,
+            InUse { .. } => error_ids::IN_USE,
+            AddressTaken { .. } => error_ids::ADDRESS_TAKEN,
+            ListenTaken { .. } => error_ids::LISTEN_TAKEN,
+            TooFewHosts { .. } => error_ids::TOO_FEW_HOSTS,
+            NotLoopback { .. } => error_ids::NOT_LOOPBACK,
+            Fixed { .. } => error_ids::FIXED,
+            Deployed { .. } => error_ids::DEPLOYED,
+            BadValue { .. } => error_ids::BAD_VALUE,
+            Nothing { .. } => error_ids::NOTHING_GIVEN,
+            AddressTwice { .. } => error_ids::ADDRESS_TWICE,
+            LocalWithLogin => error_ids::LOCAL_WITH_LOGIN,
         }
     }
 

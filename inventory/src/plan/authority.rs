@@ -13,6 +13,7 @@ use dkc_cluster::control::{NodeStatus, RoleStatus};
 
 use super::steps::{ObservedNode, Phase, Steps};
 use super::{HostAction, Refusal};
+use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::CertificateView;
 
@@ -159,7 +160,7 @@ fn says_founded(status: &NodeStatus) -> bool {
 impl Refusal {
     pub(crate) fn authority_lost(cluster: &ClusterName) -> Refusal {
         Refusal::new(
-            "DKC-E0450",
+            error_ids::AUTHORITY_LOST,
             format!(
                 "cannot issue certificates: the certificate authority of {cluster} is not on this machine"
             ),

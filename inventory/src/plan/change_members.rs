@@ -27,8 +27,8 @@ use crate::edit::{plural, remove_members};
 use crate::generation::Generation;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::ObservedState;
-use crate::render;
 use crate::ring_facts::{RebalanceEstimate, RingFacts, amount};
+use crate::{error_ids, render};
 
 /// The id and holder with which a plan acquires the ring's lock for membership operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -530,13 +530,13 @@ pub(super) fn is_pending(node: &ring::Node) -> bool {
 }
 
 fn refuse_last_server(cluster: &ClusterName) -> Refusal {
-    Refusal::new("DKC-E0444", format!("{cluster} would be left without a server"))
+    Refusal::new(error_ids::LAST_SERVER, format!("{cluster} would be left without a server"))
         .advise([format!("destroy cluster -n {cluster}   (removes the whole cluster)")])
 }
 
 fn refuse_ring_quorum(cluster: &ClusterName, count: usize) -> Refusal {
     Refusal::new(
-        "DKC-E0442",
+        error_ids::RING_QUORUM,
         format!(
             "{cluster} would lose its quorum: {count} {} would have too few running replicas",
             plural(count, "tablet")
@@ -547,7 +547,7 @@ fn refuse_ring_quorum(cluster: &ClusterName, count: usize) -> Refusal {
 
 fn refuse_degraded(cluster: &ClusterName, down: &[String], tolerates: usize) -> Refusal {
     Refusal::new(
-        "DKC-E0443",
+        error_ids::DEGRADED,
         format!(
             "No.{} of {cluster} is down; {cluster} would tolerate {} while data moves",
             down.join(", "),

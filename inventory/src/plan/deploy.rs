@@ -24,7 +24,7 @@ use crate::config_drift::{change_in_use, closed_by_reload, in_use};
 use crate::edit::record_deployed;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, NodeView, ObservedState, ServiceManager, UNIT_FILE};
-use crate::{render, system_user};
+use crate::{error_ids, render, system_user};
 
 /// The largest allowed offset of a host's clock, in milliseconds. A larger offset would make new certificates
 /// invalid and expiry times wrong.
@@ -483,12 +483,12 @@ fn undo(inventory: &Inventory, places: &[ObservedNode<'_>]) -> String {
 }
 
 fn refuse_parameters(cluster: &ClusterName, message: &str) -> Refusal {
-    Refusal::new("DKC-E0436", format!("invalid parameters of {cluster}: {message}"))
+    Refusal::new(error_ids::PARAMETERS, format!("invalid parameters of {cluster}: {message}"))
         .advise([format!("modify cluster -n {cluster} …")])
 }
 
 fn refuse_exposed(host: &HostAddress, dir: &str, why: &str, user: &str) -> Refusal {
-    Refusal::new("DKC-E0448", format!("{host}: {dir} is not safe: {why}"))
+    Refusal::new(error_ids::EXPOSED, format!("{host}: {dir} is not safe: {why}"))
         .because("anyone who can write there could replace the program")
         .advise([format!("on {host}: chown {user} {dir} && chmod go-w {dir}")])
 }

@@ -12,6 +12,7 @@ use super::header::ring_version;
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal};
 use crate::edit::forget_deployed;
+use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, ObservedState};
 
@@ -173,7 +174,8 @@ fn root_steps(steps: &mut Steps, places: &[ObservedNode<'_>]) {
 }
 
 fn refuse_slaves_left(cluster: &ClusterName, ids: &[String]) -> Refusal {
-    Refusal::new("DKC-E0438", format!("slave {} of {cluster} is still installed", ids.join(", "))).advise(
-        ids.iter().map(|id| format!("destroy slave --id {id}")).chain(["or add --with-slaves".into()]),
-    )
+    Refusal::new(error_ids::SLAVES_LEFT, format!("slave {} of {cluster} is still installed", ids.join(", ")))
+        .advise(
+            ids.iter().map(|id| format!("destroy slave --id {id}")).chain(["or add --with-slaves".into()]),
+        )
 }

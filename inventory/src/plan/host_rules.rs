@@ -3,13 +3,14 @@
 use dkc_base::ids::HostAddress;
 
 use super::Refusal;
+use crate::error_ids;
 use crate::model::NodeName;
 use crate::render::SOCKET_PATH_MAX_BYTES;
 
 impl Refusal {
     pub(crate) fn clock(host: &HostAddress, offset_ms: i64) -> Refusal {
         Refusal::new(
-            "DKC-E0424",
+            error_ids::CLOCK,
             format!(
                 "{host}: clock is {} s {}",
                 offset_ms.unsigned_abs().div_ceil(1000),
@@ -23,13 +24,13 @@ impl Refusal {
     }
 
     pub(crate) fn foreign_root(host: &HostAddress, root: &str) -> Refusal {
-        Refusal::new("DKC-E0420", format!("{host}: {root} contains files that are not dkc's"))
+        Refusal::new(error_ids::FOREIGN_ROOT, format!("{host}: {root} contains files that are not dkc's"))
             .because("dkc writes and removes files only in directories that carry its marker")
             .advise([format!("modify host --data-dir /another/directory {host}")])
     }
 
     pub(crate) fn root_not_writable(host: &HostAddress, root: &str, user: &str) -> Refusal {
-        Refusal::new("DKC-E0421", format!("{host}: {user} cannot write to {root}")).advise([
+        Refusal::new(error_ids::ROOT_NOT_WRITABLE, format!("{host}: {user} cannot write to {root}")).advise([
             format!("on {host}: mkdir -p {root} && chown {user} {root}"),
             format!("or: modify host --data-dir DIR {host}"),
         ])
@@ -37,7 +38,7 @@ impl Refusal {
 
     pub(crate) fn socket_path(host: &HostAddress, path: &str) -> Refusal {
         Refusal::new(
-            "DKC-E0429",
+            error_ids::SOCKET_PATH,
             format!("{host}: control socket path {path} exceeds {SOCKET_PATH_MAX_BYTES} bytes"),
         )
         .advise([format!("modify host --data-dir /a/shorter/path {host}")])
@@ -45,7 +46,7 @@ impl Refusal {
 
     pub(crate) fn port_taken(host: &HostAddress, port: u16, by: &str) -> Refusal {
         Refusal::new(
-            "DKC-E0430",
+            error_ids::PORT_TAKEN,
             format!("{host}: port {port} is in use by another program (listening on {by})"),
         )
         .advise([
@@ -55,21 +56,24 @@ impl Refusal {
     }
 
     pub(crate) fn not_installed(host: &HostAddress, node: &NodeName) -> Refusal {
-        Refusal::new("DKC-E0431", format!("{host}: {} is not installed", node.spoken()))
+        Refusal::new(error_ids::NOT_INSTALLED, format!("{host}: {} is not installed", node.spoken()))
             .advise(["deploy".into()])
     }
 
     /// Refuses a host with too little free space. `needed_bytes` is the total for all nodes to be installed.
     pub fn disk_space(host: &HostAddress, root: &str, free_bytes: u64, needed_bytes: u64) -> Refusal {
         Refusal::new(
-            "DKC-E0423",
+            error_ids::DISK_SPACE,
             format!("{host}: {root} has {} MiB free, but needs {} MiB", free_bytes >> 20, needed_bytes >> 20),
         )
         .advise([format!("free space below {root} on {host}, then run the command again")])
     }
 
     pub(crate) fn program_too_old(host: &HostAddress, node: &NodeName, what: &str) -> Refusal {
-        Refusal::new("DKC-E0499", format!("{host}: the program of {} does not support {what}", node.spoken()))
-            .advise([format!("upgrade -n {}", node.cluster())])
+        Refusal::new(
+            error_ids::PROGRAM_TOO_OLD,
+            format!("{host}: the program of {} does not support {what}", node.spoken()),
+        )
+        .advise([format!("upgrade -n {}", node.cluster())])
     }
 }

@@ -4,6 +4,7 @@
 use dkc_base::ids::{HostAddress, NodeUuid};
 
 use super::Refusal;
+use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::NodeView;
 
@@ -40,7 +41,7 @@ pub(super) fn has_held_data(inventory: &Inventory, node: &NodeName) -> bool {
 
 impl Refusal {
     pub(crate) fn lost_data(host: &HostAddress, node: &NodeName) -> Refusal {
-        Refusal::new("DKC-E0428", format!("{host}: {} has lost its data", node.spoken())).because("it has voted before; restarted empty, it could undo acknowledged writes").advise(match node {
+        Refusal::new(error_ids::LOST_DATA, format!("{host}: {} has lost its data", node.spoken())).because("it has voted before; restarted empty, it could undo acknowledged writes").advise(match node {
                 NodeName::Server(cluster, number) => vec![
                     format!("restore its newest data (is a disk not mounted on {host}?), then run the command again"),
                     format!("or, if it is lost: rescue -n {cluster} --no {number}"),
@@ -53,7 +54,7 @@ impl Refusal {
     pub(crate) fn put_back(host: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Refusal> {
         let (NodeName::Server(cluster, number), Some(words)) = (node, &view.put_back) else { return None };
         Some(
-            Refusal::new("DKC-E0470", format!("{host}: {words}"))
+            Refusal::new(error_ids::PUT_BACK, format!("{host}: {words}"))
                 .because(
                     "it has lost writes that it acknowledged, so it must not vote or acknowledge new \
                      ones",
@@ -69,7 +70,7 @@ impl Refusal {
     /// Refuses a server whose daemon cannot read its data.
     pub(crate) fn damaged(host: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Refusal> {
         let (NodeName::Server(cluster, number), Some(words)) = (node, &view.damaged) else { return None };
-        Some(Refusal::new("DKC-E0474", format!("{host}: {words}")).advise([
+        Some(Refusal::new(error_ids::DAMAGED, format!("{host}: {words}")).advise([
             format!("rescue -n {cluster} --no {number}"),
             format!("or, on another host: replace -n {cluster} --no {number} --address HOST:PORT"),
         ]))
@@ -77,21 +78,24 @@ impl Refusal {
 }
 
 fn refuse_closed_node(host: &HostAddress, dir: &str, owner: &str) -> Refusal {
-    Refusal::new("DKC-E0449", format!("{host}: the login user cannot read {dir}, which belongs to {owner}"))
-        .advise([
-            format!("modify host --user USER {host}, with the user who deployed it"),
-            format!("or, on {host}: add the user to the group that {dir} belongs to"),
-        ])
+    Refusal::new(
+        error_ids::CLOSED_NODE,
+        format!("{host}: the login user cannot read {dir}, which belongs to {owner}"),
+    )
+    .advise([
+        format!("modify host --user USER {host}, with the user who deployed it"),
+        format!("or, on {host}: add the user to the group that {dir} belongs to"),
+    ])
 }
 
 fn refuse_unmarked_node(host: &HostAddress, dir: &str) -> Refusal {
-    Refusal::new("DKC-E0426", format!("{host}: {dir} contains files but no dkc marker")).advise([format!(
-        "inspect {dir} on {host}; move it away if it is not needed, then run the command again"
-    )])
+    Refusal::new(error_ids::UNMARKED_NODE, format!("{host}: {dir} contains files but no dkc marker")).advise(
+        [format!("inspect {dir} on {host}; move it away if it is not needed, then run the command again")],
+    )
 }
 
 fn refuse_foreign_node(host: &HostAddress, dir: &str, marker: NodeUuid) -> Refusal {
-    Refusal::new("DKC-E0425", format!("{host}: {dir} belongs to another node ({marker})"))
+    Refusal::new(error_ids::FOREIGN_NODE, format!("{host}: {dir} belongs to another node ({marker})"))
         .because("a data directory always belongs to the same node")
         .advise([format!(
             "inspect {dir} on {host}; move it away if it is not needed, then run the command again"
@@ -99,7 +103,10 @@ fn refuse_foreign_node(host: &HostAddress, dir: &str, marker: NodeUuid) -> Refus
 }
 
 fn refuse_foreign_data(host: &HostAddress, dir: &str, identity: NodeUuid) -> Refusal {
-    Refusal::new("DKC-E0427", format!("{host}: the data in {dir} belongs to another node ({identity})"))
-        .because("a data directory always belongs to the same node")
-        .advise([format!("inspect {dir}/data on {host}; dkc does not overwrite it")])
+    Refusal::new(
+        error_ids::FOREIGN_DATA,
+        format!("{host}: the data in {dir} belongs to another node ({identity})"),
+    )
+    .because("a data directory always belongs to the same node")
+    .advise([format!("inspect {dir}/data on {host}; dkc does not overwrite it")])
 }

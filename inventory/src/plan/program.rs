@@ -3,6 +3,7 @@
 use dkc_base::ids::HostAddress;
 
 use super::{HostAction, Refusal};
+use crate::error_ids;
 use crate::observed::{HostFacts, Obstacle};
 
 /// A build of dkc, together with the builds of the same release for other architectures.
@@ -77,7 +78,7 @@ pub(crate) fn missing_tools(host: &HostAddress, facts: &HostFacts) -> Option<Ref
     });
     let tools = tools.collect::<Vec<_>>().join(", ");
     (!tools.is_empty()).then(|| {
-        Refusal::new("DKC-E0422", format!("{host} lacks tools that dkc needs: {tools}"))
+        Refusal::new(error_ids::ARCHITECTURE, format!("{host} lacks tools that dkc needs: {tools}"))
             .advise([format!("install {tools} on {host}")])
     })
 }
@@ -90,10 +91,11 @@ fn glibc_of(ldd: &str) -> Option<(u32, u32)> {
 }
 
 fn refuse_architecture(host: &HostAddress, is: &str, wanted: &str) -> Refusal {
-    Refusal::new("DKC-E0422", format!("{host} is {is}, but this program was built for {wanted}"))
+    Refusal::new(error_ids::ARCHITECTURE, format!("{host} is {is}, but this program was built for {wanted}"))
         .advise([format!("put the same release for {is} beside the program, as dkc-{is}")])
 }
 
 fn refuse_cannot_run(host: &HostAddress, why: &str, next: &str) -> Refusal {
-    Refusal::new("DKC-E0422", format!("{host} cannot run the program: {why}")).advise([next.to_owned()])
+    Refusal::new(error_ids::ARCHITECTURE, format!("{host} cannot run the program: {why}"))
+        .advise([next.to_owned()])
 }

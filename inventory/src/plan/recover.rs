@@ -26,6 +26,7 @@ use super::{
     Refusal, SalvageSource, Selection,
 };
 use crate::edit::{counted, plural};
+use crate::error_ids;
 use crate::generation::Generation;
 use crate::model::{Cluster, Inventory, NodeName, node_dir};
 use crate::observed::ObservedState;
@@ -377,5 +378,6 @@ fn left_words(inventory: &Inventory, observed: &ObservedState, request: &Recover
 }
 
 fn refuse_not_recoverable(cluster: &ClusterName, why: &str, next: &str) -> Refusal {
-    Refusal::new("DKC-E0471", format!("{cluster} does not need `recover`: {why}")).advise([next.to_owned()])
+    Refusal::new(error_ids::NOT_RECOVERABLE, format!("{cluster} does not need `recover`: {why}"))
+        .advise([next.to_owned()])
 }

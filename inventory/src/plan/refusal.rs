@@ -6,6 +6,7 @@
 use dkc_base::ids::HostAddress;
 
 use super::Operation;
+use crate::error_ids;
 use crate::observed::Silence;
 use crate::problem::{Problem, ProblemKind};
 
@@ -49,12 +50,12 @@ impl Refusal {
 
     pub(crate) fn silent(host: &HostAddress, kind: Silence, message: &str) -> Refusal {
         let code = match kind {
-            Silence::Unreachable => "DKC-E0701",
-            Silence::Timeout | Silence::Hangs => "DKC-E0702",
-            Silence::Login => "DKC-E0703",
-            Silence::HostKeyUnknown => "DKC-E0704",
-            Silence::HostKeyChanged => "DKC-E0705",
-            Silence::Other => "DKC-E0706",
+            Silence::Unreachable => error_ids::UNREACHABLE,
+            Silence::Timeout | Silence::Hangs => error_ids::HOST_TIMEOUT,
+            Silence::Login => error_ids::LOGIN,
+            Silence::HostKeyUnknown => error_ids::HOST_KEY_UNKNOWN,
+            Silence::HostKeyChanged => error_ids::HOST_KEY_CHANGED,
+            Silence::Other => error_ids::HOST_TROUBLE,
         };
         let refusal = Refusal::new(code, format!("{host}: {message}")).advise(silent_advice(host, kind));
         Refusal {

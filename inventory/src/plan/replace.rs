@@ -4,6 +4,7 @@
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
 
 use super::{PlanRefusals, Refusal};
+use crate::error_ids;
 use crate::model::Inventory;
 
 /// Refuses a replacement at the address of the member that it replaces. A removed member can never rejoin.
@@ -21,7 +22,10 @@ pub fn check_replacement(
 
 impl Refusal {
     pub(crate) fn own_address(address: &NodeAddress, number: MemberNo) -> Refusal {
-        Refusal::new("DKC-E0446", format!("{address} is the address of No.{number}, the server to replace"))
-            .advise(["use another host or port: a removed server cannot rejoin".into()])
+        Refusal::new(
+            error_ids::OWN_ADDRESS,
+            format!("{address} is the address of No.{number}, the server to replace"),
+        )
+        .advise(["use another host or port: a removed server cannot rejoin".into()])
     }
 }

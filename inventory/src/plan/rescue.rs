@@ -13,6 +13,7 @@ use super::membership_lock::MembershipChange;
 use super::ownership::has_held_data;
 use super::steps::{ObservedNode, places};
 use super::{PlanRefusals, Refusal, Target, take_over};
+use crate::error_ids;
 use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::{HostFacts, NodeView, ObservedState};
@@ -189,7 +190,7 @@ fn listener<'a>(facts: &'a HostFacts, address: &NodeAddress) -> Option<&'a str> 
 
 fn refuse_not_rescuable(cluster: &ClusterName, number: MemberNo, why: &str) -> Refusal {
     Refusal::new(
-        "DKC-E0472",
+        error_ids::NOT_RESCUABLE,
         format!("No.{number} of {cluster} cannot be rebuilt from the other servers: {why}"),
     )
     .advise([
@@ -200,7 +201,7 @@ fn refuse_not_rescuable(cluster: &ClusterName, number: MemberNo, why: &str) -> R
 
 fn refuse_not_damaged(cluster: &ClusterName, number: MemberNo, runs: bool) -> Refusal {
     Refusal::new(
-        "DKC-E0473",
+        error_ids::NOT_DAMAGED,
         format!(
             "No.{number} of {cluster} {}",
             if runs { "is running and reports no damaged data" } else { "reports no damaged data" }

@@ -14,6 +14,7 @@ use super::{
     Step,
 };
 use crate::edit::counted;
+use crate::error_ids;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
@@ -144,7 +145,7 @@ fn refuse_not_empty(cluster: &ClusterName, present: u64, wanted: &Restoration) -
     let namespace = wanted.namespace.as_ref().map_or("NS".into(), ToString::to_string);
     let prefix = if wanted.prefixes.is_empty() { "" } else { " --prefix TEXT" };
     let present = counted(present, "record");
-    Refusal::new("DKC-E0451", format!("{cluster} is not empty: it has {present}")).advise([
+    Refusal::new(error_ids::NOT_EMPTY, format!("{cluster} is not empty: it has {present}")).advise([
         "restore into a new cluster: launch cluster --backup BACKUP, or restore -n NEW --backup BACKUP HOST:PORT…".into(),
         format!(
             "to bring keys back into {cluster}, copy them from there: data export -n NEW --namespace {namespace}{prefix} \

@@ -17,6 +17,7 @@ use super::ring_changes::RingChangeBuilder;
 use super::steps::{Phase, Steps};
 use super::take_over::{self, Continuation};
 use super::{ClusterAction, Danger, Lock, Operation, Plan, PlanRefusals, Refusal, Target, splitting};
+use crate::error_ids;
 use crate::generation::Generation;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
@@ -265,6 +266,6 @@ fn undo(request: &RingRequest) -> String {
 }
 
 fn refuse_illegal(cluster: &ClusterName, why: &str) -> Refusal {
-    Refusal::new("DKC-E0447", why.to_owned())
+    Refusal::new(error_ids::ILLEGAL_WORD, why.to_owned())
         .advise([format!("status cluster -n {cluster}   (shows each member's state)")])
 }

@@ -3,6 +3,7 @@
 use dkc_base::ids::ClusterName;
 
 use super::Refusal;
+use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, ObservedState};
 
@@ -19,13 +20,15 @@ impl Refusal {
     }
 
     pub(crate) fn ring_silent(cluster: &ClusterName, why: &str) -> Refusal {
-        Refusal::new("DKC-E0440", format!("the ring of {cluster} is unreachable: {why}")).advise([format!(
-            "start cluster -n {cluster}   (members change only while it runs), then run the command again"
-        )])
+        Refusal::new(error_ids::RING_SILENT, format!("the ring of {cluster} is unreachable: {why}")).advise([
+            format!(
+                "start cluster -n {cluster}   (members change only while it runs), then run the command again"
+            ),
+        ])
     }
 
     pub(crate) fn not_serving(cluster: &ClusterName, why: &str) -> Refusal {
-        Refusal::new("DKC-E0441", format!("{cluster} does not serve all data: {why}")).advise([
+        Refusal::new(error_ids::NOT_SERVING, format!("{cluster} does not serve all data: {why}")).advise([
             format!("status cluster -n {cluster}"),
             format!("start cluster -n {cluster}"),
             format!("or, if a majority of its servers is lost for good: recover -n {cluster} --dry-run"),
@@ -33,7 +36,7 @@ impl Refusal {
     }
 
     pub(crate) fn merging(cluster: &ClusterName, state: &str) -> Refusal {
-        Refusal::new("DKC-E0445", format!("{cluster} is already merging: {state}")).advise([
+        Refusal::new(error_ids::MERGING, format!("{cluster} is already merging: {state}")).advise([
             format!("status cluster -n {cluster} --watch   (wait until it completes)"),
             format!("or: ring abortmerge -n {cluster}"),
         ])
@@ -41,7 +44,7 @@ impl Refusal {
 
     pub(crate) fn quorum(cluster: &ClusterName, down: usize, servers: usize, tolerates: usize) -> Refusal {
         Refusal::new(
-            "DKC-E0434",
+            error_ids::QUORUM,
             format!(
                 "{cluster} would lose its quorum: {down} of {servers} servers down, it tolerates {tolerates}"
             ),

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
 
 use super::{PlanRefusals, Refusal};
+use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::names::suggestion;
 use crate::problem::ProblemKind;
@@ -155,7 +156,7 @@ fn unknown_host(inventory: &Inventory, name: &HostAddress) -> Refusal {
 
 impl Refusal {
     pub(crate) fn unknown_name(what: &'static str, name: &str, known: &[String]) -> Refusal {
-        Refusal::new("DKC-E0305", format!("{what} {name} is not registered"))
+        Refusal::new(error_ids::UNKNOWN_NAME, format!("{what} {name} is not registered"))
             .of_kind(ProblemKind::UnknownName)
             .advise(match what {
                 "token" => vec!["token list".to_owned()],

@@ -10,7 +10,7 @@ use super::{Plan, PlanRefusals, Refusal};
 use crate::generation::Generation;
 use crate::model::Inventory;
 use crate::problem::ProblemKind;
-use crate::render;
+use crate::{error_ids, render};
 
 /// A digest of an inventory's content. It excludes host keys, because pinning a key does not affect a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +77,7 @@ impl Plan {
 impl Refusal {
     pub(crate) fn stale_generation(planned: Generation, now: Generation) -> Refusal {
         Refusal::new(
-            "DKC-E0601",
+            error_ids::STALE_GENERATION,
             format!("the inventory is at generation {now}, the plan was made at {planned}"),
         )
         .of_kind(ProblemKind::Stale)
@@ -87,7 +87,7 @@ impl Refusal {
 
 fn refuse_stale_content(now: Generation) -> Refusal {
     Refusal::new(
-        "DKC-E0601",
+        error_ids::STALE_GENERATION,
         format!(
             "the inventory is still at generation {now}, but its content has changed since the plan was \
              made"
@@ -98,9 +98,12 @@ fn refuse_stale_content(now: Generation) -> Refusal {
 }
 
 fn refuse_stale_ring(planned: u64, now: u64) -> Refusal {
-    Refusal::new("DKC-E0602", format!("the ring is at version {now}, the plan was made at {planned}"))
-        .of_kind(ProblemKind::Stale)
-        .advise(["run the command again to make a new plan".into()])
+    Refusal::new(
+        error_ids::STALE_RING,
+        format!("the ring is at version {now}, the plan was made at {planned}"),
+    )
+    .of_kind(ProblemKind::Stale)
+    .advise(["run the command again to make a new plan".into()])
 }
 
 #[cfg(test)]

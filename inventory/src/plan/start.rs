@@ -18,7 +18,7 @@ use crate::edit::{counted, plural, record_founded};
 use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{NodeView, ObservedState};
-use crate::render;
+use crate::{error_ids, render};
 
 /// The arguments of `start`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -281,7 +281,7 @@ pub(super) fn words_about<'a>(
 
 fn refuse_drift(host: &HostAddress, node: &NodeName) -> Refusal {
     Refusal::new(
-        "DKC-E0432",
+        error_ids::DRIFT,
         format!("{host}: the configuration of {} differs from the inventory", node.spoken()),
     )
     .because("the first start creates the ring with the parameters in this file")
@@ -289,13 +289,13 @@ fn refuse_drift(host: &HostAddress, node: &NodeName) -> Refusal {
 }
 
 fn refuse_no_pair(id: &str) -> Refusal {
-    Refusal::new("DKC-E0437", format!("slave {id} has no pair to listen on"))
+    Refusal::new(error_ids::NO_PAIR, format!("slave {id} has no pair to listen on"))
         .advise([format!("register pair --id {id} --listen 127.0.0.1:11211")])
 }
 
 fn refuse_founders_missing(cluster: &ClusterName, missing: &[String]) -> Refusal {
     Refusal::new(
-        "DKC-E0435",
+        error_ids::FOUNDERS_MISSING,
         format!(
             "the first start of {cluster} needs all its initial servers; not included: {}",
             missing.join(", ")

@@ -4,6 +4,7 @@
 use dkc_base::ids::HostAddress;
 
 use super::{Action, ClusterAction, Endpoint, HostAction, Refusal, Step};
+use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, HostView, ObservedState};
 use crate::problem::ProblemKind;
@@ -159,7 +160,7 @@ pub(super) fn facts<'a>(observed: &'a ObservedState, host: &HostAddress) -> Resu
 }
 
 fn refuse_not_asked(host: &HostAddress) -> Refusal {
-    Refusal::new("DKC-E0700", format!("{host} was not queried"))
+    Refusal::new(error_ids::NOT_ASKED, format!("{host} was not queried"))
         .of_kind(ProblemKind::Unreachable)
         .advise([format!("check host {host}")])
 }

@@ -9,6 +9,7 @@ use super::cluster_state::{failures, is_founded, is_up, members_up, tolerated};
 use super::start::{ring_version_of, words_about};
 use super::steps::{ObservedNode, Phase, Steps, facts, places};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
+use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
 
@@ -174,6 +175,6 @@ fn impact(target: &Target, is_whole: bool) -> Vec<String> {
 }
 
 fn refuse_slaves_use(cluster: &ClusterName, ids: &[String]) -> Refusal {
-    Refusal::new("DKC-E0433", format!("slave {} still uses {cluster}", ids.join(", ")))
+    Refusal::new(error_ids::SLAVES_USE, format!("slave {} still uses {cluster}", ids.join(", ")))
         .advise(ids.iter().map(|id| format!("stop slave --id {id}")))
 }

@@ -8,6 +8,7 @@ use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation, OperationId};
 
 use super::membership_lock::{HolderState, left_words, ways};
 use super::{ClusterAction, Lock, Refusal};
+use crate::error_ids;
 use crate::problem::ProblemKind;
 use crate::ring_facts::RingFacts;
 
@@ -65,7 +66,7 @@ pub(super) enum Continuation {
 
 fn refuse_operation_runs(cluster: &ClusterName, holder: &str, what: &str, state: HolderState) -> Refusal {
     Refusal::new(
-        "DKC-E0603",
+        error_ids::OPERATION_RUNS,
         match state {
             HolderState::Silent { for_ms } => format!("not finished: {}", left_words(what, holder, for_ms)),
             HolderState::Lives | HolderState::Unknown => format!("{holder} is running '{what}' on {cluster}"),

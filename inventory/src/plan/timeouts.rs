@@ -6,6 +6,7 @@ use dkc_cluster::config::{NodeConfig, Parameters, layout};
 use super::Refusal;
 use super::steps::ObservedNode;
 use crate::config_drift::in_use;
+use crate::error_ids;
 
 /// Refuses timeouts that would break lease reads during a rolling restart, while some servers use the old
 /// values and others the new ones.
@@ -32,7 +33,7 @@ pub(super) fn timeouts(place: &ObservedNode<'_>) -> Option<(Parameters, Paramete
 
 fn refuse_timeouts(cluster: &ClusterName, why: &str, is_written: bool) -> Refusal {
     Refusal::new(
-        "DKC-E0460",
+        error_ids::TIMEOUTS,
         format!("{cluster} cannot restart one server at a time with these timeouts: {why}"),
     )
     .because("an old leader could answer a read with stale data after a new one is elected")

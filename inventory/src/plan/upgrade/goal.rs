@@ -7,6 +7,7 @@ use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::versions::ProgramVersions;
 
 use super::UpgradeTarget;
+use crate::error_ids;
 use crate::observed::HostFacts;
 use crate::plan::steps::ObservedNode;
 use crate::plan::{PlanRefusals, Refusal};
@@ -119,7 +120,7 @@ fn before(cluster: &ClusterName, places: &[ObservedNode<'_>]) -> Result<Vec<Opti
 }
 
 fn refuse_program_not_kept(host: &HostAddress, digest: &str, known: &[String]) -> Refusal {
-    Refusal::new("DKC-E0490", format!("{host} does not keep the program {digest}")).advise([
+    Refusal::new(error_ids::PROGRAM_NOT_KEPT, format!("{host} does not keep the program {digest}")).advise([
         if known.is_empty() {
             "it keeps none: deploy".to_owned()
         } else {
@@ -130,15 +131,16 @@ fn refuse_program_not_kept(host: &HostAddress, digest: &str, known: &[String]) -
 }
 
 fn refuse_no_program_before(cluster: &ClusterName) -> Refusal {
-    Refusal::new("DKC-E0494", format!("no node of {cluster} had another program before")).advise([
-        "show instance -o json   (shows the programs)".into(),
-        format!("upgrade -n {cluster} --to DIGEST"),
-    ])
+    Refusal::new(error_ids::NO_PROGRAM_BEFORE, format!("no node of {cluster} had another program before"))
+        .advise([
+            "show instance -o json   (shows the programs)".into(),
+            format!("upgrade -n {cluster} --to DIGEST"),
+        ])
 }
 
 fn refuse_program_before_unclear(cluster: &ClusterName, programs: &[String]) -> Refusal {
     Refusal::new(
-        "DKC-E0495",
+        error_ids::PROGRAM_BEFORE_UNCLEAR,
         format!("it is not clear which program {cluster} had before: one of {}", programs.join(", ")),
     )
     .advise([

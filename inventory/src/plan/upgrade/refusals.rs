@@ -5,6 +5,7 @@ use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::versions::ProgramVersions;
 
 use super::{NodeUpgrade, UpgradeRequest, UpgradeTarget, of_node};
+use crate::error_ids;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::ObservedState;
 use crate::plan::Refusal;
@@ -110,17 +111,23 @@ fn unhealthy(
 }
 
 fn refuse_disk_format(host: &HostAddress, node: &NodeName, why: &str) -> Refusal {
-    Refusal::new("DKC-E0492", format!("{host}: the program cannot open {}: {why}", node.spoken()))
+    Refusal::new(error_ids::DISK_FORMAT, format!("{host}: the program cannot open {}: {why}", node.spoken()))
         .advise(["use a program that can read it: the current one or a newer one".into()])
 }
 
 fn refuse_program_silent(cluster: &ClusterName, digest: &str) -> Refusal {
-    Refusal::new("DKC-E0491", format!("the program {digest} does not report its wire and disk versions"))
-        .because("it could stop nodes that it cannot start again")
-        .advise([format!("keep the current program, or choose another: upgrade -n {cluster} --to FILE")])
+    Refusal::new(
+        error_ids::PROGRAM_SILENT,
+        format!("the program {digest} does not report its wire and disk versions"),
+    )
+    .because("it could stop nodes that it cannot start again")
+    .advise([format!("keep the current program, or choose another: upgrade -n {cluster} --to FILE")])
 }
 
 fn refuse_wire_versions(cluster: &ClusterName, why: &str) -> Refusal {
-    Refusal::new("DKC-E0493", format!("the programs of {cluster} would be unable to communicate: {why}"))
-        .advise(["upgrade to an intermediate release first".into()])
+    Refusal::new(
+        error_ids::WIRE_VERSIONS,
+        format!("the programs of {cluster} would be unable to communicate: {why}"),
+    )
+    .advise(["upgrade to an intermediate release first".into()])
 }
