@@ -1,8 +1,9 @@
 //! The admin shell `dkc`, which deploys and operates clusters of the dkc key-value store over SSH.
 //!
 //! The shell runs one command, a batch or an interactive prompt. It also links the daemon: invoked as `dkcd`
-//! or `dkc daemon`, the same executable runs a node, so the shell can deploy itself. This library holds all
-//! of the shell's code, so that tests can use it. The executable only calls [`main()`].
+//! or `dkc daemon`, the same executable runs a node, so the shell can deploy itself. The executable only
+//! calls [`main()`], so that tests can use this library. A release build does not optimise it. The loops that
+//! need speed are in the crates `dkc_archive`, which is re-exported as [`archive`], and `dkc_load`.
 //!
 //! A command that changes hosts compares the *inventory* (the wanted state, kept in a local directory) with
 //! facts observed on the hosts. The pure crate `dkc_inventory` turns the difference into a *plan*. The shell

@@ -14,8 +14,6 @@
 //!  crate     purpose                                             depends on
 //!  --------  --------------------------------------------------  -------------------------------
 //!  dkcd      command line, supervisor, start of either role      server, slave
-//!  archive   exports, backups and imports, for the shell         platform, tablet, memcache
-//!  load      load generator, for the shell
 //!  server    server role: holds replicas, carries out changes    raft, router, node
 //!  slave     slave role: the proxy for applications              router, node, memcache, script
 //!  raft      one Raft group, built on openraft                   log, storage, services
@@ -37,7 +35,8 @@
 //!  base      identifiers, units, text and test mutants
 //! ```
 //!
-//! `runtime/fuzz` contains the fuzz targets. A write passes through the crates in this order:
+//! Two more crates serve only the shell: `archive` reads and writes exports and backups, and `load` is the
+//! load generator. `runtime/fuzz` contains the fuzz targets. A write passes through the crates in this order:
 //!
 //! ```text
 //!  application -> slave -> router -> net ==TLS==> server -> raft -+-> log       (append, sync)

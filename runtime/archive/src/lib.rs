@@ -7,10 +7,11 @@
 //! it is optimised in a release build, unlike the shell.
 //!
 //! ```text
-//! records ──▶ lines ─────────────────────────────────────▶ an export ─┐
-//!    │          └──▶ chunk ──▶ seal ──▶ store ───────────▶ a backup   ├─▶ import ──▶ records
-//!    │            (zstd)      (age)   (directory, host, S3)           │
-//!    └──────▶ commands ──▶ Redis or memcached commands     RDB, AOF ──┘
+//! records ──┬─▶ lines ─────────────────────▶ an export ──────▶ import ──▶ records
+//!           │                                RDB and AOF files ──┘
+//!           ├─▶ chunk ──▶ seal ──▶ store ──▶ a backup ───────▶ Backup ──▶ records
+//!           │   (zstd)    (age)    (directory, host or S3)
+//!           └─▶ commands ──────────────────▶ Redis or memcached commands
 //! ```
 //!
 //! # Invariants

@@ -12,6 +12,8 @@
 //!      │
 //!      └── units ──▶ "2GiB" as a number of bytes, "1m30s" as a Duration
 //!
+//! untrusted bytes ── text ──▶ a message that is safe for a terminal
+//!
 //! simulation ── mutant::set_active ──▶ thread-local switch ◀── mutant::is_active ── product code
 //! ```
 //!

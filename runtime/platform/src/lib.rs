@@ -17,7 +17,7 @@
 //! | long work     blocking                                                              |
 //! | failures      fatal, crash, contain                                                 |
 //! | Linux         durable_file, unix_socket, names, notify, confine, background,        |
-//! |               socket_table, resident                                                |
+//! |               socket_table, resident, remote_file                                   |
 //! | measurement   activity, histogram, recent                                           |
 //! +-------------------+--------------------------------------------+--------------------+
 //!                     | normal build                               | feature `simulation`

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::meta::{MemberChange, Merge};
-use dkc_cluster::ring::{ActionProgress, MemberAction, RingMap, ServiceState};
+use dkc_cluster::ring::{ActionProgress, RingMap, ServiceState};
 use dkc_platform::simulation::world;
 use dkc_server::server::Server;
 use tokio::time::Instant;
@@ -72,12 +72,7 @@ async fn operate(cluster: &Cluster, record: &Record) {
     let waits_for =
         |merge: &Merge, lost: &Rc<Member>| merge.moves.iter().any(|one| one.add.contains(&lost.id()));
     let is_stuck = |merge: &Merge| !merge.is_completing() && lost.iter().any(|lost| waits_for(merge, lost));
-    let is_staying = |lost: &Rc<Member>| {
-        let node = meta.node(lost.id());
-        node.is_some_and(|node| {
-            node.in_ring == ServiceState::ServiceIn && node.action != MemberAction::Delete
-        })
-    };
+    let is_staying = |lost: &Rc<Member>| meta.node(lost.id()).is_some_and(|node| node.stays());
     if meta.merge().is_some_and(is_stuck) {
         member.change(None, MemberChange::AbortMerge).await;
     }

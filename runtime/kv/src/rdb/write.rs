@@ -97,20 +97,7 @@ fn put_stream(parts: &[StreamPart<Bytes>], out: &mut BytesMut) {
         |all: &[u64], out: &mut BytesMut| all.iter().for_each(|number| put_length(*number as usize, out));
     out.put_u8(kind::STREAM_2);
     put_length(entries.len(), out);
-    for (id, fields) in &entries {
-        let numbers =
-            |all: &[usize]| all.iter().map(|number| Bytes::from(number.to_string())).collect::<Vec<_>>();
-        let (half, count) =
-            (|first| fields.iter().skip(first).step_by(2).cloned().collect(), fields.len() / 2);
-        put_text(&id.number().to_be_bytes(), out);
-        put_text(
-            &to_listpack(
-                &[numbers(&[1, 0, count]), half(0), numbers(&[0, 2, 0, 0]), half(1), numbers(&[count + 3])]
-                    .concat(),
-            ),
-            out,
-        );
-    }
+    entries.iter().for_each(|(id, fields)| put_stream_node(*id, fields, out));
     let ((last, added, deleted), first) = (state, entries.first().map_or(StreamId::MIN, |(id, _)| *id));
     put_numbers(
         &[
@@ -143,6 +130,17 @@ fn put_stream(parts: &[StreamPart<Bytes>], out: &mut BytesMut) {
             ids.iter().for_each(|id| out.put_u128(id.number()));
         }
     }
+}
+
+/// Writes a node of a stream that holds one entry. `fields` alternates between names and values.
+fn put_stream_node(id: StreamId, fields: &[Bytes], out: &mut BytesMut) {
+    let numbers =
+        |all: &[usize]| all.iter().map(|number| Bytes::from(number.to_string())).collect::<Vec<_>>();
+    let half = |first| fields.iter().skip(first).step_by(2).cloned().collect();
+    let count = fields.len() / 2;
+    let elements = [numbers(&[1, 0, count]), half(0), numbers(&[0, 2, 0, 0]), half(1), numbers(&[count + 3])];
+    put_text(&id.number().to_be_bytes(), out);
+    put_text(&to_listpack(&elements.concat()), out);
 }
 
 /// Appends the version and the checksum.
