@@ -1,7 +1,7 @@
 //! Defines the size limits of entries and append requests.
 //!
-//! Every request that the node port admits fits into an entry. Every entry fits into an append request,
-//! together with the entries that are read before it. A tablet therefore never has an entry that cannot be
+//! Every write that a server admits fits into an entry. Every entry fits into an append request, together
+//! with the entries that precede it in that request. A tablet therefore never has an entry that cannot be
 //! sent.
 
 use dkc_cluster::wire::FRAME_MAX_BYTES;

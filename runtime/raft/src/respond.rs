@@ -15,7 +15,8 @@ use dkc_platform::activity::refused;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-/// The limit on the value bytes in the answers to one run, so that they fit into one frame.
+/// The limit on the value bytes in the answers to one run, so that they fit into one frame. An answer that
+/// would exceed it is replaced by `Unknown`.
 const RUN_ANSWERS_MAX_BYTES: usize = FRAME_MAX_BYTES - 8 * 1024 * 1024;
 
 const READ_FAILED: &str = "the read failed because of a bug in the server; its log has the details";

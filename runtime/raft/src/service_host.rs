@@ -19,7 +19,8 @@ use crate::machine::Machine;
 use crate::replication::transport::Transport;
 use crate::tuning::Tuning;
 
-/// After this time of evaluating scripts, an entry takes no further write. The senders of the others retry.
+/// Once the evaluation of a batch has taken this long, its entry takes no further write. The remaining writes
+/// are answered with `Busy`, and their senders retry.
 const ENTRY_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// The parts of a group that the services use.
@@ -76,8 +77,8 @@ impl ServiceHost for ReplicaHost {
     }
 
     fn entry_time_max(&self) -> Duration {
-        // A test that counts entries raises the limit, so that the count does not depend on the machine's
-        // speed.
+        // A test that counts entries raises this time limit, so that the count does not depend on the
+        // machine's speed.
         #[cfg(debug_assertions)]
         if let Some(ms) = crate::injected::word("entry-time-max-ms").and_then(|ms| ms.parse().ok()) {
             return Duration::from_millis(ms);

@@ -1,4 +1,4 @@
-//! Holds the parameters that can change while groups are open.
+//! Holds the parameters that can change while groups are open, and some state that all groups share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -15,7 +15,8 @@ use crate::write_budget::WriteBudget;
 /// capacity takes no memory.
 pub const QUEUE_ROOM_MAX: usize = 1_000_000;
 
-/// The reloadable parameters of all groups on a node, with the write budget and the outbox that they share.
+/// The reloadable parameters of all groups on a node. It also holds the state that the groups share: the
+/// memory budget for writes, the quotas, and the key events that wait to be published.
 pub struct Tuning {
     asks_majority: AtomicBool,
     queue_max: AtomicUsize,

@@ -51,6 +51,7 @@ pub trait ServiceHost: Send + Sync {
     /// Returns the parameter `script_timeout_ms`.
     fn script_timeout(&self) -> Duration;
 
-    /// Returns how long the leader may evaluate the scripts of one log entry before it starts the next entry.
+    /// Returns how long the leader may evaluate the scripts of one log entry before it leaves the remaining
+    /// writes to a later entry. A running script is not interrupted at this time.
     fn entry_time_max(&self) -> Duration;
 }

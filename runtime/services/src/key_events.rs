@@ -1,5 +1,5 @@
-//! Buffers key events until the server forwards them to the tablet that holds the channels of their
-//! namespace.
+//! Buffers key events (Redis's keyspace notifications) until the server forwards them to the tablet that
+//! holds the channels of their namespace.
 //!
 //! *Invariant:* a write never waits for its events. Events that do not fit into the buffer are dropped.
 

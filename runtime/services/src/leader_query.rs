@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use crate::host::ServiceHost;
 use crate::wait_queues::{KEPT, WaitQueueId};
 
-/// How long a query waits for a message or an element. It is half the time after which the slave would ask
-/// another server.
+/// How long a query waits for a published message, or for an element that a blocked client can pop. It is
+/// half the time after which the slave would ask another server.
 pub const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Answers a query. The caller must have confirmed its leadership and read the tablet's message position
@@ -48,7 +48,8 @@ pub async fn answer(host: &dyn ServiceHost, inquiry: &LeaderQuery, now: u64, unt
     }
 }
 
-/// Waits until one of the client's keys has an element and no earlier client waits for it.
+/// Waits until one of the client's keys has an element and no earlier client waits for it, or until `until`.
+/// The reply says which happened, and has the ticket that keeps the client's position.
 async fn wait_for_element(
     host: &dyn ServiceHost,
     namespace: &Namespace,

@@ -1,5 +1,6 @@
 //! Keeps a replica's in-memory state for publish/subscribe, which is the recent messages and the listening
-//! slaves. [`dkc_kv::channels`] defines the protocol.
+//! slaves. A message's position is its number in the tablet's order. [`dkc_kv::channels`] defines the
+//! protocol.
 //!
 //! *Invariant (P1):* a slave receives every message after its position exactly once and in order, or is
 //! notified of a gap.
@@ -67,13 +68,14 @@ impl Channels {
         }
     }
 
-    /// Discards all messages and continues at this position. Call it after installing a snapshot, which
+    /// Discards all messages and continues at this position. Call it after installing a Raft snapshot, which
     /// contains no messages.
     pub fn skip_to(&self, position: u64) {
         *self.recent.lock() = RecentMessages::behind(position);
     }
 
-    /// Adds the messages of an applied entry, and discards old messages that exceed the limits.
+    /// Adds the messages of an applied entry, after which the tablet is at `position`. Discards the oldest
+    /// messages if they are too old or take too much memory.
     pub fn add(&self, published: Vec<PublishedMessage>, position: u64) {
         let recent = &mut *self.recent.lock();
         recent.position = position;
@@ -94,7 +96,7 @@ impl Channels {
     }
 
     /// Applies a slave's subscription changes, unless they were already applied. Returns false if they are
-    /// based on a generation that this replica does not have.
+    /// relative to a generation (version) of its subscriptions that this replica does not have.
     pub fn hear(&self, namespace: &Namespace, listen: &Listen) -> bool {
         let mut listeners = self.listeners.lock();
         let listeners = listeners.entry(namespace.clone()).or_default();
@@ -125,7 +127,9 @@ impl Channels {
         true
     }
 
-    /// Returns the messages after the position `after` to which the slave subscribes.
+    /// Returns the messages after the position `after` to which the slave subscribes, or a gap if messages
+    /// after that position were already discarded. `now`, the tablet's position when the query arrived, is
+    /// only passed on to the slave.
     pub fn delivery(&self, namespace: &Namespace, listen: &Listen, after: u64, now: u64) -> Delivery {
         let (listeners, recent) = (self.listeners.lock(), self.recent.lock());
         let Some(listener) = listeners

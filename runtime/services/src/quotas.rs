@@ -10,11 +10,11 @@ use dkc_kv::{Key, Read, Write, fingerprint};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
-/// The number of slots in the table of last uses, which takes 8 MiB. A key that loses its slot to another key
+/// The number of cells in the table of last uses, which takes 8 MiB. A key that loses its cell to another key
 /// counts as last used when it was written.
 const READ_PLACES: usize = 1 << 20;
-/// The bits of a table slot that hold the time in milliseconds. The higher bits come from the key's
-/// fingerprint.
+/// The bits of a cell in the table of last uses that hold the time in milliseconds. The higher bits come from
+/// the key's fingerprint.
 const TIME_MASK: u64 = (1 << 42) - 1;
 
 /// The quotas and the table of last uses, shared by all tablets of a server.

@@ -64,14 +64,16 @@ impl ScriptEvaluator {
         ScriptEvaluator { host, space, interpreters: Arc::default() }
     }
 
-    /// Returns the limits for the next entry. Its evaluation must use the same limits.
+    /// Returns the size and memory limits that the next entry carries to all replicas. Its evaluation must
+    /// use the same limits.
     pub fn terms(&self) -> EntryTerms {
         let has_budget = self.host.all_speak(WIRE_VERSION_SAFETY);
         EntryTerms { value_max_bytes: self.host.value_max_bytes(), has_budget, starts: None }
     }
 
     /// Evaluates a batch and returns the entry to propose. The result has no items if the state changed
-    /// during the evaluation. A batch with a script runs on a blocking thread.
+    /// during the evaluation. A batch with a script runs on a blocking thread. If a script cannot be stopped,
+    /// that thread is abandoned and the entry holds only the script's timeout error.
     pub async fn rehearse(&self, batch: Batch, terms: EntryTerms) -> EvaluatedBatch {
         let turn = Arc::new(BatchEvaluation {
             batch,

@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use crate::host::ServiceHost;
 use crate::quotas::Excess;
 
-/// The space of one tablet, as the drivers for disks and eviction report it.
+/// The space of one tablet, as the server's tasks for disk space and eviction report it.
 #[derive(Clone, Default)]
 pub struct Space {
-    /// Whether too many of the tablet's voters have a full disk.
+    /// Whether full disks leave the tablet with too few voters to commit a write.
     pub is_full: Arc<AtomicBool>,
     /// The namespaces from which keys are being evicted.
     pub excess: Arc<Mutex<BTreeMap<Namespace, Excess>>>,

@@ -1,7 +1,8 @@
 //! Keeps the wait queues of clients that are blocked on a key, such as by `BLPOP`.
 //!
-//! Waiters are ordered by arrival, across all slaves. Only the leader has the queues. A client keeps its
-//! position after a failover by presenting its ticket to the new leader.
+//! Waiters are ordered by arrival, across all slaves. Only the leader has the queues. A client's ticket is
+//! its number in that order. It keeps its position after a failover by presenting the ticket to the new
+//! leader.
 //!
 //! *Invariant:* a wait queue only decides which client is woken. The pop is a write like any other. Every
 //! waiter expires, so a client that has vanished delays the others only briefly.
@@ -14,11 +15,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// How long a waiter keeps its position until the client's next query or its pop.
+/// How long a client keeps its position in a queue after its query was answered, so that it has time to ask
+/// again or to pop.
 pub const KEPT: Duration = Duration::from_millis(200);
 
 /// Identifies a wait queue by the fingerprint of a key and a number. Clients with the same number compete for
-/// the key's elements.
+/// the key's elements. The number is 0, except for streams, where each consumer group and each plain reader
+/// has its own.
 pub type WaitQueueId = (u64, u64);
 
 /// One client's position in a wait queue.

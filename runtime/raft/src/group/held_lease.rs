@@ -22,7 +22,8 @@ pub struct HeldLease(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// The term of the cached lease, and the time at which the cache entry expires.
+    /// The term of the cached lease, and the time until which the cache may be used. The lease itself lasts
+    /// longer.
     held: Option<(u64, Instant)>,
     /// The number of [`LeaseCacheGuard`] guards that exist now.
     ending: usize,
@@ -30,8 +31,8 @@ struct State {
     ended: u64,
 }
 
-/// A token that is taken before the Raft task is asked for the lease. It shows whether the lease was ended
-/// while the request was pending.
+/// A token that is taken before the Raft task is asked for the lease. It shows whether a transfer or vote
+/// request cleared the cache while the Raft task's answer was pending.
 #[derive(Debug, Clone, Copy)]
 pub struct LeaseQuery(u64);
 

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// One operation counter for each half of a tablet's slots.
+/// One operation counter for each half of a tablet's slots, which shows how a split would divide the load.
 #[derive(Debug, Default)]
 pub struct OperationCounts {
     lower: AtomicU64,

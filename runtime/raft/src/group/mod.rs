@@ -92,7 +92,8 @@ pub struct GroupContext {
     /// Becomes true when this node may participate in Raft, that is vote, campaign and acknowledge. See
     /// `rollback_check.rs` in `dkc-server`.
     pub takes_part: watch::Receiver<bool>,
-    /// A time by which every earlier process of this node had ended.
+    /// A time by which every earlier process of this node had ended. Their promises to leaders expire at most
+    /// one election timeout later.
     pub began: Instant,
     pub clock: Arc<AgreedClock>,
     pub standstill: Arc<Standstill>,
@@ -119,7 +120,7 @@ pub struct Group {
     /// Wakes the proposer when a read has found expired data.
     pub(super) overdue: Arc<Notify>,
     pub operations: OperationCounts,
-    /// Whether too many of the group's voters have a full disk.
+    /// Whether full disks leave the group with too few voters to commit a write.
     pub is_full: Arc<AtomicBool>,
     /// The namespaces from which keys are being evicted.
     pub excess: Arc<Mutex<BTreeMap<Namespace, Excess>>>,
@@ -132,9 +133,10 @@ pub struct Group {
     pub(super) transport: Arc<Transport>,
     pub(super) rivals: Arc<PreVoteTieBreak>,
     pub(super) freshness: Freshness,
-    /// Whether this replica may campaign. [`elect_later`] sets it if it is false at first.
+    /// Whether this replica may campaign. If it is false when the group opens, [`elect_later`] sets it.
     pub(super) may_elect: Arc<AtomicBool>,
-    /// The promise that this node may have made to a leader before the group was opened.
+    /// The promise not to vote for another node, which this node may have made to a leader before the group
+    /// was opened.
     promise: Option<Promise>,
     /// The last log id of an earlier replica on this node, if the applied state was behind it when the group
     /// was opened.
@@ -350,7 +352,8 @@ impl Group {
         candidate_last >= Some(floor) || self.metrics.borrow_watched().last_applied >= Some(floor)
     }
 
-    /// Waits until a vote for this candidate breaks no promise to a leader.
+    /// Waits until a vote for this candidate breaks no promise that this node made to a leader before the
+    /// group was opened. openraft itself keeps the later promises.
     pub async fn is_free_to_vote_for(&self, candidate: NodeId) {
         if let Some(promise) = self.promise {
             promise.allows(candidate).await;
@@ -433,7 +436,8 @@ async fn restore_vote_limits(
     vote_floor: Option<VoteFloor>,
 ) -> Result<(Option<Promise>, Option<LogId>), std::io::Error> {
     let vote_floor = vote_floor.filter(|_| !mutant::is_active(Mutant::DropWithoutVoteFloor));
-    // A dropped replica may have confirmed a leader until just now.
+    // A dropped replica may have acknowledged a leader until just now, so its promise counts from now and not
+    // from the start of the process.
     let since = if vote_floor.is_some() { Instant::now() } else { context.began };
     let floor = vote_floor
         .as_ref()

@@ -47,7 +47,8 @@ impl Group {
             return;
         }
         if snapshot < upto {
-            // This copies no data. It only records the index up to which openraft may purge.
+            // Building a snapshot copies no data here. It only records the index up to which openraft may
+            // purge.
             let _ = self.raft.trigger().snapshot().await;
         }
         // openraft never purges beyond the recorded index, and under load that index is always behind `upto`.
@@ -57,8 +58,8 @@ impl Group {
         }
     }
 
-    /// Returns the highest index that every connected follower has, counting snapshots that are being sent.
-    /// Only the leader knows it.
+    /// Returns the highest index that every connected follower has, or will have from a snapshot that is
+    /// being sent. Followers that are behind `purged` are ignored. Only the leader knows this index.
     ///
     /// The entries after this index must be kept. Otherwise a follower that has just installed a snapshot
     /// would need another, and would never catch up under load.
@@ -82,7 +83,7 @@ impl Group {
     /// whole history. openraft sends a snapshot only if the log lacks entries that a follower needs.
     pub async fn shorten_log(&self) {
         let is_whole = self.metrics.borrow_watched().purged.is_none();
-        // The server's persister makes the same call and reports the error.
+        // An error is ignored here, because the server's periodic purge makes the same call and reports it.
         let Ok(Some(persisted)) = self.machine.persisted() else { return };
         if !is_whole || persisted.index < SHORT_LOG_ENTRIES {
             return;

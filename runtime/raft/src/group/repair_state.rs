@@ -67,7 +67,8 @@ pub struct ReplicaMessage {
 pub enum RepairQuery {
     /// Carries the sender's status. The reply is the receiver's status.
     View(ReplicaView),
-    /// Asks for the checksum at a marker. The reply is a `checksum::Progress`.
+    /// Asks for the checksum of the state at `index`, where the log has a checksum marker. The reply is a
+    /// `ChecksumProgress`.
     Checksum { index: u64, is_background: bool },
     /// Asks the receiver to keep a state that includes all entries before `next_index`. The reply is the
     /// position of that state.

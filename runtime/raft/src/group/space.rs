@@ -15,7 +15,7 @@ use dkc_tablet::evaluation::Shortage;
 use super::Group;
 
 impl Group {
-    /// Returns a refusal if too many voters have a full disk to commit a write.
+    /// Returns a refusal if full disks leave too few voters to commit a write.
     pub fn disks_are_full(&self) -> Option<Answer> {
         self.is_full.load(Ordering::Relaxed).then(|| Answer::Refused(disks_are_full_text()))
     }

@@ -33,8 +33,8 @@ impl Group {
         self.hibernation.touch();
         #[cfg(feature = "simulation")]
         dkc_platform::simulation::disk::fill_now_and_then();
-        // After a failure the fence stays closed, because this or an earlier attempt may be in the log. The
-        // next successful attempt opens it.
+        // After a failure the split fence stays closed, and keeps blocking reads of the child's slots,
+        // because this or an earlier attempt may be in the log. The next successful attempt opens it.
         match propose(&self.raft, Proposal(split.encode()), Instant::now() + timeout).await {
             Ok(ApplyOutcome::Split) => *self.splitting.first_slot.lock() = None,
             Ok(_) => return Err(failed("its leader has stopped".into())),
@@ -44,7 +44,8 @@ impl Group {
         Ok(())
     }
 
-    /// Starts an election with a pre-vote, unless this node knows a leader.
+    /// Starts an election with a pre-vote, unless this node knows a leader. After a split, the parent's
+    /// leader calls it on the child, so that the child gets a leader without waiting for an election timeout.
     pub async fn stand(&self) {
         let is_follower = self.metrics().borrow_watched().state == ServerState::Follower;
         if is_follower && self.leader().is_none() {

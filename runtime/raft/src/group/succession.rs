@@ -36,7 +36,9 @@ impl Group {
         let turn = (place + usize::from(self.id.0)) % voters.len();
         let promise = Duration::from_millis(self.raft.config().election_timeout_max);
         tokio::time::sleep(promise + TURN * turn as u32).await;
-        // The connection is not checked again. If the old leader has restarted meanwhile, it no longer leads.
+        // The connection is not checked again. An old leader that has restarted no longer leads. If it is
+        // healthy after all, the campaign is harmless, because it starts with a pre-vote, which changes no
+        // term.
         if self.leader() == Some(leader) && self.may_elect.load(Ordering::Relaxed) {
             // It fails only when the group has stopped.
             let _ = self.raft.trigger().elect(true).await;

@@ -50,8 +50,12 @@ impl Group {
         }
     }
 
-    /// Reserves memory for a write that follows `before` others in its run. Returns the answer to send if the
-    /// write is not admitted.
+    /// Admits a write and reserves its memory, or returns the answer to send. The write is not admitted if
+    /// the replica has stopped, it has a script while scripts are off, a server is too old for it, or the
+    /// queue or the memory budget is full.
+    ///
+    /// `before` is the number of earlier writes of its run. They are not queued yet, but count towards the
+    /// queue's limit.
     fn admit(&self, write: &Write, before: usize) -> Result<WriteReservation, Answer> {
         if let Some(answer) = self.answer_while_stopped() {
             return Err(answer);

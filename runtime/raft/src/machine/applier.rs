@@ -1,9 +1,9 @@
 //! Applies the committed entries of a tablet, and stops the replica at an entry that cannot be applied.
 //!
 //! A stopped replica still votes and stores the log, and Raft keeps passing it committed entries. These form
-//! the backlog, which the replica only searches for skip markers. It applies the backlog from its log once a
-//! marker lets it skip the failed entry, or once its state has been replaced with a copy from another
-//! replica.
+//! the backlog. The replica only searches the backlog for skip markers, which are entries that tell all
+//! replicas to skip a named entry. It applies the backlog from its log once a marker lets it skip the failed
+//! entry, or once its state has been replaced with a copy from another replica.
 //!
 //! *Invariant:* the log is purged only up to the state's durable position, so the backlog is in the log.
 //!
@@ -46,7 +46,7 @@ struct Backlog {
     /// The responders of entries in the backlog. Each has the answer to send if this replica never applies
     /// the entry.
     waiting: BTreeMap<u64, (ApplyResponder<Types>, ApplyOutcome)>,
-    /// The entries that skip markers in the backlog name.
+    /// The indexes of the entries that must be skipped, according to the skip markers in the backlog.
     to_skip: BTreeSet<u64>,
     /// The entries that this server has skipped.
     skipped: BTreeSet<u64>,
@@ -92,7 +92,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Leaves an entry in the backlog.
+    /// Leaves an entry in the backlog. If it is a skip marker for the entry that failed, applies the backlog.
     async fn defer(
         &self,
         backlog: &mut Backlog,
@@ -107,8 +107,8 @@ impl Applier {
             }
         }
         match (responder, unapplied(entry)) {
-            // The batch stays unanswered, which keeps the backlog short. The proposer has at most two entries
-            // in flight.
+            // The batch stays unanswered. That keeps the backlog short, because the proposer starts no
+            // further entry while two are in flight.
             (Some(responder), batch @ ApplyOutcome::Batch(_)) => {
                 backlog.waiting.insert(entry.log_id.index, (responder, batch));
             }
@@ -118,7 +118,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Applies or skips the next entry. Returns `None` if the replica has stopped at it.
+    /// Applies or skips the next entry. Returns `None` if the replica has stopped at it. Key events are
+    /// forwarded only if `is_proposed_here`, so that only one replica publishes them.
     async fn apply(
         &self,
         backlog: &mut Backlog,
@@ -151,7 +152,8 @@ impl Applier {
             }
             Err(error) => return Err(io_error(error)),
         };
-        // This is not part of `Machine::apply`, because a salvage must change nothing on the disk.
+        // Recording the feature writes to the disk. It is not part of `Machine::apply`, because a salvage
+        // (`repair/salvage.rs`) also calls that and must change nothing on the disk.
         let feature = std::mem::take(&mut *machine.feature.lock());
         if feature > Feature::Basic {
             machine.store.note_feature(feature).map_err(|error| io_error(error.into()))?;

@@ -1,5 +1,6 @@
-//! Computes the checksum of one replica at a checksum marker. Applying the marker only takes a storage
-//! snapshot. A separate thread hashes the rows once the leader asks for the result, so writes never wait.
+//! Computes the checksum of one replica at a checksum marker, a log entry that the leader commits to compare
+//! the replicas. Applying the marker only takes a storage snapshot. A separate thread hashes the rows once
+//! the leader asks for the result, so writes never wait.
 //!
 //! Only the tablet's own rows count. After a split a replica may still store rows of the sibling tablet, and
 //! compaction removes those at different times on different servers.
@@ -17,11 +18,12 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// A snapshot that the leader has not asked about for this long is released.
+/// A storage snapshot is released if the leader has not asked for its checksum for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// The hashing thread pauses, and checks whether it is still needed, after this many bytes.
+/// After this many bytes, the hashing thread of a background comparison pauses.
 const STEP_BYTES: usize = 256 * 1024;
-/// Added for each row, because small rows cost more time than their size suggests.
+/// The bytes that each row counts in addition to its size, because small rows cost more time than their size
+/// suggests.
 const ROW_COST_BYTES: usize = 64;
 /// The pause after each step of a background comparison, which limits it to 8 MiB a second.
 const BACKGROUND_PAUSE: Duration = Duration::from_millis(32);
@@ -83,7 +85,8 @@ impl Checksum {
     }
 }
 
-/// A snapshot whose scans are rate-limited, and end early when the checksum is no longer needed.
+/// A storage snapshot whose scans end early when the checksum is no longer needed. In a background
+/// comparison, they are also rate-limited.
 struct PacedRows {
     snapshot: TabletSnapshot,
     pause: Duration,

@@ -173,7 +173,8 @@ pub struct Machine {
     pub(crate) lines: WaitQueues,
     /// The key events of the last entry that must be published through another tablet.
     events: Mutex<Vec<PublishedMessage>>,
-    /// The newest feature that a write has used and that is not yet recorded in the store.
+    /// The newest feature (kind of write) that the last entry used, until the applier records it in the
+    /// store. Releases that lack a recorded feature refuse to open the data directory.
     feature: Mutex<Feature>,
     stop: Mutex<Option<Stop>>,
     pub(crate) checksum: Checksum,
@@ -260,7 +261,8 @@ impl Machine {
         self.read_state().tablet().and_then(Tablet::next_expiry_ms)
     }
 
-    /// Returns whether this batch should start the layout. See [`Tablet::needs`].
+    /// Returns whether the tablet should switch to this storage layout with this batch. See
+    /// [`Tablet::needs`].
     pub(crate) fn needs(&self, layout: Layout, batch: &Batch) -> bool {
         self.read_state().tablet().is_some_and(|tablet| tablet.needs(layout, batch))
     }
@@ -281,7 +283,7 @@ impl Machine {
     }
 
     /// Executes reads on one applied state. Each read comes with the epoch under which it was routed. The
-    /// caller must check afterwards whether the replies may be used.
+    /// replies may be stale, so the caller must check its lease, or a follower's staleness bound, afterwards.
     ///
     /// Executes at least one read, and stops once the values in the replies reach `bytes_max`. Data that has
     /// expired by `now_ms` sets [`ReadState::is_overdue`].
@@ -388,6 +390,7 @@ impl Machine {
     }
 
     /// Isolates the write that panicked by evaluating the first write alone. The senders of the others retry.
+    /// If a write that the leader must evaluate panics alone, it gets an error reply and has no effects.
     fn rehearse_after_panic(&self, batch: &Batch, leader: &dyn Leader, index: u64) -> Option<EvaluatedBatch> {
         let first = batch.items.first()?;
         let only = |item| Batch { items: vec![item], ..*batch };
@@ -463,7 +466,8 @@ impl Machine {
                     let command = MetaCommand::decode(&proposal.0)
                         .map_err(|source| MachineError::Meta { group: self.group, source })?;
                     let reply = match command {
-                        // These compute a placement, which must not hold up heartbeats.
+                        // These commands compute the placement of all tablets. That is slow, and must not
+                        // hold up the heartbeats on this thread.
                         MetaCommand::Found { .. }
                         | MetaCommand::Change { change: MemberChange::Merge, .. } => {
                             dkc_platform::blocking::in_place(|| meta.apply(&command))
@@ -559,6 +563,7 @@ impl Machine {
     }
 
     /// Applies a batch to the tablet in memory, notifies the services, and returns the row changes to commit.
+    /// A batch that was evaluated for another log index changes nothing (S1).
     fn carry_out(
         &self,
         kind: &mut Kind,
@@ -583,7 +588,8 @@ impl Machine {
             tablet.apply(&TimedRows::new(&self.store, LongWorkPolicy::LeaveRuntime), &batch)?;
         #[cfg(debug_assertions)]
         let changes = crate::injected::after_apply(&batch, changes);
-        // Restores this node's own limit, which its evaluations and the entries that it proposes use.
+        // The entry was applied with its leader's `value_max_bytes`. Reads and evaluations on this node use
+        // the node's own value.
         tablet.set_value_max_bytes(value_max_bytes);
         match flushed {
             Some(before) if before != tablet.flushed() => self.tracking.changed_all(),
@@ -608,7 +614,7 @@ impl Machine {
             self.store.commit(Changes::new(), applied, None)?;
             return Ok(ApplyOutcome::Split);
         };
-        // The child does not know which keys the slaves have cached.
+        // The child does not know which keys the slaves have cached, so all of them are invalidated.
         self.tracking.changed_all();
         let mut voters: BTreeSet<u64> = split.voters.iter().map(|voter| voter.0).collect();
         if mutant::is_active(Mutant::ChildAlone) {
@@ -675,7 +681,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Returns the state at one applied index. It can be streamed while further entries are applied.
+    /// Returns the state at one applied index as a Raft snapshot. It can be streamed while further entries
+    /// are applied.
     fn snapshot(&self) -> Result<(SnapshotMeta, SnapshotData), MachineError> {
         let state = self.read_state();
         let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
@@ -686,8 +693,8 @@ impl Machine {
         Ok((meta, SnapshotData::outgoing(self.store.snapshot()?, bytes, slots)))
     }
 
-    /// Returns the state at one applied index. The tablet's slots are included if the snapshot may also
-    /// contain rows of sibling tablets.
+    /// Returns a storage snapshot at one applied index, for a checksum or a rebuild. The tablet's slots are
+    /// included if the snapshot may also contain rows of sibling tablets.
     pub(crate) fn copy(
         &self,
     ) -> Result<(SnapshotMeta, TabletSnapshot, Option<RangeInclusive<SlotId>>), StorageError> {
@@ -696,7 +703,8 @@ impl Machine {
         Ok((meta, self.store.snapshot()?, state.tablet().and_then(Tablet::slots_among_siblings)))
     }
 
-    /// Starts receiving a snapshot next to the current state.
+    /// Starts receiving a Raft snapshot or a rebuild's copy. The current state stays in use until it is
+    /// installed.
     pub fn begin_install(&self) -> Result<Install, StorageError> {
         Install::begin(self.store.clone())
     }

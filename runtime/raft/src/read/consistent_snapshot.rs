@@ -23,8 +23,8 @@ use crate::machine::{Machine, TabletBounds};
 use crate::types::LogId;
 use crate::write::pause::HOLD_MAX;
 
-/// The state of a tablet at one applied index. While it exists, it retains the memory of rows that had not
-/// been ingested yet, and the disk space of rows that have since been replaced.
+/// The state of a tablet at one applied index. While it exists, it retains the memory of rows that the state
+/// store had not yet written to disk, and the disk space of rows that have since been replaced.
 pub struct FrozenTablet {
     snapshot: TabletSnapshot,
     applied: LogId,
@@ -38,8 +38,8 @@ pub struct FrozenTabletReader {
 }
 
 impl Group {
-    /// Pauses writes and takes a snapshot. Returns `None` if this node is not the leader. The pause lasts
-    /// until [`Group::is_still`] is called, or for [`HOLD_MAX`] at most.
+    /// Pauses writes and takes this tablet's part of a consistent snapshot. Returns `None` if this node is
+    /// not the leader. The pause lasts until [`Group::is_still`] is called, or for [`HOLD_MAX`] at most.
     pub async fn cut(&self) -> Result<Option<FrozenTablet>, StorageError> {
         if !self.leads_for_certain().await {
             return Ok(None);
@@ -59,7 +59,8 @@ impl Group {
         Ok(FrozenTablet::of(&self.machine)?.filter(|cut| !self.awaits_split(*cut.bounds.slots.end())))
     }
 
-    /// Returns whether the snapshot is still the tablet's latest state, and ends the write pause.
+    /// Returns whether this node still leads and `cut` is still the tablet's latest state. Also ends the
+    /// write pause.
     pub async fn is_still(&self, cut: &FrozenTablet) -> bool {
         let is_still = self.leads_for_certain().await
             && self.machine.applied() == Some(cut.applied)
@@ -74,7 +75,7 @@ impl Group {
         let until = Instant::now() + HOLD_MAX;
         self.hibernation.touch();
         while self.is_leader() && Instant::now() < until {
-            // The applied entry is read first, as for any read.
+            // As for any read, the state is read first and the leadership is checked afterwards.
             let applied = self.machine.applied();
             if self
                 .term_if_leader()
@@ -110,7 +111,8 @@ impl FrozenTablet {
 
 impl FrozenTabletReader {
     pub fn read(&self, read: &Read) -> Result<Reply, StorageError> {
-        // The highest epoch is never too old, so the snapshot's own slots decide.
+        // The read is given the highest epoch, so it never counts as routed with an outdated ring map. Only
+        // the snapshot's own slots decide whether the key belongs to it.
         let reply = self.tablet.read(&self.snapshot, read, u32::MAX)?;
         Ok(reply.unwrap_or(Reply::NotFound))
     }

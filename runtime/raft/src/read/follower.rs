@@ -28,8 +28,8 @@ use crate::respond::bounded;
 const ASK_MAX: Duration = Duration::from_millis(250);
 
 impl Group {
-    /// Answers a read on the leader or on a follower. A follower that cannot meet `staleness_max` answers
-    /// `NotLeader`.
+    /// Answers a read on the leader or on a follower. A follower answers `NotLeader` if it cannot meet
+    /// `staleness_max`, finds expired data, or does not have the key's slot.
     pub async fn read_any(&self, read: QueuedRead, staleness_max: Duration) {
         if self.is_leader() {
             return self.read(vec![read]).await;

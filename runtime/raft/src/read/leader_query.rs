@@ -1,7 +1,7 @@
 //! Answers the leader queries that slaves send about channels, blocked clients and quotas.
 //!
-//! Each query starts with a linearizable read of the tablet's message position, so only the leader answers
-//! it.
+//! Each query starts with a linearizable read of the tablet's message position, the counter that numbers
+//! published messages. So only the leader answers it.
 
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::wire::Answer;
@@ -13,7 +13,8 @@ use super::QueuedRead;
 use crate::group::Group;
 
 impl Group {
-    /// Answers a leader query. The query may wait up to [`WAIT_MAX`] for a message or an element.
+    /// Answers a leader query. The query may wait up to [`WAIT_MAX`] for a published message, or for an
+    /// element that a blocked client can pop.
     pub async fn answer_inquiry(&self, read: QueuedRead) {
         let until = read.until.min(Instant::now() + WAIT_MAX);
         let answer = match (self.answers(std::slice::from_ref(&read)).await.pop(), &read.read) {

@@ -49,14 +49,15 @@ use crate::types::{LogId, Types};
 /// The pause before a check is repeated, for example one that a new leader cannot pass yet.
 pub(super) const AGAIN_PAUSE: Duration = Duration::from_millis(5);
 
-/// The longest pause before a slow read is repeated. The entry that it waits for is applied during the pause.
+/// The longest pause before a read that found expired data is repeated. The pause lets the entry that removes
+/// the data be applied, and is longer after a slow read.
 const SLOW_READ_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// A leader reports progress on slow requests until it has not heard from a quorum for this many lease
 /// periods. That is shorter than the router's first attempt, so the reports of an isolated leader do not
 /// delay a failover.
 const CONFIRMING_LEASES: u32 = 3;
 
-/// A lease is cached for its length divided by this number, provided that it lasts at least that much longer.
+/// A lease is cached for `read_lease` divided by this number, and only if it stays valid for all that time.
 const HELD_PARTS: u32 = 16;
 
 /// The limit on the value bytes that are held in memory for reads that arrived together. Further reads wait
@@ -81,8 +82,8 @@ impl QueuedRead {
     }
 
     /// Returns whether the read may count as a use of its keys for LRU eviction. A slave's first `Get` of a
-    /// record is always bounded. An unbounded `Get` is thus a repetition, or comes from an export or the
-    /// shell.
+    /// record always sets `reply_is_bounded`. A `Get` without it thus repeats a read whose reply was too
+    /// large, or comes from an export or the shell.
     fn may_be_use(&self) -> bool {
         self.reply_is_bounded || !matches!(self.read, Read::Get { .. })
     }
@@ -133,8 +134,8 @@ impl Group {
                 Err(why) => Err(why),
             };
             let took = if answers.is_ok() { Duration::ZERO } else { began.elapsed() };
-            // The sender keeps waiting for a slow read, so the deadline is extended to leave time for
-            // retries.
+            // If the first attempt found expired data, the deadline is extended to leave time for retries.
+            // The sender keeps waiting for a slow read, because the leader reports its progress.
             if !std::mem::replace(&mut has_read, true) && matches!(answers, Err(ReadRefusal::Overdue)) {
                 until += 2 * took;
             }

@@ -1,5 +1,5 @@
-//! Compares the replicas of a tablet. The leader commits a checksum marker, collects every replica's checksum
-//! of the state at that entry, and sends the result to all replicas.
+//! Compares the replicas of a tablet. The leader commits a checksum marker (see `machine/marker.rs`),
+//! collects every replica's checksum of the state at that entry, and sends the result to all replicas.
 //!
 //! Results are kept only in memory. A replica that knows of a difference keeps exchanging it with the others.
 //! The difference therefore survives a rolling restart, and a replica that missed a later result still
@@ -20,7 +20,7 @@ use crate::machine::marker::Marker;
 /// The first pause between two requests for a checksum. The pause doubles up to [`POLL_MAX`].
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_secs(1);
-/// A replica that has not reached the marker after this time is left out.
+/// A replica that has not applied the checksum marker after this time is left out of the comparison.
 const BEHIND_MAX: Duration = Duration::from_secs(30);
 /// A replica that fails to answer this many times in a row is left out.
 const FAILURES_MAX: u32 = 3;
@@ -76,9 +76,11 @@ impl Group {
         None
     }
 
-    /// Returns the progress of this replica's checksum at a marker, and starts the hashing if necessary.
+    /// Returns the progress of this replica's checksum of the state at `index`, and starts the hashing if
+    /// necessary.
     pub(crate) fn checksum_at(&self, index: u64, is_background: bool) -> ChecksumProgress {
-        // The snapshot is kept a moment after the marker is applied. Raft's metrics change later than both.
+        // The state is kept for hashing only a moment after the checksum marker is applied. Raft's metrics
+        // change later than both, so a replica in between counts as behind and not as unavailable.
         let is_behind = self.progress().applied_index < index;
         match self.machine.checksum.poll(index, is_background) {
             ChecksumProgress::Unavailable if is_behind => ChecksumProgress::Behind,

@@ -27,7 +27,7 @@ use crate::types::{SnapshotMeta, Vote};
 
 /// The timeout of one request to the source, and of waiting for either replica to reach the other's position.
 const STEP_MAX: Duration = Duration::from_secs(30);
-/// How long a leader waits for its successor before it pauses anyway.
+/// How long a leader waits for its leadership transfer before it pauses its replica anyway.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The source releases a state that has not been read for this long.
@@ -38,8 +38,8 @@ fn refused(why: impl Display) -> RepairError {
 }
 
 impl Group {
-    /// Replaces this replica's state with a copy from the replica on `source`. The future must not be
-    /// cancelled, or the replica stays paused.
+    /// Replaces this replica's state with a copy from the replica on `source`. A leader first tries to
+    /// transfer its leadership to `source`. The future must not be cancelled, or the replica stays paused.
     pub async fn rebuild(&self, source: NodeId, bytes_per_s: u64) -> Result<(), RepairError> {
         if source == self.node || !self.voters().contains(&source) {
             return Err(refused("the source must be another replica of the tablet"));
@@ -72,7 +72,8 @@ impl Group {
         }
     }
 
-    /// Downloads the source's state into a new incarnation, without installing it.
+    /// Downloads the source's state into a new incarnation, without installing it. The copy includes all
+    /// entries before `next_index`. Returns once this replica knows that the copy's last entry is committed.
     async fn fetch_copy(
         &self,
         source: NodeId,
@@ -129,7 +130,8 @@ impl Group {
         }
     }
 
-    /// Keeps the current state for another server to copy, and returns its position.
+    /// Keeps the current state for another server to copy, and returns its position. Returns `None` if this
+    /// replica has stopped or has not applied all entries before `next_index`.
     pub(crate) fn begin_copy(&self, to: NodeId, next_index: u64) -> Option<Bytes> {
         if self.machine.is_stopped() || self.machine.next_index() < next_index {
             return None;

@@ -1,7 +1,8 @@
 //! Recovers the state of a replica from the disk of a stopped server.
 //!
 //! Every entry of the log is applied, committed or not, because one disk cannot show which entries a quorum
-//! had. The changes stay in memory and are never ingested, so the disk is not modified.
+//! had. The changes stay in memory and are never written to the state store's files, so the disk is not
+//! modified.
 
 use std::io;
 
@@ -85,8 +86,8 @@ fn replay(
             }
             before(&entry)?;
             match machine.apply(&entry) {
-                // This replica never acknowledged the entry to a client, and the rest of the tablet is still
-                // worth saving.
+                // The entry is skipped. This replica never acknowledged it to a client, and the rest of the
+                // tablet is still worth saving.
                 Err(MachineError::Entry(failure)) => {
                     tracing::error!(%group, index, failure, "an entry cannot be applied");
                     machine.skip(&entry)?;

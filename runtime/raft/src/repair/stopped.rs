@@ -17,7 +17,7 @@ use crate::machine::marker::Marker;
 use crate::types::{ApplyOutcome, Payload};
 use crate::write::propose::propose;
 
-/// The timeout for committing a marker.
+/// The timeout for committing a skip marker or a checksum marker.
 const MARKER_MAX: Duration = Duration::from_secs(30);
 /// A replica whose log is at most this many entries behind can take over the leadership.
 const LAG_MAX_ENTRIES: u64 = 16;
@@ -42,7 +42,8 @@ impl Group {
     }
 
     /// Returns the answer for every client request while this replica is stopped. It is `Busy` while another
-    /// replica may take over, so that clients retry.
+    /// replica may take over, so that clients retry. Once all reachable voters have stopped, it is a refusal,
+    /// unless this replica only pauses for a rebuild.
     pub fn answer_while_stopped(&self) -> Option<Answer> {
         let StoppedReplica { tablet, index, failure } = self.stopped()?;
         Some(if failure.is_some() && self.repair.is_tablet_stopped.load(Ordering::Relaxed) {
@@ -93,7 +94,8 @@ impl Group {
         })
     }
 
-    /// Commits the decision to skip the entry at which this leader has stopped.
+    /// Commits the decision to skip the entry at which this leader has stopped. Refuses if another replica
+    /// reports that it is already past that entry.
     pub async fn skip_entry(&self, index: u64) -> Result<(), RepairError> {
         let views = self.exchange_views().await;
         self.failed_entry(index)?;
@@ -104,7 +106,8 @@ impl Group {
         self.propose_marker(Marker::Skip(index)).await.map(drop)
     }
 
-    /// Commits a marker and returns its index.
+    /// Commits a marker, a log entry that tells all replicas to skip an entry or to keep their state for a
+    /// checksum. Returns the marker's index. Refuses while a server's release is too old for markers.
     pub(crate) async fn propose_marker(&self, marker: Marker) -> Result<u64, RepairError> {
         if !self.transport.all_speak(WIRE_VERSION_SAFETY) {
             return Err(RepairError::Refused("a server runs an older release; finish the upgrade".into()));

@@ -34,8 +34,8 @@ use crate::types::Types;
 const IN_FLIGHT_MAX: usize = 64;
 /// The longest delay of an append. A write is delayed by at most this time if the faster follower stalls.
 const DEFER_MAX: Duration = Duration::from_millis(10);
-/// A deferred append is sent once this many entries are waiting. It is half the lag that still allows a
-/// leadership transfer to the follower.
+/// A deferred append is sent once this many entries are waiting. It is half the number of entries by which a
+/// follower may lag and still be given the leadership.
 const DEFER_ENTRIES_MAX: u64 = 8;
 /// After an append that is larger than this, entries are not deferred. Their bytes cost more than the round
 /// trip, and they would drop out of the log's cache while they wait.
@@ -56,7 +56,8 @@ pub trait Follower: Send + Sync {
 
     fn send(&self, request: &Append) -> Self::Answer;
 
-    /// Returns the minimum time between two requests. Only learners, which no commit waits for, have one.
+    /// Returns the minimum time between two requests. Only the meta group's learners in a large ring have
+    /// one. No commit waits for them.
     fn pause(&self) -> Option<Duration> {
         None
     }

@@ -10,7 +10,8 @@ use std::time::Duration;
 use dkc_base::ids::NodeId;
 use dkc_net::{ALL_CONNECTED_MAX, is_large};
 
-/// The time that [`patience`] adds for every `ALL_CONNECTED_MAX` servers beyond the first such group.
+/// The time that [`patience`] adds for every `ALL_CONNECTED_MAX` servers, not counting the first
+/// `ALL_CONNECTED_MAX`.
 const PATIENCE_STEP: Duration = Duration::from_millis(250);
 const PATIENCE_MAX: Duration = Duration::from_secs(3);
 

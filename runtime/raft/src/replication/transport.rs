@@ -60,7 +60,8 @@ const LEARNER_PAUSE_PER_SERVER: Duration = Duration::from_micros(100);
 pub struct Transport {
     messages: Peers,
     snapshots: Peers,
-    /// Separate connections for relayed requests of slaves, so that they never delay Raft messages.
+    /// Separate connections for the requests of slaves that this server relays to a leader, and for the rows
+    /// that a rebuild copies. This traffic thus never delays Raft messages.
     relays: Peers,
     targets: RwLock<BTreeMap<NodeId, Target>>,
     circle: watch::Sender<Arc<PeerSet>>,
@@ -90,7 +91,7 @@ impl Transport {
         *self.targets.write() = targets;
     }
 
-    /// Sets the servers that have moved. Connections to them try both the old and the new address.
+    /// Sets the servers whose address has changed. Connections to them try both the old and the new address.
     pub fn set_moved(&self, moved: &MovedAddresses) {
         for peers in [&self.messages, &self.snapshots, &self.relays] {
             peers.set_moved(moved);
@@ -176,7 +177,7 @@ impl Transport {
         self.oldest_wire_heard.store(version, Ordering::Relaxed);
     }
 
-    /// Returns the link for relayed requests. It connects on first use.
+    /// Returns the link for relayed requests of slaves and for rebuilds. It connects on first use.
     pub fn relay_link(&self, node: NodeId) -> Option<Arc<Link>> {
         Some(self.relays.link(&self.target(node)?)).inspect(|link| link.note_use())
     }

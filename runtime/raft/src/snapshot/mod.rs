@@ -1,4 +1,4 @@
-//! Streams a snapshot to a follower, and defines the format of the stream.
+//! Streams a Raft snapshot to a follower, and defines the format of the stream.
 //!
 //! The sender sends the rows of one applied state in chunks, while it continues to apply entries. The
 //! receiver ([`crate::inbound::snapshots`]) ingests each chunk into a new incarnation, which replaces its

@@ -1,4 +1,4 @@
-//! Limits the combined rate of the snapshots that this node sends, and tracks their progress. The limit
+//! Limits the combined rate of the Raft snapshots that this node sends, and tracks their progress. The limit
 //! leaves disk and network bandwidth for clients while replicas move.
 
 use std::collections::BTreeMap;

@@ -10,14 +10,15 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The maximum number of entries in flight. One is being synced, and the other follows close behind.
+/// The maximum number of entries in flight. While one is being synced, a second entry with writes starts only
+/// if `ENOUGH` writes are waiting.
 const ENTRIES_MAX: usize = 2;
 /// This many writes amortise the cost of an entry, so the proposer does not wait for more.
 const ENOUGH: usize = 256;
 /// If fewer writes than this are expected, the proposer does not wait. The processors are idle then, and
 /// waiting would only add latency.
 const WORTH_HOLDING: usize = 8;
-/// How long to wait for clients that were just answered. It is the timer's shortest delay.
+/// How long to wait for the next writes of clients that were just answered. It is the timer's shortest delay.
 const HOLD: Duration = Duration::from_millis(1);
 
 /// The state from which the proposer decides when to start an entry.

@@ -1,8 +1,8 @@
 //! Provides the timestamp that a leader writes into a tablet's log entries.
 //!
-//! *Invariant (T1):* a leader writes no timestamp before it has asked a majority of the voters, itself
-//! included, for the time. Its own clock may be off by years. A server asks the others when it starts, so
-//! only voters that started later can be missing.
+//! *Invariant (T1):* a leader writes no timestamp before it has heard the time from a majority of the voters,
+//! itself included, or has waited `ASKED_MAX` for that. Its own clock may be off by years. A server asks the
+//! others when it starts, so only voters that started later can be missing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,8 +1,8 @@
-//! Pauses the writes of a group briefly, so that snapshots of several groups can be taken while none of them
-//! changes.
+//! Pauses the writes of a group briefly, so that a consistent snapshot of the cluster, such as for a backup,
+//! can be taken while no group changes.
 //!
-//! Correctness does not depend on the pause. The caller checks afterwards that each snapshot is still
-//! current. The code calls a write pause a "hold".
+//! Correctness does not depend on the pause. The caller checks afterwards that each group's part of the
+//! snapshot is still current. The code calls a write pause a "hold".
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// The time after which a write pause ends if it was not released.
 pub const HOLD_MAX: Duration = Duration::from_millis(1000);
 
-/// The write pause of one group, shared by its proposer and the task that takes a snapshot.
+/// The write pause of one group, shared by its proposer and the task that takes a consistent snapshot.
 pub struct WritePause {
     until: watch::Sender<Option<Instant>>,
     /// Whether the proposer has reported that no entry is in flight.

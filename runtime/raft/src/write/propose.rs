@@ -150,13 +150,14 @@ impl Proposer {
         let mut waiting: Vec<AdmittedWrite> = Vec::new();
         let mut pace = BatchPacer::new(Instant::now());
         let mut holds = self.hold.changes();
-        // An entry that the leader evaluates must be the only one in flight. Another entry could change the
-        // state between the evaluation and the application of its effects.
+        // Whether the entry in flight is one that the leader evaluates, such as a script. It must stay the
+        // only one, because its effects are void if another entry is applied between the evaluation and
+        // itself (S1).
         let mut is_alone = false;
         loop {
             let held_until = self.hold.held_until();
-            // Evaluated entries can follow each other without a gap, so expired records are removed between
-            // two of them.
+            // Evaluated entries can follow each other without a gap, and no other entry may start beside
+            // them. The entry that removes expired records is therefore proposed here, between two of them.
             if is_alone
                 && in_flight.is_empty()
                 && held_until.is_none()
@@ -233,8 +234,8 @@ impl Proposer {
         None
     }
 
-    /// Returns the permit that runs on several slots need, and answers `Busy` to the runs that it does not
-    /// cover.
+    /// If a waiting run spans several slots, returns the split fence's permit for its entry. Answers `Busy`
+    /// to such runs if a split is pending or the tablet no longer has all their slots.
     fn fence_runs(&self, waiting: &mut Vec<AdmittedWrite>) -> Option<Permit<'_>> {
         waiting.iter().find_map(AdmittedWrite::slot_range)?;
         let permit = self.splitting.permit(&self.machine);
@@ -254,7 +255,7 @@ impl Proposer {
     }
 
     /// Returns whether this leader should propose an entry without writes, either to remove expired records
-    /// or to start a new layout.
+    /// or to switch the tablet to a new storage layout.
     fn is_something_expired(&self) -> bool {
         let is_due = |at: u64| at <= self.clock.now_ms();
         let has_work = self.machine.next_expiry_ms().is_some_and(is_due)
@@ -263,6 +264,9 @@ impl Proposer {
     }
 
     /// Proposes one entry and answers every write in it. Returns the number of these writes.
+    ///
+    /// A batch that needs it is evaluated first. Writes that the evaluation leaves out are answered with
+    /// `Busy`, and a batch that changes nothing may be answered without an entry.
     async fn propose(
         &self,
         mut batch: Batch,

@@ -15,7 +15,8 @@ pub(crate) trait Confirm: Send + Sync {
     fn is_readable_before(&self, index: u64) -> BoxFuture<'_, bool>;
 }
 
-/// The proposer's access to the read checks of its group, which is created after the proposer.
+/// The proposer's access to the read checks of its group. It is connected later, because the proposer starts
+/// before the group is in an `Arc`.
 #[derive(Clone, Default)]
 pub struct ReadCheck(Arc<OnceLock<Weak<dyn Confirm>>>);
 

@@ -47,8 +47,9 @@ pub fn is_raft_message(kind: Kind) -> bool {
     matches!(kind, Kind::RaftAppend | Kind::RaftVote | Kind::RaftTransfer)
 }
 
-/// Passes a message to the group and returns the body of the reply. The first poll of the future puts the
-/// message into the group's queue, which preserves the order. Only a vote request may be queued later.
+/// Wakes the group, passes a message to it and returns the body of the reply. The first poll of the future
+/// puts the message into the Raft task's queue, which preserves the order. Only a vote request may be queued
+/// later, because it can wait for this node's promise to a leader to expire.
 pub async fn answer(
     group: &Group,
     kind: Kind,
@@ -75,8 +76,8 @@ async fn append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Byt
     let term = request.vote.leader_id.term;
     request.leader_commit = request.leader_commit.filter(|commit| commit.leader_id.term <= term);
     if !accepts.data {
-        // To find the end of this node's log, a new leader first sends entries that this node may already
-        // have.
+        // Entries up to `last_index` are still accepted. To find the end of this node's log, a new leader
+        // first sends entries that this node may already have.
         let last_index = group.progress().last_index;
         let is_data =
             |entry: &Entry| entry.log_id.index > last_index && !matches!(entry.payload, EntryPayload::Blank);

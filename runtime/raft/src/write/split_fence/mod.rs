@@ -21,7 +21,7 @@ use crate::types::LogId;
 /// The state of a pending split, shared by a group and its proposer.
 #[derive(Default)]
 pub struct SplitFence {
-    /// The first slot of a split that this node has proposed.
+    /// The first slot that moves to the child, while a split that this node has proposed is pending.
     pub first_slot: Mutex<Option<SlotId>>,
     /// Every entry with a `Permit` holds a read lock until it is answered.
     permits: RwLock<()>,
