@@ -25,7 +25,7 @@ pub(super) const USER: &[u8] = b"default";
 /// The number of wrong passwords after which a connection is closed.
 const WRONG_MAX: u32 = 10;
 /// Unauthenticated connections are limited to `connections_max` divided by this, so that they cannot crowd
-/// out the others.
+/// out authenticated ones.
 const PART: u32 = 4;
 
 /// The authentication state of one connection.
@@ -86,7 +86,7 @@ impl Admission {
     }
 
     /// Admits the connection and returns true if the user and password are right. A failed attempt does not
-    /// end an earlier login.
+    /// end an earlier login. On a pair without a password, any password is right for the user `default`.
     pub fn log_in(&mut self, user: &[u8], password: &[u8]) -> bool {
         let Some(wanted) = &self.password else { return user == USER };
         self.count_login(wanted.is_of(password) && user == USER)
@@ -104,8 +104,9 @@ impl Admission {
         is_right
     }
 
-    /// Unlocks the databases that another pair protects with this password. Returns false if there are none,
-    /// or if the connection has not logged in to its own pair yet.
+    /// Records that the client has presented another pair's password, so that it may select the databases
+    /// which that password protects. Returns false if there are none, or if the connection has not logged in
+    /// to its own pair yet.
     pub fn unlock(&mut self, user: &[u8], password: &[u8], databases: &Databases) -> bool {
         let password = PasswordHash::of(password);
         let is_right = self.is_admitted() && user == USER && databases.have(&password);

@@ -2,9 +2,9 @@
 //! the pair's namespace, and database N is `NAMESPACE-N`. Other pairs of the slave may serve those namespaces
 //! too.
 //!
-//! *Invariant:* if the pair that serves a database has a password, a connection must present it to select
-//! that database. The exception is a pair without a password, whose clients are local, when the database also
-//! has a TCP port without a password.
+//! *Invariant:* if another pair serves a database and has a password, a connection must present that password
+//! to select the database. The exception is a database that is also served on a TCP port without a password.
+//! A client of a pair without a password is local and could use that port, so it needs no password.
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::config::{Pair, PasswordHash, Protocol};
@@ -51,8 +51,8 @@ impl Databases {
         Databases((1..DATABASES).filter_map(database).collect())
     }
 
-    /// Returns whether existing connections may stay open when `others` replaces these databases. That holds
-    /// if no database was removed or changed, and no added database has a password.
+    /// Returns whether the pair's connections may stay open when a reload replaces these databases with
+    /// `others`. That holds if no database was removed or changed, and no added database has a password.
     pub fn are_all_in(&self, others: &Databases) -> bool {
         let is_new = |database: &&Database| !self.0.iter().any(|it| it.namespace == database.namespace);
         self.0.iter().all(|database| others.0.contains(database))

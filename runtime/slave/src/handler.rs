@@ -26,7 +26,8 @@ impl Handler for Slave {
             match request {
                 ControlRequest::Status { .. } => ControlReply::Status(Box::new(self.status())),
                 ControlRequest::Ring => ControlReply::Ring(self.ring().map(|ring| (*ring).clone())),
-                // A slave has no leadership to hand over. It stops accepting when the signal arrives.
+                // A slave has no leadership to hand over. It stops accepting connections later, when the stop
+                // signal arrives.
                 ControlRequest::PrepareStop => ControlReply::Ok,
                 ControlRequest::Reload => config::reloaded(self.reload().await),
                 ControlRequest::ReloadCertificates => {
@@ -83,14 +84,14 @@ impl Slave {
     async fn reload(&self) -> Result<ConfigChange, ReloadError> {
         let reload = self.in_use.read_again().await?;
         let (now, wanted) = (self.in_use.config(), reload.wanted.clone());
-        // A pair that was skipped at startup needs a restart, because systemd grants access to its directory
-        // only when the unit starts.
+        // Leave out a pair that was skipped at startup because the directory of its Unix socket was missing.
+        // It needs a restart, because systemd grants access to that directory only when the unit starts.
         let mut pairs = wanted.pairs().to_vec();
         pairs.retain(|pair| self.pairs.is_open(pair) || !now.pairs().contains(pair));
         let sockets = self.pairs.bind(&pairs).await;
         let sockets = sockets.map_err(|error| ReloadError::Refused(error.to_string()))?;
         if reload.change.reloads_pairs() {
-            // A deploy has installed the certificate that the new pairs need.
+            // The new pairs may need a new certificate, which `dkc deploy` installs before the reload.
             self.certificates.reload().map_err(|error| ReloadError::Refused(error.to_string()))?;
         }
         let namespaces = |config: &NodeConfig| -> BTreeSet<Namespace> {

@@ -1,5 +1,5 @@
 //! Uses TCP keep-alive to detect that the host of an application has vanished. Otherwise its connection would
-//! stay open and count against the limit, and its blocking pop would consume the next element.
+//! stay open and count against `connections_max`, and its blocking pop would consume the next element.
 //!
 //! Redis probes after 300 s and gives up after 600 s. memcached uses the kernel's default of two hours. A
 //! slave gives up after `client_stall_timeout_ms` (60 s by default), so that a vanished worker cannot consume

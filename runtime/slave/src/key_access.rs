@@ -36,8 +36,8 @@ pub(crate) fn uses_of(command: &Command) -> Vec<(Key, KeyAccess)> {
     }
 }
 
-/// Merges the accesses of several commands by key. A read after an overwrite does not count, because it does
-/// not need the previous value. An example is `SET` and `EXPIRE` in one transaction.
+/// Merges the accesses of several commands by key. A read after a write of the same key does not set `reads`,
+/// because it needs only the result of that write. An example is `SET` and `EXPIRE` in one transaction.
 pub(crate) fn all_uses_of<'c>(commands: impl Iterator<Item = &'c Command>) -> HashMap<Key, KeyAccess> {
     let mut uses: HashMap<Key, KeyAccess> = HashMap::new();
     for (key, of) in commands.flat_map(uses_of) {
@@ -57,7 +57,8 @@ fn has_keys(act: &Act) -> bool {
     }
 }
 
-/// Returns whether the action replaces all its keys unconditionally, without returning their old values.
+/// Returns whether the action replaces all its keys unconditionally, without returning their old values or
+/// keeping their TTLs.
 fn overwrites(act: &Act) -> bool {
     match act {
         Act::String(StringAct::Set { condition, expiry, answer, .. }) => {

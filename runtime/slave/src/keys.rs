@@ -89,8 +89,8 @@ impl<P: Protocol> Service<P> {
         Ok(self.ring()?.tablet_of_slot(slot))
     }
 
-    /// Returns the last slot of a tablet. Call this after the tablet has answered: if it was split in the
-    /// meantime, its reply did not cover the slots beyond this one.
+    /// Returns the last slot of a tablet. Call this after the tablet has answered a scan. If the tablet was
+    /// split during the scan, its reply covers only the slots up to its new last slot.
     fn last_slot_of(&self, tablet: TabletId) -> Result<u32, RouteError> {
         let ring = self.ring()?;
         let place = ring.place_of(tablet).ok_or_else(|| RouteError::Refused("no such tablet".into()))?;

@@ -31,7 +31,8 @@
 //! # Invariants
 //!
 //! - A failure is reported to the application as a definite error (nothing happened) or as `outcome unknown`,
-//!   never as a wrong reply.
+//!   never as a wrong reply. The exception is a plain get, which reports a miss if only an unavailable
+//!   upstream could have its key.
 //! - Pipelined commands on the same key take effect in order, unless both only read it. Dependent commands
 //!   for one tablet are sent as a *run*, whose order the router and the leader keep (O1).
 //! - A subscriber receives every message exactly once and in order. If the slave cannot guarantee that, it
@@ -207,7 +208,8 @@ impl RunningSlave {
         Box::pin(async move {
             self.slave.pairs.close().await;
             self.history.close().await;
-            // Remove the socket file, so that the node does not look crashed. It may already be gone.
+            // Remove the control socket's file, because a leftover file makes the node look crashed. It may
+            // already be gone.
             let _ = unix_socket::remove(&self.slave.directory.join(layout::CONTROL_SOCKET));
             tracing::info!("stopped");
             drop(self.tasks);

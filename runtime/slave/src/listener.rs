@@ -33,7 +33,8 @@ const STOP_MAX: Duration = Duration::from_secs(5);
 /// How often a stopping pair checks whether its connections have finished.
 const STOP_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The listening socket of a pair. It is shared through an `Arc`, so it can outlive a change of the pair.
+/// The listening socket of a pair. It is shared through an `Arc`, so that it stays open when a reload
+/// replaces the pair with another one on the same address.
 pub(super) enum Socket {
     Tcp(TcpListener),
     Unix(UnixListener, PathBuf),
@@ -65,8 +66,8 @@ pub(super) struct Listener<P: Protocol> {
 }
 
 impl<P: Protocol> Listener<P> {
-    /// Accepts connections until `stop` is true. Then it drops the socket and `stop`, which signals that the
-    /// address is released, and closes the connections.
+    /// Accepts connections until `stop` is true. Then it drops the socket and `stop`, which tells a reload
+    /// that the address is released. It closes idle connections, and gives busy ones `STOP_MAX` to finish.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let (mut connections, is_ending) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
         loop {
@@ -103,7 +104,7 @@ impl<P: Protocol> Listener<P> {
         let _ = tokio::time::timeout(STOP_MAX, ended).await;
     }
 
-    /// Serves one connection, or refuses it when there are too many.
+    /// Serves one connection, or refuses it if there are too many connections or no memory for it.
     fn connection(
         &self,
         accepted: AcceptedStream,
@@ -194,8 +195,8 @@ async fn enter<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     serve(stream, service, share, noted, admission).await
 }
 
-/// Performs the TLS handshake and serves the connection. A connection over the limit is closed without an
-/// error message, because sending one would cost a handshake.
+/// Performs the TLS handshake and serves the connection. A refused connection (`place` is `None`) is closed
+/// without an error message, because sending one would cost a handshake.
 async fn enter_over_tls<P: Protocol>(
     stream: TcpStream,
     tls: &Tls,
@@ -240,7 +241,7 @@ impl Socket {
 impl Drop for Socket {
     fn drop(&mut self) {
         if let Socket::Unix(_, path) = self {
-            // It may have been removed already.
+            // The socket file may have been removed already.
             let _ = unix_socket::remove(path);
         }
     }

@@ -22,10 +22,12 @@ const CONNECTION_UNITS: usize = 16;
 const FREE_BYTES: usize = 8 * 1024;
 /// Values up to this size, such as numbers, are covered by every connection's base reservation.
 pub(super) const UNCOUNTED_MAX_BYTES: usize = 64;
-/// A connection that uses no more than this may use the reserve.
+/// A connection that uses at most this much memory may draw on the reserve, the last quarter of the budget.
+/// Values up to this size also need no `InFlightPermit`.
 const SMALL_MAX_BYTES: usize = 64 * 1024;
-/// The limit on large values in flight from the servers to all connections together. All replies from a
-/// server share one connection, so a small reply may have to wait behind this many bytes.
+/// The limit on the bytes of large values in flight from the servers, for all client connections together.
+/// All replies from a server share one TLS connection, so a small reply may have to wait behind this many
+/// bytes.
 const LARGE_IN_FLIGHT_MAX_BYTES: usize = 16 * 1024 * 1024;
 
 /// The memory budget of one slave.
@@ -139,8 +141,8 @@ impl Memory {
             .then(|| Arc::new(MemoryShare { memory: self.clone(), held: Mutex::new(held) }))
     }
 
-    /// Waits for permission to request values of this total size from the servers. Small values are permitted
-    /// at once. Returns `None` on timeout.
+    /// Waits until values of this total size fit within `LARGE_IN_FLIGHT_MAX_BYTES`, so that they may be
+    /// requested from the servers. Small values are permitted at once. Returns `None` on timeout.
     pub async fn turn(&self, bytes: usize, timeout: Duration) -> Option<InFlightPermit<'_>> {
         let waiting = tokio::time::timeout(timeout, self.in_flight.acquire_many(turn_units(bytes)));
         Some(InFlightPermit { _permits: waiting.await.ok()?.ok()? })
@@ -177,7 +179,8 @@ pub(crate) struct InFlightPermit<'a> {
 fn turn_units(bytes: usize) -> u32 {
     match bytes {
         ..=SMALL_MAX_BYTES => 0,
-        // A value above the limit takes all permits, so it is transferred alone.
+        // A value above `LARGE_IN_FLIGHT_MAX_BYTES` takes all permits, so no other large value is in flight
+        // with it.
         _ => (bytes.min(LARGE_IN_FLIGHT_MAX_BYTES) / UNIT_BYTES) as u32,
     }
 }
@@ -215,8 +218,8 @@ impl MemoryShare {
         has_room
     }
 
-    /// Like [`Self::try_take`], but waits for memory. Returns false on timeout, or at once if the request
-    /// exceeds the common pool.
+    /// Like [`Self::try_take`], but waits for memory. Returns false on timeout, or at once if this connection
+    /// would need more than the whole common pool.
     pub async fn take(&self, bytes: usize, timeout: Duration) -> bool {
         if self.try_take(bytes) {
             return true;
@@ -240,13 +243,15 @@ impl MemoryShare {
         true
     }
 
-    /// Shrinks the reservation to `used_bytes`.
+    /// Records that the connection now uses `used_bytes`, and releases the memory that it has reserved beyond
+    /// that. The base reservation stays.
     pub fn settle(&self, used_bytes: usize) {
         let mut held = self.held();
         held.used_bytes = used_bytes;
         let surplus = (held.common_units + held.reserve_units).saturating_sub(units_of(used_bytes));
         if surplus > 0 {
-            // Release the reserve first, because small connections depend on it.
+            // Give memory back to the reserve pool first, because connections that use little memory depend
+            // on it.
             let from_reserve = surplus.min(held.reserve_units);
             held.reserve_units -= from_reserve;
             held.common_units -= surplus - from_reserve;

@@ -106,7 +106,7 @@ impl Output {
         let count = ready!(Pin::new(stream).poll_write_vectored(context, &slices[..filled]))?;
         self.pieces.advance(count);
         if self.is_empty() {
-            // The rest of the buffer would keep the allocation of the pieces alive.
+            // The pieces were split off `buffer`, so keeping it would keep their allocation alive.
             self.buffer = BytesMut::new();
         }
         Poll::Ready(Ok(count))

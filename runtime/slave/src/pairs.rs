@@ -86,8 +86,9 @@ impl Pairs {
     }
 
     /// Closes the pairs that were removed or changed, and opens the new ones on the sockets from
-    /// [`Self::bind`]. `in_flight_max` is the longest time that a write in flight can still take. Must be
-    /// called inside a Tokio runtime.
+    /// [`Self::bind`]. They accept connections once `ready` has completed. `in_flight_max` is the longest
+    /// time that a write in flight can still take. If the cache or follower reads are switched on for the
+    /// first time, reads go to the leaders for that long. Must be called inside a Tokio runtime.
     pub fn replace(
         &self,
         wanted: &[Pair],
@@ -166,7 +167,8 @@ impl Pairs {
         state.open.iter().filter_map(|endpoint| endpoint.upstream.as_ref()).map(|it| it.status()).collect()
     }
 
-    /// Returns the counters of all pairs, open or closed, since the slave started. Names may repeat.
+    /// Returns the counters of all pairs, open or closed, and of the read cache, since the slave started. A
+    /// name may appear once for each pair.
     pub fn counts(&self) -> Vec<(&'static str, u64)> {
         let own = &self.shared.own;
         let of_cache = if own.is_needed() { counts(&own.counters) } else { Vec::new() };

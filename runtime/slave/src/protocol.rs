@@ -40,7 +40,7 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// A request that runs outside any batch, after all earlier requests and before all later ones.
     type Alone: Send;
 
-    /// The reply to a connection above the limit.
+    /// The reply to a connection that is refused because of `connections_max` or a lack of memory.
     const TOO_MANY_CONNECTIONS: &'static [u8];
 
     /// The client side of this protocol, which the pair uses to talk to its upstream.
@@ -55,8 +55,8 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// accept only logins and must not wait for a large input.
     fn parse(&mut self, input: &mut BytesMut) -> ParseOutcome<Self>;
 
-    /// Returns a request that [`Self::parse`] has deferred while waiting for more input. Called when no more
-    /// input has arrived.
+    /// Returns a request that [`Self::parse`] has deferred while waiting for more input, such as a Redis
+    /// `WATCH`. Called when no more input has arrived.
     fn take_deferred(&mut self) -> Option<Self::Alone> {
         None
     }
@@ -67,7 +67,8 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         false
     }
 
-    /// Returns whether [`Self::next`] issues a write if the request finds a stale record.
+    /// Returns whether [`Self::next`] issues a write if the request finds a stale record. That write claims
+    /// the right to recompute the record, as memcached's `mg` does.
     fn may_recache(_answer: &Self::Answer) -> bool {
         false
     }
@@ -84,7 +85,8 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Returns whether [`Self::afterwards`] may publish a message, regardless of the request's arguments.
+    /// Returns whether [`Self::afterwards`] may publish a message, as for a script whose source contains
+    /// `PUBLISH`. The batch itself checks whether a script's arguments contain that word.
     fn leaves_messages(_answer: &Self::Answer) -> bool {
         false
     }
@@ -124,8 +126,9 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// it, and discards its remaining bytes. [`Flow::Stop`] ends the connection.
     fn refuse_unfinished(&mut self, input: &mut BytesMut, output: &mut Output) -> Flow;
 
-    /// Removes requests from the input without executing them, because the pipeline is too long. Returns how
-    /// many additional errors the client must receive. [`Self::parse`] is never called after this.
+    /// Removes requests from the input without executing them, because the client reads no replies and there
+    /// is no memory to buffer more of its pipeline. Returns how many additional errors the client must
+    /// receive. [`Self::parse`] is never called after this.
     fn skip(&mut self, input: &mut BytesMut) -> usize;
 
     /// Appends one of the errors that [`Self::skip`] has counted.
@@ -160,9 +163,10 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
 
 /// A command that runs after another command on the same key has failed.
 pub(crate) enum Fallback {
-    /// The client still receives the original error, unless the clean-up fails too.
+    /// Cleans up after the failure. The client receives the original error, or the clean-up's error if that
+    /// fails too.
     CleanUp(Command),
-    /// The client gets this command's reply, unless the key does not exist.
+    /// The client gets this command's reply. If the key does not exist, it gets the original error.
     Retry(Command),
 }
 
@@ -223,7 +227,8 @@ pub(crate) struct CommandTarget {
     pub is_write: bool,
     /// How to fetch a reply that was too large for the batch. `None` if the reply is always sent.
     pub fetch: Option<Fetch>,
-    /// For an increment that creates a missing counter: the same increment without the initial value.
+    /// For an increment that creates a missing counter: the same increment without the initial value. It is
+    /// the fallback in a namespace that is over its quota, where existing counters can still change.
     pub update_only: Option<Box<Command>>,
 }
 
@@ -234,7 +239,8 @@ pub(crate) enum Fetch {
     Record,
     /// Repeats operations that change nothing.
     Operations(Box<Operations>),
-    /// Runs a get-and-touch that was postponed. It has an effect, so it runs only once.
+    /// Runs a get-and-touch that was postponed because its value is large. It changes the expiry time, so it
+    /// must not be repeated.
     Touch(Expiry),
 }
 
@@ -277,7 +283,7 @@ pub(crate) struct Service<P: Protocol> {
     pub databases: Databases,
     /// The store from which applications are migrating, if any.
     pub upstream: Option<Arc<Upstream>>,
-    /// The pair's settings for cached reads and follower reads.
+    /// The pair's access to the read cache and to follower reads.
     pub near: ReadCache,
     pub value_max_bytes: usize,
     pub traffic: Arc<Traffic>,
@@ -297,7 +303,8 @@ impl<P: Protocol> Service<P> {
         self.near.own.is_needed().then_some(&self.near)
     }
 
-    /// Records a write for the read cache. Needed for writes that bypass the ordinary batch path.
+    /// Records a write, so that later reads of its keys get no older value from the cache or a follower.
+    /// Needed for writes that bypass the ordinary batch path.
     pub fn note_write(&self, command: &Command) {
         self.near().into_iter().for_each(|near| near.own.note(command));
     }

@@ -31,8 +31,8 @@ use crate::tracked::TrackedKeys;
 /// The number of buckets in a table of write times. Keys in the same bucket are indistinguishable, so a
 /// collision costs an unnecessary read from the leader.
 const WRITTEN_PLACES: usize = 4096;
-/// The TTL limit for entries that no server tracks, because the read was relayed by another server or
-/// answered by an older release.
+/// The TTL limit for entries for which no server will send an invalidation, because the read was relayed by
+/// another server or answered by an older release.
 const UNTRACKED_TTL_MAX: Duration = Duration::from_millis(100);
 /// Larger values are not cached, because each would evict many small ones.
 const CACHED_MAX_BYTES: usize = 64 * 1024;
@@ -64,7 +64,8 @@ pub(crate) struct RecentWrites {
     /// The times of invalidations from servers. Only the cache uses them, because follower reads are allowed
     /// to miss the writes of other slaves.
     told: WriteTimes,
-    /// When the last reply arrived that no server tracks.
+    /// When the last reply arrived for whose key no server will send an invalidation. The reads that were in
+    /// flight at that time are cached for at most `UNTRACKED_TTL_MAX`.
     untracked: AtomicU64,
     /// The cached records by key fingerprint. Created when the first pair with a cache opens.
     cache: OnceLock<Cache<u64, CachedRecord, Weight>>,
@@ -166,8 +167,9 @@ impl RecentWrites {
         self.started.elapsed().as_millis() as u64 + 1
     }
 
-    /// Records a write and evicts its keys from the cache. Called when the write begins and again when it
-    /// ends, whatever its outcome.
+    /// Records a write and evicts its keys from the cache. A script or a flush empties the whole cache,
+    /// because it may change any key. Call this when the write ends, whatever its outcome. A batch also calls
+    /// it before the write begins.
     pub fn note(&self, command: &Command) {
         let Command::Write(write) = command else { return };
         if write.has_unnamed_keys() {
@@ -268,8 +270,9 @@ impl ReadCache {
         record
     }
 
-    /// Allows follower reads for these calls, except for keys that this slave wrote recently. If the pair has
-    /// a cache, it also asks the servers to track the keys of plain gets.
+    /// Allows follower reads for these calls, except for keys that this slave wrote within
+    /// `staleness_max_ms`. If the pair has a cache, it also asks the servers to send invalidations for the
+    /// keys of plain gets.
     pub fn prepare(&self, calls: &mut [Call]) -> PendingCalls {
         let asked = PendingCalls {
             commands: calls.iter().map(|call| call.command.clone()).collect(),

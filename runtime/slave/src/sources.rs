@@ -1,6 +1,6 @@
 //! Attributes connections to local users, so that one user of the host cannot lock out the others. Below
-//! `connections_max` every connection is accepted. Above it there is a reserve, which admits only users with
-//! few connections.
+//! `connections_max` every connection is accepted. Above it there is a *reserve* of extra connections, which
+//! admits only users with few connections.
 //!
 //! A TCP connection does not identify its user, but the kernel's socket tables in `/proc` do. The slave reads
 //! them only for connections that need the reserve, and one read serves all waiting connections.
@@ -19,7 +19,8 @@ use tokio::time::Instant;
 /// The minimum interval between reads of the kernel's tables. With many connections a read takes
 /// milliseconds.
 const READ_PAUSE: Duration = Duration::from_millis(200);
-/// The reserve is `connections_max` divided by this. One user may have the reserve divided by this.
+/// The reserve of extra connections is `connections_max` divided by this. A user may draw on it while that
+/// user's connections number at most the reserve divided by this.
 const RESERVE_PART: u32 = 4;
 
 /// Where an accepted connection comes from.
@@ -59,7 +60,7 @@ impl Drop for UnixConnectionGuard {
     }
 }
 
-/// A snapshot of the users that own the TCP connections.
+/// The local users that owned the TCP connections to the pairs at one reading of the kernel's socket tables.
 struct Census {
     begun: Instant,
     users: HashMap<SocketAddr, u32>,
@@ -78,7 +79,8 @@ impl Sources {
         Some(UnixConnectionGuard { sources: self.clone(), user })
     }
 
-    /// Returns whether a new connection may use the reserve while `open` connections exist.
+    /// Returns whether a new connection is accepted although `open`, the number of connections, has reached
+    /// `connections_max`. That requires room in the reserve and a known local user with few connections.
     pub async fn may_enter(&self, source: Source, open: u32, connections_max: u32) -> bool {
         let reserve = connections_max / RESERVE_PART;
         if open >= connections_max.saturating_add(reserve) {

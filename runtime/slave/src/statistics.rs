@@ -1,5 +1,5 @@
 //! Defines the protocol-independent counters of a slave, for `stats`, `INFO`, metrics and status. They count
-//! from the slave's start. `reported_counters.rs` applies the resets of clients.
+//! from the slave's start. `reported_counters.rs` applies `stats reset` and `CONFIG RESETSTAT`.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 

@@ -1,8 +1,9 @@
 //! Closes client connections that are idle for too long, do not finish a request, or do not read their
 //! replies.
 //!
-//! One task checks all connections once a second. A connection only records what it is waiting for, so a
-//! request needs no timer. When a pair stops, the same records identify its idle connections.
+//! One task checks all connections once a second, at each *tick*. A connection only records what it is
+//! waiting for, so a request needs no timer. When a pair stops, the same records identify its idle
+//! connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -17,7 +18,8 @@ use crate::statistics::{Traffic, add};
 
 /// How often connections are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The timeout, in ticks, for unfinished requests and unread replies while a connection waits for memory.
+/// The shorter timeout, in ticks of `POLL_INTERVAL`, for logins, unfinished requests and unread replies. It
+/// applies to all connections while any connection waits for memory.
 const SHORT_MAX_POLLS: u32 = 3;
 
 /// The time that a connection has for its TLS handshake and login.
@@ -41,7 +43,8 @@ pub(crate) enum WaitReason {
 }
 
 impl WaitReason {
-    /// The states in which no request is executing and no reply is being sent.
+    /// The states in which a stopping pair closes a connection at once. No reply is being sent, and no
+    /// request is executing, except for a blocking command.
     const IDLE: [WaitReason; 4] =
         [WaitReason::Request, WaitReason::Rest, WaitReason::Login, WaitReason::Others];
 }
@@ -64,7 +67,7 @@ impl Limits {
     }
 
     fn is_over(&self, waiting: u8, looks: u32, is_short: bool) -> bool {
-        // A wait that began just before a tick is shorter than its tick count.
+        // Add one tick, because a wait may have begun just before a tick and must not time out early.
         let looks_of = |limit: Duration| limit.as_secs().min(u64::from(u32::MAX - 1)) as u32 + 1;
         let stall = looks_of(self.stall);
         let stall = if is_short { stall.min(SHORT_MAX_POLLS) } else { stall };
@@ -131,7 +134,7 @@ impl Timeouts {
         *self.limits.lock() = limits;
     }
 
-    /// Returns how long an application may leave its replies unread.
+    /// Returns how long an application may take to finish a request or to read its replies.
     pub fn stall(&self) -> Duration {
         self.limits.lock().stall
     }
@@ -145,7 +148,8 @@ impl Timeouts {
         }
     }
 
-    /// Watches a connection until its `noted` is dropped.
+    /// Registers a connection, whose `task` is aborted when a timeout expires. The registration ends when the
+    /// connection drops `noted`.
     pub fn watch(&self, noted: Arc<WaitState>, task: AbortHandle) {
         self.connections.lock().push((noted, task));
     }

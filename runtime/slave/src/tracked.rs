@@ -53,7 +53,8 @@ impl Copies {
 impl TrackedKeys {
     pub fn note(&self, key: &Key, keeper: &Arc<dyn InvalidationSink>) {
         let (copies, id) = (&mut *self.0.lock(), (key.fingerprint(), Arc::as_ptr(keeper).addr()));
-        // Fingerprints are evenly distributed, so evicting the next entry amounts to random eviction.
+        // Make room by invalidating the keys that follow the new one in fingerprint order. Fingerprints are
+        // evenly distributed, so this amounts to random eviction.
         while copies.bytes > TRACKED_MAX_BYTES
             && let Some(((next, _), _)) = copies.all.range(id..).chain(&copies.all).next()
         {

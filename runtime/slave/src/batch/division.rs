@@ -1,8 +1,9 @@
 //! Splits a batch when one of its commands cannot be completed within a run.
 //!
-//! A write joins a batch behind an `mg` or `gat` on the assumption that the record is small and fresh. On a
-//! pair with an upstream, it also assumes that its key can be fetched. The connection checks both before it
-//! executes the batch. Where an assumption is wrong, it executes the batch in parts, one after the other.
+//! A write joins a batch behind memcached's `mg` or `gat` on the assumption that the record is small and
+//! *fresh*, that is, not invalidated. On a pair with an upstream, it also assumes that its key can be fetched
+//! from there. The connection checks both before it executes the batch. Where an assumption is wrong, it
+//! executes the batch in parts, one after the other.
 
 use dkc_kv::{Command, Key};
 
@@ -20,20 +21,23 @@ impl<P: Protocol> PipelineBatch<P> {
         (place + 1..self.calls.len()).any(|later| self.depends(later, place))
     }
 
-    /// Returns the positions and keys of the commands whose records must be probed before the batch runs.
+    /// Returns the positions and keys of the `mg` and `gat` commands whose records must be read before the
+    /// batch runs, to see whether they are small and not stale (see `connection/probes.rs`).
     pub fn probes(&self) -> Vec<(usize, Key)> {
         let open = (0..self.calls.len()).filter(|place| self.roles[*place].probe_max_bytes.is_some());
         if !open.clone().any(|place| self.has_dependent(place)) {
             return Vec::new();
         }
-        // A get-and-touch would need a log entry of its own if it stayed outside of the run.
+        // Probe a get-and-touch even if nothing depends on it. Otherwise it would stay outside the run and
+        // need a log entry of its own.
         let is_write = |place: usize| matches!(self.calls[place].command, Command::Write(_));
         open.filter(|place| is_write(*place) || self.has_dependent(*place))
             .filter_map(|place| Some((place, self.touched[place].key.clone()?)))
             .collect()
     }
 
-    /// Records that the key of a command is absent or fresh, with a value of this size.
+    /// Records that a probe found the command's key absent or not stale, with a value of this size. If the
+    /// value is small enough, later commands may follow the command within a run.
     pub fn note_fresh(&mut self, place: usize, value_bytes: usize) {
         let role = &mut self.roles[place];
         if role.probe_max_bytes.is_some_and(|max_bytes| value_bytes <= max_bytes) {
@@ -41,12 +45,14 @@ impl<P: Protocol> PipelineBatch<P> {
         }
     }
 
-    /// Removes the lanes, so that [`Self::divide`] separates all commands that depend on each other.
+    /// Stops the batch from using runs, so that [`Self::divide`] separates all commands that depend on each
+    /// other.
     pub fn close_lanes(&mut self) {
         self.lanes = None;
     }
 
-    /// Splits the batch at the first request that must wait for an earlier request. Returns the second part.
+    /// Splits the batch at the first request that depends on an earlier one and cannot follow it within a
+    /// run. Returns the second part, or `None` if there is no such request.
     pub fn divide(&mut self) -> Option<PipelineBatch<P>> {
         let has_lanes = self.has_lanes();
         let must_wait = |pending: &PendingRequest<P::Answer>| {

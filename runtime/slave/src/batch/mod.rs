@@ -39,17 +39,18 @@ pub(super) struct PipelineBatch<P: Protocol> {
     roles: Vec<Role>,
     answers: Vec<PendingRequest<P::Answer>>,
     has_writes: bool,
-    /// True while all commands are plain reads and none is a barrier.
+    /// True while all commands only read, and none is a barrier (see `Protocol::is_barrier`).
     has_reads_only: bool,
     written_bytes: usize,
     /// Created when a command first depends on another one.
     lanes: Option<Lanes>,
-    /// A command may leave messages that the slave publishes after the batch. A later message must not
-    /// overtake them.
+    /// A script or transaction of the batch may leave pub/sub messages that the slave publishes after the
+    /// batch. A later message must not overtake them.
     leaves_messages: bool,
-    /// The number of leading commands whose arguments `leaves_messages` takes into account.
+    /// The number of leading commands whose script arguments have been searched for `PUBLISH`, to set
+    /// `leaves_messages`.
     searched_calls: usize,
-    /// The keys of all commands have been fetched from the pair's upstream.
+    /// The keys that the commands need have already been fetched from the pair's upstream.
     pub is_prepared: bool,
 }
 
@@ -69,14 +70,16 @@ impl Lanes {
     }
 }
 
-/// The execution plan of a batch with lanes or a barrier. All lists hold positions of commands.
+/// The execution plan of a batch with a barrier or with *lanes*, which are groups of commands for one tablet
+/// that must keep their order. All lists hold positions of commands.
 #[derive(Default)]
 pub(super) struct Plan {
     /// For each lane, its writes and the reads that must come before one of them.
     pub runs: Vec<Vec<usize>>,
     /// The commands outside the lanes. They run at the same time as the runs.
     pub concurrent: Vec<usize>,
-    /// The other reads of the lanes, including get-and-touch. They follow the runs as ordinary commands.
+    /// The other reads of the lanes, and the get-and-touch commands that may need to be postponed. They
+    /// follow the runs as ordinary commands.
     pub reads: Vec<usize>,
     pub has_barrier: bool,
 }
@@ -123,7 +126,8 @@ impl<P: Protocol> PipelineBatch<P> {
     }
 
     /// Adds a request, or as many of its commands as there is room for. Returns the rest, which has to wait
-    /// until this batch is answered. Without a router, the batch gets no lanes.
+    /// until this batch is answered. If `router` is `None`, the batch forms no runs, so a request that
+    /// depends on an earlier one has to wait too.
     pub fn offer(&mut self, mut request: Request<P>, router: Option<&Router>) -> Option<Request<P>> {
         if self.is_full() || !self.makes_room_for(&request, router) {
             return Some(request);
@@ -216,8 +220,8 @@ impl<P: Protocol> PipelineBatch<P> {
         if before.peek().is_none() {
             return true;
         }
-        // If the batch has only reads, start a new batch. That costs no extra log entry, and it keeps the
-        // reads out of the log.
+        // If the batch has only reads, this command starts a new batch. That costs no extra log entry,
+        // whereas a run would put those reads into the log.
         let Some(key) = key.filter(|_| self.has_writes) else { return false };
         if self.lanes.is_none() {
             let placement = router.and_then(Router::placement);
@@ -235,8 +239,9 @@ impl<P: Protocol> PipelineBatch<P> {
         can_follow && (lanes.open.contains(&tablet) || lanes.placement.takes_runs(key))
     }
 
-    /// Returns whether a command of the batch may leave messages for the slave to publish. It searches the
-    /// arguments of each script at most once, and only if a message follows the script.
+    /// Returns whether a command of the batch may leave pub/sub messages for the slave to publish. It
+    /// searches each script's arguments for `PUBLISH` at most once, and only if a command that may publish
+    /// follows the script.
     fn may_leave_messages(&mut self) -> bool {
         let searched = std::mem::replace(&mut self.searched_calls, self.calls.len());
         self.leaves_messages = self.leaves_messages

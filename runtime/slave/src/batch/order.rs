@@ -3,9 +3,9 @@
 //! *Invariant:* two commands on the same key keep their order unless both only read it, so that an
 //! application sees its own writes.
 //!
-//! *Invariant:* a push or a delete follows the earlier writes of other kinds. Applications use both as
-//! signals: a job must not appear before its data, and a lock must not disappear before the writes that it
-//! protects.
+//! *Invariant:* a push or a delete follows the earlier writes of other kinds, even to other keys.
+//! Applications use both as signals: a job must not appear before its data, and a lock must not disappear
+//! before the writes that it protects.
 //!
 //! *Invariant:* a barrier, such as a script or a transaction, keeps its order with every other command.
 
@@ -22,11 +22,12 @@ pub(super) struct Role {
     /// The kind of write, or `None` for a read.
     kind: Option<WriteKind>,
     pub is_barrier: bool,
-    /// The reply may require a follow-up write (a *sequel*) after the batch. No command that is executed
-    /// together with this one may then depend on it.
+    /// The command may need a further write (a *sequel*) after the batch, for example to claim a stale record
+    /// or to run a postponed get-and-touch. No command that is executed together with this one may then
+    /// depend on it.
     pub has_sequel: bool,
-    /// Present if a probe can rule out the sequel. The record must be fresh before the batch, and its value
-    /// must have at most this many bytes.
+    /// Present if a *probe*, a read of the record before the batch, can rule out the further write. The probe
+    /// must find a record that is not stale and whose value has at most this many bytes.
     pub probe_max_bytes: Option<usize>,
 }
 
@@ -59,7 +60,8 @@ impl Role {
 pub(super) enum Forecast {
     /// The key is absent, or has a small value that is not stale.
     SmallAndFresh,
-    /// The same holds if the key was fresh before the batch, with a value of at most this many bytes.
+    /// The key is absent or small and not stale, provided that it was not stale before the batch and its
+    /// value had at most this many bytes.
     IfAtMost(usize),
     Unknown,
 }
@@ -89,15 +91,16 @@ pub(super) fn forecast<'c>(
     Forecast::IfAtMost(SMALL_MAX_BYTES - bytes)
 }
 
-/// Returns whether the command may publish a message in its own log entry.
+/// Returns whether the command may publish a pub/sub message in its own log entry. That is possible only in
+/// the slot that holds the namespace's channels.
 pub(super) fn may_publish_at_once(command: &Command) -> bool {
     operations_of(command).is_some_and(|all| {
         all.has(|act| matches!(act, Act::Publish(_) | Act::Script(_))) && is_beside_channels(all)
     })
 }
 
-/// Returns whether a script of the command may get the name `PUBLISH` from an argument while the channels are
-/// in another slot. The slave would then have to publish the message.
+/// Returns whether an argument of one of the command's scripts contains `PUBLISH`, and the script runs
+/// outside the slot of the pub/sub channels. The script could then leave a message for the slave to publish.
 pub(super) fn may_publish_by_argument(command: &Command) -> bool {
     let may_publish = |act: &Act| {
         let Act::Script(script) = act else { return false };

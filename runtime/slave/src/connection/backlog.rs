@@ -11,9 +11,10 @@ use crate::memory::{Memory, MemoryShare};
 
 /// The largest allocation of a queue. Small allocations can be freed as the queue drains.
 pub(super) const CHUNK_BYTES: usize = 16 * 1024;
-/// A backlog of this size is covered by the base reservation of every connection.
+/// A backlog up to this size needs no reservation, because every connection's base reservation covers it.
 pub(super) const UNCOUNTED_BYTES: usize = 1024;
-/// Each of the two queues may have a partly used chunk at both ends.
+/// Memory that is reserved beyond the queued bytes, because each of the two queues may have a partly used
+/// chunk at both ends.
 const SLACK_BYTES: usize = 4 * CHUNK_BYTES;
 /// One backlog may use `slave_memory_bytes` divided by this.
 const MEMORY_DIVISOR: usize = 2;
@@ -84,8 +85,8 @@ impl Backlog {
         self.requests.len() + self.replies.len()
     }
 
-    /// Reserves memory for this many more bytes. Returns false at the backlog's limit, or if the slave has no
-    /// free memory.
+    /// Reserves memory for this many more bytes. Returns false if the backlog would exceed half of
+    /// `slave_memory_bytes`, or if the slave has no free memory.
     pub fn reserve(&mut self, memory: &Arc<Memory>, bytes: usize) -> bool {
         if self.len() + bytes <= UNCOUNTED_BYTES {
             return true;

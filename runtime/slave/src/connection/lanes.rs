@@ -1,7 +1,7 @@
 //! Executes a batch in which some commands depend on others, according to its [`Plan`].
 //!
-//! The runs and the independent commands go first, all at the same time. The remaining reads follow. Last
-//! come the commands that barriers have left to the slave, such as the messages of scripts.
+//! The runs and the independent commands go first, all at the same time. The remaining reads follow. Last,
+//! the slave publishes the pub/sub messages that scripts and transactions have left to it.
 
 use std::sync::Arc;
 
@@ -58,7 +58,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Execution<'_, '_, P, S> {
         if !self.has_barrier {
             return self.connection.execute(calls).await;
         }
-        // Neither the cache nor a follower may answer a barrier.
+        // Bypass the cache and follower reads, because a barrier must see the effects of all earlier
+        // commands.
         let outcomes = self.connection.ask(calls).await;
         self.note_writes(places);
         outcomes
@@ -95,8 +96,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Execution<'_, '_, P, S> {
 
     async fn settle_refusal(&self, place: usize, refusal: Outcome) -> Outcome {
         if let read @ Command::Read(_) = &self.calls[place].command {
-            // The read was refused only as part of a log entry. No later write has started, so it can be
-            // repeated as an ordinary read.
+            // The read may have been refused only because it was part of a run's log entry. No later write of
+            // the run has started, so it can be repeated as an ordinary read.
             let calls = vec![Call::from(read.clone())];
             return self.connection.service.router.execute_admitted(calls, self.admit()).await.remove(0);
         }
@@ -119,7 +120,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Execution<'_, '_, P, S> {
         }
         let mut done = 0;
         while done < commands.len() {
-            // A session has room for a limited number of unanswered writes.
+            // Send at most `BATCH_MAX` at a time, because a router session has room for a limited number of
+            // unanswered writes.
             let next = commands[done..].iter().take(BATCH_MAX).cloned().collect();
             for outcome in self.connection.service.router.execute_in_order(next, None).await {
                 let ((answer, place, part), is_refused) =

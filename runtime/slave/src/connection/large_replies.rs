@@ -1,8 +1,9 @@
-//! Answers a batch in which some values are missing, because they exceeded the size bound of their request or
-//! there was no memory for them.
+//! Answers a batch in which some values are *missing*: only their size is known, because they exceeded
+//! `REPLY_BOUNDED_MAX_BYTES` or there was no memory for them.
 //!
-//! The connection drops the repeatable replies after the first missing value and sends the replies before it.
-//! It then reserves memory and reads the values again in order, in groups that fit the in-flight limit.
+//! The connection sends the replies before the first missing value, and drops the later replies that it can
+//! read again. It then reserves memory and reads the values again in order, in groups of at most
+//! `IN_FLIGHT_MAX_BYTES`.
 //!
 //! *Invariant:* only the reply of a pure read is dropped and read again. A get-and-touch whose value is
 //! missing has not run yet (see `touches.rs`), and runs here exactly once.
@@ -88,8 +89,8 @@ pub(super) fn is_missing(outcome: &Outcome) -> bool {
     matches!(outcome, Err(RouteError::NoRoom { .. }))
 }
 
-/// Drops the repeatable replies from `place` on, to free their memory. Tiny replies are kept, because they
-/// need no reservation.
+/// Drops the replies from `place` on that can be read again, to free their memory. Tiny replies are kept,
+/// because they need no reservation.
 fn let_go<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &mut [Outcome], place: usize) {
     for (at, outcome) in outcomes.iter_mut().enumerate().skip(place) {
         let bytes = outcome.as_ref().map_or(0, Reply::value_bytes);
@@ -178,8 +179,8 @@ async fn read_from<P: Protocol, S>(
     ControlFlow::Continue(())
 }
 
-/// Returns the positions and total size of the next missing values that fit the in-flight limit. A single
-/// value may exceed the limit. The group is empty if the value at `place` cannot be fetched.
+/// Returns the positions and total size of the next missing values that fit within `IN_FLIGHT_MAX_BYTES`. The
+/// first value may exceed that limit. The group is empty if the value at `place` cannot be fetched.
 fn group<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &[Outcome], place: usize) -> (Vec<usize>, usize) {
     let (mut places, mut sum_bytes) = (Vec::new(), 0);
     for at in (place..outcomes.len()).filter(|at| is_missing(&outcomes[*at])) {

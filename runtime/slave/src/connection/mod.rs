@@ -1,7 +1,8 @@
 //! Serves one client connection. It parses all input received so far into a batch, executes the batch, and
 //! sends the replies in order with one write. There is one task per connection and none per command.
 //!
-//! *Invariant:* a write that was received completely is executed even if the client has disconnected.
+//! *Invariant:* a write that was received completely is executed even if the client has disconnected, unless
+//! it waits behind a blocking command or the pipeline is too long (see `sending.rs`).
 
 mod backlog;
 mod fallback;
@@ -109,7 +110,8 @@ pub(super) struct Connection<'a, P: Protocol, S> {
     /// A parsed request, or the rest of one, that waits for the batch before it.
     held: Option<Request<P>>,
     window: Window,
-    /// The number of errors that the client must still receive. Set once the pipeline was too long.
+    /// The number of errors that the client must still receive for skipped requests. Set once the pipeline
+    /// was too long to buffer (see `sending.rs`).
     skipped: Option<usize>,
 }
 
@@ -205,8 +207,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             if self.socket.is_broken() && only_reads(&request) {
                 continue;
             }
-            // An upstream receives the writes of a batch in any order, so commands that depend on each other
-            // must not share one.
+            // If the pair mirrors its writes, the upstream receives those of one batch in any order. Commands
+            // that depend on each other must then be in separate batches.
             let is_mirrored = self.service.upstream.as_ref().is_some_and(|upstream| upstream.gets_writes());
             self.held = batch.offer(request, (!is_mirrored).then_some(&self.service.router));
             if self.held.is_some() {
@@ -215,7 +217,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         }
     }
 
-    /// Executes a batch with lanes. It splits the batch if a probe or the upstream makes that necessary.
+    /// Executes a batch in which some commands depend on others. It executes the batch in parts if a record
+    /// turns out to be large or stale, or if a key cannot be fetched from the upstream.
     async fn check_and_carry_out(&mut self, mut batch: PipelineBatch<P>) {
         self.note(WaitReason::Nothing);
         if let Some(upstream) = &self.service.upstream {
@@ -290,7 +293,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         }
     }
 
-    /// Answers calls from the read cache where possible, and sends the others to the servers.
+    /// Answers calls from the read cache where possible, and sends the others to the servers, as follower
+    /// reads if the pair allows that. It also records the writes and caches the records that were read.
     async fn ask_near(&self, near: &ReadCache, calls: Vec<Call>) -> Vec<Outcome> {
         // Record the writes first, because a read may follow a write of its key in the same batch.
         calls.iter().for_each(|call| near.own.note(&call.command));
@@ -318,8 +322,9 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         self.route(calls).await
     }
 
-    /// Passes the calls to the router. Their replies lose the size bound only if memory for the expected size
-    /// can be reserved without waiting.
+    /// Passes the calls to the router. Servers normally return only the size of a large value. If recent
+    /// values were large and memory for more of them can be reserved without waiting, it asks for whole
+    /// values instead.
     async fn route(&self, mut calls: Vec<Call>) -> Vec<Outcome> {
         let (router, share) = (&self.service.router, &self.share);
         if let Some(bytes) = self.window.expected_bytes(&calls)
@@ -381,7 +386,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         Ok(count > 0)
     }
 
-    /// Reserves memory for an input of this many bytes.
+    /// Reserves memory for an input of this many bytes. Returns false if there is none within `ROOM_TIMEOUT`.
     async fn has_room_for(&self, bytes: usize) -> bool {
         if bytes <= READ_BYTES {
             return true;

@@ -2,8 +2,9 @@
 //! log entry. A stale record needs a further write, and a large value needs reserved memory. Neither is
 //! possible in the middle of a run. A probe is an ordinary read and costs no log entry.
 //!
-//! Another client may change a record between the probe and the run. A value that has grown is returned all
-//! the same. A record that has become stale is claimed after the run, if it still has its version.
+//! Another client may change a record between the probe and the run. A value that has grown is still
+//! returned. If a record has become stale, the reader claims the right to recompute it after the run,
+//! provided that its version is unchanged.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -44,7 +45,7 @@ pub(super) async fn probe<P: Protocol>(
         for (key, outcome) in keys.iter().zip(&outcomes) {
             sizes.extend(outcome.as_ref().ok().and_then(size_if_fresh).map(|bytes| (*key, bytes)));
         }
-        // Every further read would wait for the same timeout.
+        // Stop probing, because every further read would wait for the same timeout.
         if outcomes.iter().any(|outcome| matches!(outcome, Err(RouteError::Unreachable { .. }))) {
             break;
         }
@@ -57,8 +58,8 @@ pub(super) async fn probe<P: Protocol>(
     !probes.is_empty()
 }
 
-/// Returns the size of the value unless the record is stale. A stale record counts as fresh once a reader has
-/// claimed it.
+/// Returns the size of the value, or `None` if the record is stale and no reader has claimed the right to
+/// recompute it. Only such a record needs a further write.
 fn size_if_fresh(reply: &Reply) -> Option<usize> {
     match reply {
         Reply::Record(record) if record.recache.is_stale && record.recache.winner == Winner::Nobody => None,

@@ -24,7 +24,9 @@ pub(super) struct ReadAhead {
 }
 
 impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
-    /// Returns whether further input has arrived. The next ordinary read notices the end of the stream.
+    /// Reads more input for a batch that has writes, and returns whether any has arrived. It waits only in
+    /// the middle of a long pipeline, for at most `WAIT_MAX` per batch. The next ordinary read notices the
+    /// end of the stream.
     pub(super) async fn read_ahead(&mut self, ahead: &mut ReadAhead, bytes_min: usize) -> bool {
         let is_begun = !self.input.is_empty() || bytes_min > 1;
         let is_allowed = ahead.bytes + bytes_min <= TOTAL_MAX_BYTES

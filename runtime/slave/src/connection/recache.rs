@@ -1,5 +1,6 @@
 //! Runs the follow-up commands that the replies of a batch require. For example, memcached's `mg` may have to
-//! create a missing record or claim a stale one. The follow-ups of a batch are sent together.
+//! create a missing record, or claim the right to recompute a stale one. The follow-ups of a batch are sent
+//! together.
 
 use std::ops::Range;
 

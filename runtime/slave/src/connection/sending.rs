@@ -25,7 +25,8 @@ use crate::timeouts::WaitReason;
 /// A client that accepts no byte for this long is considered not to be reading. A client that reads steadily
 /// is slowed down by TCP instead, which costs no memory.
 const STALL_DELAY: Duration = Duration::from_millis(20);
-/// How long a client with a full backlog may take to start reading.
+/// How long a client with a full backlog may take to start reading. After that, the rest of its pipeline is
+/// skipped.
 const FULL_TIMEOUT: Duration = Duration::from_secs(3);
 /// `client_stall_timeout_ms` starts over whenever this many bytes have been sent or queued.
 const PROGRESS_BYTES: usize = 1024 * 1024;
@@ -39,8 +40,8 @@ enum Event {
 }
 
 impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
-    /// Sends the replies, or moves them to the backlog. In the second case the backlog also holds requests,
-    /// so the next read does not wait for the client.
+    /// Sends the replies, or moves them to the backlog if the client is not reading. They are moved only if
+    /// the backlog also holds requests, so the connection's next read does not wait for the client.
     pub(super) async fn write(&mut self) {
         self.send(true).await;
     }
@@ -104,13 +105,15 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         self.share.settle(if is_large { input_bytes * COPIES } else { 0 });
     }
 
-    /// Moves the output to the backlog if the waiting requests are larger than the unsent replies.
+    /// Moves the output to the backlog if the client is not reading and its waiting requests are larger than
+    /// the unsent replies. Returns whether it did.
     fn queue_output(&mut self) -> bool {
         if !self.socket.is_stalled || self.socket.is_broken() {
             return false;
         }
         let (backlog, bytes) = (&mut self.socket.backlog, self.output.len());
-        // The margin keeps a client that sends single bytes from restarting its timeout with each of them.
+        // Queueing restarts the stall timeout. The margin of one chunk keeps a client from restarting it by
+        // sending single bytes.
         let should_queue = backlog.requests.len() > backlog.replies.len() + bytes + CHUNK_BYTES
             && backlog.reserve(&self.service.memory, bytes);
         if should_queue {
@@ -134,7 +137,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             (true, false, true) => (false, Some(FULL_TIMEOUT)),
         };
         let event = poll_fn(|context| {
-            // Skipped requests come first: all of them must be counted before the last error is sent.
+            // While requests are being skipped, receive before sending. All skipped requests must be counted
+            // before the last error is sent.
             if !is_skipping && let Poll::Ready(count) = socket.poll_send(context, &mut self.output) {
                 return Poll::Ready(Event::Sent(count));
             }

@@ -66,8 +66,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         Ok(count)
     }
 
-    /// Waits until the client disconnects, and appends any input to `input`. Once that holds
-    /// `input_max_bytes`, it stops reading and never completes.
+    /// Waits until the client disconnects, and appends any input to `input`. Once `input` holds
+    /// `input_max_bytes`, it stops reading and never completes, so it misses a later disconnect.
     pub async fn closed(&mut self, input: &mut BytesMut, input_max_bytes: usize) {
         while input.len() < input_max_bytes {
             input.reserve(1);

@@ -13,7 +13,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::Connection;
 use crate::protocol::{Outcome, Protocol};
 
-/// Returns whether the call is a get-and-touch that may be postponed.
+/// Returns whether the call is a get-and-touch whose value's length must be read first. It is postponed if
+/// the value is large.
 pub(super) fn needs_size(call: &Call) -> bool {
     key_of(call).is_some()
 }
@@ -30,7 +31,7 @@ fn read_length(key: &Key) -> Call {
     Command::Read(Read::Operations(Box::new(Operations::one(key.namespace.clone(), operation)))).into()
 }
 
-/// Executes the calls, except for the postponed ones.
+/// Executes the calls. A get-and-touch with a large value is not executed, and gets the outcome `NoRoom`.
 pub(super) async fn ask<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     connection: &Connection<'_, P, S>,
     calls: Vec<Call>,

@@ -15,7 +15,8 @@ use crate::batch::{PipelineBatch, Plan};
 use crate::protocol::{Outcome, Protocol};
 use crate::upstream::Upstream;
 
-/// Executes a batch without lanes. `requests` holds the positions of each request's calls.
+/// Executes a batch whose commands are independent of each other. `requests` holds the positions of each
+/// request's calls.
 pub(super) async fn execute<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     connection: &Connection<'_, P, S>,
     upstream: &Upstream,
@@ -32,15 +33,17 @@ pub(super) async fn execute<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     outcomes
 }
 
-/// Fetches the keys of a batch with lanes. If that fails for any key, the batch loses its lanes. Each part
-/// then fetches its own keys, because an earlier command may have overwritten the key by then.
+/// Fetches the keys of a batch with dependent commands from the upstream. If that fails for any key, the
+/// batch is executed in parts instead of runs. Each part then fetches its own keys, because an earlier part
+/// may have overwritten the failed key by then.
 pub(super) async fn prepare<P: Protocol>(upstream: &Upstream, batch: &mut PipelineBatch<P>) {
     let calls = batch.calls();
     let is_written_before = |place: usize, key: &Key| {
         let writes_it = |call: &Call| matches!(&call.command, Command::Write(it) if it.key() == Some(key));
         calls[..place].iter().any(writes_it)
     };
-    // These reads cannot be repeated after a miss. They come first, because a later write settles the key.
+    // A get that a later command depends on cannot be repeated after a miss, so fetch its key now. Do so
+    // before the other keys are prepared, because that marks written keys as settled, which prevents a fetch.
     let unrepeatable = calls.iter().enumerate().filter_map(|(place, call)| {
         plain_read(&call.command).filter(|key| batch.has_dependent(place) && !is_written_before(place, key))
     });
@@ -53,7 +56,8 @@ pub(super) async fn prepare<P: Protocol>(upstream: &Upstream, batch: &mut Pipeli
     }
 }
 
-/// Executes a batch with lanes that `prepare` has accepted, or a single barrier.
+/// Executes a batch with dependent commands whose keys `prepare` has fetched, or a single barrier, whose keys
+/// it fetches first.
 pub(super) async fn execute_plan<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     connection: &Connection<'_, P, S>,
     upstream: &Upstream,
@@ -72,8 +76,9 @@ pub(super) async fn execute_plan<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>
     outcomes
 }
 
-/// Repeats the plain gets whose keys only the upstream had, settles overwritten keys, and mirrors the writes
-/// to the upstream. `is_repeatable` selects the reads by their position.
+/// Fetches the keys that plain gets have missed from the upstream, and repeats those gets. It then marks the
+/// keys of plain sets as settled, and mirrors the writes if the pair is configured to. `is_repeatable` tells
+/// by position which gets may be repeated.
 async fn finish<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     connection: &Connection<'_, P, S>,
     upstream: &Upstream,

@@ -22,7 +22,8 @@ pub(super) struct Window {
 }
 
 impl Default for Window {
-    /// Initially assumes the largest value that a server sends in a size-bounded reply.
+    /// Initially assumes values of `REPLY_BOUNDED_MAX_BYTES`, the largest that a server sends to a connection
+    /// that has not reserved memory.
     fn default() -> Window {
         Window { value_bytes: REPLY_BOUNDED_MAX_BYTES, seen_bytes: 0 }
     }
@@ -34,8 +35,8 @@ impl Window {
         (IN_FLIGHT_MAX_BYTES / self.value_bytes.max(1)).clamp(1, BATCH_MAX)
     }
 
-    /// Returns the limit for a batch with writes. Every additional batch would cost a log entry, so only
-    /// observed values narrow this window.
+    /// Returns the most commands that a batch with writes may have. Every additional batch would cost a log
+    /// entry, so this limit follows only the observed value sizes and not the pessimistic initial guess.
     pub fn calls_with_writes_max(&self) -> usize {
         (IN_FLIGHT_MAX_BYTES / self.seen_bytes.max(1)).clamp(1, BATCH_MAX)
     }

@@ -21,7 +21,7 @@ use crate::protocol::{Commands, ParseOutcome, Part, Request, Service};
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Form {
     Command(Option<WriteKind>),
-    /// A fixed status that was known after parsing, for example for a value that could not be stored.
+    /// The reply is a fixed status that was known after parsing, for example for a value that is too large.
     Status(Status),
     Version,
     Mechanisms,

@@ -38,7 +38,8 @@ use crate::upstream::Dialect;
 /// commands from it. dkc's own release follows.
 pub(super) const VERSION: &str = concat!("1.6.18-dkcd.", env!("CARGO_PKG_VERSION"));
 
-/// The error for the first request that is skipped.
+/// The error for the first request that is skipped because the client reads no replies and its pipeline no
+/// longer fits into memory.
 const PIPELINE_TOO_LONG: &str = "out of memory: the pipeline is too long, and this and all later commands were not \
     executed; read replies sooner or raise slave_memory_bytes";
 
@@ -53,12 +54,13 @@ pub(super) struct Memcache {
     has_begun: bool,
     /// The key listing in progress. No further request is parsed until it ends.
     walk: Option<ListingProgress>,
-    /// The request that replaces a store for which there was no memory. It is executed next.
+    /// The parser's result for a store whose value was discarded for lack of memory. It is handled next, in
+    /// place of that store.
     refused: Option<Found>,
     refused_packet: Option<Packet>,
-    /// The error for a pipeline that is too long has been counted.
+    /// `skip` has already counted the one `PIPELINE_TOO_LONG` error that the client receives.
     has_skipped: bool,
-    /// The header of the binary request that receives that error.
+    /// The header of the binary request that is answered with `PIPELINE_TOO_LONG`.
     skipped_packet: Option<Head>,
 }
 
@@ -207,16 +209,18 @@ impl Protocol for Memcache {
     fn follow(answer: &Answer, outcome: &mut Outcome, next: Outcome) {
         match (answer, &mut *outcome, next) {
             (Answer::Meta { meta, .. }, Ok(reply), Ok(next)) => meta.follow(reply, next, clock::now_ms()),
-            // The claim failed, but the value is still usable. Report another reader as the one to refresh
-            // it.
+            // The write that claims the right to recompute the record failed, but the value is still usable.
+            // Tell the client that another reader recomputes it.
             (_, Ok(Reply::Record(record)), Err(_)) => record.recache.winner = Winner::Other,
-            // A full memcached answers `mg N` with a plain miss.
+            // The quota prevents `mg N` from creating the record. Report a plain miss, as a full memcached
+            // does.
             (_, Ok(Reply::NotFound), Err(error)) if is_over_quota(&error) => {}
             (_, _, next) => *outcome = next,
         }
     }
 
-    /// A full memcached removes the value that a `set` could not replace, and still updates counters.
+    /// Imitates a full memcached when the namespace is over its quota. It removes the old value that a `set`
+    /// could not replace, and still updates existing counters.
     fn fallback(answer: &Answer, touched: &CommandTarget, error: &RouteError) -> Option<Fallback> {
         if !is_over_quota(error) {
             return None;
@@ -305,8 +309,8 @@ impl Memcache {
     }
 }
 
-/// Returns whether a write was refused because of a quota, which is answered like a full memcached. A full
-/// disk is reported as an outage instead, and the old value stays.
+/// Returns whether a write was refused because of a quota, which the slave answers like a full memcached. A
+/// full disk does not count: it is reported as an outage, and a failed `set` keeps the old value.
 fn is_over_quota(error: &RouteError) -> bool {
     matches!(error, RouteError::Refused(why) if why.starts_with(NO_SPACE) && !why.starts_with(DISKS_FULL))
 }

@@ -16,7 +16,8 @@ use super::{Memcache, VERSION};
 use crate::output::Output;
 use crate::protocol::Service;
 
-/// Counters that are always 0, because a slave has no LRU lists or crawler, and its listener never pauses.
+/// Counters that are always 0, because a slave has no slabs, LRU lists, crawler or log watchers, and its
+/// listener never pauses.
 const ZEROS: [&str; 22] = [
     "listen_disabled_num",
     "time_in_listen_disabled_us",

@@ -76,7 +76,8 @@ impl Dialect for MemcacheDialect {
                 out.put_slice(value);
                 out.put_slice(b"\r\n");
             }
-            // Delete the key if memcached cannot store its new state, so that no outdated value remains.
+            // Delete the key if it is gone, has expired or is not a string, so that no outdated value
+            // remains.
             _ => {
                 out.put_slice(b"md ");
                 out.put_slice(&key);

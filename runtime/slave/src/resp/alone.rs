@@ -62,8 +62,8 @@ impl Resp {
         }
     }
 
-    /// Makes the held command ready to run. It waits for the end of `CLIENT PAUSE`, refreshes the libraries
-    /// and the user, and registers the keys to track.
+    /// Makes the command in `held` ready to run. It waits for the end of `CLIENT PAUSE`, refreshes the
+    /// function libraries and the ACL user, and registers `keys` for `CLIENT TRACKING`.
     async fn prepare(&mut self, keys: Vec<Bytes>, output: &mut Output) {
         let Some((words, mut request)) = self.held.take().map(|held| *held) else { return };
         self.service.common.clients.end_of_pause(self.is_write(&request)).await;
@@ -92,8 +92,9 @@ impl Resp {
         value_of(self.carry_out_bounded(as_command(operations), share).await)
     }
 
-    /// Executes one command, and reserves memory for the reply if it is a read. The reply of a write is kept
-    /// even when memory is short, because it cannot be fetched again. It is small or holds removed data.
+    /// Executes one command, after fetching its keys from the upstream if the pair has one. It reserves
+    /// memory for the reply of a read. The reply of a write is kept even when memory is short, because it
+    /// cannot be fetched again. It is small or holds removed data.
     pub(super) async fn carry_out_bounded(&self, command: Command, share: &Arc<MemoryShare>) -> Outcome {
         if let Some(upstream) = &self.service.upstream {
             upstream.prepare(&[&command]).await.into_iter().collect::<Result<(), RouteError>>()?;

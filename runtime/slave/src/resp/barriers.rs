@@ -20,13 +20,13 @@ use crate::protocol::{CommandTarget, Commands, Outcome, ParseOutcome, Request};
 pub(crate) enum Form {
     /// The answer is the reply.
     Plain,
-    /// The answer is packed by `Script::answer`.
+    /// The answer holds a script's result and the messages that it could not publish (see `Script::answer`).
     Script,
-    /// The answer is a page of a scan, which is still to be filtered.
+    /// The answer is a page of a scan, which the slave still has to filter by `pattern`.
     Matching { pattern: Bytes, in_pairs: bool },
     /// The slave knows the reply to this command of a transaction, and the tablet has no answer for it.
     Known(Value),
-    /// The slave publishes this message of a transaction afterwards, because the channels are in another
+    /// The slave publishes this pub/sub message after its transaction, because the channels are in another
     /// slot. It appends the result to the tablet's answers.
     Message(Message),
     /// The answer is an array, unless the transaction has failed.
@@ -62,7 +62,8 @@ impl Form {
     }
 
     /// Returns the commands that publish the messages which scripts and transactions have left to the slave.
-    /// Each comes with the position of its script in the answer, or with the position for its own result.
+    /// Each comes with an index into the tablet's answers: that of its script, or for a transaction's
+    /// `PUBLISH`, the index at which its result will be appended.
     pub(super) fn publications(&self, touched: &CommandTarget, reply: &Reply) -> Vec<(usize, Command)> {
         let (Some(key), Reply::Value(answer)) = (&touched.key, reply) else { return Vec::new() };
         let mut messages = Vec::new();
@@ -94,8 +95,8 @@ impl Form {
         }
     }
 
-    /// Appends the result of a transaction's message, or replaces the answer of a script whose message has
-    /// failed.
+    /// Records the outcome of publishing a message in the reply. It appends the result of a transaction's
+    /// `PUBLISH`. If a script's message has failed, it replaces the script's answer with an error.
     pub(super) fn note_publication(&self, reply: &mut Reply, part: usize, outcome: Outcome) {
         let result = value_of(outcome).map_err(|error| unpublished(&error));
         match (self, reply, result) {
@@ -117,7 +118,8 @@ pub(super) fn unpublished(error: &RouteError) -> Value {
 }
 
 impl Resp {
-    /// Turns a request that would run alone into a barrier, if it is a single command.
+    /// Lets a request that would run alone join the batch as a barrier, if it needs only one command for one
+    /// tablet.
     pub(super) fn as_barrier(&mut self, parsed: ParseOutcome<Resp>) -> ParseOutcome<Resp> {
         let ParseOutcome::Alone(request) = parsed else { return parsed };
         let one = |operation| as_command(Operations::one(self.namespace.clone(), operation));
@@ -142,7 +144,8 @@ impl Resp {
         ParseOutcome::Request(Request { commands: Commands::One(command), answer })
     }
 
-    /// Returns whether the source of a script contains `PUBLISH` while the channels are in another slot.
+    /// Returns whether the source of one of the command's scripts contains `PUBLISH`, and the script runs
+    /// outside the slot of the pub/sub channels. The slave may then have to publish its messages.
     fn scripts_leave_messages(&self, command: &Command) -> bool {
         let Command::Write(Write::Operations(all)) = command else { return false };
         let scripts = &self.service.common.scripts;

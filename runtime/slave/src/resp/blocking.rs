@@ -117,9 +117,9 @@ impl Resp {
         Ok(())
     }
 
-    /// Checks with a read, which costs no log entry, whether the pop could succeed. The client never sees
-    /// this result, because an element may arrive right after it. In doubt it returns true and lets the pop
-    /// decide.
+    /// Checks with a read, which costs no log entry, whether the pop could succeed. In doubt it returns true
+    /// and lets the pop decide. The result only decides whether to try the pop now or to wait, because an
+    /// element may arrive right after the read.
     async fn may_have_element(&self, pop: &Operation, looks: &[Operation]) -> bool {
         match &pop.act {
             Act::Stream(StreamAct::ReadGroup { after, .. }) if after.iter().all(Option::is_none) => {}

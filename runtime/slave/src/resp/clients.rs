@@ -29,7 +29,8 @@ pub struct Client {
     since: Instant,
     pub shown: Mutex<ClientDetails>,
     pub killed: Notify,
-    /// The inbox for `MONITOR` output and invalidations. Created on first use.
+    /// The queue of `MONITOR` output and `CLIENT TRACKING` invalidations for this client. Created on first
+    /// use.
     pub inbox: OnceLock<Arc<Inbox>>,
     pub has_inbox: Notify,
 }
@@ -47,7 +48,8 @@ pub struct ClientDetails {
     pub last: Option<(&'static str, Instant)>,
     /// Ends the current blocking command. Sending true ends it with an error, and false as a timeout.
     pub unblock: Option<oneshot::Sender<bool>>,
-    /// While tracking is on, the id of the client that receives the invalidations, or 0 for this client.
+    /// While `CLIENT TRACKING` is on, the id of the client that receives the invalidations, or 0 for this
+    /// client.
     pub redirect: Option<u64>,
 }
 
@@ -85,8 +87,8 @@ impl Clients {
         self.end_monitor(id);
     }
 
-    /// Closes this pair's connections of these users, except for the client `except`. Their connections to
-    /// other pairs close with their next command.
+    /// Closes this pair's connections of these deleted ACL users, except for the client `except`. Their
+    /// connections to other pairs close when they next refresh their user.
     pub fn end_those_of(&self, users: &[&str], except: u64) {
         let all: Vec<_> = self.all.lock().values().filter(|client| client.id != except).cloned().collect();
         for client in all {
@@ -240,7 +242,8 @@ impl Resp {
         let mut lines = String::new();
         for client in &all {
             lines += &self.client_line(client);
-            // Names can be long, and an id can be given many times.
+            // Limit the reply's size, because client names can be long and the command can repeat an id many
+            // times.
             if lines.len() > ANSWER_MAX_BYTES {
                 return Ok(Value::Fault(Fault::AnswerTooLarge));
             }

@@ -1,5 +1,6 @@
 //! Implements `CONFIG GET` and `CONFIG SET`. Only the operator can change parameters, so a client may set a
-//! parameter only to its current value. The exception is `notify-keyspace-events` for the selected database.
+//! parameter only to its current value. The exception is `notify-keyspace-events`, which a client can change
+//! for the selected database.
 
 use std::sync::atomic::Ordering;
 

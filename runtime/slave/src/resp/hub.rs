@@ -21,14 +21,15 @@ use tokio::sync::{mpsc, oneshot};
 use super::answer::value_of;
 use super::inbox::{Inbox, PushItem};
 
-/// The size limit for a hub's topics, with each topic counted once per subscriber. All topics must fit into
-/// one leader query, and the leader keeps them in memory.
+/// The size limit for a hub's *topics* (subscribed channels and patterns), each counted once per subscriber.
+/// All topics must fit into one query to the leader, which keeps them in memory.
 const TOPICS_MAX_BYTES: usize = 32 * 1024 * 1024;
 /// The estimated overhead of a topic, in addition to its name.
 const TOPIC_BYTES: usize = 128;
 
-/// The channel to a hub. The number of connections bounds its length, because a connection waits for each of
-/// its changes, except for the final unsubscribe when it closes.
+/// The queue on which connections send subscription changes to a hub's task. The number of connections bounds
+/// its length, because a connection waits for each of its changes, except for the final unsubscribe when it
+/// closes.
 pub type Changes = mpsc::UnboundedSender<Change>;
 
 /// A request to subscribe to topics, or to unsubscribe from them if `is_ending` is set.
@@ -85,7 +86,8 @@ async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedR
             listen(&router, &namespace, hub.question()).await
         } else {
             let has_subscribers = !hub.topics.is_empty();
-            // A query without changes can be cancelled, because the next one starts from the same position.
+            // A poll that carries no subscription changes can be cancelled without losing messages, because
+            // the next poll starts from the same position.
             tokio::select! {
                 biased;
                 delivery = listen(&router, &namespace, hub.question()), if has_subscribers => delivery,
@@ -110,7 +112,8 @@ async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedR
 /// One subscriber of one topic.
 struct Member {
     inbox: Arc<Inbox>,
-    /// The subscriber receives the messages after this position.
+    /// The subscriber receives the messages after this position in the leader's message sequence. It is
+    /// `u64::MAX` until the leader has confirmed the subscription.
     since: u64,
 }
 
@@ -126,7 +129,7 @@ struct Hub {
     reached: Option<u64>,
     /// The topics whose subscriber count has changed since the leader's last reply.
     changed: BTreeSet<Topic>,
-    /// The changes that wait for the leader's next reply.
+    /// The subscribe and unsubscribe requests that wait for the leader's next reply.
     asked: Vec<Change>,
     /// The unsubscribes that wait until all messages up to a position have been delivered.
     draining: VecDeque<(u64, Change)>,

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use crate::memory::MemoryShare;
 
-/// The size limit for the queued messages, not counting the newest one.
+/// The size limit for the queued messages, not counting the newest one. A client above it is disconnected.
 const WAITING_MAX_BYTES: usize = 32 * 1024 * 1024;
 /// [`Inbox::take`] stops after the message that reaches this size, which bounds one write to the client.
 const TAKEN_BYTES: usize = 64 * 1024;

@@ -92,8 +92,8 @@ impl Resp {
                 })
                 .unwrap_or_default(),
             ("Cluster", _) => "cluster_enabled:0".into(),
-            // Expiring keys are not counted. Monitoring tools require all three numbers and would misread a
-            // fourth, so the size is a separate field.
+            // Keys with a TTL are not counted separately, so `expires` and `avg_ttl` are 0. Monitoring tools
+            // require all three numbers and would misread a fourth, so the size is a separate field.
             ("Keyspace", Some((records @ 1.., bytes))) => {
                 format!("db{}:keys={records},expires=0,avg_ttl=0 keyspace_bytes:{bytes}", self.database)
             }

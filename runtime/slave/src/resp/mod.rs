@@ -1,8 +1,8 @@
 //! Serves RESP2 and RESP3 on a pair. It maps the commands that `dkc_resp` parses to operations, and their
 //! outcomes to Redis's replies.
 //!
-//! *Invariant:* a command on keys of one slot is one log entry. `dkc_resp` defines which commands may
-//! span several slots.
+//! *Invariant:* a command on keys of one slot is atomic, and a write takes effect in one log entry.
+//! `dkc_resp` defines which commands may span several slots.
 
 mod alone;
 mod answer;
@@ -98,7 +98,8 @@ pub(super) struct Resp {
     namespace: Namespace,
     /// The selected database.
     database: u32,
-    /// A bit mask of the databases that the servers are known to allow for this slave.
+    /// A bit mask of the databases whose namespaces the servers are known to accept under this slave's
+    /// certificate.
     databases_allowed: u32,
     client: Arc<Client>,
     /// The ACL user and its name, or `None` for the user `default`.
@@ -109,7 +110,7 @@ pub(super) struct Resp {
     /// The seed for commands that need random numbers, such as `SPOP`.
     seed: u64,
     transaction: Transaction,
-    /// The replies that are owed since a deferred `WATCH`.
+    /// The replies that are still owed for a deferred `WATCH` and the requests after it (see `watch.rs`).
     preamble: Preamble,
     /// A parsed request that waits until the deferred `WATCH` before it has run.
     postponed: Option<Box<ParseOutcome<Resp>>>,
@@ -138,19 +139,21 @@ pub(super) enum Answer {
     },
     /// The reply combines the outcomes of this number of commands.
     Gathered(ReplyAggregation, usize),
-    /// The reply is built from the outcome of a barrier's single command.
+    /// The reply to a barrier, such as a script or a transaction, which is built from the outcome of its
+    /// single command.
     Barrier {
         form: Form,
         is_heard: bool,
         leaves_messages: bool,
-        /// The deferred replies that must be written before the barrier's reply.
+        /// The replies to a deferred `WATCH`, `MULTI` and the queued commands, which must be written before
+        /// this reply.
         preamble: Preamble,
     },
     /// `CLIENT REPLY` suppresses the reply.
     Unheard,
 }
 
-/// A request that runs outside a batch, unless [`Resp::as_barrier`] converts it.
+/// A request that runs outside a batch, unless [`Resp::as_barrier`] lets it join one.
 pub(super) enum Alone {
     Operation(Operation),
     Blocking(BlockingCommand),
@@ -160,7 +163,8 @@ pub(super) enum Alone {
         in_pairs: bool,
     },
     Server(dkc_resp::Request),
-    /// Prepares the held command. The argument lists the keys to track.
+    /// Does the waiting that the command in `Resp::held` needs before it can run. The argument lists the keys
+    /// to register for `CLIENT TRACKING`.
     Prepare(Vec<Bytes>),
     Watch {
         keys: Vec<Bytes>,
@@ -275,8 +279,8 @@ impl Protocol for Resp {
 
     async fn alone(&mut self, request: Alone, share: &Arc<MemoryShare>, output: &mut Output) {
         let mut unheard = Output::default();
-        // `CLIENT REPLY` does not suppress subscription confirmations. A `WATCH` is deferred only if its
-        // reply is wanted.
+        // `CLIENT REPLY` does not suppress subscription confirmations. It does not affect a deferred `WATCH`
+        // either, because a `WATCH` is deferred only if its reply is wanted.
         let is_heard =
             !self.is_unheard || matches!(request, Alone::Subscription(_) | Alone::DeferredWatch(_));
         let output = if is_heard { output } else { &mut unheard };
@@ -575,7 +579,8 @@ impl Resp {
             });
         }
         if self.is_in_one_slot(operation.keys()) {
-            // An ordinary command of a batch has only one key, so this one becomes a barrier.
+            // A batch orders ordinary commands by their single key. This one has several keys or is a
+            // `PUBLISH`, so `as_barrier` later turns it into a barrier.
             return ParseOutcome::Alone(Alone::Operation(operation));
         }
         let Some((operations, gather)) = operation.split() else { return self.refused(self.cross_slot()) };

@@ -17,14 +17,15 @@ use super::scan_positions::ScanPosition;
 use super::{Resp, as_command};
 use crate::keys::slot_of_row;
 
-/// The most tablet reads in one step. A step may return no keys and still have a next cursor.
+/// The most tablet reads for one `SCAN` call. A call may therefore return no keys and still have a next
+/// cursor.
 const REPLIES_MAX: usize = 64;
-/// The most keys that one step returns, and the page size of the search for a cursor's position. A tablet
-/// returns no more keys at once.
+/// The most keys that one `SCAN` call returns, and the page size for `KEYS` and for the search for a cursor's
+/// position. A tablet returns no more keys at once.
 const COUNT_MAX: u32 = 10_000;
 /// The number of keys from which `RANDOMKEY` picks one.
 const DRAWN_KEYS: u32 = 1000;
-/// `KEYS` returns up to this many keys regardless of their size, and more if they fit the reply limit.
+/// `KEYS` fails only if it finds more than this many keys and they also exceed `ANSWER_MAX_BYTES`.
 const KEYS_OF_ANY_LENGTH: usize = 100_000;
 /// The overhead of a key in the reply to `KEYS`, in addition to its bytes.
 const KEY_REST_BYTES: usize = 16;
@@ -124,15 +125,17 @@ impl Resp {
         if after == (Cursor { slot: slot.0.into(), hash: 0 }).row() {
             return Cursor { slot: slot.0.into(), hash: 0 };
         }
-        // If the step returned no key, another slave cannot find the position and restarts the slot.
+        // The cursor holds a hash of the last returned key, by which another slave finds the position. If no
+        // key was returned, that slave restarts the slot.
         let cursor =
             last.map_or_else(|| Cursor::behind(slot, &after), |key| Cursor::behind(self.slot(key), key));
         self.service.common.places.note(&self.namespace, cursor, ScanPosition::Behind(after));
         cursor
     }
 
-    /// Returns the row after which a cursor continues. `None` means that the search is unfinished, and the
-    /// next step with the same cursor resumes it.
+    /// Returns the row after which a cursor continues. If this slave does not remember it, it searches the
+    /// cursor's slot and counts the tablet reads in `looks`. `None` means that the search is unfinished, and
+    /// the next `SCAN` with the same cursor resumes it.
     async fn place_of(&self, cursor: Cursor, looks: &mut usize) -> Result<Option<Bytes>, RouteError> {
         let places = &self.service.common.places;
         let mut after = match places.of(&self.namespace, cursor) {

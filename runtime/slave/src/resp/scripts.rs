@@ -66,13 +66,13 @@ impl Scripts {
         let known = self.names_publish.lock().get(&script.digest).copied();
         known.unwrap_or_else(|| {
             let is_named = names_publish(&script.source);
-            // The digest may be a slice of the connection's input buffer.
+            // Copy the digest, because a slice would keep the connection's input buffer alive.
             self.names_publish.lock().insert(Bytes::copy_from_slice(&script.digest), is_named);
             is_named
         })
     }
 
-    /// Checks and caches a script, and returns its digest.
+    /// Checks that a script compiles and is not too large, caches it, and returns its digest.
     fn load(&self, source: &[u8]) -> Result<Bytes, String> {
         if source.len() > SOURCE_MAX_BYTES {
             return Err(format!("ERR a script has at most {SOURCE_MAX_BYTES} bytes"));

@@ -63,7 +63,8 @@ impl<T: Setting> Settings<T> {
 
     async fn read(&self, service: &Service<Resp>) -> Result<(u64, Arc<SettingsByName<T>>), String> {
         let wanted = Instant::now();
-        // The timeout keeps callers from waiting for each other's deadlines in turn when the cluster is down.
+        // After the timeout, read without the lock. Otherwise, while the cluster is down, each caller would
+        // wait for the request deadlines of all callers before it.
         let _turn = tokio::time::timeout(FRESH, self.turn.lock()).await;
         let known = self.last.lock().as_ref().map(|last| (last.asked, last.version, last.all.clone()));
         let (asked, of_version) = (Instant::now(), || Act::Key(KeyAct::Version));
@@ -112,7 +113,8 @@ impl<T: Setting> Settings<T> {
         }
     }
 
-    /// Applies `change` atomically, and retries if another client has changed the hash in the meantime.
+    /// Applies `change` to the users or libraries stored in the cluster, atomically. It starts over if
+    /// another client has changed them in the meantime, so `change` may run several times.
     pub async fn change(
         &self,
         service: &Service<Resp>,

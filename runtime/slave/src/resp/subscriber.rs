@@ -27,7 +27,8 @@ pub(super) struct Subscriber {
 impl Subscriber {
     fn ask(&self, topics: Vec<Topic>, is_ending: bool) -> oneshot::Receiver<Result<(), RouteError>> {
         let (done, outcome) = oneshot::channel();
-        // The hub runs while this sender exists, unless the slave stops.
+        // The send can fail only while the slave stops, because the hub's task runs as long as a sender
+        // exists.
         let _ = self.hub.send(Change { inbox: self.inbox.clone(), topics, is_ending, done });
         outcome
     }

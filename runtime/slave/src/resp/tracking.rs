@@ -18,7 +18,7 @@ pub struct Tracking {
     keeper: Arc<dyn InvalidationSink>,
     /// True for `OPTIN`, false for `OPTOUT`, and `None` if all reads are tracked.
     opts_in: Option<bool>,
-    /// `CLIENT CACHING` was the last command.
+    /// `CLIENT CACHING` has been sent, and applies to the next command or transaction.
     has_opted: bool,
 }
 
@@ -63,7 +63,7 @@ impl Resp {
             b"on" if self.service.near.may_be_stale() => {
                 return Err("ERR tracking needs a pair that reads from the leaders, without a cache".into());
             }
-            // The target connection would not check its inbox while it is idle.
+            // Refuse this redirect target, because it would not look for invalidations while it is idle.
             b"on" if redirect.as_ref().is_some_and(|other| other.id != self.client.id && other.is_deaf()) => {
                 return Err(
                     "ERR a client of RESP3 subscribes to something before others redirect to it".into()
@@ -71,7 +71,8 @@ impl Resp {
             }
             b"on" => {
                 let keeper = Arc::new(Receiver(self.inbox_of(redirect.as_ref().unwrap_or(&self.client))?));
-                // The keys that were read earlier are no longer tracked.
+                // Replacing the tracking state stops the invalidations for keys that were read earlier, so
+                // invalidate all of them now.
                 if self.tracking.is_some() {
                     keeper.invalidate(None);
                 }
@@ -151,8 +152,9 @@ impl Resp {
         }
     }
 
-    /// Registers the keys locally and with the servers. A server tracks a key of any type after a plain get
-    /// with `is_tracked`. If a registration fails, all keys of the client are invalidated.
+    /// Registers the keys for invalidations, locally and with the servers. It sends a plain get with
+    /// `is_tracked` for each key, which makes the server track a key of any type. If a registration fails,
+    /// all keys of the client are invalidated.
     pub(super) async fn track(&self, keys: Vec<Bytes>) {
         let (Some(Tracking { keeper, .. }), tracked) = (&self.tracking, &self.service.near.own.tracked)
         else {

@@ -35,7 +35,8 @@ pub(super) struct Transaction {
     is_spoiled: bool,
     /// A command was refused with `CROSSSLOT`. `EXEC` repeats that error, since some clients show no other.
     has_crossed_slots: bool,
-    /// A queued command must run after the log entry, so no further command on keys can be queued.
+    /// A command that the slave executes after the log entry, such as `SELECT`, has been queued. No further
+    /// command on keys can be queued, because it would run before that one.
     is_sealed: bool,
     queue: Vec<QueuedCommand>,
     /// The size of the queued commands, without `restored_bytes`.
@@ -58,8 +59,8 @@ enum QueuedCommand {
         pattern: Bytes,
         in_pairs: bool,
     },
-    /// A message that is published after the log entry. Unless the namespace is a one-slot namespace, its
-    /// channels have a slot of their own.
+    /// A `PUBLISH` that normally runs after the transaction's log entry, because the channels have a slot of
+    /// their own. A one-slot namespace queues it as an operation instead.
     Message(Message),
     Server(dkc_resp::Request),
 }
@@ -97,7 +98,8 @@ impl Transaction {
         self.watched.drain(first..).map(|(key, _)| key).collect()
     }
 
-    /// Returns whether `EXEC` needs only one command for a tablet, possibly followed by messages.
+    /// Returns whether `EXEC` needs only one command for a tablet, possibly followed by pub/sub messages that
+    /// the slave publishes.
     pub fn is_one_command(&self) -> bool {
         let is_for_tablet = |queued: &QueuedCommand| !matches!(queued, QueuedCommand::Known(_));
         let is_for_slave = |queued: &QueuedCommand| matches!(queued, QueuedCommand::Server(_));
@@ -107,8 +109,8 @@ impl Transaction {
             && !self.has_only_large_messages()
     }
 
-    /// Returns whether the transaction has no operations and its messages may be too large for one write.
-    /// They are then published one by one.
+    /// Returns whether the transaction has no operations on keys and its `PUBLISH` messages may be too large
+    /// for one write. They are then published one by one.
     fn has_only_large_messages(&self) -> bool {
         /// An upper bound on the encoding of a message, apart from its channel and text.
         const FRAMING_BYTES: usize = 64;
@@ -148,7 +150,8 @@ impl Transaction {
         let key = Key { namespace: namespace.clone(), bytes: first_key.unwrap_or(channels::KEY) };
         let (operations, form) =
             (Operations { key, watched: Some(watched), all }, Form::Transaction(forms.into()));
-        // The reply of a read may be dropped and fetched again, which would lose the results of the messages.
+        // Send a transaction with messages as a write. The reply of a read may be dropped and fetched again,
+        // which would lose the results that the slave appends for the messages.
         let command = if form.has_messages() {
             Command::Write(Write::Operations(Box::new(operations)))
         } else {
@@ -199,8 +202,8 @@ impl Resp {
             dkc_resp::Request::Operation(operation) => QueuedCommand::Operation(operation),
             dkc_resp::Request::Blocking(blocking) => QueuedCommand::Operation(blocking.operation),
             dkc_resp::Request::Known(value) => {
-                // `ECHO` and `PING` keep their argument until `EXEC`. As for an operation, its bytes count
-                // against the commands that follow.
+                // `ECHO` and `PING` keep their argument until `EXEC`, so it counts towards the transaction's
+                // size limit. As with an operation, only the commands that follow can be refused for it.
                 let answer = self.queue(QueuedCommand::Known(value));
                 self.transaction.queued_bytes += bytes;
                 return answer;

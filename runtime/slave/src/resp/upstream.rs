@@ -148,7 +148,8 @@ fn sentinel_topology(all: &[Answer], asked: &HostAddress) -> Option<Topology> {
     let is_failing = flags.split(',').any(|flag| matches!(flag, "o_down" | "failover_in_progress"));
     Some(Topology {
         epoch: state.field("config-epoch").and_then(|epoch| epoch.text()?.parse().ok()).unwrap_or(0),
-        // The flags describe the old primary until all replicas follow the promoted one.
+        // During a failover, the flags and `state` describe the old primary until all replicas follow the
+        // promoted one. So the flags count only if the Sentinel still names that old primary.
         is_failing_over: is_failing && named_address(state).as_ref() == Some(&primary),
         primaries: vec![(u16::MAX, primary)],
         peers: sentinels.items().iter().filter_map(named_address).collect(),
@@ -172,7 +173,8 @@ fn cluster_topology(all: &[Answer], asked: &HostAddress) -> Option<Topology> {
 }
 
 impl Dialect for RedisDialect {
-    /// Asks for the primaries last, so that they are at least as new as the epoch.
+    /// Asks for the primaries' addresses after the configuration epoch, so that they are at least as new as
+    /// that epoch.
     fn locate(&self, primary: Option<&str>) -> BytesMut {
         let mut out = BytesMut::new();
         if let Some(name) = primary {
@@ -204,7 +206,8 @@ impl Dialect for RedisDialect {
         put(&[b"ROLE"], out);
     }
 
-    /// Treats an error as a yes, because `ROLE` is in the ACL category `@dangerous`, which many users lack.
+    /// Assumes a primary if `ROLE` fails, because `ROLE` is in the ACL category `@dangerous`, which many
+    /// users lack.
     fn is_primary(&self, input: &mut BytesMut) -> Result<Option<bool>, String> {
         let read = answer(input, 0, 0)?;
         Ok(taken(input, read)
@@ -222,7 +225,8 @@ impl Dialect for RedisDialect {
     fn asked(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String> {
         let read = answers(input, 0, ASKED_ANSWERS, 0)?;
         let Some(mut all) = taken(input, read) else { return Ok(None) };
-        // `SELECT` failed, so the other replies describe a different database.
+        // The upstream has no such database, so it lacks the key. The other replies describe a different
+        // database.
         if is_no_database(&all[0]) {
             return Ok(Some(Lookup::Nothing));
         }

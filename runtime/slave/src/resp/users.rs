@@ -1,7 +1,8 @@
 //! Implements `ACL`, and enforces the rights of a connection that has logged in as a named user.
 //!
-//! *Invariant:* such a connection runs no command and receives no message under rights that are older than
-//! `settings.rs` allows. It is closed if its user has been deleted or cannot be read.
+//! *Invariant:* such a connection runs no command and receives no message under a copy of its rights that is
+//! older than one second (`FRESH` in `settings.rs`). It is closed if its user has been deleted or cannot be
+//! read.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -84,7 +85,8 @@ impl Resp {
         Ok(self.admission.count_login(user.is_some()))
     }
 
-    /// Returns whether the connection's copy of its user is known to be current.
+    /// Returns whether the connection's ACL user matches the pair's cached copy, and that copy is recent
+    /// enough to use.
     pub(super) fn is_user_fresh(&self) -> bool {
         let Some((name, user)) = &self.user else { return true };
         self.service
@@ -94,8 +96,8 @@ impl Resp {
             .is_some_and(|all| all.get(name).is_some_and(|now| Arc::ptr_eq(now, user)))
     }
 
-    /// Refreshes the connection's user. Returns false if the connection must close, because the user is gone
-    /// or may no longer use its subscriptions or `MONITOR`.
+    /// Refreshes the connection's ACL user. Returns false if the connection must close, because the user is
+    /// gone, cannot be read, or may no longer use its subscriptions or `MONITOR`.
     pub(super) async fn renew_user(&mut self) -> bool {
         let Some((name, _)) = self.user.as_ref().filter(|_| !self.is_user_fresh()) else { return true };
         let common = &self.service.common;

@@ -20,7 +20,7 @@ use super::{Alone, Answer, Resp, as_command};
 use crate::output::Output;
 use crate::protocol::{ParseOutcome, Request};
 
-/// The requests from a deferred `WATCH` on, whose replies have not been written yet.
+/// Counts the replies that are still owed for a deferred `WATCH` and the requests after it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Preamble {
     watches: usize,
@@ -29,7 +29,8 @@ pub(crate) struct Preamble {
 }
 
 impl Resp {
-    /// Returns the request to execute next, or `None` if this one was added to the preamble.
+    /// Returns the request to execute next. Returns `None` if this request is a deferred `WATCH`, or a
+    /// `MULTI` or queued command after one, whose reply is written later.
     pub(super) fn defer_watch(&mut self, parsed: ParseOutcome<Resp>) -> Option<ParseOutcome<Resp>> {
         match parsed {
             ParseOutcome::Alone(Alone::Watch { keys }) if !self.is_unheard && self.can_watch(&keys) => {
@@ -93,7 +94,7 @@ impl Resp {
         }
     }
 
-    /// Adds the keys to the watched ones, and returns the reply to `WATCH`.
+    /// Reads the keys' current versions, adds them to the watched keys, and returns the reply to `WATCH`.
     async fn read_versions(&mut self, keys: Vec<Bytes>) -> Result<Value, RouteError> {
         if keys.is_empty() {
             return Ok(Value::OKAY);

@@ -1,5 +1,5 @@
-//! Reads keys from an upstream. A missing key and a failed lookup are never confused: a key that the upstream
-//! lacks may be settled, but a key whose lookup failed must not be.
+//! Reads keys from an upstream. A missing key and a failed lookup are never confused. A key that the upstream
+//! lacks may be marked as settled, after which it is never fetched. A key whose lookup failed must not be.
 
 use std::sync::atomic::Ordering;
 
@@ -18,7 +18,8 @@ impl Upstream {
             .nodes
             .exchange(&keys, |at, sent| self.dialect.ask(&keys[at], sent), |input| self.dialect.asked(input))
             .await;
-        // If the configured database does not exist, every key would look missing and be settled wrongly.
+        // If the configured database does not exist, every key would look missing and could wrongly be marked
+        // as settled.
         let first = self.nodes.first_database();
         let answers = if answers.is_ok() && self.has_database(first).await != Ok(true) {
             Err(format!("it has no database {first}"))

@@ -72,10 +72,10 @@ pub(crate) type Acknowledgement = Result<(), String>;
 /// One Sentinel's or cluster node's view of the upstream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Topology {
-    /// The configuration epoch, which rises with each failover. It is 0 if the server does not allow the
-    /// query.
+    /// Redis's configuration epoch, which rises with each failover. It is 0 if the Sentinel or cluster node
+    /// does not allow the query.
     pub epoch: u64,
-    /// Each primary with the last slot of its range. Never empty.
+    /// Each primary with the last Redis Cluster slot of its range, or `u16::MAX` under Sentinel. Never empty.
     pub primaries: Vec<(u16, NodeAddress)>,
     /// The Sentinels are replacing the primary, so its data cannot be trusted.
     pub is_failing_over: bool,

@@ -1,8 +1,8 @@
 //! Finds the primaries of an upstream by asking its Sentinels or cluster nodes, and learns the addresses of
 //! the others from their answers.
 //!
-//! Several servers are asked at once and the highest epoch wins, because a server that was down or cut off
-//! during a failover still names the old primary.
+//! Several of them are asked at once, and the answer with the highest Redis configuration epoch wins. One
+//! that was down or cut off during a failover still names the old primary, under a lower epoch.
 
 use std::time::Duration;
 
@@ -14,12 +14,13 @@ use tokio::time::Instant;
 use super::dialect::{Dialect, Topology};
 use super::link::Link;
 
-/// The most servers that one refresh asks. This covers all Sentinels of a usual deployment.
+/// The most Sentinels or cluster nodes that one refresh asks. This covers all Sentinels of a usual
+/// deployment.
 const ASKED_MAX: usize = 5;
 /// No more addresses are learned once this many are known.
 const KNOWN_MAX: usize = 64;
-/// For this long, a lower epoch is treated as an outdated view. After that it is accepted, because an
-/// operator who sets up the Sentinels again resets the epoch.
+/// For this long after a configuration epoch was seen, an answer with a lower one is treated as outdated.
+/// After that it is accepted, because an operator who sets up the Sentinels again resets the epoch.
 const EPOCH_MEMORY: Duration = Duration::from_secs(30);
 
 pub(super) struct Discovery {
@@ -30,9 +31,10 @@ pub(super) struct Discovery {
     dialect: &'static dyn Dialect,
     /// The configured addresses, which are never forgotten.
     seeds: Vec<NodeAddress>,
-    /// The known servers, in the order in which they are asked. Servers that fail move to the end.
+    /// The known Sentinels or cluster nodes, in the order in which they are asked. Those that fail move to
+    /// the end.
     known: Vec<Link>,
-    /// The last accepted epoch, and when it was seen.
+    /// Redis's configuration epoch in the last accepted answer, and when it was seen.
     accepted: Option<(u64, Instant)>,
 }
 
@@ -41,7 +43,8 @@ impl Discovery {
         let seeds: Vec<_> = std::iter::once(address).chain(access.seeds.iter().cloned()).collect();
         let primary_name = access.sentinel.clone();
         let access = match &access.sentinel_password_file {
-            // Without `sentinel`, a refused password is an error.
+            // The Sentinels have their own password, so a refusal must be an error. `open` ignores a refusal
+            // unless `sentinel` is cleared.
             Some(path) => UpstreamAccess {
                 user: access.sentinel_user.clone(),
                 password_file: Some(path.clone()),
@@ -62,7 +65,8 @@ impl Discovery {
         discovery
     }
 
-    /// Asks the known servers and returns the view with the highest epoch, or the reason why there is none.
+    /// Asks the first known Sentinels or cluster nodes, and updates the list of known ones. Returns the
+    /// answer with the highest configuration epoch, or the reason why there is none.
     pub async fn newest_topology(&mut self) -> Result<Topology, String> {
         let asked = &self.known[..self.known.len().min(ASKED_MAX)];
         let answers = join_all(asked.iter().map(|link| self.ask(link))).await;
@@ -84,7 +88,8 @@ impl Discovery {
             }
         }
         self.known.sort_by_key(|link| failed.contains(&link.address));
-        // Forget servers that have left, because their addresses may be given to another Redis.
+        // Forget Sentinels or cluster nodes that have left, because their addresses may be given to another
+        // Redis.
         let peers: Vec<_> = views.iter().flat_map(|view| view.peers.iter().cloned()).collect();
         if !peers.is_empty() {
             let kept = [&self.seeds, &current, &peers];

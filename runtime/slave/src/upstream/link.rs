@@ -19,7 +19,8 @@ use super::dialect::Dialect;
 
 /// The timeout for one round trip to the upstream. Applications wait for it, so it is short.
 pub(super) const ANSWER_MAX: Duration = Duration::from_millis(250);
-/// The most concurrent exchanges. Each has its own connection.
+/// The most concurrent exchanges with one upstream server. An *exchange* sends pipelined requests and reads
+/// their replies, on a connection of its own.
 const EXCHANGES_MAX: usize = 8;
 /// The number of consecutive failures after which the circuit breaker opens.
 const FAILURES_MAX: u32 = 3;
@@ -84,7 +85,8 @@ impl Link {
         }
     }
 
-    /// Makes exchanges fail while the server is a replica. A replica answers reads, but can lack keys.
+    /// Makes exchanges fail while the upstream server is a Redis replica. A replica answers reads, but can
+    /// lack keys.
     pub fn requiring_primary(self, dialect: &'static dyn Dialect) -> Link {
         Link { role_check: Some(dialect), ..self }
     }

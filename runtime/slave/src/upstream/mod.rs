@@ -55,18 +55,24 @@ use crate::statistics::{add, counters};
 
 /// The name suffix of the companion key that marks a key as settled.
 const MARK: &str = "moved";
-/// The name suffix of the companion key that holds an item with flags until it is renamed to its real key.
+/// The name suffix of the temporary key that holds a fetched memcached item with flags until it is renamed to
+/// its real key.
 const STAGED: &str = "arriving";
-/// The TTL of a mark. A migration is expected to end within this time.
+/// The TTL of a mark, the hidden key that stops its key from being fetched again. A migration is expected to
+/// end within this time.
 const MARK_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
-/// The most settled keys that a pair remembers, so that further writes to them need no new mark.
+/// The most settled keys that a pair remembers, so that further commands on them need not read or write their
+/// marks.
 const SETTLED_MAX: usize = 65_536;
-/// How long a settled key is remembered. Another slave may have flushed the namespace, including the marks.
+/// How long a pair remembers that a key is settled. The time is limited, because another slave may flush the
+/// namespace, including the marks.
 const SETTLED_LIFE: Duration = Duration::from_secs(60);
-/// The most keys in one exchange. With eight concurrent exchanges, this bounds the values in memory.
+/// The most keys in one round trip to the upstream. With eight concurrent round trips, this bounds the values
+/// in memory.
 const EXCHANGE_KEYS_MAX: usize = 16;
-/// The shortest TTL with which a set may be marked afterwards. The key must outlive the write of its mark,
-/// even on a slow cluster.
+/// The shortest TTL with which a plain set may run before its key is marked as settled. Until the mark is
+/// written, only the new value keeps the upstream's old one out, so it must not expire first, even on a slow
+/// cluster.
 const STAYS_MIN: Duration = Duration::from_secs(3600);
 /// The most attempts to mirror a key that other clients keep changing.
 const TELLS_MAX: usize = 3;
@@ -114,7 +120,7 @@ struct FetchReport {
     failed: HashMap<Key, RouteError>,
 }
 
-/// A key that is not known to be settled, and the name of its mark.
+/// A key that may still have to be fetched from the upstream, and the name of the mark that would settle it.
 struct UnsettledKey {
     key: Key,
     mark: Bytes,
@@ -167,7 +173,8 @@ impl Upstream {
         }
     }
 
-    /// Returns whether the key is a mark or a staged item, and so internal to the migration.
+    /// Returns whether the key is internal to the migration: the mark of a settled key, or the temporary copy
+    /// of a fetched item.
     pub fn is_own(key: &[u8]) -> bool {
         [MARK, STAGED].iter().any(|what| {
             let Some(rest) = key.strip_suffix(what.as_bytes()) else { return false };
@@ -180,8 +187,9 @@ impl Upstream {
         })
     }
 
-    /// Copies the keys that these commands read from the upstream, and settles the keys that they write.
-    /// Returns one result per command. A command with an error must not be executed.
+    /// Copies the keys that these commands read from the upstream, and marks the keys that they write as
+    /// settled, so that those are never fetched again. Plain sets with a long TTL or none are left to
+    /// `settle`. Returns one result per command. A command with an error must not be executed.
     pub async fn prepare(&self, commands: &[&Command]) -> Vec<Result<(), RouteError>> {
         let uses = all_uses_of(commands.iter().copied().filter(|command| overwritten(command).is_none()));
         let failed = self.bring(uses).await.failed;
@@ -192,8 +200,9 @@ impl Upstream {
         commands.iter().map(|command| why(command).map_or(Ok(()), Err)).collect()
     }
 
-    /// Settles the keys that plain sets have overwritten. If a mark cannot be written, the outcome of the set
-    /// becomes unknown.
+    /// Marks the keys of successful plain sets as settled, where `prepare` has left that until after the set.
+    /// If a mark cannot be written, the outcome of the set becomes unknown, because the upstream's old value
+    /// could return.
     pub async fn settle<'c>(&self, done: impl Iterator<Item = (&'c Command, &'c mut Outcome)>) {
         let (mut wanted, mut outcomes) = (Vec::new(), HashMap::<Key, Vec<&mut Outcome>>::new());
         for (command, outcome) in done.filter(|(_, outcome)| matches!(outcome, Ok(Reply::Stored { .. }))) {
@@ -246,8 +255,9 @@ impl Upstream {
         }
     }
 
-    /// Flushes the upstream. Call this before flushing the cluster, and do not flush the cluster if it fails,
-    /// because the keys would be copied back.
+    /// Flushes the upstream's database for this namespace. It fails if the pair does not mirror its writes.
+    /// Call this before flushing the cluster, and do not flush the cluster if it fails, because the keys
+    /// would be copied back.
     pub async fn flush(&self, namespace: &Namespace) -> Result<(), RouteError> {
         let address = &self.configured.address;
         if self.configured.writes == UpstreamWrites::Cluster {
@@ -273,7 +283,8 @@ impl Upstream {
         told.into_iter().collect()
     }
 
-    /// Copies the unsettled keys that are read, and marks the unsettled keys that are written.
+    /// Copies the keys that are read from the upstream, unless the cluster has them or they are settled. Then
+    /// it marks the keys that are written as settled.
     async fn bring(&self, uses: HashMap<Key, KeyAccess>) -> FetchReport {
         let mut brought = FetchReport::default();
         let wanted = uses.into_iter().filter_map(|(key, of)| self.unsettled(key, of));
@@ -295,7 +306,9 @@ impl Upstream {
         brought
     }
 
-    /// Reads the versions of the keys and their marks. Returns the keys for which the cluster has neither.
+    /// Reads the versions of the keys and their marks. Returns the keys for which the cluster has neither,
+    /// which must be looked up in the upstream. An existing key that is about to be written and has no mark
+    /// goes to `to_mark`.
     async fn look_at(
         &self,
         unknown: Vec<UnsettledKey>,
@@ -320,7 +333,8 @@ impl Upstream {
         absent
     }
 
-    /// Looks up these keys in the upstream, and returns the records that it has.
+    /// Looks up these keys in the upstream, and returns the records that it has. A key that it lacks goes to
+    /// `to_mark` if it is about to be written. Failed lookups are recorded in `brought`.
     async fn ask_all(
         &self,
         absent: Vec<UnsettledKey>,
@@ -345,7 +359,8 @@ impl Upstream {
         if is_settled {
             return None;
         }
-        // A key whose name allows no mark always counts as settled.
+        // A key that is too long for a mark, or has `}` but no hash tag, always counts as settled. It is
+        // never fetched from the upstream.
         let mark = companion(&key.bytes, MARK).filter(|mark| mark.len() <= dkc_kv::KEY_MAX_BYTES)?;
         Some(UnsettledKey { key, mark, of })
     }
@@ -353,7 +368,8 @@ impl Upstream {
     fn remember(&self, key: &Key) {
         let mut settled = self.settled.lock();
         if settled.len() >= SETTLED_MAX {
-            // This only costs one more version check or mark for each key.
+            // Forgetting all settled keys is safe, because their marks remain. It costs one more version
+            // check or mark for each key.
             settled.clear();
         }
         settled.insert(key.clone(), Instant::now());
@@ -411,8 +427,8 @@ impl Upstream {
         false
     }
 
-    /// Returns whether the database exists in the upstream. After a failed `SELECT`, a pipelined write would
-    /// go to the wrong database.
+    /// Returns whether the database exists in the upstream. Check this before writing, because after a failed
+    /// `SELECT` a pipelined write would go to the wrong database.
     async fn has_database(&self, database: u32) -> Result<bool, String> {
         let known = self.databases.lock().get(&database).copied();
         if database == 0 || known.is_some() {
@@ -432,8 +448,8 @@ impl Upstream {
         let mut all = Vec::new();
         for (key, outcome) in keys.iter().zip(self.router.execute_all(gets.collect()).await) {
             all.push(match outcome.ok()? {
-                // Do not mirror a stale record or a placeholder. The upstream would serve it as a fresh
-                // value.
+                // Delete the key in the upstream if the record is stale or a reader is recomputing it, as for
+                // the placeholder of `mg N`. The upstream would serve it as a fresh value.
                 Reply::Record(record) if record.recache != Recache::default() => (record.version, None),
                 Reply::Record(record) => {
                     let content = Content::String(record.value);
@@ -473,7 +489,8 @@ impl Upstream {
         UpstreamKey { database: self.database_of(&key.namespace), bytes: key.bytes.clone() }
     }
 
-    /// Returns the upstream's database for a namespace. Database N of a pair is the namespace `NAMESPACE-N`.
+    /// Returns the upstream's database for a namespace. Database N of a pair is the namespace `NAMESPACE-N`,
+    /// and maps to the upstream's configured database plus N.
     fn database_of(&self, namespace: &Namespace) -> u32 {
         let behind = namespace.as_str().strip_prefix(self.namespace.as_str());
         self.nodes.first_database()
@@ -538,8 +555,8 @@ fn unexpected(reply: &Reply) -> RouteError {
     RouteError::Refused(format!("unexpected reply to a look at a key: {reply:?}"))
 }
 
-/// Turns an unknown outcome into a definite error. Only the write of a mark or a copied value is in doubt,
-/// and the application's command has not begun.
+/// Turns an unknown outcome into a definite error. That is correct for the application, because its command
+/// has not begun. Only the slave's own write of a mark or a copied value is in doubt.
 fn not_carried_out(outcome: Result<Reply, RouteError>) -> Result<Reply, RouteError> {
     outcome.map_err(|error| match error {
         RouteError::Unknown { after_ms, why } => RouteError::Unreachable { after_ms, why },

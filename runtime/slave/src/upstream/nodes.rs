@@ -24,7 +24,8 @@ use super::link::Link;
 
 /// A request refreshes the list of primaries if it is older than this.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// An idle pair also refreshes, so that it knows the other servers before the configured one fails.
+/// The interval at which even an idle pair refreshes the primaries, so that it knows the other Sentinels or
+/// cluster nodes before the configured one fails.
 const IDLE_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Each primary with the last slot of its range, sorted by slot.
@@ -148,7 +149,8 @@ impl Nodes {
         )
     }
 
-    /// Performs an exchange, and discards the replies unless they come from the current primary.
+    /// Performs an exchange. Under Sentinel, it fails unless the Sentinels have named this server as the
+    /// primary since its newest connection was opened, because the server may have restarted empty.
     async fn exchange_with<T>(
         &self,
         link: &Link,

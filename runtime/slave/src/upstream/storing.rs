@@ -22,8 +22,9 @@ struct StagedItem {
 }
 
 impl Upstream {
-    /// Stores the fetched records, except where the key or its mark has appeared in the meantime. Returns the
-    /// keys that lost such a race with another client. The caller must check them again.
+    /// Stores the fetched records, except where the key or the mark that settles it has appeared in the
+    /// meantime. Returns the keys that lost such a race with another client. The caller must check them
+    /// again.
     pub(super) async fn store(
         &self,
         found: Vec<(UnsettledKey, UpstreamRecord)>,
@@ -123,7 +124,8 @@ fn store_if_absent(
         Some(until_ms) => Expiry::After(until_ms.saturating_sub(now_ms)),
     };
     let on_key = |act| Operation { key: wanted.key.bytes.clone(), act: Act::Key(act) };
-    // Do not write the mark here, because the key must stay unsettled if the value is refused.
+    // Do not mark the key as settled here. If the value is refused, the key must remain fetchable from the
+    // upstream.
     let all = match staged {
         Some(StagedItem { name, version }) => {
             watched.push((name.clone(), *version));
