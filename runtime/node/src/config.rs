@@ -106,7 +106,8 @@ pub struct Reload<'a> {
 
 impl Reload<'_> {
     /// Makes the new configuration the one in use. `apply` must update the components that keep their own
-    /// copies of parameters, and cannot fail.
+    /// copies of parameters, and cannot fail. If `log_level` is invalid, this returns an error and changes
+    /// nothing.
     pub fn take_over<T>(&self, apply: impl FnOnce(&NodeConfig) -> T) -> Result<T, ReloadError> {
         let Parameters { log_level, log_format, .. } = &self.wanted.parameters;
         // The log level is the only value that can still be invalid, so it is applied first.

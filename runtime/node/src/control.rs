@@ -1,8 +1,8 @@
 //! Serves the control socket of a node, a Unix socket that by default only the node's user can open.
 //!
-//! A line that begins with `{` is a JSON request and gets one line of JSON in reply. Any other line is a text
-//! command of CHMPX (a "word") and gets a text reply. The node then closes the connection, so that `nc -U`
-//! exits.
+//! A line that begins with `{` is a JSON request and gets one line of JSON in reply. Any other line is a
+//! *word*, which is a text command of CHMPX, a predecessor of dkc. After its text reply to a word, the node
+//! closes the connection, so that `nc -U` exits.
 
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -41,8 +41,9 @@ pub enum ControlError {
 const OPEN_TO_GROUP: u32 = 0o2750;
 const MODE_BITS: u32 = 0o7777;
 
-/// Opens the socket. A stale socket file is removed only if no process answers on it. Only the node's user
-/// can connect, unless the directory has mode 2750. In that case the directory's group can connect too.
+/// Opens the socket. A stale socket file is removed only if no process answers on it. If the socket's
+/// directory has mode 2750, the directory's group can connect. Otherwise the directory is set to mode 0700,
+/// and only the node's user can connect.
 pub fn open(path: &Path) -> Result<UnixListener, ControlError> {
     let fail = |source| ControlError::Open { path: path.to_owned(), source };
     let mut mode = 0o600;
@@ -152,7 +153,8 @@ pub fn reloaded(outcome: Result<bool, dkc_net::TlsError>) -> ControlReply {
     }
 }
 
-/// Sends one line to the control socket at `path` and returns the whole reply.
+/// Sends one line to the control socket at `path` and returns the whole reply. This blocks, and `timeout`
+/// applies to each read from the socket.
 pub fn ask(path: &Path, line: &str, timeout: Duration) -> io::Result<String> {
     use std::io::{BufRead, Read, Write};
     let mut stream = std::os::unix::net::UnixStream::connect(path)?;

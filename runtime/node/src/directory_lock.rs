@@ -10,10 +10,10 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
-/// Replaces the pid on a clean release. The process may exist a moment longer, and a reader of the file must
-/// not mistake it for a running node.
+/// The text that replaces the pid in the lock file on a clean release. The process may exist a moment longer,
+/// and a reader of the file must not mistake it for a running node.
 const LET_GO: &[u8] = b"-\n";
-/// Replaces the pid if the holder exits with an error.
+/// The text that replaces the pid in the lock file if the holder exits with an error.
 const FAILED: &[u8] = b"!\n";
 /// A locked file briefly contains no pid, just after locking and just before unlocking. A reader then retries
 /// at this interval, at most `POLLS_MAX` times.

@@ -17,7 +17,7 @@
 //!                      v            |
 //!               history-1.jsonl     | reload
 //!                                   v
-//!                node.yaml ---> config::InUse ---> logging, other subscribers
+//!                node.yaml ---> config::ActiveConfig ---> logging, other subscribers
 //!
 //!  directory_lock   one process per directory
 //!  versions         the wire and disk formats that this executable supports

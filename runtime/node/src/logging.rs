@@ -33,15 +33,15 @@ const RELEASED_PARTS: &[(&str, &[&str])] = &[
     ("dkcd::storage", &["dkc_storage"]),
 ];
 
-/// Builds the filter for the parameter `log_level`. openraft logs each round at `info`, so it gets a level of
-/// its own.
+/// Builds the filter for the parameter `log_level`. openraft logs routine Raft activity at `info`, so it gets
+/// a level of its own.
 fn filter(level: &str, openraft_level: &str) -> Result<EnvFilter, ParseError> {
     let translated: String = level.split(',').flat_map(with_current_targets).collect();
     EnvFilter::try_new(format!("{level},{translated}openraft={openraft_level}"))
 }
 
-/// Translates a directive such as `dkcd::raft=debug` into one directive for each crate that now holds that
-/// module. Each result ends with a comma. Returns nothing for other directives.
+/// Translates a directive with an old module name, such as `dkcd::raft=debug`, into one directive for each
+/// crate that now holds that module. Each result ends with a comma. Returns nothing for other directives.
 fn with_current_targets(directive: &str) -> Vec<String> {
     let Some((part, level)) = directive.trim().split_once('=') else { return Vec::new() };
     let matches = RELEASED_PARTS.iter().filter_map(|(old, new)| {

@@ -93,7 +93,8 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
     handler: &dyn Handler,
 ) -> std::io::Result<()> {
-    // A script may close its side of the connection instead of sending the empty line.
+    // A client may close its side of the connection instead of sending the empty line that ends an HTTP
+    // request head, so append that line.
     let request = (&mut stream).chain(&b"\r\n\r\n"[..]);
     let (status, body) = match check_request(RequestHead::read(request, HEAD_MAX_BYTES).await) {
         Ok(()) => match handler.handle(ControlRequest::Metrics).await {

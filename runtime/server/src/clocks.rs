@@ -36,7 +36,8 @@ impl Clocks {
         Clocks { agreed, transport, heard: Mutex::default() }
     }
 
-    /// Keeps collecting readings and comparing them with the local clock. Never returns.
+    /// Keeps collecting readings and updating the agreed time from them. It also passes the log clocks of the
+    /// tablets in `replicas` to the agreed clock. Never returns.
     pub async fn run(self: Arc<Self>, replicas: Arc<Replicas>) {
         loop {
             let circle = self.transport.circle();
@@ -55,7 +56,8 @@ impl Clocks {
         is_connected && self.heard.lock().get(&node).is_none_or(|at| at.elapsed() >= ASK_AGAIN)
     }
 
-    /// Asks a server for its time. A delayed reply makes that clock appear behind, never ahead.
+    /// Asks a server for its time and records the reading. A delayed reply makes that server's clock appear
+    /// behind, never ahead.
     pub async fn ask(&self, node: NodeId, timeout: Duration) {
         let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, TIME.into(), timeout);
         let Ok(Ok(answer)) = tokio::time::timeout(timeout, asking).await else { return };

@@ -24,7 +24,7 @@
 //! | part | responsibility |
 //! |---|---|
 //! | `LocalNode`, `KnownRing` | this node's identity and parameters, and the newest ring map it has seen |
-//! | `Disk` | the shared log, the state store, the lineage and the free space |
+//! | `Disk` | the shared log, the state store, the lineage (a record of server starts) and the free space |
 //! | `MetaGroup`, `Replicas` | the open Raft groups, and proposals to the meta group |
 //! | `Liveness`, `ServerLoads`, `Gossip` | which other servers are up, and their load |
 //! | `Clocks`, `HealthMonitor` | the clocks of other servers, and disk and network health |
@@ -34,7 +34,7 @@
 //! | `MergeDriver`, `SplitDriver` | moving replicas and splitting tablets |
 //! | `Persister`, `Hibernator`, `ReplicaChecks` | log purging, idle groups and replica comparison |
 //! | `ConsistentSnapshots` | consistent snapshots for backups and exports |
-//! | `LockHeartbeats`, `OwnProgram` | heartbeats of the lock holder, and the executable for joining slaves |
+//! | `LockHeartbeats`, `OwnProgram` | heartbeats for the operation lock, and the executable for new slaves |
 //! | `Admission`, `Requests`, `Relays`, `NodePort` | connections and requests at the node port |
 //!
 //! # Invariants

@@ -11,8 +11,8 @@ use dkc_cluster::meta::{HOLDER_SILENT_MS, OperationId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The limit on tracked operations. Only one holds the lock. The others belong to shells that will find it
-/// taken.
+/// The limit on tracked operations. Only one holds the ring's operation lock. The others have ended, or
+/// belong to shells that will find the lock taken.
 const HEARD_MAX: usize = 16;
 
 /// The time of the last heartbeat for each operation.
@@ -30,8 +30,9 @@ impl LockHeartbeats {
         }
     }
 
-    /// Returns the time since the holder's last heartbeat. Returns `None` if the holder's release sends no
-    /// heartbeats, or if this process started too recently to have received one.
+    /// Returns the time since the lock holder's last heartbeat, or this process's `uptime` if none has
+    /// arrived. Returns `None` if the holder's release sends no heartbeats, or if this process started too
+    /// recently to have received one.
     pub fn silent_for(&self, id: OperationId, uptime: Duration) -> Option<Duration> {
         if !id.has_speaking_holder() {
             return None;

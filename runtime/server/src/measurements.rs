@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use crate::disk::Disk;
 use crate::state::local_node::LocalNode;
 
-/// A disk that has had no sync for this long is probed.
+/// After this time without a sync of the log, the server performs a test sync to measure the disk's latency.
 const DISK_IDLE: Duration = Duration::from_secs(5);
 /// The interval of the check for unreachable servers.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -54,7 +54,7 @@ impl HealthMonitor {
                 continue;
             }
             let log = self.disk.log().clone();
-            // A full disk is reported elsewhere, so this is only a debug message.
+            // The likely cause is a full disk, which is reported elsewhere, so this is only a debug message.
             if let Ok(Err(error)) = dkc_platform::task::spawn_blocking(move || log.measure()).await {
                 tracing::debug!(%error, "the disk was not measured");
             }

@@ -28,8 +28,9 @@ pub fn start(server: &Arc<Server>, tls: Arc<Tls>, tasks: &mut JoinSet<()>) -> Ro
     router
 }
 
-/// Passes every new ring map to the router. A large map is passed only after the router's first request,
-/// because the router keeps state for every server and tablet, and most servers never use it.
+/// Passes every new ring map to the router. If the ring is large from the start, this begins only at the
+/// router's first request, because the router keeps state for every server and tablet, and most servers never
+/// use their router.
 async fn follow_ring(server: Arc<Server>, router: Router) {
     let mut ring = server.ring().subscribe();
     tokio::select! {

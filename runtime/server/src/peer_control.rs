@@ -1,5 +1,6 @@
 //! Dispatches `PeerControl` messages, which carry the coordination between servers outside Raft. Each message
-//! starts with a prefix that one component recognises. Unknown messages get the generic reply `DONE`.
+//! starts with a prefix that one component recognises. Announcements and unknown messages get the generic
+//! reply `DONE`.
 
 use std::sync::Arc;
 

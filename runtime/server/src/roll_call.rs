@@ -1,8 +1,8 @@
 //! Implements the roll call, in which one server collects the status of others. It saves the shell from
 //! logging in to every host of a large cluster.
 //!
-//! *Invariant:* a server gives no status if inspecting its host could reveal more than the server knows. The
-//! shell then inspects that host itself.
+//! *Invariant:* a server gives no status if inspecting its host could reveal more than the server knows, for
+//! example after a crash or when no supervisor watches it. The shell then inspects that host itself.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,8 +17,8 @@ use dkc_raft::Transport;
 use futures::future::BoxFuture;
 use sha2::{Digest, Sha256};
 
-/// The body of the `PeerControl` request. The reply is a `RollCallAnswer` in JSON, and any other reply counts
-/// as absent.
+/// The body of the `PeerControl` request. The reply is a `RollCallAnswer` in JSON. A server that replies with
+/// anything else is left out of the result.
 pub const ROLL_CALL: &[u8] = b"\x01roll-call";
 /// The timeout for a reply. The shell contacts slower servers directly.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -26,7 +26,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// A callback that produces this server's reply to a roll call.
 pub type RollCallResponder = Box<dyn Fn() -> BoxFuture<'static, Option<RollCallAnswer>> + Send + Sync>;
 
-/// Collects the status of the given servers. Servers that are not connected are skipped.
+/// Collects the status of the given servers. Servers that are not connected, answer late or give no status
+/// are left out.
 pub async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlReply {
     if nodes.len() > ROLL_CALL_MAX {
         return ControlReply::refusal(format!("a roll call names {ROLL_CALL_MAX} servers at most"));
@@ -49,8 +50,8 @@ pub struct NodeHome {
 }
 
 impl NodeHome {
-    /// Reads `node.yaml` and returns its digest. Returns `None` if the shell should inspect the host, for
-    /// example after a crash. This blocks.
+    /// Reads `node.yaml` and returns its digest. Returns `None` if the shell should inspect the host, because
+    /// the previous process failed, nothing would restart this one, or the file is unreadable. This blocks.
     pub fn config_digest(&self) -> Option<String> {
         if self.has_failed_before || !is_kept(&self.directory) {
             return None;

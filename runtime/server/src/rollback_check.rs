@@ -2,7 +2,7 @@
 //!
 //! After a start, the server does not vote, campaign or acknowledge until it has asked its partners and the
 //! voters of the meta group what they remember of it (`dkc_cluster::lineage`). In a small ring it asks all
-//! servers. If one remembers a later run or a longer log, this server exits. While it runs, it keeps
+//! servers. If one remembers a later run (start) or a longer log, this server exits. While it runs, it keeps
 //! reporting the end of its log.
 //!
 //! *Invariant (D4):* a rolled-back server stops participating in Raft as soon as a server with a later record
@@ -32,12 +32,12 @@ use crate::state::local_node::LocalNode;
 /// cluster-wide power cut, a server that boots at most this much later is still asked in time.
 const ANSWERS_MAX: Duration = Duration::from_millis(1_000);
 const ASK_AGAIN: Duration = Duration::from_millis(50);
-/// The interval at which a grown log end is reported to partners. A disk image that is older than this is
-/// detected.
+/// The interval at which a grown log end is reported to partners. A restored disk image is detected if it
+/// lacks an entry that was synced at least this long before the server stopped.
 const REPORT_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 100 } else { 250 });
-/// The report interval for voters that are not partners. It is longer, because voters hear from all servers.
-/// They also get a report as soon as the peer set changes, so they can detect an image that would ask the
-/// wrong partners.
+/// The report interval for voters of the meta group that are not partners. It is longer, because voters hear
+/// from all servers. They also get a report as soon as the peer set changes, so they can detect an old disk
+/// image whose ring map names outdated partners.
 const VOTERS_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// The interval at which changed reports of other servers are written to disk.
@@ -130,7 +130,8 @@ impl RollbackCheck {
                 return Some(node);
             }
             if self.tell(node, left).await {
-                // Read the peer's clock now, before this server can lead and write timestamps to a log.
+                // Read the peer's clock now, so that the agreed time does not rest on the local clock alone
+                // when this server first leads and writes timestamps to a log.
                 self.clocks.ask(node, until.saturating_duration_since(Instant::now())).await;
                 return None;
             }
@@ -138,7 +139,8 @@ impl RollbackCheck {
         }
     }
 
-    /// Returns whether `node` needs a report, because the log has grown or the connection is new.
+    /// Returns whether `node` needs a report, because the log has grown or the connection is new. A server
+    /// that is not a partner learns of growth only once per `VOTERS_REPORT_INTERVAL`.
     fn is_due(&self, node: NodeId, is_partner: bool) -> bool {
         let Some(connected_for) = self.transport.link(node).and_then(|link| link.connected_for()) else {
             return false;
@@ -152,8 +154,8 @@ impl RollbackCheck {
         }
     }
 
-    /// Reports this server's runs and log end to `node`, and checks the record in its reply. Returns whether
-    /// it answered.
+    /// Reports this server's runs (starts) and log end to `node`. Ends the process if the reply shows that
+    /// this server was rolled back. Returns whether `node` answered.
     async fn tell(&self, node: NodeId, timeout: Duration) -> bool {
         let (end, at) = (self.disk.log().synced_end(), Instant::now());
         let body: Bytes = [RUNS, &self.disk.lineage().tell(end).encode()].concat().into();
@@ -198,8 +200,8 @@ impl RollbackCheck {
         Some([REMEMBERED, &RunMark::encode_answer(remembered)].concat().into())
     }
 
-    /// Forgets the servers that are not in the ring map. This is safe, because a removed server never
-    /// returns.
+    /// Removes the servers that are not in the ring map from the lineage. This is safe, because a removed
+    /// server never returns.
     fn forget_strangers(&self) {
         let Some(ring) = self.ring.map() else { return };
         let members: BTreeSet<NodeUuid> = ring.nodes.iter().map(|member| member.uuid).collect();

@@ -34,7 +34,7 @@ use crate::disk::{Disk, DiskError};
 
 /// The process exits after this time without a request, in case the shell was killed or disconnected.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// The limit on attempts to take the lock, which an exiting process may still hold.
+/// The limit on attempts to take the directory lock, which an exiting process may still hold.
 const LOCK_ATTEMPTS_MAX: u32 = 30;
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
 /// A node id that no server has. Replaying a split under this id creates no stored state for the child.
@@ -77,14 +77,15 @@ enum SalvageActivity {
 }
 
 impl Salvager {
-    /// Opens the directory and applies the rest of every log. Blocks.
+    /// Locks and opens the directory, and applies the remaining entries of every group's log in memory. This
+    /// blocks.
     pub fn open(directory: &Path) -> Result<Salvager, SalvageFailed> {
         let config = dkc_node::config::read(directory)?;
         let Role::Server(role) = config.role.clone() else {
             return Err(SalvageFailed::Slave(directory.display().to_string()));
         };
         for part in [layout::IDENTITY, layout::RAFT_LOG_DIR, layout::STATE_DIR] {
-            // Check first, because opening would create empty ones.
+            // Check that the data exists first, because opening would create an empty log or state store.
             if !directory.join(part).exists() {
                 return Err(SalvageFailed::NoData(directory.join(part).display().to_string()));
             }

@@ -165,8 +165,8 @@ async fn start(
     };
     let damaged = parts.directory.join(layout::DAMAGED);
     let RunningServer { server, router, mut tasks } = RunningServer::start(parts).await?;
-    // The start succeeded, so a damage marker from an earlier start is obsolete. The data may have been
-    // restored since.
+    // The start succeeded, so remove the file in which an earlier start recorded that the data was corrupt.
+    // The data may have been restored since.
     let _ = std::fs::remove_file(damaged);
     tasks.spawn(of_this_node(server.certificates().clone().keep(Signer::Own)));
     let handler = Arc::new(crate::control::ServerControl { server: server.clone(), router });

@@ -76,7 +76,8 @@ impl History {
         }
     }
 
-    /// Returns a sample for the time since `last`, together with the current counters.
+    /// Returns a sample for the time since `last`, together with the current counters. `activity` supplies
+    /// the fields that the node's status lacks. Returns `None` if the node gives no status.
     async fn since(&self, last: &Totals, activity: Sample) -> Option<(Sample, Totals)> {
         let ControlReply::Status(status) = self.node.handle(ControlRequest::STATUS).await else {
             return None;

@@ -45,14 +45,16 @@ use crate::state::replicas::Replicas;
 const CUT: &[u8] = b"\x01cut";
 /// Timeout of one round at one server.
 const ROUND_MAX: Duration = Duration::from_secs(4);
-/// The limit on attempts. Retrying helps because elections and leadership transfers are short.
+/// The limit on attempts to take one consistent snapshot. Retrying helps because attempts fail during
+/// elections and leadership transfers, which are short.
 const ATTEMPTS_MAX: u32 = 10;
 /// The number of low bits in a snapshot id that count the attempts.
 const ATTEMPT_BITS: u32 = 8;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
-/// A snapshot that was read within this time is in use, and a request for another one is refused.
+/// A consistent snapshot that was taken or read within this time is in use, and another backup is refused.
 const IN_USE: Duration = Duration::from_secs(20);
-/// A snapshot is dropped after this time without a read. Until then, an interrupted backup can be resumed.
+/// A consistent snapshot is dropped after this time without a read. Until then, an interrupted backup can be
+/// resumed.
 pub const IDLE_MAX: Duration = Duration::from_secs(600);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -60,9 +62,10 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 enum Step {
     /// Pause the writes of the tablets that this server leads, and take their snapshots.
     Take = 1,
-    /// Resume the writes, and report the snapshots that are still current.
+    /// Resume the writes, and report the tablets that this server still leads and that have not changed since
+    /// `Take`.
     Confirm = 2,
-    /// Drop the snapshots.
+    /// Drop this server's part of the consistent snapshot.
     Drop = 3,
 }
 
@@ -118,7 +121,8 @@ impl ConsistentSnapshots {
         &self.snapshots
     }
 
-    /// Takes a consistent snapshot of the cluster. Returns its id and the server that keeps each tablet.
+    /// Takes a consistent snapshot of the cluster. Returns its id and the server that keeps each tablet. The
+    /// id consists of `request`, a random number from the shell, and the number of the attempt.
     pub async fn take(&self, request: u64) -> Result<(u64, Vec<SnapshotPart>), ConsistentSnapshotError> {
         let mut why = String::new();
         for attempt in 0..ATTEMPTS_MAX {
@@ -164,7 +168,7 @@ impl ConsistentSnapshots {
         Ok(parts.into_iter().map(|(taken, node)| SnapshotPart { tablet: taken.tablet, node }).collect())
     }
 
-    /// Asks all servers to drop the snapshot.
+    /// Asks all servers to drop the consistent snapshot `id`, including parts left by its other attempts.
     pub async fn end(&self, id: u64) {
         if let Some(ring) = self.ring.map() {
             self.round(&ring, Step::Drop, id).await;
@@ -257,7 +261,8 @@ impl ConsistentSnapshots {
         futures::future::join_all(each).await.into_iter().flatten().collect()
     }
 
-    /// Opens one tablet of the snapshot `id` for reading. This server must keep that tablet.
+    /// Opens one tablet of the consistent snapshot `id` for reading, and restarts the idle timeout. Fails
+    /// with `Gone` if this server does not keep that tablet of that snapshot.
     pub fn open(
         &self,
         id: u64,
@@ -279,7 +284,8 @@ impl ConsistentSnapshots {
         Ok(open)
     }
 
-    /// Drops idle snapshots periodically, until `cuts` itself is dropped.
+    /// Periodically drops idle consistent snapshots and single-tablet snapshots, until `cuts` itself is
+    /// dropped.
     pub async fn keep_tidy(cuts: Weak<ConsistentSnapshots>) {
         loop {
             tokio::time::sleep(IDLE_POLL_INTERVAL).await;

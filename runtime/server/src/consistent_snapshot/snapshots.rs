@@ -33,14 +33,15 @@ const TAKE: u8 = 1;
 const READ: u8 = 2;
 const RELEASE: u8 = 3;
 
-/// The limit on snapshots per server. At the limit, a new snapshot replaces the least recently used one.
+/// The limit on single-tablet snapshots per server. At the limit, a new snapshot replaces the least recently
+/// used one.
 const KEPT_MAX: usize = 32;
 const IDLE_MAX: Duration = Duration::from_secs(120);
 /// Timeout for connecting, and for taking or releasing a snapshot.
 const SHORT_STEP_MAX: Duration = Duration::from_secs(4);
 const READ_MAX: Duration = Duration::from_secs(20);
 
-/// Identifies a snapshot and the server that keeps it.
+/// Identifies a single-tablet snapshot of an export, and the server that keeps it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotId {
     pub node: NodeId,
@@ -59,8 +60,9 @@ impl Snapshots {
         Snapshots { replicas, transport, kept: Mutex::default() }
     }
 
-    /// Takes a snapshot of the key's tablet. Returns `None` during an election, or if the leader runs an
-    /// earlier release.
+    /// Takes a snapshot of the key's tablet by asking each voter in turn, of which only the leader agrees.
+    /// Returns `None` during an election, after a split that `ring` does not show yet, or if the leader runs
+    /// a release without these snapshots.
     pub async fn take(&self, ring: &RingMap, key: &Key) -> Option<SnapshotId> {
         let (place, slot) = (ring.route(key), slot_of(&key.namespace, &key.bytes));
         let arguments = [place.tablet.0.to_be_bytes(), slot.0.to_be_bytes()].concat();
@@ -75,7 +77,7 @@ impl Snapshots {
         None
     }
 
-    /// Returns `None` if the snapshot is gone or its server does not answer.
+    /// Executes a read on the snapshot. Returns `None` if the snapshot is gone or its server does not answer.
     pub async fn read(&self, id: SnapshotId, read: Read) -> Option<Reply> {
         let mut arguments = BytesMut::new();
         encode_command(&Command::Read(read), &mut arguments);
@@ -105,8 +107,8 @@ impl Snapshots {
         answer.starts_with(SNAPSHOT).then(|| answer.slice(SNAPSHOT.len()..))
     }
 
-    /// Answers a server. Returns `None` if the message is about something else, and an empty answer if the
-    /// step failed.
+    /// Answers a request to take, read or release a single-tablet snapshot. Returns `None` for other
+    /// messages, and an empty answer if the step failed.
     pub async fn answer(&self, body: &[u8]) -> Option<Bytes> {
         let (step, rest) = body.strip_prefix(SNAPSHOT)?.split_first()?;
         let (number, arguments) = rest.split_first_chunk()?;
@@ -126,7 +128,7 @@ impl Snapshots {
         let ([tablet, slot], []) = arguments.as_chunks() else { return None };
         let group = self.replicas.get(TabletId(u16::from_be_bytes(*tablet)).group())?;
         let cut = group.snapshot_if_leader().await.ok()??;
-        // The ring map of the other server may not know of a split yet.
+        // A split may have moved the slot to another tablet before the requesting server's ring map shows it.
         if !cut.slots().contains(&SlotId(u16::from_be_bytes(*slot))) {
             return None;
         }

@@ -47,7 +47,7 @@ pub(super) struct CollectionProgress {
     version: u64,
     position: Position,
     attempts: u32,
-    /// The snapshot that the earlier parts came from, if any.
+    /// The single-tablet snapshot that the earlier parts came from, or `None` if they were read live.
     snapshot: Option<SnapshotId>,
 }
 
@@ -66,7 +66,8 @@ pub(super) enum KeyReadResult {
     Record(ExportedRecord, Option<CollectionProgress>),
     /// The key does not exist.
     Nothing,
-    /// The collection changed between two reads, so they do not belong together.
+    /// The collection must be read again from its beginning, because it changed between two reads or its
+    /// snapshot was lost.
     Changed,
 }
 
@@ -107,7 +108,8 @@ impl ServerControl {
                 let Some((key, _)) = large else {
                     return Ok((records, Some(ExportPosition { at, within: None })));
                 };
-                // The live read is discarded, because all parts have to come from the same snapshot.
+                // Discard the part that was just read from the live cluster, because all parts of a
+                // collection have to come from the same snapshot.
                 let (first, next) = self.first_part(&key, 0).await?.into_page(at);
                 records.extend(first);
                 return Ok((records, next));
@@ -120,7 +122,8 @@ impl ServerControl {
         Ok((Vec::new(), Some(ExportPosition { at, within: None })))
     }
 
-    /// Starts reading a collection that is large or changes quickly, from a snapshot if possible.
+    /// Starts reading a collection that is large or changes quickly, from a snapshot of its tablet if
+    /// possible. `attempts` is the number of earlier restarts, which count towards `ATTEMPTS_MAX`.
     async fn first_part(&self, key: &Key, attempts: u32) -> Result<KeyReadResult, DataRequestError> {
         for attempts in attempts..ATTEMPTS_MAX {
             let snapshot = match self.server.ring().map() {
@@ -160,7 +163,8 @@ impl ServerControl {
     }
 
     /// Reads one part from the snapshot, or from the live cluster if there is none. Releases the snapshot
-    /// after the last part.
+    /// unless another part follows. A lost snapshot is reported as `Changed`. `attempts` is only stored in
+    /// the returned progress.
     async fn read_from(
         &self,
         snapshot: Option<SnapshotId>,
@@ -261,7 +265,8 @@ impl ExportSource<'_> {
                 KeyReadResult::Record(record, _) => record.size_bytes(),
                 KeyReadResult::Changed => 0,
             };
-            // A very large record gets a page of its own, so that the reply stays within the line limit.
+            // A very large record gets a page of its own, so that the reply stays within the control socket's
+            // maximum line length.
             if let Some(last) = last.filter(|_| size > PAGE_BYTES) {
                 return Ok((records, Some(ReadStop { at: behind(&last), large: None })));
             }
@@ -298,7 +303,8 @@ impl ExportSource<'_> {
         }
     }
 
-    /// Reads elements of a collection, from its beginning or from where the previous part ended.
+    /// Reads elements of a collection, from its beginning or from where the previous part ended. Returns
+    /// `Changed` if the collection is gone or was modified after the previous part.
     pub async fn part(
         &self,
         key: &Key,
@@ -336,7 +342,9 @@ impl ExportSource<'_> {
         }
     }
 
-    /// Reads the part that begins at `position`. Returns `None` if the key was deleted or changed its type.
+    /// Reads the part that begins at `position`, with fewer elements if the reply would be too large. Returns
+    /// `None` if the key was deleted or changed its type, or if a hash changed before the expiry times of its
+    /// fields were read.
     async fn read_part(
         &self,
         key: &Key,
@@ -390,7 +398,8 @@ impl ExportSource<'_> {
             Act::Fields(fields, FieldAct::Time { is_absolute: true, in_seconds: false }),
         ];
         let answers = match self.read_operations(key, acts).await {
-            // A server that does not know this operation cannot have expiring fields.
+            // A server of an earlier release refuses the query for expiry times. Such a server cannot have
+            // expiring fields.
             Err(DataRequestError::Route(RouteError::Refused(_))) => return Ok(Some(Vec::new())),
             answers => answers?,
         };

@@ -135,7 +135,8 @@ pub(super) fn failed(error: DataRequestError) -> ControlReply {
 }
 
 /// Combines Redis commands into one atomic read or write. Rejects commands that concern the connection or the
-/// whole key space, and commands that block.
+/// whole key space, and commands that block. `watched` lists keys with their expected versions, as for
+/// `WATCH`. Several commands require it to be `Some`, even if the list is empty.
 fn as_command(
     namespace: Namespace,
     commands: &[Vec<Bytes>],

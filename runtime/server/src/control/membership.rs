@@ -1,5 +1,6 @@
 //! Turns membership requests from the control socket into commands of the meta group. Any server accepts
-//! them, as CHMPX words or as JSON. The meta group decides, and its refusals are returned unchanged.
+//! them, as JSON or as words (the text commands of CHMPX, a predecessor of dkc). The meta group decides, and
+//! its refusals are returned unchanged.
 
 use std::time::Duration;
 
@@ -83,7 +84,7 @@ impl MetaGroup {
         match self.propose(&command, CHANGE_TIMEOUT).await {
             Ok(MetaReply::Done) => ControlReply::Ok,
             Ok(MetaReply::Registered { node_id }) => ControlReply::Registered { node_id },
-            // Only the node port redeems tokens.
+            // This cannot happen here, because only the node port redeems join tokens.
             Ok(MetaReply::Enrolled { .. }) => ControlReply::refusal("a slave was enrolled"),
             Ok(MetaReply::Refused(why)) => ControlReply::refusal(why.to_string()),
             Err(ProposeError::NotLeader(_)) => ControlReply::refusal(format!(
@@ -96,7 +97,7 @@ impl MetaGroup {
         }
     }
 
-    /// Executes a CHMPX word that changes the membership, and replies in CHMPX's format.
+    /// Executes a word (a CHMPX text command) that changes the membership, and replies in CHMPX's format.
     pub async fn carry_out(&self, word: &ControlWord) -> ControlReply {
         let change = match self.change_of(word) {
             Ok(Some(change)) => change,
@@ -114,7 +115,8 @@ impl MetaGroup {
         }
     }
 
-    /// Translates a word into a membership change. Returns `None` if the word requires no change.
+    /// Translates a CHMPX text command into a membership change. Returns `None` if it requires no change.
+    /// `Err` holds the final reply, which is a success if the server is already out of service.
     fn change_of(&self, word: &ControlWord) -> Result<Option<MemberChange>, ControlReply> {
         Ok(Some(match word {
             ControlWord::ServiceIn => MemberChange::ServiceIn { node: self.node() },

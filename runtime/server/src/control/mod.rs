@@ -1,4 +1,4 @@
-//! Dispatches the JSON requests and CHMPX words that arrive at a server's control socket.
+//! Dispatches the JSON requests and the words (CHMPX text commands) that arrive at a server's control socket.
 
 mod export;
 mod import;

@@ -19,7 +19,8 @@ impl ServerControl {
             }
             ReplicaRequest::Rebuild { from } => {
                 let bytes_per_s = self.server.local().parameters().merge_bytes_per_s;
-                // Run in a separate task, because a cancelled rebuild would leave the replica paused.
+                // Run the rebuild in a separate task, so that it continues if this request is cancelled. An
+                // unfinished rebuild would leave the replica paused.
                 let rebuilding =
                     dkc_platform::task::spawn(async move { group.rebuild(from, bytes_per_s).await });
                 rebuilding.await.unwrap_or(Err(RepairError::Unconfirmed)).map(|()| ControlReply::Ok)

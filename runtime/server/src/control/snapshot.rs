@@ -61,7 +61,7 @@ pub async fn page_of_salvaged(
     cursor: Option<&str>,
 ) -> ControlReply {
     let is_wanted = |namespace: &Namespace, record: &ExportedRecord| {
-        // This cannot fail, because this process has just encoded the key.
+        // Decoding cannot fail, because this process has just encoded the key.
         let key = record.key.to_bytes().unwrap_or_default();
         slots.iter().any(|range| range.contains(slot_of(namespace, &key)))
     };

@@ -2,9 +2,9 @@
 //! server has reported. The file is in the data directory, so restoring an old disk image also restores an
 //! old lineage.
 //!
-//! *Invariant:* this server writes its own run to the file before reporting it, and another server's new run
-//! before answering that server. The log ends of other servers are written lazily, so a power cut loses the
-//! last seconds of them.
+//! *Invariant:* this server writes its own run to the file before reporting it. Unless the disk is full, it
+//! also writes another server's new run before answering that server. The log ends of other servers are
+//! written lazily, so a power cut loses the last seconds of them.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,8 +40,8 @@ pub struct LineageStore {
 }
 
 impl LineageStore {
-    /// Reads the file and records a new run. This blocks. If the disk is full, the previous run continues
-    /// instead, which is safe because the log also continues.
+    /// Reads the file and records this start as a new run. This blocks. If the disk is too full for that,
+    /// this start counts as part of the previous run, which is safe because it continues the same log.
     pub fn open(directory: &Path, log: &SharedLog) -> Result<LineageStore, LineageError> {
         let failed = |source| LineageError::Io { directory: directory.into(), source };
         let text = lineage_file::read(directory).map_err(failed)?;
@@ -74,7 +74,8 @@ impl LineageStore {
         self.lineage.lock().check(remembered, end)
     }
 
-    /// Records another server's report. Returns the previous record of that server.
+    /// Records another server's report of its runs and log end. A new run is written to the file at once.
+    /// Returns the previous record of that server.
     pub async fn hear(&self, node: NodeUuid, told: &LineageReport) -> Option<RunMark> {
         let (before, heard) = {
             let mut lineage = self.lineage.lock();
@@ -92,7 +93,8 @@ impl LineageStore {
         self.lineage.lock().retain(is_kept);
     }
 
-    /// Writes the file if the lineage has changed.
+    /// Writes the file if the lineage has changed. On a full disk, the next call retries. Any other error
+    /// ends the process.
     pub async fn persist(&self) {
         let _turn = self.turn.lock().await;
         if !self.is_behind.swap(false, Ordering::Relaxed) || mutant::is_active(Mutant::OthersForgotten) {

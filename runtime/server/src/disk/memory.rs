@@ -1,5 +1,5 @@
 //! Divides a server's memory budget, `memory_bytes`, among its caches and queues. The remainder is for the
-//! program itself, its connections, running snapshots and compactions, and the allocator's overhead.
+//! program itself, its connections, Raft snapshot transfers, compactions, and the allocator's overhead.
 
 use dkc_cluster::config::{Parameters, ServerRole};
 
@@ -14,8 +14,8 @@ const GROUP_CACHE_BYTES_MIN: u64 = 64 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemorySplit {
-    /// The budget for applied rows that are not yet ingested. It covers both the growing and the frozen
-    /// memtable.
+    /// The budget for applied rows that are not yet ingested (written to the state store's files). It covers
+    /// both the growing memtable and the frozen one that is being written.
     pub memtable_bytes: u64,
     /// The budget for recently read table blocks.
     pub block_cache_bytes: u64,
@@ -23,7 +23,8 @@ pub struct MemorySplit {
     pub row_cache_bytes: u64,
     /// The budget of each group for its newest log entries, which serve slightly lagging followers.
     pub group_cache_bytes: u64,
-    /// The budget for entries that wait for the log writer, and for writes that wait for an entry.
+    /// The budget for entries that wait for the log writer, and for writes that are not yet batched into an
+    /// entry.
     pub log_queue_bytes: u64,
 }
 

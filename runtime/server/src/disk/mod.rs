@@ -20,7 +20,8 @@ use dkc_storage::{Storage, StorageError, StorageOptions};
 use lineage_store::{LineageError, LineageStore};
 use memory::MemorySplit;
 
-/// The free space that the state store needs to ingest the writes it has accepted, and for one compaction.
+/// The free space below which the server accepts no log entries. The state store needs it to write the
+/// applied rows to its files, and for one compaction.
 const RESERVE_BYTES: u64 = 128 * 1024 * 1024;
 /// The free space at which the server accepts entries again. It is above `RESERVE_BYTES` to avoid flapping.
 const ENOUGH_BYTES: u64 = RESERVE_BYTES + 64 * 1024 * 1024;
@@ -53,14 +54,16 @@ pub struct Disk {
     log: SharedLog,
     store: Storage,
     lineage: LineageStore,
-    /// The first level of low space. Clients can only send writes that free space, because the remaining
+    /// The first level of low space. The server declines leadership but still accepts log entries. A tablet
+    /// that has no quorum without such servers accepts only writes that add no data, because the remaining
     /// space is needed for reclaiming.
     is_full: AtomicBool,
     /// The second level, with even less space. The server accepts no log entries at all.
     is_short: AtomicBool,
 }
 
-/// Returns whether the server is short of space. The threshold depends on the previous state.
+/// Returns whether the server has too little space to accept log entries. The threshold is higher if it was
+/// already short, to avoid flapping.
 fn is_short(was_short: bool, free_bytes: u64) -> bool {
     free_bytes < if was_short { ENOUGH_BYTES } else { RESERVE_BYTES }
 }
@@ -119,7 +122,8 @@ impl Disk {
 
     /// Makes everything durable and closes the log.
     pub async fn close(&self) -> Result<(), StorageError> {
-        // Ingest twice, because the first call may cover only a memtable that was already frozen.
+        // Ingest (write the memtable to files) twice, because the first call may cover only an older memtable
+        // that was already frozen.
         let ingested = self.store.ingest().await.and(self.store.ingest().await);
         self.lineage.persist().await;
         let log = self.log.clone();

@@ -16,13 +16,14 @@ use crate::state::meta_group::MetaGroup;
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 const PROPOSE_MAX: Duration = Duration::from_secs(2);
 
-/// Proposes the address until the meta group accepts it. A moved server does this at every start, because its
-/// own copy of the ring map may be stale.
+/// Proposes the address until the meta group accepts it. A server whose address was changed does this at
+/// every start, because its own copy of the ring map may be stale.
 pub async fn announce_address(address: NodeAddress, meta: Arc<MetaGroup>, transport: Arc<Transport>) {
     let command = MetaCommand::Moved { node: meta.node(), address };
     loop {
         let others = transport.others();
-        // Connect first, because a server's wire version is known only after a handshake.
+        // Connect first, because a server's wire version is known only after a handshake. The proposal waits
+        // while any server is known to be too old for it.
         let links: Vec<_> = others.iter().filter_map(|node| transport.link(*node)).collect();
         join_all(links.iter().map(|link| link.client())).await;
         if links.iter().filter_map(|link| link.wire_version()).all(|spoken| spoken >= WIRE_VERSION_MOVED) {

@@ -93,7 +93,7 @@ impl Bootstrapper {
     }
 
     /// Initialises the meta group here if this server is a voter, and otherwise on the first voter that
-    /// answers.
+    /// answers. Repeats this until the group has a leader, and fails at `until`.
     async fn begin_meta(&self, voters: &[NodeId], until: Instant) -> Result<(), BootstrapError> {
         while self.meta.group().leader().is_none() {
             if voters.contains(&self.local.id()) {

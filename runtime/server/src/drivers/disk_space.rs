@@ -1,6 +1,6 @@
-//! Watches the free disk space. A server with an almost full disk stops accepting data and transfers its
+//! Watches the free disk space. A server with an almost full disk announces this and transfers its
 //! leadership. A tablet that has no quorum without such servers immediately refuses writes that add data.
-//! Both resume when space is available again.
+//! Both return to normal when space is available again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,10 +14,11 @@ use crate::state::leadership::Leadership;
 use crate::state::liveness::Liveness;
 use crate::state::replicas::Replicas;
 
-/// The interval between checks. Even at 1 GB/s, most of the reserve is left after one interval.
+/// The interval between checks. Even if the disk fills at 1 GB/s, most of the reserved free space is left
+/// after one interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The interval at which the announcement is repeated. It expires on other servers, and servers that were
-/// down have missed it.
+/// The interval at which a server with a full disk announces again that it declines leadership. The
+/// announcement expires on other servers, and servers that were down have missed it.
 const DECLINE_AGAIN: Duration = Duration::from_secs(2);
 
 pub async fn watch_disk(
@@ -54,8 +55,8 @@ pub async fn watch_disk(
     }
 }
 
-/// Announces that this server declines leadership, then transfers its groups. Returns the time of the last
-/// announcement.
+/// Announces that this server declines leadership, unless the announcement at `declined_at` is recent. Then
+/// transfers the leadership of its groups. Returns the time of the last announcement.
 ///
 /// The announcement comes first, because each transfer causes an election. Servers that are all short of
 /// space must not pass leadership back and forth.

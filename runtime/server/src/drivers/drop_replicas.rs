@@ -17,15 +17,16 @@ use crate::state::replicas::Replicas;
 /// The timeout of a report to the meta group. The next round retries.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Drops the replicas that the ring map does not assign to this node, and reports them.
+/// Drops the replicas that the ring map does not assign to this node. It asks the meta group for permission
+/// before each drop, and reports the finished drops to it.
 pub async fn drop_replicas(replicas: &Replicas, meta: &MetaGroup, state: &MetaState) {
     let Some(ring) = state.ring() else { return };
     let mut unwanted = replicas.on_disk();
     meta.own_places(ring).iter().for_each(|place| _ = unwanted.remove(&place.tablet));
     for place in unwanted.into_iter().filter_map(|tablet| ring.place_of(tablet)) {
-        // Wait for a leader that is no longer a voter to transfer its leadership or to learn of a successor.
-        // It does neither while it hibernates, so wake it. Do not wait for a leader that has long had no
-        // replies from a quorum, because it may never learn of its successor.
+        // Keep the replica while it still leads, until it has transferred its leadership or learnt of a
+        // successor. It does neither while it hibernates, so wake it. Do not wait for a leader that has long
+        // had no replies from a quorum, because it may never learn of its successor.
         let leads = |group: &Arc<Group>| group.is_leader() && !group.is_deserted();
         if let Some(group) = replicas.get(place.tablet.group()).filter(leads) {
             group.hibernation.touch();

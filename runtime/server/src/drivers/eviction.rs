@@ -1,8 +1,8 @@
 //! Evicts keys to keep the tablets that this server leads within their shares of the quotas. The victims are
 //! chosen by `dkc_tablet::eviction`.
 //!
-//! *Invariant:* writers cannot outrun eviction. Above a margin they must wait, and may add only half as many
-//! bytes as eviction frees.
+//! *Invariant:* writers cannot outrun eviction. Once a tablet exceeds its share by a margin, writers must
+//! wait, and may add only half as many bytes as eviction frees.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,12 +20,14 @@ use tokio::time::Instant;
 
 use crate::state::replicas::Replicas;
 
-/// The interval of checks for cases that no write signals, such as a new leader or the last write before an
-/// idle period.
+/// The interval of quota checks when no write triggers one. It covers a change of leader and the last write
+/// before an idle period.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// After a pass that found no victim, the sweep rests for this multiple of the pass's duration.
+/// After a pass over the keys that found nothing to evict, eviction pauses for this multiple of the pass's
+/// duration, and for at least `POLL_INTERVAL`.
 const RESTS: u32 = 10;
-/// The margin is the tablet's share of the quota divided by this number.
+/// A tablet can exceed its share of a quota by a margin before writers must wait. The margin is the share
+/// divided by this number.
 const MARGIN_PART: u64 = 4;
 
 /// The eviction progress of one namespace in one tablet.

@@ -68,8 +68,8 @@ impl MetaFollower {
     }
 
     /// Adopts every new ring map. Run this in its own task, because [`Self::keep_groups`] can wait for the
-    /// disk or the meta group. Requests are refused while this server's map has an old epoch for their
-    /// tablet.
+    /// disk or the meta group. A delay would be harmful, because this server refuses a tablet's requests
+    /// while its map has an old epoch for that tablet.
     pub async fn keep_ring_map(self: Arc<Self>) {
         let mut meta = self.meta.subscribe();
         while !mutant::is_active(Mutant::RingMapWaitsForDrops) {
@@ -81,7 +81,8 @@ impl MetaFollower {
         }
     }
 
-    /// Opens and drops groups after every change of the meta state.
+    /// Opens and drops groups after every change of the meta state. Each round also initialises tablets
+    /// during bootstrap and updates the members of the meta group.
     pub async fn keep_groups(self: Arc<Self>) {
         let (mut meta, mut births) = (self.meta.subscribe(), self.replicas.births());
         loop {
@@ -115,7 +116,8 @@ impl MetaFollower {
         self.ring.replace(ring.clone());
     }
 
-    /// Adopts the ring map and opens the replicas that it assigns to this server.
+    /// Adopts the ring map and opens the replicas that it assigns to this server, as well as the local
+    /// children of running splits.
     pub async fn open_groups(&self, state: &MetaState) {
         self.adopt_ring_map(state);
         let Some(ring) = state.ring() else { return };

@@ -15,15 +15,16 @@ use crate::state::gossip::GossipSummary;
 use crate::state::liveness::Liveness;
 use crate::state::load::ServerLoads;
 
-/// The body of the `PeerControl` request. The reply repeats it and appends a `GossipSummary`, unless the
-/// replying server does not watch all others. A release without gossip replies with other bytes.
+/// The body of the `PeerControl` request for gossip. The reply repeats it and appends a `GossipSummary`,
+/// unless the replying server's peer set lacks some servers. A release without gossip replies with other
+/// bytes.
 const SEEN: &[u8] = b"\x01seen";
 
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
 /// The retry interval while no voter answers.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 const ASK_MAX: Duration = Duration::from_secs(1);
-/// The time for which a reply is cached.
+/// The time for which this server reuses its reply to requests for gossip.
 const ANSWER_KEPT: Duration = Duration::from_millis(250);
 
 pub struct Gossip {
@@ -44,7 +45,8 @@ impl Gossip {
         Gossip { node, liveness, loads, transport, answer: Mutex::default() }
     }
 
-    /// Polls a voter whenever this server needs gossip. Never returns.
+    /// Polls a voter of the meta group while this server's peer set lacks some servers, or while the last
+    /// voter asked had a release without gossip. Never returns.
     pub async fn run(self: Arc<Self>) {
         // Servers start at different voters to spread the load, and stay with a voter that answers.
         let mut turn = self.node.0 as usize;

@@ -36,13 +36,13 @@ use crate::state::replicas::Replicas;
 const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 40 } else { 1_000 });
 /// The number of idle intervals after which a group hibernates. See [`Idleness`].
 const IDLE_POLLS: u32 = if cfg!(feature = "simulation") { 2 } else { 5 };
-/// The limit on groups that enter hibernation concurrently. Their followers must all answer within one
-/// heartbeat interval.
+/// The limit on groups that enter hibernation concurrently. It is needed because the followers of all these
+/// groups must answer within one heartbeat interval.
 const RESTS_AT_ONCE: usize = 32;
-/// The timeout for the meta group's learners. It can be long, because they are asked while the group is
-/// awake.
+/// The time that the meta group's learners have to agree to hibernation. It can be long, because they are
+/// asked while the leader still sends heartbeats.
 const LEARNERS_MAX: Duration = Duration::from_secs(1);
-/// Timeout of a beat, in heartbeats.
+/// The timeout for the reply to a beat, in Raft heartbeat intervals.
 const BEAT_TIMEOUT_HEARTBEATS: u32 = 4;
 /// Only one beat in this many asks for a reply, because replies only measure the round trip.
 const BEATS_PER_ANSWER: u32 = 4;
@@ -51,7 +51,7 @@ const BEATS_PER_ANSWER: u32 = 4;
 /// with other bytes, so the group stays awake.
 const REST: &[u8] = b"\x01rest";
 const BEAT: &[u8] = b"\x01beat";
-/// The reply of a hibernating replica.
+/// The reply with which a replica agrees to hibernate.
 const RESTS: &[u8] = b"\x01rests";
 
 /// A leader's request that a follower hibernate at this term and last log entry.
@@ -93,7 +93,8 @@ struct Idleness {
 }
 
 impl Idleness {
-    /// Records one interval and returns whether the group may hibernate.
+    /// Records one interval and returns whether the group may hibernate. `operations` holds the group's
+    /// cumulative counts of client operations, which are only checked for a change.
     ///
     /// A tablet that was woken only for maintenance hibernates again after one idle interval. A merge wakes
     /// hundreds of tablets, and their heartbeats would use more processor time than the merge itself.
@@ -154,8 +155,9 @@ impl Hibernator {
         for count in (0..BEATS_PER_ANSWER).cycle() {
             let is_late = beats.tick().await.elapsed() > heartbeat;
             self.beat((count == 0).then_some(heartbeat * BEAT_TIMEOUT_HEARTBEATS));
-            // After a stall of this process, the beats of other servers are still unread, so skip one check.
-            // Waking hundreds of groups would stall this server again, and its peers with it.
+            // After a stall of this process, the beats of other servers are still unread and would seem
+            // missed, so skip one check. Waking hundreds of groups would stall this server again, and its
+            // peers with it.
             has_waited = is_late && !has_waited;
             if !has_waited {
                 self.wake_abandoned(timeout);
@@ -280,6 +282,9 @@ impl Hibernator {
     /// Hibernates a group, or wakes it again if a follower does not agree. Heartbeats stop first, so that
     /// none is in flight when the followers are asked. Both steps together take less than an election
     /// timeout.
+    ///
+    /// `end` is the term and last log entry to agree on, and `None` leaves the group awake. `absent` lists
+    /// the learners that are down and need not have that entry.
     async fn put_to_rest(&self, group: &Group, end: Option<(u64, LogId)>, absent: &BTreeSet<NodeId>) {
         let heartbeat = Duration::from_millis(self.local.parameters().heartbeat_ms);
         let Some(end) = end.filter(|_| group.hibernation.rest(self.own_keeper())) else { return };
@@ -293,7 +298,8 @@ impl Hibernator {
         }
     }
 
-    /// Asks `members` to hibernate at this term and last log entry. Returns whether all agreed.
+    /// Asks `members` to hibernate at this term and last log entry. Returns whether all agreed within
+    /// `timeout`.
     async fn all_agree(
         &self,
         group: &Group,

@@ -1,14 +1,15 @@
 //! Carries out a merge, which moves replicas between servers.
 //!
 //! The meta state determines the steps ([`MetaState::steps`]). Each server performs the steps for the tablets
-//! that it leads, and the leader of the meta group advances automerge. The driver persists nothing. After a
-//! crash or a leader change, the new leader repeats the current step.
+//! that it leads. With `automerge` on, the leader of the meta group also starts and completes merges. The
+//! driver persists nothing. After a crash or a leader change, the new leader repeats the current step.
 //!
 //! *Invariant (M6):* the voters change only when all new voters have caught up at that moment. After a long
 //! wait for a straggler, a majority of the new voters is enough.
 //!
-//! *Invariant:* the members of a group change only after the meta group has confirmed the move, and only if
-//! they are still as this server read them. A server with a stale view therefore does no harm.
+//! *Invariant:* a move changes the members of a group only after the meta group has confirmed it, and only if
+//! they are still as this server read them. A server with a stale view therefore does no harm. At worst it
+//! removes a learner as a leftover, and the move adds that learner back.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,15 +37,15 @@ const POLL_DOING: Duration = Duration::from_millis(100);
 const POLL_IDLE: Duration = Duration::from_millis(500);
 /// Timeout of one step, after which it is retried.
 const STEP_MAX: Duration = Duration::from_secs(10);
-/// The limit on concurrent steps per server. Every server applies each step's report, and hundreds of reports
-/// at once would delay heartbeats.
+/// The limit on concurrent merge steps per server. Each step is reported to the meta group, whose entries
+/// every server applies, and hundreds of reports at once would delay heartbeats.
 const STEPS_AT_ONCE: usize = 2;
 /// Timeout of a report to the meta group.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A learner that lags its leader by at most this many entries has caught up.
 const LAG_MAX_ENTRIES: u64 = 64;
-/// The longest wait for a lagging new voter after `COMPMERGE`. The replica that it replaces keeps serving
-/// meanwhile.
+/// The wait for a lagging new voter once the merge is being completed (`COMPMERGE`). The old replica keeps
+/// serving meanwhile. After this time, the voters change if only a minority lags.
 const STRAGGLER_GRACE: Duration = Duration::from_secs(30);
 
 /// The reason why a step did not complete. The step is retried soon.
@@ -91,7 +92,8 @@ impl MergeDriver {
             if state.is_founded() && !self.leadership.is_stopping() {
                 self.keep_automerge(&state).await;
                 self.do_steps(&state, &mut turns).await;
-                // This visits every group, so limit its rate. A merge changes the state many times a second.
+                // The search for leftover learners visits every group, so limit its rate. A merge changes the
+                // meta state many times a second.
                 if state.merge().is_none() || tidy_at <= Instant::now() {
                     self.remove_leftover_learners(&state).await;
                     tidy_at = Instant::now() + POLL_IDLE;
@@ -164,8 +166,8 @@ impl MergeDriver {
         }
     }
 
-    /// Adds the new replicas as learners. An existing learner is removed first, because the acknowledgements
-    /// of an earlier incarnation must not count.
+    /// Adds the new replicas as learners. If one of them is already a learner, this call only removes it and
+    /// the retry adds it again, because the acknowledgements of an earlier incarnation must not count.
     async fn add_learners(
         &self,
         merge: RingVersion,
@@ -204,7 +206,8 @@ impl MergeDriver {
         self.report(&MetaCommand::CaughtUp { merge, tablet }).await
     }
 
-    /// Adds back learners that a server with a stale view has removed.
+    /// Adds those of `learners` that are not members of the group. A leader with a stale meta state may have
+    /// removed them as leftovers.
     async fn keep_following(
         &self,
         group: &Group,
@@ -240,8 +243,8 @@ impl MergeDriver {
                 .copied()
                 .filter(|node| !members.voters.contains(node) || members.is_joint)
                 .collect();
-            // Check this even if no voter is added. The tablet would stop if a majority of the new voter set
-            // could not confirm the change.
+            // Require a majority of the new voter set to be up and caught up, even if no voter is added. The
+            // tablet would stop if that majority could not confirm the change.
             let is_away = |node: &&NodeId| !self.liveness.is_up(**node);
             let mut silent: Vec<NodeId> = voters.iter().filter(is_away).copied().collect();
             silent.extend(behind(&group, voters).into_iter().filter(|node| self.liveness.is_up(*node)));
@@ -265,9 +268,9 @@ impl MergeDriver {
         self.report(&MetaCommand::MoveDone { merge, tablet }).await
     }
 
-    /// Transfers leadership after this server has lost its vote. This must precede the report of the move.
-    /// After the merge, this server may be stopped before openraft hands over, and the tablet would then wait
-    /// for an election.
+    /// Transfers leadership after this server has ceased to be a voter. This must precede the report of the
+    /// move. After the merge, this server may be stopped before openraft hands over, and the tablet would
+    /// then wait for an election.
     async fn hand_over(&self, group: &Group, tablet: TabletId) {
         let preferred = self.meta.state().assigned(tablet).map(|assigned| assigned.preferred_leader);
         let preferred = preferred.filter(|node| self.leadership.can_lead(group, *node));

@@ -1,4 +1,5 @@
-//! Schedules the voter changes of a merge after `COMPMERGE`, giving each tablet its own time slot (a *turn*).
+//! Schedules the voter changes that complete a merge (`COMPMERGE`), giving each tablet its own start time (a
+//! *turn*).
 //!
 //! A voter change wakes its group for some seconds and creates a new ring map. Changing all tablets at once
 //! would stall requests on every server that is involved in many moves.
@@ -12,7 +13,8 @@ use tokio::time::Instant;
 
 /// The minimum time between the voter changes of two tablets, across the whole ring.
 const TURN: Duration = Duration::from_millis(25);
-/// The minimum number of turns between two moves that add or remove a replica on the same server.
+/// The minimum number of turns (intervals of `TURN`) between two moves that add or remove a replica on the
+/// same server.
 const TURNS_OF_SERVER: usize = 4;
 /// The number of a server's first moves that are exempt from `TURNS_OF_SERVER`. This many awake groups cause
 /// no noticeable load.

@@ -11,7 +11,7 @@ use dkc_raft::GroupError;
 use crate::state::leadership::Leadership;
 use crate::state::meta_group::MetaGroup;
 
-/// The maximum lag at which a learner can become a voter.
+/// The maximum lag at which a learner of the meta group can become a voter.
 const LAG_MAX_ENTRIES: u64 = 64;
 
 /// Makes at most one membership change, if this server leads the meta group. Later calls retry a failed
@@ -21,8 +21,8 @@ pub async fn keep_meta_members(meta: &MetaGroup, leadership: &Leadership, state:
     if !meta.group().is_leader() {
         return;
     }
-    // A leader that lost its vote remains a learner, and openraft would let it lead forever. Transfer the
-    // leadership explicitly.
+    // A leader that is no longer a voter remains a learner, and openraft would let it lead forever. Transfer
+    // the leadership explicitly.
     if !meta.group().voters().contains(&meta.node()) {
         if let Some(to) = leadership.successor(meta.group()) {
             meta.group().transfer_leader(to).await;

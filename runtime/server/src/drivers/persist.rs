@@ -1,6 +1,6 @@
-//! Makes the applied state durable and then purges the log. This happens periodically and whenever the
-//! memtable is full. Until an ingestion covers them, acknowledged writes are durable only in the log, so
-//! later entries are never purged.
+//! Ingests the memtable, which makes the applied rows durable in the state store, and then purges the log.
+//! This happens periodically and whenever the memtable is full. Until an ingestion covers them, acknowledged
+//! writes are durable only in the log, so entries after the last ingested one are never purged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,15 +14,16 @@ use crate::state::replicas::Replicas;
 
 /// When the live log exceeds this many segments, every group purges as much as it can, even if it has only a
 /// few large entries. Below that size, the retained entries save a briefly absent follower from needing a
-/// snapshot.
+/// Raft snapshot.
 const LOG_PRESSED_SEGMENTS: u64 = 4;
 /// Entries that followers still need are kept while the log is smaller than the free space divided by this
 /// number. The remaining space is for the state store.
 const WAITED_FREE_PART: u64 = 2;
-/// The interval at which `persist_interval_ms` is read again.
+/// The interval at which `persist_interval_ms` is read again. On a full disk, it is also the interval between
+/// ingestions.
 const TUNING_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Pause before a full disk is retried.
+/// The pause after an ingestion that failed because the disk was full.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 pub struct Persister {

@@ -11,8 +11,8 @@ use tokio::time::Instant;
 use crate::disk::Disk;
 use crate::state::replicas::Replicas;
 
-/// The interval of checks without an ingestion. A reader may have released an old snapshot, or disk space may
-/// have become free.
+/// The longest wait for an ingestion before reclaiming is retried anyway. A reader may have released a
+/// storage snapshot that kept old files alive, or disk space may have become free.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 pub async fn keep_reclaiming(disk: Arc<Disk>, replicas: Arc<Replicas>) {

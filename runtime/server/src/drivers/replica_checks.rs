@@ -1,5 +1,6 @@
-//! Watches this server's replicas. One loop reports stopped replicas to their peers. Another compares the
-//! replicas of the tablets that this server leads, one tablet at a time. The simulation runs neither loop.
+//! Watches this server's replicas. One loop tells the other replicas of a tablet when the local one has
+//! stopped applying entries. Another compares the replicas of the tablets that this server leads, one tablet
+//! at a time. The simulation runs neither loop.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,9 +15,10 @@ use dkc_raft::{Group, RepairError, ReplicaMessage};
 use crate::state::replicas::Replicas;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A known difference is exchanged with the other replicas once in this many polls.
+/// While a tablet's replicas are known to differ, they exchange their status once in this many polls. Unused
+/// storage snapshots are released at the same interval.
 const POLLS_PER_EXCHANGE: u32 = 10;
-/// Each tablet is compared about once in this time. A comparison wakes a hibernating tablet.
+/// The replicas of each tablet are compared about once in this time. A comparison wakes a hibernating tablet.
 const ROUND: Duration = Duration::from_secs(24 * 3600);
 /// The first comparison comes no later than this, so that servers that restart often still compare.
 const FIRST_PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -50,7 +52,8 @@ impl ReplicaChecks {
         Ok(comparison)
     }
 
-    /// Answers another server. Returns `None` for messages that are not about replicas.
+    /// Answers another server's message about comparing or repairing a replica. The answer is empty if that
+    /// replica is not open here. Returns `None` for other messages.
     pub async fn answer(&self, body: &[u8]) -> Option<Bytes> {
         let message = ReplicaMessage::decode(body)?;
         let group = self.replicas.get(message.group()).filter(|group| group.id.tablet().is_some());
@@ -58,7 +61,9 @@ impl ReplicaChecks {
         Some(group.answer_replica(message.from, message.question).await)
     }
 
-    /// Reports stopped replicas and known differences to the other replicas. Never returns.
+    /// Tells the other replicas of a tablet when the local one has stopped applying entries, or when their
+    /// data is known to differ. Also releases storage snapshots that a repair or comparison no longer reads.
+    /// Never returns.
     pub async fn keep_reporting(self: Arc<Self>) {
         for poll in (0..POLLS_PER_EXCHANGE).cycle() {
             grid::pause(POLL_INTERVAL).await;
@@ -75,8 +80,8 @@ impl ReplicaChecks {
         }
     }
 
-    /// Compares each tablet that this server leads once per round. The order is random, so that frequent
-    /// restarts do not always skip the same tablets. Never returns.
+    /// Compares the replicas of each tablet that this server leads, about once per `ROUND`. The order is
+    /// random, so that frequent restarts do not always skip the same tablets. Never returns.
     pub async fn keep_comparing(self: Arc<Self>) {
         let led = || -> Vec<Arc<Group>> {
             self.replicas.tablets().into_iter().filter(|group| group.is_leader()).collect()

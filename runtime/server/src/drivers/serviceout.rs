@@ -18,8 +18,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of a proposal. The next round retries.
 const PROPOSE_MAX: Duration = Duration::from_secs(3);
 
-/// Checks for overdue servers periodically. A leader counts silence from its own start at the earliest, so a
-/// restarted leader waits the full time again.
+/// Periodically takes a server out of service if it has been unreachable for too long. The meta group's
+/// leader counts that time from the start of its own process at the earliest, so a restarted leader waits the
+/// full time again.
 pub async fn take_out_the_overdue(local: Arc<LocalNode>, meta: Arc<MetaGroup>, liveness: Arc<Liveness>) {
     loop {
         grid::pause(POLL_INTERVAL).await;

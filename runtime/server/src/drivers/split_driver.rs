@@ -23,14 +23,15 @@ use crate::state::local_node::LocalNode;
 use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
-/// A tablet with more data than this is split, because its snapshots and moves would take too long.
+/// A tablet with more data than this is split, because its Raft snapshots and moves would take too long.
 const SPLIT_FROM_BYTES: u64 = 8 << 30;
-/// The number of tablets up to which automatic splits are allowed in any ring.
+/// Automatic splits are allowed up to this number of tablets, however few servers the ring has.
 const TABLETS_OF_ANY_RING: usize = 1024;
-/// Further automatic splits are allowed while the servers average fewer replicas than this. Each replica
-/// costs its server memory and processor time.
+/// Beyond `TABLETS_OF_ANY_RING`, automatic splits are allowed while the servers average fewer replicas than
+/// this. Each replica costs its server memory and processor time.
 const REPLICAS_PER_SERVER_MAX: usize = 256;
-/// A tablet is split for its load after it was busy in this many consecutive windows.
+/// A tablet is split for its load after it was busy in this many consecutive time windows, which together
+/// last `split_after_ms`.
 const LOAD_WINDOWS: u32 = 6;
 /// The poll interval while a split is running.
 const POLL_SPLITTING: Duration = Duration::from_millis(25);
@@ -67,7 +68,8 @@ impl SplitDriver {
         SplitDriver { local, disk, meta, replicas, loads }
     }
 
-    /// Performs this server's part of every split, until the meta group closes.
+    /// Performs this server's part of every split, and requests splits of large or busy tablets, until the
+    /// meta group closes.
     pub async fn run(self) {
         let mut meta = self.meta.subscribe();
         let mut stood: BTreeMap<TabletId, Instant> = BTreeMap::new();
@@ -89,9 +91,10 @@ impl SplitDriver {
         }
     }
 
-    /// Ingests the memtable as soon as this server learns of a new split. The child cannot open or accept
-    /// writes until everything before the split is ingested. Doing most of that work now, while the parent
-    /// still accepts writes, shortens the pause.
+    /// Ingests the memtable (writes it to the state store's files) as soon as this server learns of a new
+    /// split. The child cannot open or accept writes until everything before the split is ingested. Doing
+    /// most of that work now, while the parent still accepts writes, shortens the pause. `prepared` remembers
+    /// the children for which this was done.
     async fn prepare(&self, splits: &[Split], prepared: &mut BTreeSet<TabletId>) {
         let children: BTreeSet<TabletId> = splits.iter().map(|split| split.child).collect();
         if !children.is_subset(prepared)
@@ -116,8 +119,8 @@ impl SplitDriver {
         }
     }
 
-    /// Measures the load once per window. Requests a split of the busiest tablet that has been busy for long
-    /// enough.
+    /// Measures the load once per window and reports it to the peer set. Requests a split of the busiest
+    /// tablet that has been busy for long enough.
     async fn split_busy(&self, state: &MetaState, busy: &mut TabletLoadHistory) {
         let parameters = self.local.parameters();
         let window = Duration::from_millis(parameters.split_after_ms) / LOAD_WINDOWS;
@@ -166,7 +169,8 @@ impl SplitDriver {
         }
     }
 
-    /// Takes the next step of a running split, if this server leads the parent or the child.
+    /// Takes the next step of a running split, if this server leads the parent or the child. `stood` records
+    /// this server's recent campaigns in children, so that it does not repeat them too soon.
     async fn go_on(&self, state: &MetaState, split: &Split, stood: &mut BTreeMap<TabletId, Instant>) {
         let leads = |tablet: dkc_base::ids::TabletId| {
             self.replicas.get(tablet.group()).filter(|group| group.is_leader())

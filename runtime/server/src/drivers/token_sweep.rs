@@ -1,7 +1,8 @@
 //! Marks expired join tokens through the meta group's log, on its leader. Otherwise an unused token would
 //! count as valid until the next entry about tokens, and a server with a slow clock could still redeem it.
 //!
-//! *Invariant:* a single server's clock never expires a token, because the mark cannot be undone.
+//! *Invariant:* a token expires only by the agreed time, never by a single server's clock, because the mark
+//! cannot be undone.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Decides which authenticated peers may use the node port. It admits the cluster's slaves and the servers in
-//! the ring map or the configuration, unless they were removed or revoked.
+//! Decides which authenticated peers may use the node port. It admits the cluster's slaves, the servers in
+//! the ring map or the configuration, and servers with a newer ring map, unless they were removed or revoked.
 
 use std::sync::Arc;
 
@@ -36,7 +36,8 @@ impl Admission {
         Admission { local, ring, meta, enroller, program }
     }
 
-    /// Returns the refusal for a peer whose certificate is valid but whose access was withdrawn.
+    /// Returns the refusal for a peer whose certificate is valid but whose access was withdrawn. The peer was
+    /// removed or revoked, lost a namespace, or has a certificate signed by a server that was removed.
     pub fn taken_back(&self, peer: &Peer) -> Option<Refusal> {
         let meta = self.meta.state();
         if meta.removed(peer.identity.node).is_some() {

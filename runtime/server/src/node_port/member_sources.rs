@@ -1,5 +1,5 @@
-//! Resolves the host names of the peer set for the listener, which reserves connection slots for members. The
-//! listener thus recognises a member before its first connection.
+//! Resolves the host names of the peer set for the listener, which reserves part of its connection limit for
+//! the addresses of members. The listener thus recognises a member before its first connection.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -50,7 +50,8 @@ use crate::state::replicas::Replicas;
 
 /// The limit on unfinished requests per connection. At the limit, the task stops reading.
 const WORK_MAX: usize = 8192;
-/// A ring watch is answered after this time even if the ring map has not changed.
+/// A ring watch (a long poll for a newer ring map) is answered after this time even if the map has not
+/// changed.
 const RING_WATCH_MAX: Duration = Duration::from_secs(25);
 /// The longest time that an append or a vote request waits for its group to be opened here.
 const OPENING_MAX: Duration = Duration::from_millis(500);
@@ -74,7 +75,8 @@ pub struct NodePort {
     pub standing: Arc<RollbackCheck>,
 }
 
-/// Serves one admitted connection until it ends.
+/// Serves one admitted connection until it ends. If the peer was a server, the groups that it led then
+/// campaign early, unless it is still connected. If the peer cached reads, the tracking of its keys ends.
 pub async fn serve(port: Arc<NodePort>, connection: Connection) {
     let sender = connection.sender.clone();
     let server = (connection.alpn == Alpn::Peer).then_some(connection.peer.identity.node);
@@ -110,8 +112,8 @@ async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
                 let batch = held.pass(Vec::new(), *takes_part.borrow_and_update());
                 take_batch(&port, &connection, batch, &mut work);
             }
-            // Check on every ring change, because a removed node may send nothing. Its next handshake is
-            // refused with the reason.
+            // Check the peer's access on every ring change, because a removed node may send nothing. After
+            // the close, its next handshake is refused with the reason.
             _ = ring.changed() => {
                 if let Some(refusal) = port.admission.taken_back(&connection.peer) {
                     return connection.sender.close(&refusal_words(&refusal));
@@ -201,8 +203,9 @@ fn take_batch(
             reads.into_iter().for_each(|read| read.respond.send(answer.clone()));
             continue;
         }
-        // These reads wait for pub/sub messages, each in its own task. They can block on the tablet's state
-        // behind a slow command, and this task must keep answering pings meanwhile.
+        // These reads can wait for a pub/sub message or an element, so each gets its own task. They can also
+        // block on the tablet's state behind a slow command, and the connection's task must keep answering
+        // pings meanwhile.
         for read in reads.extract_if(.., |read| matches!(read.read, Read::Channels(_))) {
             let group = group.clone();
             let answering = dkc_platform::task::spawn(async move { group.answer_inquiry(read).await });
@@ -257,7 +260,8 @@ async fn raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
         messages::AcceptPolicy { data: !port.disk.is_short(), leadership: port.leadership.is_willing() };
     match messages::answer(&group, frame.kind, frame.body, accepts).await {
         Ok(body) => send(&sender, Kind::PeerAnswer, frame.id, frame.group, &body),
-        // These conditions were logged when they began. The sender runs into its own timeout.
+        // Send no reply, so the sender runs into its own timeout. The lack of space or the hibernation was
+        // logged when it began.
         Err(messages::ReceiveError::ShortOfSpace | messages::ReceiveError::Hibernated) => {}
         Err(error @ messages::ReceiveError::Stopped(_)) => {
             tracing::debug!(group = %frame.group, kind = ?frame.kind, %error, "request failed")

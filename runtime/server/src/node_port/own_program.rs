@@ -1,7 +1,7 @@
 //! Offers this server's executable for download to machines that have a join token but no dkc yet.
 //!
 //! *Invariant:* a download requires a valid token id and the executable's digest. Neither can be guessed, so
-//! an unauthenticated peer cannot make a server send megabytes.
+//! a peer that was not given them cannot make a server send megabytes.
 
 use std::fs::File;
 use std::io::Read;

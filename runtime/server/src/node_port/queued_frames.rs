@@ -20,8 +20,9 @@ impl QueuedFrames {
         self.frames.is_empty()
     }
 
-    /// Returns the frames that can be handled now. If `takes_part` is true, these are the queued frames
-    /// followed by `batch`. Otherwise the Raft messages are queued and the other frames are returned.
+    /// Returns the frames that can be handled now. If `takes_part` is true, the rollback check has passed,
+    /// and these are the queued frames followed by `batch`. Otherwise the Raft messages are queued and the
+    /// other frames are returned.
     pub fn pass(&mut self, batch: Vec<Frame>, takes_part: bool) -> Vec<Frame> {
         if takes_part && self.is_empty() {
             return batch;

@@ -59,8 +59,9 @@ impl Relays {
         }
     }
 
-    /// Forwards the request. `NotLeader` without a leader means that this server cannot reach the leader
-    /// either, and that the request was not executed.
+    /// Forwards the request to the leader that the slave named. `NotLeader` means that the request was not
+    /// executed. It names a leader if this server knows a different one, and none if this server cannot reach
+    /// a leader either.
     async fn pass_on(&self, group: GroupId, relay: Relay) -> Answer {
         let ring_version = self.ring.version();
         let nobody = Answer::NotLeader { leader: None, ring_version };
@@ -74,8 +75,9 @@ impl Relays {
                 Some(_) => {}
             }
         }
-        // Raft traffic keeps this link open, so its state shows at once whether the leader responds. There is
-        // no such link outside the leader's peer set. The slave then tries the tablet's other replicas.
+        // Raft traffic keeps the ordinary link to the leader open, so its state shows at once whether the
+        // leader responds. A server outside the leader's peer set has no such link and refuses to relay. The
+        // slave then tries the tablet's other replicas.
         if self.transport.link(relay.leader).and_then(|link| link.answering()).is_none() {
             return nobody;
         }

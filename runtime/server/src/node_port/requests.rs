@@ -60,7 +60,8 @@ fn check_namespace(peer: &Peer, namespace: &Namespace) -> Result<(), String> {
     }
 }
 
-/// Registers the keys that these commands read, so that the slave's cache is notified when they change.
+/// Registers the keys of the `Get` commands among these, so that the slave's cache is notified when they
+/// change.
 fn track(group: &Group, connection: &Connection, commands: &[Command]) {
     let keys = commands.iter().filter_map(|command| match command {
         Command::Read(Read::Get { key }) => Some(key.fingerprint()),
@@ -142,9 +143,9 @@ impl Requests {
         reads.entry(id).or_insert_with(|| (group, Vec::new())).1.extend(taken);
     }
 
-    /// Accepts the writes of a run up to the first one that fails a check. Only the first write is ever
-    /// refused. A later one is left for the next attempt, because the writes before it may free the space
-    /// that it needs.
+    /// Accepts the writes of a run (dependent pipelined commands) up to the first one that fails a check.
+    /// Only the first write of the run is ever refused. A later one is left for the sender's next attempt,
+    /// because the writes before it may free the space that it needs.
     pub fn take_run(&self, frame: Frame, connection: &Connection) {
         let responds = |count| ReplySender::run(connection.sender.clone(), frame.id, frame.group, count);
         let fail = |answer: Answer| responds(1).for_each(|respond: ReplySender| respond.send(answer.clone()));
@@ -232,7 +233,7 @@ impl Requests {
     /// Reports to the sender of a slow request whether this server still leads the request's tablet.
     pub fn report_progress(&self, id: GroupId, connection: &Connection) {
         let progress = self.replicas.get(id).map_or(Progress::NotLeading, |group| group.request_progress());
-        // A failed send is noticed at the next read.
+        // Ignore a failed send, because the next read from the connection fails too.
         let _ = connection.sender.send(Kind::ProgressIs, 0, id, &progress.encode());
     }
 
@@ -297,6 +298,7 @@ impl Requests {
     }
 
     /// Checks the epoch, slots and size limits, and returns the local replica even if it is not the leader.
+    /// It also counts the commands towards the load of their slot and tablet.
     fn check_replica(&self, id: GroupId, epoch: u32, commands: &[Command]) -> Result<Arc<Group>, Answer> {
         let ring = self.ring.map();
         let ring_version = self.ring.version();

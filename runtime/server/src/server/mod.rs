@@ -310,7 +310,8 @@ impl Server {
 
     /// Shuts down cleanly after the loops have ended: closes the groups and makes everything durable.
     pub async fn close(&self) -> Result<(), StorageError> {
-        // The ingestion loop has ended, so a group must not wait for room in the memtable.
+        // The loop that empties the memtable has ended, so a group that waited for room in it would never
+        // close.
         self.disk.store().stop_waiting();
         let groups = self.replicas.all();
         let closing = futures::future::join_all(groups.iter().map(|group| group.close()));
@@ -395,8 +396,8 @@ fn open_transport(local: &Arc<LocalNode>, ring: &Arc<KnownRing>, tls: Arc<Tls>) 
     Arc::new(transport)
 }
 
-/// Builds the context that all Raft groups of this server share. Reads the list of skipped entries from
-/// `directory`.
+/// Builds the context that all Raft groups of this server share. Reads from `directory` the list of log
+/// entries that `dkc repair` has skipped.
 fn group_context(
     directory: &Path,
     local: &LocalNode,

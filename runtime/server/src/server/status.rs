@@ -26,7 +26,8 @@ impl Server {
         NodeStatus { config_in_use: self.local.in_use().text(), ..self.status_without_config(may_be_brief) }
     }
 
-    /// Builds the reply to a roll call. Returns `None` if the shell should inspect this host itself.
+    /// Builds the reply to a roll call, in which another server collects statuses for the shell. This also
+    /// reloads the certificates. Returns `None` if the shell should inspect this host itself.
     pub(super) async fn present(&self) -> Option<RollCallAnswer> {
         let (home, certificates) = (self.home.clone(), self.certificates.clone());
         let reading =
@@ -36,8 +37,8 @@ impl Server {
         Some(RollCallAnswer { status, tokens, config_digest })
     }
 
-    /// Lists the tokens and the enrolled slaves. The brief form lists only the slaves that are connected to
-    /// this server.
+    /// Lists the join tokens and the enrolled slaves. The brief form omits the tokens and lists only the
+    /// slaves that are connected to this server.
     pub fn tokens(&self, is_brief: bool) -> TokensView {
         let (state, connected) = (self.meta.state(), self.connections.slaves());
         let (tokens, enrolled) = if is_brief {
@@ -199,8 +200,8 @@ impl Server {
         failures_to_spare(groups, |node| self.takes_writes(node))
     }
 
-    /// Returns whether the server accepts writes. A peer declines leadership if its disk is full or if it is
-    /// about to stop.
+    /// Returns whether `node` accepts writes. Another server counts as accepting them if it is up and does
+    /// not decline leadership, as it does when its disk is full or it is about to stop.
     fn takes_writes(&self, node: NodeId) -> bool {
         if node == self.local.id() {
             self.disk.trouble().is_none()

@@ -19,7 +19,7 @@ pub enum UnavailableReason {
     Declining,
 }
 
-/// A voter's summary of the state of all servers.
+/// A summary of the state of all servers, as one voter of the meta group sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GossipSummary {
     /// The lowest wire version among the servers.

@@ -1,5 +1,5 @@
-//! Holds the newest ring map that this server has received, for routing and for ring watches. Safety does not
-//! depend on this copy being current.
+//! Holds the newest ring map that this server has received, for routing and for ring watches (long polls for
+//! a newer map). Safety does not depend on this copy being current.
 
 use std::sync::Arc;
 
@@ -71,7 +71,8 @@ impl KnownRing {
         self.map.send_replace(Some(map));
     }
 
-    /// Encodes the reply to a ring watch from a peer that has version `known`. See [`RingAnswers::answer`].
+    /// Encodes the reply to a ring watch (a long poll for a newer map) from a peer that has map version
+    /// `known` and speaks wire version `wire`. See [`RingAnswers::answer`].
     pub fn answer(&self, known: RingVersion, wire: u8) -> Option<(Kind, Bytes)> {
         self.answers.lock().answer(known, wire)
     }

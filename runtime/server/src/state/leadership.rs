@@ -2,9 +2,9 @@
 //! time, once that server is up and has caught up. It also moves all leadership away before this server
 //! stops.
 //!
-//! A stopping server announces that it declines leadership, and waits for other servers to take over. The
-//! announcement ends as soon as the server reconnects. Otherwise the last server of a rolling restart would
-//! find no successor.
+//! A stopping server announces that it declines leadership, and waits for other servers to take over. They
+//! forget the announcement as soon as the server reconnects. Otherwise the last server of a rolling restart
+//! would find no successor.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,21 +21,22 @@ use super::liveness::Liveness;
 use super::replicas::Replicas;
 use crate::disk::Disk;
 
-/// Interval of balancing.
+/// The interval at which tablets are checked for a better leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Each round transfers one group for every this many that are due, up to `TRANSFERS_MAX`. The rate grows
-/// with the backlog, because waiting groups do not hibernate and a new server may be due to lead a hundred.
+/// Each round transfers the leadership of one tablet for every this many that have a better leader, up to
+/// `TRANSFERS_MAX`. The rate grows with the backlog, because waiting groups do not hibernate and a new server
+/// may be due to lead a hundred.
 const DUE_PER_TRANSFER: usize = 8;
 const TRANSFERS_MAX: usize = 5;
 /// A follower that lags by at most this many entries can lead without a noticeable pause.
 const LAG_MAX_ENTRIES: u64 = 16;
-/// The number of rounds for which a tablet is skipped after a transfer attempt.
+/// The number of balancing rounds for which a tablet is skipped after an attempt to transfer its leadership.
 const POLLS_TO_SKIP: u32 = 10;
 /// The timeout for transferring all groups before a stop. With healthy peers, each takes a few milliseconds.
 const TRANSFER_ALL_MAX: Duration = Duration::from_secs(5);
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The minimum age of the connection to a server before it gets leadership. Slaves need this time to
-/// reconnect to it.
+/// The minimum age of the connection to a server before balancing gives it leadership. Slaves need this time
+/// to reconnect to it.
 const STEADY_MIN: Duration = Duration::from_secs(2);
 /// A server that was prepared for a stop and is not stopped accepts leadership again after this time.
 const PREPARED_MAX: Duration = Duration::from_secs(30);
@@ -146,8 +147,9 @@ impl Leadership {
         });
     }
 
-    /// Transfers all leadership. Returns when other servers lead, when the remaining groups have no possible
-    /// successor, or after `TRANSFER_ALL_MAX`.
+    /// Marks this server as stopping, announces that it declines leadership, and transfers all leadership.
+    /// Returns when other servers lead, when the remaining groups have no possible successor, or after
+    /// `TRANSFER_ALL_MAX`.
     pub async fn transfer_all(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         self.decline().await;
@@ -178,12 +180,13 @@ impl Leadership {
         group.voters().iter().any(may_lead)
     }
 
-    /// Announces to every node that is up that this one declines leadership.
+    /// Announces to the connected servers of the peer set that this server declines leadership.
     pub async fn decline(&self) {
         self.liveness.decline_leadership().await;
     }
 
-    /// Starts a transfer for each group that this server leads. The next call repeats failed transfers.
+    /// Starts a leadership transfer for each group that this server leads and that has an eligible successor.
+    /// The next call repeats failed transfers.
     pub async fn offer(&self) {
         let led = self.replicas.all().into_iter().filter(|group| group.is_leader());
         for (turn, group) in led.enumerate() {

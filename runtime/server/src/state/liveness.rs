@@ -24,8 +24,8 @@ const ROOMY: &[u8] = b"\x01roomy";
 /// The time for which a draining peer gets no leadership. A reconnect ends it early, because the peer has
 /// restarted.
 const DRAINING_MAX: Duration = Duration::from_secs(30);
-/// The time for which an announcement counts as current. A server with a full disk repeats it every two
-/// seconds.
+/// The time for which an announcement of declined leadership or of a full disk counts as current. A server
+/// with a full disk repeats both every two seconds.
 const DECLINING_MAX: Duration = Duration::from_secs(5);
 /// Interval of reconnecting lost connections.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -97,13 +97,14 @@ impl Liveness {
             hearsay.map_or(GossipReply::Nothing, |hearsay| GossipReply::Hearsay(Instant::now(), hearsay));
     }
 
-    /// Returns whether the voter's release lacks gossip. This server must then connect to all others.
+    /// Returns whether the last voter that answered runs a release without gossip. This server must then
+    /// connect to all others.
     pub fn is_told_nothing(&self) -> bool {
         matches!(*self.told.lock(), GossipReply::Nothing)
     }
 
-    /// Returns the servers that are down or declining, for gossip. A server counts as down only after a
-    /// connection attempt has failed.
+    /// Returns the servers that are down or decline leadership, for gossip. A server counts as down only
+    /// after a connection attempt has failed.
     pub fn hindered(&self) -> BTreeMap<NodeId, UnavailableReason> {
         let hindrance = |node: NodeId| match self.silent_for(node) {
             Some(silent) => {
@@ -169,8 +170,8 @@ impl Liveness {
             self.seen.lock().retain(|node, _| circle.watched.contains(node));
             self.set_patience(&circle);
             let connected = circle.watched.iter().filter(|node| self.connect(**node)).count();
-            // Try other servers too. While this server was down, its whole peer set may have left the ring,
-            // or it may have been removed itself.
+            // No server of the peer set is connected, so try one other server in turn. While this server was
+            // down, its whole peer set may have left the ring, or it may have been removed itself.
             if connected == 0 && !circle.is_whole && round > 0 {
                 let others = self.transport.others();
                 if let Some(node) = others.iter().nth(round / 2 % others.len().max(1)) {
@@ -211,7 +212,7 @@ impl Liveness {
         state.is_connected
     }
 
-    /// Announces to every node that is up that this one declines leadership.
+    /// Announces to the connected servers of the peer set that this server declines leadership.
     pub async fn decline_leadership(&self) {
         let body: Bytes = [STOPPING, &self.node.0.to_be_bytes()].concat().into();
         self.transport.tell_connected(body).await;
@@ -233,7 +234,8 @@ impl Liveness {
             .collect()
     }
 
-    /// Records another server's announcement. Returns false for other messages.
+    /// Records another server's announcement that it declines leadership, or that its disk is full or has
+    /// room again. Returns false for other messages.
     pub fn hear_declined(&self, body: &[u8]) -> bool {
         let Some((word, id)) = body.split_last_chunk() else { return false };
         let node = NodeId(u64::from_be_bytes(*id));

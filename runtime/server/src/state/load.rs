@@ -58,7 +58,8 @@ impl ServerLoads {
         self.total_per_s.load(Ordering::Relaxed)
     }
 
-    /// Reports this server's load to every connected server. A lost report is replaced in the next window.
+    /// Reports this server's load to the connected servers of the peer set. A lost report is replaced in the
+    /// next window.
     pub async fn tell(&self, per_s: u64) {
         self.transport.tell_connected(encode(self.node, per_s)).await;
     }

@@ -52,7 +52,8 @@ impl LocalNode {
         &self.write_latency
     }
 
-    /// Returns the reloadable settings that all groups of this server share.
+    /// Returns the reloadable settings that all groups of this server share, together with their shared
+    /// state, such as quotas and the buffer of keyspace events.
     pub fn tuning(&self) -> &Arc<Tuning> {
         &self.tuning
     }

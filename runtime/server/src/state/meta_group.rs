@@ -67,8 +67,9 @@ impl MetaGroup {
         &self.group
     }
 
-    /// Returns the time that decides whether a token is valid. It is `None` until this server has read the
-    /// clocks of a majority of the voters, so that one wrong clock can neither expire a token nor prolong it.
+    /// Returns the time that decides whether a join token is valid. It is `None` until this server has read
+    /// the clocks of a majority of the meta group's voters, so that one wrong clock can neither expire a
+    /// token nor prolong it.
     pub fn agreed_now_ms(&self) -> Option<u64> {
         let is_agreed = self.group.clock.has_heard_majority(self.node, &self.group.voters());
         (is_agreed || mutant::is_active(Mutant::TokensByOneClock)).then(|| self.group.clock.now_ms())
@@ -102,7 +103,8 @@ impl MetaGroup {
         self.group.machine.applied().map_or(0, |id| id.index)
     }
 
-    /// Proposes a meta command, here or through the leader of the meta group.
+    /// Proposes a meta command, here or through the leader of the meta group, and retries until `timeout`. It
+    /// then fails with `NotLeader`, even if an attempt had an unknown outcome and may have been applied.
     pub async fn propose(&self, command: &MetaCommand, timeout: Duration) -> Result<MetaReply, ProposeError> {
         let until = Instant::now() + timeout;
         let mut leader = self.group.leader();
@@ -138,7 +140,8 @@ impl MetaGroup {
         }
     }
 
-    /// Proposes a meta command if this node leads the meta group.
+    /// Proposes a meta command if this node leads the meta group. In a large ring, a `Merge` is proposed
+    /// together with its placement, which is recomputed if it has become outdated.
     pub async fn propose_here(
         &self,
         command: &MetaCommand,
@@ -162,8 +165,8 @@ impl MetaGroup {
     }
 
     /// Computes the placement of the next merge on the leader. Returns `None` if every server should compute
-    /// it instead. That is the case when a server cannot read plans, and in a small ring, where it is cheap
-    /// and keeps a downgrade possible.
+    /// it instead. That is the case when a server's release cannot read plans. It is also the case in a small
+    /// ring, where the computation is cheap and a log without plans keeps a downgrade possible.
     async fn plan(&self) -> Option<MergePlan> {
         let state = self.state();
         let ring = state.ring().filter(|ring| is_large_map(ring))?;
@@ -177,7 +180,8 @@ impl MetaGroup {
         can_all_read.then(|| dkc_platform::blocking::in_place(|| MergePlan::of(ring)))
     }
 
-    /// Forwards a meta command to `node`, which proposes it if it leads the meta group.
+    /// Forwards a meta command to `node`, which proposes it if it leads the meta group. After a reply, this
+    /// waits briefly until the command is also applied on this server.
     pub async fn propose_at(
         &self,
         node: NodeId,

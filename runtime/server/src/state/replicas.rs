@@ -93,8 +93,9 @@ impl Replicas {
     /// Returns whether a split of a local replica will create `tablet`. In that case, the caller must not
     /// open it empty.
     ///
-    /// A replica that still waits for its first snapshot will not apply the split. No merge runs during a
-    /// split, so either its snapshot is from after the split, or this server is not among the split's voters.
+    /// A replica that still waits for its first Raft snapshot does not count, because it will not apply the
+    /// split. No merge runs during a split, so either its snapshot is from after the split, or this server is
+    /// not among the split's voters.
     pub fn awaits_split(&self, tablet: TabletId, first_slot: SlotId) -> bool {
         let covers = |group: &Arc<Group>| {
             group.id != tablet.group()
@@ -105,16 +106,17 @@ impl Replicas {
         is_covered || self.store.is_being_born(tablet)
     }
 
-    /// Returns whether the local state of `parent` is from after the split.
+    /// Returns whether the local state of `parent` is from after the split whose child begins at
+    /// `first_slot`.
     ///
-    /// A replica that received this state in a snapshot never applies the split itself. It must join the
+    /// A replica that received this state in a Raft snapshot never applies the split itself. It must join the
     /// child with empty state, because the child may need its vote to elect a first leader.
     pub fn is_past_split(&self, parent: TabletId, first_slot: SlotId) -> bool {
         let slots = self.get(parent.group()).and_then(|parent| parent.machine.slots());
         slots.is_some_and(|slots| !slots.contains(&first_slot))
     }
 
-    /// Closes the replica and drops its state and its log.
+    /// Closes the replica and drops its state and its log. Its vote floor stays on disk (D4).
     pub async fn give_up(&self, tablet: TabletId) -> Result<(), ReplicaError> {
         let id = tablet.group();
         let group = self.tablets.write().remove(&id);
