@@ -14,11 +14,13 @@ use sha2::{Digest, Sha256};
 /// The DNS SAN of every node's certificate. The node's real identity is in a SAN URI.
 pub const SERVER_NAME: &str = "dkc";
 /// The lifetime of a node's certificate in days. It is short enough to limit the use of a stolen key. Nodes
-/// renew their certificates well before the end.
+/// renew their certificates well before they expire.
 pub const LEAF_DAYS: i64 = 90;
-/// The lifetime of a server's issuer in days, and thus how long a cluster works without a deploy.
+/// The lifetime of a server's issuer (its intermediate CA) in days, and thus how long a cluster works without
+/// a deploy.
 pub const ISSUER_DAYS: i64 = 3 * 365;
-/// When an issuer has fewer days left than this, `check` asks for a deploy, which replaces the issuer.
+/// When a server's issuer (its intermediate CA) has fewer days left than this, `dkc check` asks for a deploy,
+/// which replaces the issuer.
 pub const ISSUER_RENEW_DAYS: i64 = 180;
 /// Certificates are backdated by this many seconds, so that a node whose clock is behind accepts a new one.
 pub const CLOCK_TOLERANCE_S: i64 = 3600;
@@ -169,8 +171,8 @@ impl Validity {
         now_s < self.from_s
     }
 
-    /// Returns the validity of a certificate that replaces this one at `now_s`. It ends no later than its
-    /// issuer.
+    /// Returns the validity of a certificate that replaces this one at `now_s`. It is slightly backdated and
+    /// has the same lifetime, but at most `LEAF_MAX_S`, and it ends no later than its issuer's certificate.
     pub fn renewed(&self, now_s: i64, issuer_until_s: i64) -> Validity {
         let lifetime_s = self.lifetime_s().min(LEAF_MAX_S);
         let from_s = now_s - CLOCK_TOLERANCE_S.min(lifetime_s / 10);

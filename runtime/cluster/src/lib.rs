@@ -21,6 +21,15 @@
 //! The other modules cover identity ([`certificate`], [`token`]), recovery ([`lineage`], [`salvage`]),
 //! upgrades ([`versions`]) and monitoring ([`metrics`](mod@metrics)).
 //!
+//! # Terms
+//!
+//! - A *merge* moves replicas between servers after the members have changed. It does not join tablets.
+//!   SERVICEIN and SERVICEOUT mark a member as joining or leaving, MERGE copies the replicas, and COMPMERGE
+//!   makes the copies voters. With *automerge*, the cluster issues the last two itself.
+//! - These command names come from *CHMPX*, the cluster layer of k2hdkc, which dkc succeeds.
+//! - A *pair* is a listener of a slave. Its *upstream* is a memcached or Redis from which it migrates keys.
+//! - The *node port* is the TLS port on which a server accepts other nodes.
+//!
 //! # Invariants
 //!
 //! - The crate does no I/O, reads no clock and draws no random numbers. Times and new ids are arguments.

@@ -18,19 +18,19 @@ use crate::wire::{WIRE_VERSION, WIRE_VERSION_OLDEST};
 pub const LOG_FORMAT: u32 = 1;
 /// The oldest format of the state store that this program can open.
 pub const STATE_FORMAT_OLDEST: u32 = 1;
-/// The state format to which a cluster with collections switches automatically, once all its servers support
-/// it.
+/// The state format that stores collections as trees. A cluster with collections switches to it
+/// automatically, once all its servers support it.
 pub const STATE_FORMAT_TREES: u32 = 7;
-/// The state format to which a cluster switches automatically after an edit of a large string, once all its
-/// servers support it.
+/// The state format that stores large strings in pages. A cluster switches to it automatically after an edit
+/// of a large string, once all its servers support it.
 pub const STATE_FORMAT_PAGED_STRINGS: u32 = 8;
 /// The newest format of the state store.
 pub const STATE_FORMAT_NEWEST: u32 = 8;
 
-/// The marker that precedes the JSON of [`ProgramVersions`] in an executable, reversed. If it were not
+/// The text that precedes the JSON of [`ProgramVersions`] in an executable, reversed. If it were not
 /// reversed, a search in the executable would find this constant too.
 const MARK_BACKWARDS: &[u8] = b" :snoisrev-margorp-ckd";
-/// The maximum length of the JSON after the marker.
+/// The maximum length of the JSON of `ProgramVersions` that is embedded in an executable.
 const TOLD_MAX_BYTES: usize = 1024;
 
 /// An inclusive range of supported versions.

@@ -55,13 +55,15 @@ impl NodeConfig {
             ("cluster_id", self.cluster_id == wanted.cluster_id),
             ("node_uuid", self.node_uuid == wanted.node_uuid),
             ("role", is_same_but_for_pairs(&self.role, &wanted.role)),
-            // A slave uses this list only at start. Afterwards it follows the ring map.
+            // A slave needs no restart for a changed list of servers. It uses the list only at start, and
+            // afterwards follows the ring map.
             (
                 "servers",
                 matches!(wanted.role, Role::Slave(_))
                     || self.servers_after(&wanted.moved) == wanted.servers_after(&wanted.moved),
             ),
-            // A node that uses this setting runs an earlier release, which cannot read its replacement.
+            // A change of `cache_bytes` needs a restart. A node that uses it runs an earlier release, which
+            // cannot read its replacement `memory_bytes`.
             ("cache_bytes", self.parameters.retired_cache_bytes == wanted.parameters.retired_cache_bytes),
         ];
         let mut change = ConfigChange::default();
@@ -97,8 +99,8 @@ fn is_same_but_for_pairs(now: &Role, wanted: &Role) -> bool {
     }
 }
 
-/// Returns whether a running slave can bind the new addresses in `wanted` while its `open` listeners are
-/// still bound.
+/// Returns whether a running slave can bind the new addresses in `wanted`. A TCP address must not conflict
+/// with the `open` listeners, which are still bound. A Unix socket must share a directory with one of them.
 fn can_open(wanted: &[Pair], open: &[Pair]) -> bool {
     let is_open = |pair: &&Pair| open.iter().any(|other| other.listen == pair.listen);
     let mut new = wanted.iter().filter(|pair| !is_open(pair));

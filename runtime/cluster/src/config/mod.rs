@@ -151,7 +151,8 @@ impl From<&Node> for ServerEntry {
 /// server and `<root>/<cluster>-slave<id>` for a slave. Programs are installed as `<root>/bin/<first 16 hex
 /// digits of sha256>/dkc`, and `<node dir>/dkcd` links to the one in use.
 pub mod layout {
-    /// The file in the root that marks it as managed by dkc. A directory without a marker is never removed.
+    /// The file that marks the root directory as managed by dkc. dkc never removes a directory that lacks its
+    /// marker file.
     pub const ROOT_MARKER: &str = ".dkc-root";
     /// The file that marks a node's directory. It contains one line with the node's UUID.
     pub const NODE_MARKER: &str = ".dkc-node";
@@ -189,13 +190,14 @@ pub mod layout {
     pub const RAFT_LOG_DIR: &str = "data/log";
     /// The directory of the LSM store, which holds the rows of all tablets.
     pub const STATE_DIR: &str = "data/state";
-    /// The file with a server's runs and its records of other servers (see [`crate::lineage`]).
+    /// The file with a server's own starts and the log positions that other servers have reported. It is used
+    /// to detect a rolled-back data directory (see [`crate::lineage`]).
     pub const LINEAGE: &str = "data/lineage";
-    /// The marker of a data directory that was rolled back. It names the server that has a newer record. The
-    /// daemon does not start while it exists.
+    /// The file that marks a data directory as rolled back. It names the server that remembers a later state
+    /// of this one. The daemon does not start while the file exists.
     pub const PUT_BACK: &str = "data/PUT_BACK";
-    /// The marker of a node that the cluster has removed. It names the server that reported the removal. The
-    /// daemon does not start while it exists.
+    /// The file that marks a node as removed from the cluster. It names the server that reported the removal.
+    /// The daemon does not start while the file exists.
     pub const REMOVED: &str = "REMOVED";
     /// The directory for runtime files, which are recreated at each start.
     pub const RUN_DIR: &str = "run";
@@ -221,6 +223,7 @@ pub mod layout {
     pub const LOG_DIR: &str = "log";
     /// The current log file. Rotated files have a numeric suffix.
     pub const LOG_FILE: &str = "log/dkcd.log";
-    /// The directory with one file for each finished step of an operation, named `<operation>-<step>`.
+    /// The directory in the root with one file for each step of a plan that the shell has finished on this
+    /// host, named `<operation>-<step>`.
     pub const RECEIPTS_DIR: &str = "receipts";
 }

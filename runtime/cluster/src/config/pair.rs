@@ -172,8 +172,8 @@ pub struct UpstreamAccess {
     /// The ACL user for the Sentinels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sentinel_user: Option<String>,
-    /// The file whose first line is the Sentinels' password. Without it, the slave offers them the primary's
-    /// password.
+    /// The file whose first line is the Sentinels' password. Without it, the slave offers them the password
+    /// in `password_file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sentinel_password_file: Option<String>,
 }

@@ -16,7 +16,8 @@ use super::setting::{Setting, ValueKind, choice};
 
 /// The minimum election timeout, in heartbeats. With fewer, one late packet could replace a leader.
 const HEARTBEATS_PER_ELECTION_MIN: u64 = 3;
-/// The time that a heartbeat may spend on disks and processors at both ends, in addition to its round trip.
+/// The time that a heartbeat may spend on disks and processors at both ends. `has_lease_over` adds it to the
+/// network's round trips.
 const LEASE_MARGIN_MS: u64 = 25;
 /// The lowest non-zero value of `serviceout_after_ms`. With a lower value, a restart or an upgrade could be
 /// mistaken for a lost server.
@@ -86,7 +87,8 @@ pub enum Change {
 pub const NONE: &str = "none";
 /// The log levels, from least to most verbose.
 const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
-/// The longest pause before a node starts. It is limited because a plan's health check has to wait for it.
+/// The upper bound of the parameters that delay a node's start or restart. It exists because the shell's
+/// health check has to wait for the pause.
 const BEFORE_START_PAUSE_MAX_S: u64 = 600;
 
 const KIB: u64 = 1024;
@@ -426,8 +428,8 @@ impl Parameters {
         Ok(parameters)
     }
 
-    /// Applies extra checks to values that an operator is setting now. Stored values are exempt, because
-    /// earlier releases accepted them.
+    /// Applies extra checks, currently only of `log_level`, to values that an operator is setting now. Stored
+    /// values are exempt, because earlier releases accepted them.
     pub fn check_new(overrides: &BTreeMap<String, Setting>) -> Result<(), String> {
         match overrides.get("log_level") {
             Some(Setting::Text(level)) => check_log_level(level),
@@ -489,8 +491,8 @@ impl Parameters {
 
     /// Returns the range of the election timeout in milliseconds, extended by `round_trip_ms`.
     ///
-    /// With the default timeouts, a rolling change of `round_trip_ms` between 0 and 200 passes
-    /// [`Parameters::check_beside`].
+    /// With the default timeouts, servers whose `round_trip_ms` is anywhere from 0 to 200 pass
+    /// [`Parameters::check_beside`], so a rolling restart can change it within that range.
     pub fn election_ms(&self) -> std::ops::Range<u64> {
         let round_trip_ms = self.round_trip_ms;
         self.election_timeout_min_ms + round_trip_ms * 5 / 4..self.election_timeout_max_ms + round_trip_ms * 2

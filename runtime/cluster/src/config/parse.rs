@@ -270,8 +270,8 @@ fn descend<'a, 'b>(block: &'b [Line<'a>], step: &PathSegment) -> Option<((usize,
         }
     };
     let line = block[start];
-    // A list's dashes may be at the indentation of its key. Its text is then still indented by two more
-    // columns.
+    // In YAML, a list's dashes may be at the indentation of its key. The entries still count as part of the
+    // key's value, because `indent` includes the dash.
     let (first, ends_at): (usize, fn(&Line, usize) -> bool) = match step {
         Key(_) => (start + 1, |next, indent| next.indent <= indent),
         Entry(_) => (start, |next, indent| next.is_entry && next.indent == indent),

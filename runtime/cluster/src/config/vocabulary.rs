@@ -75,7 +75,8 @@ const PAIR_SECTIONS: &[(&str, &[&str])] = &[
 const CACHE_BYTES: &str = "cache_bytes";
 /// The first release's name for the protocol `redis`.
 const RESP: &str = "resp";
-/// The first release's default of `persist_interval_ms`. Later releases have another default.
+/// The first release's default of `persist_interval_ms`. A file for that release gets it in place of the
+/// current default.
 const PERSIST_INTERVAL_FIRST_MS: u64 = 5_000;
 
 impl Vocabulary {
@@ -116,7 +117,8 @@ impl Vocabulary {
         self.has(&[FIRST, SECOND, THIRD], name) || (self == Vocabulary::FIRST && name == CACHE_BYTES)
     }
 
-    /// Returns whether a program with this vocabulary knows every field in the YAML text `file`.
+    /// Returns whether a program with this vocabulary knows the parameters, the pairs and the `moved` section
+    /// in the YAML text `file`. Other fields are not checked.
     pub fn reads(self, file: &str) -> bool {
         let Ok(file) = serde_yaml::from_str::<Value>(file) else { return false };
         let has_only = |fields: Option<&Value>, is_known: &dyn Fn(&str) -> bool| {

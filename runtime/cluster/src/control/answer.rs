@@ -1,7 +1,7 @@
 //! Converts the replies of Redis commands to and from the control socket's JSON.
 //!
-//! *Invariant:* every value survives the round trip unchanged. A fault is written as its Redis error message,
-//! and is recognised by that message when it is read.
+//! *Invariant:* every value survives the round trip unchanged. A `Value::Fault` is written as its Redis error
+//! message, and is recognised by that message when it is read.
 
 use dkc_kv::value::FAULTS;
 use dkc_kv::{Score, Value};

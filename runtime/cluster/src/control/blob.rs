@@ -8,7 +8,8 @@ use super::Blob;
 
 /// [`Blob::compact`] keeps text up to this length as text, however many escapes it needs.
 const SHORT_BYTES: usize = 256;
-/// Escaped text up to this length fits into a line of the control socket, and so does any value as base64.
+/// The longest text, after JSON escaping, that is sent as text. It fits into a line of the control socket,
+/// and so does any value as base64.
 const ESCAPED_MAX_BYTES: usize = dkc_kv::VALUE_MAX_BYTES_LIMIT;
 
 /// Returns the length of the text after escaping it for a JSON string.

@@ -97,7 +97,7 @@ enum ReplyJson {
     },
     NotANumber,
     TooLarge,
-    /// The key holds a list, hash, set or sorted set.
+    /// The key holds another type than the command needs, such as a list or a hash.
     WrongType,
     Keys {
         keys: Vec<Blob>,
@@ -291,7 +291,7 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
         ReplyJson::Exists => Reply::Exists,
         ReplyJson::Removed => Reply::Deleted,
         ReplyJson::Touched => Reply::Touched,
-        // The JSON does not carry the version, so use 0, which means none.
+        // The JSON does not carry the record's version, so use 0, which means no version.
         ReplyJson::Number { value } => Reply::Number { value, version: 0 },
         ReplyJson::NotANumber => Reply::NotANumber,
         ReplyJson::TooLarge => Reply::TooLarge,

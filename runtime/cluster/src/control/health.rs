@@ -11,7 +11,7 @@ pub struct Health {
     /// there was no measurement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_sync_us: Option<u64>,
-    /// The longest sync time, including a sync that is still in progress.
+    /// The longest sync of the Raft log, including a sync that is still in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_sync_max_us: Option<u64>,
     /// How long the log has been waiting for the disk, if it is waiting now.
@@ -20,7 +20,7 @@ pub struct Health {
     /// How far this host's clock is ahead of the servers' agreed time. It is negative if the clock is behind.
     #[serde(default)]
     pub clock_ahead_ms: i64,
-    /// The measurements of the links to other servers.
+    /// The measurements of the links to the servers in this server's peer set.
     #[serde(default)]
     pub peers: Vec<PeerHealth>,
 }

@@ -10,8 +10,8 @@ pub const SAMPLE_S: u64 = 60;
 /// The number of equal slot ranges for which operations are counted separately.
 pub const HEAT_RANGES: usize = 64;
 
-/// A node's activity during one period. When samples are combined, counts are added, and sizes and latencies
-/// take their maximum.
+/// A node's activity during one period. When samples are combined, counts and traffic are added, while
+/// latencies, memory and disk space take their maximum.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Sample {

@@ -49,7 +49,8 @@ impl Latency {
     /// Returns a quantile as the upper bound of its bucket. For example, `per_mille` is 990 for the 99th
     /// percentile.
     ///
-    /// The extra bucket is reported as twice the last bound. Returns `None` if there were no operations.
+    /// A quantile beyond the last bound is reported as twice that bound. Returns `None` if there were no
+    /// operations.
     pub fn per_mille_us(&self, per_mille: u64) -> Option<u64> {
         let total = self.total();
         let wanted = (total.checked_mul(per_mille)?.div_ceil(1000)).max(1);

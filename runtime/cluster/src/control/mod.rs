@@ -47,8 +47,8 @@ pub use crate::meta::MetaView;
 
 /// The maximum length of a request line.
 pub const CONTROL_LINE_MAX_BYTES: usize = 96 * 1024 * 1024;
-/// The number of records that the shell sends in one `Import`. The server writes them concurrently, so that
-/// they share Raft rounds.
+/// The number of records that the shell sends in one `Import`. The server writes records of different keys
+/// concurrently, so that they share Raft rounds.
 pub const IMPORT_RECORDS: usize = 500;
 /// The maximum number of servers in one `RollCall`. Their answers add up to a few megabytes.
 pub const ROLL_CALL_MAX: usize = 64;
@@ -69,7 +69,8 @@ pub enum ControlRequest {
     /// Bootstraps the cluster from the configured initial members, and replies once every tablet has a
     /// leader. Idempotent.
     Found,
-    /// Transfers all leaderships to other servers, because this node is about to stop.
+    /// Transfers all leaderships to other servers, because this node is about to stop. If no stop follows
+    /// soon, the server accepts leadership again. A slave does nothing.
     PrepareStop,
     /// Rereads `node.yaml`, and applies the dynamic parameters and a slave's pairs.
     ///
@@ -89,7 +90,8 @@ pub enum ControlRequest {
         /// The `next` value of the previous page, or `None` for the first page.
         cursor: Option<String>,
     },
-    /// Writes exported records. After a failure some of them may have been written, and a retry is safe.
+    /// Writes exported records. After a failure some of them may have been written. A retry is safe unless
+    /// the first record continues a list, whose elements would then be appended twice.
     Import {
         /// The namespace to write to.
         namespace: Namespace,
@@ -101,7 +103,8 @@ pub enum ControlRequest {
     /// Takes a consistent snapshot (a *cut*) of all tablets for a backup. The servers keep it while it is
     /// read.
     Cut {
-        /// A random number below 2^56, which forms the first part of the snapshot's id.
+        /// A random number below 2^56. The snapshot's id is this number followed by a byte that counts the
+        /// server's attempts.
         id: u64,
     },
     /// Returns a page of a tablet's records from a consistent snapshot that this node keeps.
@@ -171,7 +174,8 @@ pub enum ControlRequest {
     },
     /// Revokes an identity of a slave at all servers. Idempotent.
     RevokeSlave {
-        /// The identity to revoke, or an access id (see [`crate::certificate::access_uri`]).
+        /// The slave's identity, or an access id, which revokes only the certificates for one grant of
+        /// namespaces (see [`crate::certificate::access_uri`]).
         uuid: NodeUuid,
         /// The slave's id, which appears in the refusal that the slave receives.
         id: SlaveId,
@@ -262,17 +266,17 @@ pub enum ControlReply {
     },
     /// The reply to `Cut`, which describes the new consistent snapshot.
     Cut {
-        /// The snapshot's id, for `SnapshotPage` and `EndCut`.
+        /// The consistent snapshot's id, for the requests `CutPage` and `EndCut`.
         id: u64,
         /// For each tablet, the server that keeps its part of the snapshot.
         parts: Vec<SnapshotPart>,
-        /// The ring version at which the snapshot was taken.
+        /// The answering server's ring version just after the snapshot was taken.
         ring_version: RingVersion,
         /// The time of the snapshot at the server that took it, in milliseconds since the Unix epoch.
         taken_at_ms: u64,
     },
-    /// The reply to `SnapshotPage` and `SalvagePage`. It is `None` if this node does not have, or no longer
-    /// has, that snapshot of the tablet.
+    /// The reply to `CutPage` and `SalvagePage`. It is `None` if this node does not have, or no longer has,
+    /// that consistent snapshot of the tablet.
     CutPage(Option<SnapshotPage>),
     /// The reply to `Salvage`.
     Salvaged(Box<SalvagedServer>),
@@ -346,8 +350,8 @@ pub struct TokensView {
 
 /// A server's answer to a roll call.
 ///
-/// A server answers only if it is supervised, its previous process did not fail, and the certificate on its
-/// disk is usable. Otherwise the shell inspects the host itself.
+/// A server answers only if a supervisor would restart it, its previous process did not fail, and the
+/// certificate on its disk is usable. Otherwise the shell inspects the host over SSH.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollCallAnswer {
     /// The server's brief status, without `config_in_use`.
@@ -389,16 +393,17 @@ pub struct SnapshotPage {
     pub next: Option<String>,
 }
 
-/// The progress of a snapshot that this node is sending to a new replica during a merge.
+/// The progress of a Raft snapshot that this node is sending, to a new replica or to one that has fallen
+/// behind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
     /// The tablet whose state is sent.
     pub tablet: TabletId,
-    /// The receiver, a learner.
+    /// The server that receives the Raft snapshot.
     pub to: NodeId,
-    /// The snapshot bytes sent so far.
+    /// The bytes of the Raft snapshot that were sent so far.
     pub bytes_sent: u64,
-    /// The estimated size of the snapshot. It does not include writes made during the transfer.
+    /// The estimated size of the Raft snapshot. It does not include writes made during the transfer.
     pub bytes_total: u64,
     /// The average rate since the transfer began, as measured by the sender.
     pub bytes_per_s: u64,
@@ -514,11 +519,13 @@ pub struct ServerStatus {
     pub tablets: Vec<TabletStatus>,
     /// The tablets of the whole cluster that have no leader, as far as this node knows.
     pub tablets_without_leader: Vec<TabletId>,
-    /// The number of further server failures that every tablet would survive.
+    /// The number of further server failures after which every Raft group, including the meta group, would
+    /// still accept writes. A server that has a full disk or is about to stop counts as failed.
     pub tolerates: u32,
     /// The space that is available to the service's user on the file system of the data directory.
     pub disk_free_bytes: u64,
-    /// The reason why the log cannot acknowledge writes, such as a full disk. `None` if the log works.
+    /// The reason why the server cannot acknowledge writes, such as a full disk or an unfinished rollback
+    /// check after its start. `None` if it can.
     pub trouble: Option<String>,
     /// The running merge, as far as this node knows.
     #[serde(default)]
@@ -526,14 +533,14 @@ pub struct ServerStatus {
     /// The membership operation that holds the lock, if any.
     #[serde(default)]
     pub operation: Option<MembershipOperation>,
-    /// The time since this node last received a heartbeat from the lock's holder. `None` if this node has
-    /// only just started, or if the holder sends no heartbeats.
+    /// The time since this node last received a heartbeat from the holder of the membership lock. `None` if
+    /// the lock is free, if this node has only just started, or if the holder sends no heartbeats.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder_silent_ms: Option<u64>,
     /// The voters of the meta group. Earlier releases do not report them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub meta_voters: Vec<NodeId>,
-    /// The snapshots that this node is sending.
+    /// The Raft snapshots that this node is sending.
     #[serde(default)]
     pub transfers: Vec<Transfer>,
     /// The requests that this server has received since the process started.
@@ -561,7 +568,8 @@ pub struct StateSize {
     /// The size of the state files. It includes obsolete data that is not reclaimed yet, but not the Raft
     /// log.
     pub disk_bytes: u64,
-    /// The free space below which the server accepts no more data, or 0 if the server does not report it.
+    /// The free disk space below which the server accepts no more data, or 0 if the server does not report
+    /// it.
     #[serde(default)]
     pub reserve_bytes: u64,
 }
@@ -598,13 +606,15 @@ pub struct RequestCounters {
 pub struct MemberView {
     /// The member's entry in the ring map.
     pub node: Node,
-    /// Whether the member has answered within the last few heartbeats. This node itself is always up.
+    /// Whether this node is connected to the member. For a member outside its peer set, it relies on gossip.
+    /// This node itself is always up.
     pub is_up: bool,
-    /// How long this node has had no connection to the member, counted at most from this node's start. `None`
+    /// How long the member has been unreachable, as this node has observed or learnt through gossip. `None`
     /// if the member is up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<u64>,
-    /// The number of tablets that the member leads, as far as this node knows.
+    /// The number of tablets that the member leads. For a tablet without a replica on this node, the
+    /// preferred leader is assumed to lead while it is up.
     pub leaders: u32,
     /// The number of replicas that the ring map assigns to the member.
     pub replicas: u32,

@@ -112,8 +112,8 @@ impl Comparison {
         groups.find(|nodes| nodes.len() * 2 > self.checksums.len()).unwrap_or_default()
     }
 
-    /// Returns whether this comparison replaces an earlier one. A known difference is not cleared merely
-    /// because one of the replicas involved is down.
+    /// Returns whether this comparison replaces `earlier`. It must have a higher log index. If `earlier`
+    /// found a difference, equal checksums clear it only if none of its replicas is missing now.
     pub fn supersedes(&self, earlier: &Comparison) -> bool {
         let covers = earlier.checksums.iter().all(|replica| !self.missing.contains(&replica.node));
         self.index > earlier.index && (covers || self.differs() || !earlier.differs())

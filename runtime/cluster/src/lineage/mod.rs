@@ -15,8 +15,8 @@
 //!
 //! A rollback is not detected in these cases:
 //!
-//! - The image was taken after the last report. Reports are sent every 250 ms, and up to 5 s of them can be
-//!   lost if the other servers also lose power.
+//! - The disk image was taken after the last report. Reports are sent every 250 ms. Their receivers write
+//!   them to disk every 5 s, and so lose the newest ones if they also lose power.
 //! - The cluster has only one server.
 //! - The only server with a newer record is down. Waiting for all servers would close this gap, but would
 //!   block every restart while another server is down.
@@ -40,8 +40,8 @@ mod text;
 
 pub use text::{BadLineage, FORMAT_VERSION};
 
-/// The number of its own runs that a server keeps. For a record of an older run, only the log position is
-/// compared.
+/// The number of its own runs (starts) that a server keeps. If another server remembers an older run, only
+/// the log position is compared.
 pub const RUNS_MAX: usize = 32;
 
 /// A position in a server's log, which all its Raft groups share. It only grows, even when entries are
@@ -54,7 +54,8 @@ pub struct LogEnd(pub u64);
 pub struct ServerRun {
     /// The number of this start of the data directory, counted from 1.
     pub number: u64,
-    /// A random id. Two copies of a directory would use the same `number` for different runs.
+    /// A random id. It distinguishes the runs of two copies of a directory, which would have the same
+    /// `number`.
     pub id: u64,
     /// The end of the log when this run began, which is also where the previous run ended.
     pub begins: LogEnd,
@@ -100,18 +101,20 @@ pub enum RollbackEvidence {
     },
 }
 
-/// The effect of another server's report on the record of that server.
+/// The effect of another server's report on the `RunMark` that this server keeps of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReportOutcome {
-    /// The record is unchanged, because the report is a duplicate, is older, or does not continue it.
+    /// The stored `RunMark` is unchanged, because the report is a duplicate, is older, or lacks the history
+    /// that the mark records.
     Nothing,
     /// The run is the same, and its log has grown.
     Further,
-    /// The server has a new run. The caller must store the record durably before it replies.
+    /// The reporting server has started again, or was unknown so far. The caller must store the lineage
+    /// durably before it replies.
     NewRun,
 }
 
-/// This server's own runs, and its records of other servers.
+/// This server's own runs (starts), and the latest run and log position that each other server has reported.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lineage {
     runs: Vec<ServerRun>,
@@ -122,7 +125,7 @@ pub struct Lineage {
 fn judge(runs: &[ServerRun], end: LogEnd, mark: &RunMark) -> Result<(), RollbackEvidence> {
     let Some(at) = runs.iter().position(|run| (run.number, run.id) == (mark.number, mark.id)) else {
         return match runs.first() {
-            // The recorded run is older than all runs that are kept.
+            // The recorded run is older than all runs that are kept, so only its log position can be checked.
             Some(oldest) if mark.number < oldest.number && mark.end <= oldest.begins => Ok(()),
             _ => Err(RollbackEvidence::Unknown(mark.number)),
         };
@@ -159,7 +162,8 @@ impl Lineage {
         self.others.get(&node).copied()
     }
 
-    /// Updates the record of `node` from its report, provided that the report continues the record.
+    /// Stores the latest run and log position from the report of `node`. A report that lacks the history
+    /// stored so far is ignored, so that a rolled-back server cannot erase the evidence.
     pub fn hear(&mut self, node: NodeUuid, told: &LineageReport) -> ReportOutcome {
         let Some(run) = told.runs.last() else { return ReportOutcome::Nothing };
         let mark = RunMark { number: run.number, id: run.id, end: told.end };
@@ -195,7 +199,8 @@ impl LineageReport {
 }
 
 impl RunMark {
-    /// Encodes the reply to a [`LineageReport`], which is the receiver's record from before that report.
+    /// Encodes the reply to a [`LineageReport`]: the run and log position that the receiver remembered of the
+    /// sender before that report, if any.
     pub fn encode_answer(mark: Option<RunMark>) -> Vec<u8> {
         encode_versioned(&mark)
     }

@@ -28,8 +28,9 @@ pub struct MemberState {
     pub action: MemberAction,
     /// The progress of `action`.
     pub operate: ActionProgress,
-    /// Whether the process runs but cannot serve, for example because its disk is full. In CHMPX, this means
-    /// that no server program has attached.
+    /// Whether the process runs but cannot serve, for example because its disk is full. It is displayed as
+    /// `[Suspend]`, which in CHMPX means that no server program has attached. It is unrelated to
+    /// SUSPENDMERGE.
     pub is_suspended: bool,
 }
 

@@ -20,7 +20,8 @@ impl MetaState {
             before.0 <= after.0 && before.1 <= after.1 && before.2 <= after.2,
             "{command:?} took ring version, next id and removed nodes from {before:?} to {after:?}"
         );
-        // Skip the check after commands that are frequent (one per tablet or move) and never change the map.
+        // Skip the debug check of the ring map after commands that are frequent (one per tablet or move) and
+        // never change the map.
         if !matches!(
             command,
             MetaCommand::TabletFounded { .. }

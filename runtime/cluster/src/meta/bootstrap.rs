@@ -26,8 +26,8 @@ impl MetaState {
     ) -> Outcome {
         let nodes = first_nodes(founders, tablets, replicas)?;
         if let Some(ring) = &self.ring {
-            // Accept a retry if it names no new node. Members may have joined or left since the first
-            // attempt.
+            // The cluster is already bootstrapped. Accept a retry with the same settings that names no new
+            // node. The lists need not be equal, because members may have joined or left since.
             let is_known = |node: &Node| {
                 node.node_id < self.next_node_id
                     && ring.node(node.node_id).is_none_or(|n| n.uuid == node.uuid)

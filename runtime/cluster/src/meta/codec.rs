@@ -23,11 +23,12 @@ const STATE_WITH_SPLITS: u8 = 3;
 /// The state version that also appends the tokens.
 const STATE_WITH_TOKENS: u8 = 4;
 
-/// The state version that also appends the range of page numbers of enrolled slaves. Each page is stored in
-/// its own row.
+/// The state version that also appends the range of page numbers of enrolled slaves (see `enrolled.rs`). Each
+/// page is stored in its own row.
 const STATE_WITH_PAGES: u8 = 5;
 
-/// The state version after the first `PlannedMerge`. Its layout is the same as in the previous version.
+/// The state version after the first `PlannedMerge`. It has the layout of the previous version, and only
+/// keeps earlier releases away from a log that they cannot read.
 const STATE_WITH_PLANS: u8 = 6;
 
 /// The newest version of the encoded meta state that this program reads and writes.
@@ -130,7 +131,8 @@ impl MetaState {
         bytes
     }
 
-    /// Returns the row changes that turn the stored state `before` into this state. `None` deletes a row.
+    /// Returns the row changes that turn the stored state `before` into this state: always `META_ROW`, and
+    /// each page of enrolled slaves that has changed. `None` deletes a row.
     pub fn rows_since(&self, before: &MetaState) -> BTreeMap<Vec<u8>, Option<Bytes>> {
         let (now, before) = (&self.tokens.pages.0, &before.tokens.pages.0);
         let forgotten = before.keys().filter(|number| !now.contains_key(number));

@@ -29,8 +29,8 @@ const CUSTOM_UUID: usize = 8;
 impl OperationId {
     /// Creates the id of an operation whose holder sends heartbeats (see [`HOLDER_SPEAKS_MS`]).
     ///
-    /// The UUID's version records this fact. Shells of earlier releases send no heartbeats, so their silence
-    /// must not be taken for a crash.
+    /// The id is `random` with its UUID version set to 8, which records this fact. Shells of earlier releases
+    /// send no heartbeats, so their silence must not be taken for a crash.
     pub fn of_speaking_holder(random: Uuid) -> OperationId {
         OperationId(uuid::Builder::from_custom_bytes(random.into_bytes()).into_uuid())
     }
@@ -73,7 +73,7 @@ impl From<&ServerEntry> for InitialMember {
 /// the next one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaCommand {
-    /// Bootstraps the cluster by creating the first ring map. Idempotent for the same cluster and the same
+    /// Bootstraps the cluster by creating the first ring map. Idempotent for the same cluster, settings and
     /// initial members, in any order.
     Found {
         /// The cluster's id, which the shell generates in `register cluster`.
@@ -90,7 +90,8 @@ pub enum MetaCommand {
         /// The tablet, which now has its first leader.
         tablet: TabletId,
     },
-    /// Takes the lock for a membership operation. Idempotent for the same id.
+    /// Takes the membership lock, which lets only one operation change the members at a time. Idempotent for
+    /// the same id.
     BeginOperation {
         /// The operation's id. A retry must use the same id.
         id: OperationId,
@@ -99,7 +100,7 @@ pub enum MetaCommand {
         /// A description of the operation, such as `grow c0 by 10.77.0.14:8020`.
         what: String,
     },
-    /// Releases the lock. Succeeds without effect if this operation does not hold it.
+    /// Releases the membership lock. Succeeds without effect if this operation does not hold it.
     EndOperation {
         /// The id that was given to `BeginOperation`.
         id: OperationId,
@@ -139,7 +140,9 @@ pub enum MetaCommand {
     },
     /// The merge driver asks whether a move is still wanted, before it changes a Raft group's members.
     ///
-    /// The command changes nothing. Its refusal stops a server whose copy of the meta state is out of date.
+    /// The command changes nothing. It is refused if the move has ended or was aborted, which stops a server
+    /// whose copy of the meta state is out of date. A move's start is also refused while one of its new nodes
+    /// still has to drop an earlier replica of the tablet.
     ConfirmMove {
         /// The [`Merge::id`](super::Merge::id) of the merge that the move belongs to.
         merge: RingVersion,
@@ -168,7 +171,8 @@ pub enum MetaCommand {
     },
     /// Revokes an identity of a slave permanently. Idempotent.
     RevokeSlave {
-        /// The identity to revoke, or an access id (see [`crate::certificate::access_uri`]).
+        /// The slave's identity, or an access id, which revokes only the certificates for one grant of
+        /// namespaces (see [`crate::certificate::access_uri`]).
         uuid: NodeUuid,
         /// The slave's id, as shown to operators.
         id: SlaveId,
@@ -205,33 +209,33 @@ pub enum MetaCommand {
         id: TokenId,
         /// The hash of the secret that the slave presented.
         hash: SecretHash,
-        /// The slave's identity, which is derived from its key.
+        /// The slave's identity, which is derived from the key in its signing request.
         slave: NodeUuid,
         /// The time at the proposing server, in milliseconds since the Unix epoch.
         now_ms: u64,
     },
-    /// Records a server's new address. Two servers may share an address while they swap theirs. Idempotent.
-    /// Requires `WIRE_VERSION_MOVED`.
+    /// Records a server's new address. The address is not checked for duplicates, so that two servers can
+    /// swap theirs. Idempotent. All servers must support `WIRE_VERSION_MOVED`.
     Moved {
         /// The server that has moved.
         node: NodeId,
         /// The new address of its node port.
         address: NodeAddress,
     },
-    /// Enrols a slave like `RedeemToken`, and stores this and all later slaves in pages. Requires
-    /// `WIRE_VERSION_PAGES`.
+    /// Enrols a slave like `RedeemToken`, but stores this and all later slaves in pages, which are rows
+    /// separate from the meta state. All servers must support `WIRE_VERSION_PAGES`.
     RedeemTokenToPage {
         /// The token's id.
         id: TokenId,
         /// The hash of the secret that the slave presented.
         hash: SecretHash,
-        /// The slave's identity, which is derived from its key.
+        /// The slave's identity, which is derived from the key in its signing request.
         slave: NodeUuid,
         /// The time at the proposing server, in milliseconds since the Unix epoch.
         now_ms: u64,
     },
-    /// Starts a merge like [`MemberChange::Merge`], but with a precomputed placement. Requires
-    /// `WIRE_VERSION_PLANS`.
+    /// Starts a merge like [`MemberChange::Merge`], but with a precomputed placement. All servers must
+    /// support `WIRE_VERSION_PLANS`.
     PlannedMerge {
         /// The operation that the merge belongs to. `None` is accepted only while the lock is free.
         operation: Option<OperationId>,
@@ -274,7 +278,8 @@ pub enum MemberChange {
     /// Switches to the target placement (COMPMERGE). It is refused until every new replica has caught up, and
     /// cannot be aborted.
     CompleteMerge,
-    /// Cancels the merge and drops its new replicas. It is refused after COMPMERGE.
+    /// Cancels the merge and every pending SERVICEOUT, drops the new replicas, and pauses automerge. It is
+    /// refused after COMPMERGE.
     AbortMerge,
     /// Pauses automerge until NOSUSPENDMERGE.
     SuspendMerge,
@@ -352,7 +357,7 @@ pub enum MetaRefusal {
         /// A description of the problem.
         why: String,
     },
-    /// Another membership operation holds the lock (M2).
+    /// Another operation holds the membership lock (M2).
     #[error("{holder} is doing '{what}' (operation {}); wait for it, or resume or abort it first", .id.0)]
     Held {
         /// The id of the operation that holds the lock.
@@ -362,7 +367,7 @@ pub enum MetaRefusal {
         /// The operation's description.
         what: String,
     },
-    /// The change names an operation that has ended or never began.
+    /// The change names a membership operation that has ended or never began.
     #[error("operation {} does not run (any more); begin one first", .0.0)]
     NoSuchOperation(OperationId),
     /// No current member has this id. The node may have been removed.
@@ -419,7 +424,8 @@ pub enum MetaRefusal {
         /// The reason, such as `is used up`.
         why: String,
     },
-    /// The token or the enrolment violates another rule.
+    /// A token cannot be issued or a slave cannot enrol for another reason, such as too many tokens or a
+    /// revoked identity.
     #[error("{why}")]
     BadToken {
         /// A description of the problem.

@@ -1,4 +1,5 @@
-//! Stores the slaves that enrolled with a token, beyond the first thousand or so, in pages.
+//! Stores the records of slaves that enrolled with a token in *pages*, each of which is a row of its own. The
+//! first thousand or so records stay in the meta state's row.
 //!
 //! Clones of the meta state share the pages, and an enrolment rewrites only one page.
 //!
@@ -13,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::token::TokenId;
 
-/// The number of slaves per page. The meta state itself holds this many before the first page is started.
+/// The number of slaves per page. The meta state's own row holds at least this many before the first page is
+/// started.
 pub const PAGE_SLAVES: usize = 1024;
 /// The maximum number of slaves in pages. Beyond it the oldest page is discarded, so that machines can keep
 /// enrolling. Slaves from that page keep working, but are then known only by their identity.

@@ -2,7 +2,8 @@
 //!
 //! MERGE computes the target placement and lists the moves. For each move, the merge driver in `dkc-server`
 //! adds learners (`MoveStarted`) and waits until they have caught up (`CaughtUp`). After COMPMERGE, the
-//! driver changes the voters (`MoveDone`). Until then, ABORTMERGE can cancel the merge and drop the learners.
+//! driver changes the voters (`MoveDone`). Before COMPMERGE, ABORTMERGE can cancel the merge and drop the
+//! learners.
 //!
 //! *Invariant (M6):* no replica is removed before all new replicas have caught up. Voters change only after
 //! COMPMERGE.
@@ -53,7 +54,7 @@ pub struct Move {
 pub enum MoveState {
     /// The new replicas are not learners yet.
     Waiting,
-    /// The new replicas are learners and are receiving a snapshot or the log.
+    /// The new replicas are learners and are receiving a Raft snapshot or the log.
     CatchingUp,
     /// Every new replica is at most a few entries behind. The voters have not changed yet.
     CaughtUp,
@@ -95,7 +96,8 @@ impl Merge {
         self.is_completing
     }
 
-    /// Returns whether the tablet's new replicas are catching up or are about to become voters.
+    /// Returns whether the tablet's new replicas are catching up, or are waiting to become voters after
+    /// COMPMERGE. It is false while they have caught up and wait for COMPMERGE.
     pub fn is_at_work_on(&self, tablet: TabletId) -> bool {
         let at_work = if self.is_completing { MoveState::CaughtUp } else { MoveState::CatchingUp };
         self.moves.iter().any(|one| one.tablet == tablet && one.state == at_work)
@@ -189,7 +191,8 @@ impl MetaState {
             return illegal("COMPMERGE", merge.describe(), "wait until all is Done, or ABORTMERGE");
         }
         merge.is_completing = true;
-        // A merge has no moves if it only changes preferred leaders, or adds a node that gets no replica.
+        // A merge without moves ends here, because no `MoveDone` will follow. It has none if it only changes
+        // preferred leaders, or adds a node that gets no replica.
         self.finish_when_all_done()
     }
 
@@ -260,8 +263,8 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    /// Returns the tablet's target placement in the running merge. The target is indexed by position in the
-    /// ring map, and no position changes during a merge.
+    /// Returns the tablet's target placement, or `None` if no merge is running. The target is indexed by
+    /// position in the ring map, which is safe because no tablet is split during a merge.
     pub fn assigned(&self, tablet: TabletId) -> Option<&TabletAssignment> {
         let at = self.ring.as_ref()?.tablets.iter().position(|place| place.tablet == tablet)?;
         self.merge.as_ref()?.target.tablets.get(at)
@@ -293,8 +296,9 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    /// Cancels the merge. Joining members return to `[Pending]`. Leaving members return to `[n/a]` and stay
-    /// in service, because they still have all their data.
+    /// Cancels the merge and pauses automerge. Joining members return to `[Pending]`. Leaving members return
+    /// to `[n/a]` and stay in service, because they still have all their data. Without a merge, this cancels
+    /// a pending SERVICEOUT.
     pub(super) fn abort_merge(&mut self) -> Outcome {
         if let Some(merge) = self.merge.as_ref().filter(|merge| merge.is_completing) {
             return illegal("ABORTMERGE", merge.describe(), "wait until COMPMERGE has ended");
@@ -356,8 +360,8 @@ impl MetaState {
     /// Returns the steps that are due now. Each server's merge driver performs the steps for the Raft groups
     /// that it leads.
     ///
-    /// `incoming_max` limits how many tablets catch up on one node at a time, so that snapshots do not starve
-    /// application requests.
+    /// `incoming_max` limits how many tablets catch up on one node at a time, so that Raft snapshots do not
+    /// starve application requests.
     pub fn steps(&self, incoming_max: usize) -> Vec<MergeStep> {
         let Some(merge) = &self.merge else { return self.automerge_step().into_iter().collect() };
         if merge.is_completing {

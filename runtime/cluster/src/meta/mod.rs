@@ -59,7 +59,7 @@ pub use tokens::{
 };
 pub use view::MetaView;
 
-/// The replicated state of the meta group (Raft group 0). Every snapshot of that group contains it.
+/// The replicated state of the meta group (Raft group 0). Every Raft snapshot of that group contains it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetaState {
     /// The ring map, or `None` before bootstrap. Clones of the state share it until it changes.
@@ -82,18 +82,20 @@ pub struct MetaState {
     /// Set by ABORTMERGE, so that automerge does not restart the aborted merge. The next SERVICEIN,
     /// SERVICEOUT, MERGE or NOSUSPENDMERGE clears it.
     is_automerge_held: bool,
-    /// The revoked identities of slaves. `codec.rs` appends them to the encoded state only once they are
-    /// needed, so that earlier releases can read the state until then.
+    /// The revoked identities and access ids of slaves. `codec.rs` appends them to the encoded state only
+    /// after the first revocation, so that earlier releases can read the state until then.
     #[serde(skip)]
     revoked: BTreeMap<NodeUuid, RevokedSlave>,
-    /// The splits. They are appended like `revoked`, from the first split on.
+    /// The tablet splits. Like `revoked`, they are appended to the encoded state only from the first split
+    /// on.
     #[serde(skip)]
     splits: Splits,
-    /// The tokens. They are appended like `revoked`, from the first token on.
+    /// The enrolment tokens. Like `revoked`, they are appended to the encoded state only from the first token
+    /// on.
     #[serde(skip)]
     tokens: Tokens,
-    /// Whether the log may contain a `PlannedMerge`, which earlier releases cannot read. This is stored only
-    /// through the format version.
+    /// Whether the log may contain a `PlannedMerge`, which earlier releases cannot read. The flag is not
+    /// encoded as a field. It raises the state's format version, from which decoding restores it.
     #[serde(skip)]
     has_planned_merge: bool,
 }
@@ -126,7 +128,8 @@ pub struct LeavingReplica {
     pub tablet: TabletId,
     /// The node that still has the replica's rows and log.
     pub node: NodeId,
-    /// The ring version at which the replica was given up.
+    /// The ring version at which the replica was given up. It distinguishes this replica from a later replica
+    /// of the same tablet on the same node.
     pub since: RingVersion,
 }
 

@@ -1,10 +1,10 @@
 //! Chooses the unreachable member that is automatically taken out of service (`serviceout_after_ms`).
 //!
-//! *Invariant:* no member is chosen while another change is in progress, or while more than one member is
-//! silent.
+//! *Invariant:* no member is chosen while another change is in progress, while automerge is off or paused, or
+//! while more than one member in service is silent.
 //!
-//! *Invariant:* a member is chosen only if the remaining members can hold all replicas. With fewer servers
-//! than replicas, nothing would be gained.
+//! *Invariant:* a member is chosen only if at least `replicas` members stay in service. Otherwise no server
+//! could take over its replicas.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Revokes the identities of slaves.
 //!
-//! A revocation raises the ring version, because servers recheck their connections whenever that version
-//! changes.
+//! A revocation raises the ring version although the map is unchanged. Servers recheck their open connections
+//! whenever that version changes, and so disconnect the revoked slave.
 
 use dkc_base::ids::{NodeUuid, SlaveId};
 
@@ -9,7 +9,7 @@ use super::apply::Outcome;
 use super::{MetaRefusal, MetaReply, MetaState, RevokedSlave};
 
 /// The maximum number of revoked identities. It is far above the expected number of lost slaves, and small
-/// enough to include in every snapshot.
+/// enough to include in every Raft snapshot of the meta group.
 pub const REVOKED_MAX: usize = 16_384;
 
 impl MetaState {

@@ -145,7 +145,8 @@ impl MetaState {
         self.founded_ring()?.node(node_id).cloned().ok_or(MetaRefusal::NoSuchNode(node_id))
     }
 
-    /// Refuses the command `word` during a merge, as CHMPX does.
+    /// Returns a refusal while a merge is running, as CHMPX does. `word` names the refused command in the
+    /// message.
     fn check_nothing_moves(&self, word: &str) -> Result<(), MetaRefusal> {
         let Some(merge) = &self.merge else { return Ok(()) };
         let next = if merge.is_completing() {

@@ -35,8 +35,8 @@ pub struct Split {
 /// The part of the meta state that concerns splits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Splits {
-    /// The number of tablets at bootstrap. It is 0 before the first split, when the ring map's length gives
-    /// the number.
+    /// The number of tablets at bootstrap. It is 0 until the first split, because until then the ring map has
+    /// exactly that many tablets.
     pub founding_tablets: u16,
     /// The splits whose child has not reported a leader yet.
     pub pending: Vec<Split>,
@@ -137,7 +137,8 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    /// Refuses the command `word` while a split is pending, because a merge moves whole tablets.
+    /// Returns a refusal while a split is pending, because a merge moves whole tablets. `word` names the
+    /// refused command in the message.
     pub(super) fn check_nothing_splits(&self, word: &str) -> Result<(), MetaRefusal> {
         match self.splits.pending.first() {
             None => Ok(()),

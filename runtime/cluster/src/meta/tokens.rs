@@ -22,11 +22,11 @@ use super::enrolled::{EnrolledSlave, PAGE_SLAVES, Page, Pages};
 use super::{MetaRefusal, MetaReply, MetaState};
 use crate::token::{SecretHash, TokenId};
 
-/// The maximum number of stored tokens, including ended ones. At the limit, a new token replaces the oldest
-/// ended token.
+/// The maximum number of stored tokens, including expired, revoked and used-up ones. At the limit, a new
+/// token replaces the oldest of those.
 pub const TOKENS_MAX: usize = 1024;
-/// The maximum number of slaves that `MetaCommand::RedeemToken` enrols without pages. It must match earlier
-/// releases.
+/// The maximum number of enrolled slaves in the meta state's own row, which applies until pages are used. It
+/// must match earlier releases, so that all servers apply `RedeemToken` alike.
 pub(super) const ENROLLED_IN_STATE_MAX: usize = 16_384;
 /// The maximum lifetime of a token. Every token expires.
 pub const TOKEN_TTL_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
@@ -109,9 +109,9 @@ pub struct TokenView {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tokens {
     tokens: BTreeMap<TokenId, Token>,
-    /// The slaves that enrolled before the first page was started.
+    /// The slaves that enrolled before the first page was started. They are stored in the meta state's row.
     enrolled: Arc<Page>,
-    /// The later slaves. Each page is stored in its own row (see `codec.rs`).
+    /// The slaves that enrolled later. Each page is stored in its own row (see `codec.rs`).
     #[serde(skip)]
     pub(super) pages: Pages,
 }
@@ -268,10 +268,11 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    /// Enrols a slave and consumes one use of the token.
+    /// Enrols a slave and consumes one use of the token. With `may_begin_pages`, the slave is stored in a
+    /// page even if there is none yet.
     ///
-    /// A retry with the same identity consumes no second use. It succeeds even after the token has ended,
-    /// unless the token was revoked.
+    /// A retry with the same identity and token consumes no second use. It succeeds even after the token has
+    /// expired or is used up, but not after it was revoked.
     pub(super) fn redeem_token(
         &mut self,
         id: TokenId,

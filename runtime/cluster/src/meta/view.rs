@@ -27,7 +27,7 @@ pub struct MetaView {
     pub is_automerge: bool,
     /// Whether SUSPENDMERGE has paused automerge.
     pub is_merge_suspended: bool,
-    /// Whether ABORTMERGE has paused automerge until the next membership command.
+    /// Whether ABORTMERGE has paused automerge until the next SERVICEIN, SERVICEOUT, MERGE or NOSUSPENDMERGE.
     pub is_automerge_held: bool,
     /// All removed members, by UUID. They are permanently refused.
     pub removed: BTreeMap<NodeUuid, RemovedNode>,

@@ -5,7 +5,8 @@ use dkc_base::ids::NodeId;
 
 use super::{Assignment, MemberAction, Node, PlaceNode, RingMap, ServiceState, place};
 
-/// A cluster with at most this many servers needs this many tablets. More would only add Raft rounds.
+/// The minimum number of tablets, which is enough for up to this many servers. More tablets would only add
+/// Raft rounds.
 const FEW_SERVERS: usize = 3;
 /// Tablets per server in larger clusters. With two, leaders stay balanced when one server leaves.
 const TABLETS_PER_SERVER: usize = 2;

@@ -48,7 +48,7 @@ pub const ALL_SLOTS: std::ops::RangeInclusive<SlotId> = SlotId(0)..=SlotId(SLOTS
 pub enum ServiceState {
     /// The member holds replicas, or will hold them after the merge that adds it.
     ServiceIn,
-    /// The member is registered but holds no replicas.
+    /// The member is registered, but the ring map assigns it no replicas.
     ServiceOut,
 }
 /// The membership change that is in progress for a member.
@@ -111,7 +111,8 @@ pub struct TabletPlace {
     pub voters: Vec<NodeId>,
     /// The new replicas that are catching up. The list is empty outside a merge.
     pub learners: Vec<NodeId>,
-    /// The voter to which leadership returns while it is up. Raft elections do not depend on it.
+    /// The voter to which leadership returns while it is up, unless a voter in `leader_zone` can lead
+    /// instead. Raft elections do not depend on it.
     pub preferred_leader: NodeId,
 }
 

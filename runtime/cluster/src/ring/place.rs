@@ -136,7 +136,7 @@ struct Placement {
     holders: Vec<BTreeSet<usize>>,
     /// For each node, the tablets that it holds. This is the inverse of `holders`.
     held: Vec<BTreeSet<usize>>,
-    /// For each zone, the number of tablets that have reached their replica limit in it.
+    /// For each zone, the number of tablets that have `replicas_in_zone_max` replicas in it.
     full_in: Vec<usize>,
     /// For each node, the number of tablets that it holds now but did not hold before.
     gained: Vec<usize>,
@@ -190,8 +190,8 @@ impl Placement {
         }
     }
 
-    /// Returns whether `node` may hold `tablet` within the host and zone limits, once `leaving` has given it
-    /// up.
+    /// Returns whether `node` may take a replica of `tablet`: it has none yet, and the limits per host and
+    /// zone allow one more. The replica on `leaving` is not counted, because it is the one that would move.
     fn is_allowed(&self, tablet: usize, node: usize, leaving: Option<usize>) -> bool {
         self.has_room(self.holders[tablet].iter().copied(), node, leaving)
     }
@@ -228,8 +228,8 @@ impl Placement {
         in_zone.count() == self.replicas_in_zone_max
     }
 
-    /// Returns whether every tablet has reached its limit in the node's zone, so that no replica can move in
-    /// from another zone. This is the case with three zones and three replicas, for example.
+    /// Returns whether every tablet has its maximum number of replicas in the node's zone, so that no replica
+    /// can move in from another zone. This is the case with three zones and three replicas, for example.
     fn is_in_closed_zone(&self, node: usize) -> bool {
         self.full_in[self.zone_of[node]] == self.holders.len()
     }
@@ -249,8 +249,8 @@ impl Placement {
         self.held[node].len()
     }
 
-    /// Keeps the previous holders that still exist and fit the limits. If a tablet then has too many, the
-    /// most loaded ones are dropped.
+    /// Keeps the previous holders that are still among the nodes and fit the limits per host and zone. If a
+    /// tablet then has too many holders, the most loaded ones are dropped.
     fn keep_what_is_allowed(&mut self) {
         for tablet in 0..self.holders.len() {
             for node in self.previous[tablet].clone() {
@@ -276,8 +276,8 @@ impl Placement {
                 let holders = Vec::from_iter(self.holders[tablet].iter().copied());
                 let node = self
                     .least_loaded(tablet, &by_load, |node| self.has_room(holders.iter().copied(), node, None))
-                    // The limits can conflict if a host is in two zones. Having the replica then matters
-                    // more.
+                    // The limits per host and per zone can conflict if a host is in two zones. They are then
+                    // ignored, because a missing replica would be worse.
                     .or_else(|| self.least_loaded(tablet, &by_load, |node| !holders.contains(&node)))
                     .expect("replicas are clamped to the number of nodes");
                 by_load.entry(self.load(node)).or_default().retain(|other| *other != node);
@@ -320,7 +320,7 @@ impl Placement {
     }
 
     /// Updates `free` for one tablet. For each node, `free` lists its tablets whose holders already differ
-    /// from the previous assignment. Only those may be movable without an extra copy.
+    /// from the previous assignment. Any other tablet would cost an extra copy of its data to move.
     fn note_free(&self, tablet: usize, free: &mut [BTreeSet<usize>]) {
         let is_changed = self.holders[tablet] != self.previous[tablet];
         for &node in &self.holders[tablet] {
@@ -346,8 +346,9 @@ impl Placement {
             }
         }
         by_load.retain(|node| self.load(*node) >= least_in[self.zone_of[*node]].min(least_open) + 2);
-        // Try chains that need no extra copy first. They move replicas that are moving anyway. From a node
-        // that has gained no replica, such moves lead only to nodes that have lost one.
+        // Try chains that need no extra copy of data first. They redirect replicas that are moving anyway.
+        // From a node that has gained no replica, such moves lead only to nodes that have lost one, so
+        // `may_find` skips searches that cannot succeed.
         let losers = || emptiest_first.iter().filter(|node| self.lost[**node] > 0);
         let leads_anywhere = losers().any(|node| self.gained[*node] > 0);
         let least_reached = losers().next().map(|node| self.load(*node));
@@ -405,10 +406,11 @@ impl Placement {
         Some(nodes)
     }
 
-    /// Returns the tablet among `tablets` that can move from `from` to `to` with the fewest extra copies.
+    /// Returns the tablet among `tablets` that can move from `from` to `to` with the fewest extra copies of
+    /// data. With `is_free_only`, it returns only a tablet whose move adds no copy.
     ///
-    /// The caller uses a tablet at most once per chain, because the limits are checked against its current
-    /// holders.
+    /// The caller uses a tablet at most once per chain, because the limits per host and zone are checked
+    /// against the tablet's current holders.
     fn cheapest_move(&self, from: usize, to: usize, is_free_only: bool, tablets: &[usize]) -> Option<usize> {
         let cost = |tablet: usize| {
             i32::from(!self.previous[tablet].contains(&to))
@@ -504,7 +506,8 @@ fn improving_leader_chain(
     })
 }
 
-/// Reconstructs the moves `(tablet, from, to)` that lead from `start` to `end`, last move first.
+/// Reconstructs the moves `(tablet, from, to)` that lead from `start` to `end`, last move first. For each
+/// node, `came_by` holds the tablet and the node through which the search reached it.
 fn chain(came_by: &[Option<(usize, usize)>], start: usize, end: usize) -> Vec<(usize, usize, usize)> {
     let mut moves = Vec::new();
     let mut to = end;

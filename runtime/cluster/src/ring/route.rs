@@ -6,7 +6,7 @@ use dkc_kv::Key;
 
 use super::{Node, RingMap, SLOTS, SlotId, TabletPlace, slot_of};
 
-/// A linear search through this many tablets takes about as long as hashing a key.
+/// Up to this many tablets, a linear search for a tablet takes no longer than finding it by hashing a key.
 const SEARCHED_MAX: usize = 64;
 
 impl RingMap {

@@ -18,7 +18,8 @@ const SHORT_BUFFER_BYTES: usize = 64;
 /// Returns the slot of a key: the top 14 bits of xxh3-64 (seed 0) over the namespace, a zero byte and the
 /// key's [`routing_part`].
 ///
-/// If the namespace has a tag, only the tag is hashed, so all its keys share one slot.
+/// If the namespace's name starts with a tag such as `{app}`, only that tag is hashed, so all its keys share
+/// one slot.
 pub fn slot_of(namespace: &Namespace, key: &[u8]) -> SlotId {
     let (name, routing) = match namespace.tag() {
         None => (namespace.as_str().as_bytes(), routing_part(key)),
@@ -80,7 +81,8 @@ pub fn tablet_range(tablet: TabletId, tablets: u16) -> (SlotId, SlotId) {
 
 /// Returns the initial slots of a tablet in a cluster that was bootstrapped with `founding` tablets.
 ///
-/// Returns all slots for a tablet that was created by a split, because such a tablet stores its own range.
+/// For a tablet that was created by a split, it returns all slots as a placeholder. Such a tablet's real
+/// range is in its stored state.
 pub fn founding_slots(tablet: TabletId, founding: u16) -> std::ops::RangeInclusive<SlotId> {
     if tablet.0 >= founding {
         return super::ALL_SLOTS;

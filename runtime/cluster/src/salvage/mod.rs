@@ -108,8 +108,8 @@ pub struct SalvagePart {
     pub tablet: TabletId,
     /// The slots to read from the replica.
     pub slots: Vec<SlotRange>,
-    /// The last entry of the replica's log. A different value at read time means that the replica has
-    /// changed.
+    /// The last entry of the replica's log. If the recovery later finds a different last entry, the replica
+    /// has changed since the plan was made.
     pub end: LogPosition,
     /// The time of the newest write, in milliseconds since the Unix epoch.
     pub clock_ms: u64,
@@ -126,7 +126,8 @@ pub struct SalvagePlan {
     pub parts: Vec<SalvagePart>,
     /// The slots that no surviving server has.
     pub lost: Vec<SlotRange>,
-    /// Whether the survivors form a majority of every Raft group, in which case no recovery is needed.
+    /// Whether no slot is lost and the survivors form a majority of every Raft group, in which case no
+    /// recovery is needed. Servers that were rolled back do not count towards a majority.
     pub has_quorum: bool,
 }
 
@@ -137,8 +138,8 @@ pub fn choose(servers: &[SalvagedServer]) -> SalvagePlan {
     let best = best_replicas(servers);
     let mut is_free = vec![true; SLOTS as usize];
     let mut parts = Vec::new();
-    // Visit higher ids first. The child of a split has a higher id than its parent, and newer data for its
-    // slots.
+    // Visit higher tablet ids first, so that the child of a split claims its slots before its parent can. The
+    // child has the higher id, and newer data for those slots.
     for (node, best) in best.values().rev() {
         let slots = take(&mut is_free, best.slots);
         if !slots.is_empty() {

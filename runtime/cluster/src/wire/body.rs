@@ -216,8 +216,8 @@ impl Reads {
 }
 
 impl Run {
-    /// Appends the body of a run that consists of `first` and `followers`. Only the sequence, the command and
-    /// the retry flag of each follower are used.
+    /// Appends the body of a run. `followers` are the requests after `first`, and only their sequences,
+    /// commands and retry flags are used. The whole run is marked as a retry if any request is.
     pub fn encode<'r>(
         first: &'r Request,
         followers: impl Iterator<Item = &'r Request> + Clone,

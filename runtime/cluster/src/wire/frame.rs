@@ -1,6 +1,7 @@
 //! Writes frames to a connection's output buffer, and splits its input buffer into frames.
 //!
-//! *Invariant:* a frame's length is checked against the limit before any memory is allocated for it.
+//! *Invariant:* a frame's length is checked against the connection's size limit before any memory is
+//! allocated for the frame.
 //!
 //! *Invariant:* a decoded body is a slice of the input buffer, never a copy.
 
@@ -25,7 +26,7 @@ pub enum BadFrame {
     TooLong {
         /// The frame's size in bytes, including the length field.
         length: usize,
-        /// The current limit, which is small until the `Hello` has been accepted.
+        /// The connection's current size limit, which is small until the `Hello` has been accepted.
         max: usize,
     },
     /// The length does not even cover the header.
@@ -148,8 +149,8 @@ pub struct FrameDecoder {
 }
 
 impl FrameDecoder {
-    /// Creates a decoder for a connection of this wire version. Start with a small limit, and raise it with
-    /// [`FrameDecoder::set_max`] once the `Hello` has been accepted.
+    /// Creates a decoder for a connection of this wire version. Start with a small `frame_max_bytes`, and
+    /// raise it with [`FrameDecoder::set_max`] once the `Hello` has been accepted.
     pub fn new(version: u8, frame_max_bytes: usize) -> FrameDecoder {
         FrameDecoder { version, frame_max_bytes }
     }

@@ -4,9 +4,9 @@
 //! u32 length of the rest (big endian) | u8 version | u8 kind | u64 request id | u16 group | body
 //! ```
 //!
-//! Client requests and their answers have a hand-written, big-endian layout (see `body.rs`). The other bodies
-//! in this module use postcard. Tests compare the encodings with fixed bytes, so that they cannot change by
-//! accident.
+//! Client requests, their answers and a few small bodies have a hand-written, big-endian layout. Handshakes,
+//! ring maps and enrolments use postcard (see `body.rs`). Tests compare the encodings with fixed bytes, so
+//! that they cannot change by accident.
 
 use bytes::Bytes;
 use dkc_base::ids::{ClusterId, ClusterName, GroupId, Namespace, NodeId, NodeUuid, RingVersion, SlaveId};
@@ -40,8 +40,8 @@ pub const WIRE_VERSION_RELAY: u8 = 2;
 pub const WIRE_VERSION_READ_ANY: u8 = 3;
 /// The first version with `Kind::Reads`.
 pub const WIRE_VERSION_READS: u8 = 4;
-/// The first version that supports [`dkc_kv::Recache`] and namespaces with a tag. Such writes are refused
-/// while any server has an older version, because that server could not apply the log entry.
+/// The first version that supports [`dkc_kv::Recache`] and one-slot namespaces. Such writes are refused while
+/// any server has an older version, because that server could not apply the log entry.
 pub const WIRE_VERSION_RECACHE: u8 = 4;
 /// The first version with `Kind::Invalidate` and `Request::is_tracked`.
 pub const WIRE_VERSION_TRACKING: u8 = 4;
@@ -61,7 +61,8 @@ pub const WIRE_VERSION_RING_DIFFERS: u8 = 7;
 pub const WIRE_VERSION_PAGES: u8 = 8;
 /// The first version with `MetaCommand::PlannedMerge`.
 pub const WIRE_VERSION_PLANS: u8 = 9;
-/// The first version whose servers enforce the budget of a log entry, compare replicas and skip entries.
+/// The first version whose servers enforce the memory budget of a log entry, compare the checksums of
+/// replicas, and can skip an entry that cannot be applied.
 pub const WIRE_VERSION_SAFETY: u8 = 10;
 /// The first version with `Kind::ProgressQuery`.
 pub const WIRE_VERSION_PROGRESS: u8 = WIRE_VERSION_SAFETY;
@@ -69,13 +70,13 @@ pub const WIRE_VERSION_PROGRESS: u8 = WIRE_VERSION_SAFETY;
 pub const WIRE_VERSION_RUNS: u8 = 11;
 /// The largest number of writes in one `Run`.
 pub const RUN_MAX: usize = 128;
-/// The largest number of reads in one `Reads`. Each reply is bounded, so the answer has at most 2 MiB of
-/// values.
+/// The largest number of reads in one `Reads`. Each value is at most `REPLY_BOUNDED_MAX_BYTES`, so the answer
+/// has at most 2 MiB of values.
 pub const READS_MAX: usize = 32;
 /// The size of a frame's header, which consists of length, version, kind, id and group.
 pub const HEADER_BYTES: usize = 4 + 1 + 1 + 8 + 2;
-/// The largest frame after the `Hello` was accepted. It fits the largest value with its headers. Snapshot
-/// chunks and batches of log entries are split to stay below it.
+/// The largest frame after the `Hello` was accepted. It fits the largest value with its headers. Raft
+/// snapshots and batches of log entries are split to stay below it.
 pub const FRAME_MAX_BYTES: usize = 80 * 1024 * 1024;
 /// The largest value in a reply if [`Request::reply_is_bounded`] is set. For a larger value, only its size is
 /// returned.
@@ -138,7 +139,7 @@ pub enum Kind {
     MetaPropose = 24,
     /// The answer to a request between servers. The meaning of the body depends on the request.
     PeerAnswer = 25,
-    /// A control request from one server to another, such as a roll call or a lineage report.
+    /// A request between servers that is not part of Raft, such as a roll call, a lineage report or gossip.
     PeerControl = 26,
     /// A `ReadAny` from a slave to any replica, answered with an `Answer`. Since wire version 3.
     ReadAny = 27,
@@ -149,7 +150,7 @@ pub enum Kind {
     /// version 4.
     Reads = 29,
     /// A keep-alive for a connection on which nothing was received for a while. If no answer arrives, the
-    /// connection is closed.
+    /// sender closes the connection.
     Ping = 30,
     /// The answer to `Ping`, with its id.
     Pong = 31,
@@ -158,15 +159,15 @@ pub enum Kind {
     /// reply and gets none. Since wire version 4.
     Invalidate = 32,
     /// The answer to `RingWatch` as a [`RingDifference`](crate::ring::RingDifference), if the server still
-    /// has the sender's version of the map. Since wire version 7.
+    /// has the version of the map that the watcher named. Since wire version 7.
     RingDiffers = 33,
-    /// Asks whether the server still leads the group, because a request to it is slow. It has no body and no
-    /// id. Since wire version 10.
+    /// Asks whether the server still leads the frame's Raft group, because a request to it is slow. It has no
+    /// body and no request id. Since wire version 10.
     ProgressQuery = 34,
     /// The answer to `ProgressQuery`: a `Progress`. Since wire version 10.
     ProgressIs = 35,
-    /// A slave's `Run` of writes for one tablet. The `Answer` frame holds the answers for a prefix of the
-    /// writes. Since wire version 11.
+    /// A slave's `Run` of writes for one tablet. The `Answer` frame may answer only the first few writes, in
+    /// which case the rest were not started. Since wire version 11.
     Run = 36,
 }
 
@@ -217,9 +218,10 @@ pub struct Hello {
 pub enum Refusal {
     /// The peer belongs to another cluster.
     ForeignCluster,
-    /// The peer was permanently removed from the cluster.
+    /// The connecting node was permanently removed from the cluster.
     Removed,
-    /// The peer's UUID belongs to no member or slave that this node knows.
+    /// The connecting server is neither in the refusing node's ring map nor in its configuration. A slave
+    /// never gets this refusal.
     UnknownNode,
     /// The peer uses an unsupported wire version.
     WireVersion {
@@ -253,7 +255,7 @@ pub struct EnrolRequest {
     pub token: TokenId,
     /// The token's secret.
     pub secret: Secret,
-    /// A signing request (PKCS#10, DER). The slave's identity is derived from its key.
+    /// A signing request (PKCS#10, DER). The slave's identity is derived from the public key in it.
     pub request: Vec<u8>,
 }
 
@@ -290,7 +292,8 @@ pub enum EnrolAnswer {
 /// A key-value command on its way to a tablet's leader. The group in the frame's header names the tablet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// The version of the ring map with which the sender routed the request.
+    /// The version of the ring map with which the sender routed the request. The server does not check it,
+    /// and relies on `epoch` instead.
     pub ring_version: RingVersion,
     /// The tablet's epoch in that ring map.
     pub epoch: u32,
@@ -298,7 +301,8 @@ pub struct Request {
     pub session: u64,
     /// The write's number within its session, counted from 1.
     pub sequence: u64,
-    /// All lower sequences have been answered, so the tablet may discard their stored replies.
+    /// The sender has received the answers for all lower sequences of the session, so the tablet may discard
+    /// their stored replies.
     pub answered_below: u64,
     /// Whether an earlier attempt with the same sequence may have been applied.
     pub is_retry: bool,
@@ -310,8 +314,8 @@ pub struct Request {
     /// Whether the sender caches the record and wants one `Kind::Invalidate` when it changes. Since wire
     /// version 4.
     pub is_tracked: bool,
-    /// The server does not start the command after this time. The sender may wait longer for a command that
-    /// has started (`Kind::ProgressQuery`).
+    /// How long the server may wait before it starts the command. It does not limit a command that has
+    /// started, for which the sender may wait longer (`Kind::ProgressQuery`).
     pub timeout_ms: u32,
     /// The command. The server checks that the slot of its key belongs to the tablet.
     pub command: Command,
@@ -337,8 +341,8 @@ pub struct ReadAny {
     pub request: Request,
 }
 
-/// A batch of reads for one tablet. All replies are bounded (see [`Request::reply_is_bounded`]), and each
-/// read gets one answer (see [`encode_answers`]).
+/// A batch of reads for one tablet. Each read gets one answer (see [`encode_answers`]), in which a large
+/// value is always replaced by its size (see [`Request::reply_is_bounded`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reads {
     /// See [`Request::epoch`].
@@ -351,11 +355,11 @@ pub struct Reads {
     pub commands: Vec<Command>,
 }
 
-/// Writes to one tablet that must be applied in order. The leader admits the writes up to the first one that
-/// it cannot take, and puts them into one log entry as ordinary items.
+/// Writes to one tablet that must be applied in order. The leader admits the writes before the first one that
+/// it cannot take, and puts them into one log entry like any other writes.
 ///
 /// The reply (`encode_answers`) may have fewer answers than the run has writes. This attempt has not started
-/// the remaining writes.
+/// the remaining writes, but an earlier attempt may have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Run {
     /// As in `Request`.
@@ -372,12 +376,14 @@ pub struct Run {
     pub writes: Vec<(u64, Write)>,
 }
 
-/// A server's answer to a request. Only `Reply` and `Refused` are final.
+/// A server's answer to one attempt of a request. The router does not retry after `Reply`, `Refused` or
+/// `TooLarge`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// The tablet executed the command, now or for an earlier attempt.
     Reply(Reply),
-    /// The command was not executed and never will be.
+    /// This attempt was not executed, and a retry would not help. An earlier attempt whose answer was lost
+    /// may still have been applied.
     Refused(String),
     /// The write was not executed, because the tablet has no room for another session. It would accept the
     /// write without a session.
@@ -397,11 +403,13 @@ pub enum Answer {
         /// The version of the answering server's ring map.
         ring_version: RingVersion,
     },
-    /// The command was not executed, because a queue is full. The sender should retry later.
+    /// The command was not executed, for example because a queue is full or the command waited too long. The
+    /// sender should retry later.
     Busy,
-    /// The command may or may not have been executed. The sender may retry within its session.
+    /// The command may or may not have been executed. A retry is safe if it has the same session and
+    /// sequence.
     Unknown,
-    /// The request asked for a bounded reply, and the value exceeds the bound.
+    /// The request had `reply_is_bounded` set, and the value exceeds `REPLY_BOUNDED_MAX_BYTES`.
     TooLarge {
         /// The size of the value. The sender can reserve this much memory and ask again.
         bytes: usize,

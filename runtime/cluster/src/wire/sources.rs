@@ -11,7 +11,8 @@ use bytes::Bytes;
 use dkc_kv::operation::{Act, Script};
 use dkc_kv::{Command, Write};
 
-/// The first wire version whose connections have a dictionary. The constants below are part of that version.
+/// The first wire version whose connections have a dictionary of script sources. Both ends must evict alike,
+/// so the sizes below cannot change within a wire version.
 pub const WIRE_VERSION_SOURCES: u8 = 11;
 /// The capacity of one dictionary.
 pub const DICTIONARY_MAX_BYTES: usize = 2 * 1024 * 1024;
@@ -33,7 +34,8 @@ pub struct Dictionary {
     bytes: usize,
 }
 
-/// Returns the first call of each script in a command. Later calls in a transaction never have a source.
+/// Returns the first call of each distinct script in a command. If a transaction calls a script again, that
+/// call never carries the source.
 fn first_calls(command: &mut Command) -> impl Iterator<Item = &mut Script> {
     let operations = match command {
         Command::Write(Write::Operations(operations)) => &mut operations.all[..],
@@ -50,7 +52,7 @@ impl Dictionary {
     /// Prepares a command for sending: removes the sources that the receiver has.
     pub fn strip(&mut self, command: &mut Command) {
         for script in first_calls(command) {
-            // Comparing the sources keeps two scripts apart even if their digests collide.
+            // Compare the source too, so that a different script with the same digest is sent in full.
             if self.sources.get(&script.digest) == Some(&script.source) {
                 script.source = Bytes::new();
             } else {

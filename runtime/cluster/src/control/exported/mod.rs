@@ -28,7 +28,8 @@ pub struct ExportedRecord {
     /// replaces the key.
     #[serde(default, skip_serializing_if = "is_false")]
     pub continues: bool,
-    /// The recache state of memcached's meta commands. Only strings have it.
+    /// The state with which memcached's meta commands let one client recompute a stale value. Only strings
+    /// have it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub recache: Recache,
 }
@@ -80,7 +81,8 @@ impl ExportedContent {
     }
 
     /// Returns the size of the largest value, which is the minimum `value_max_bytes` for storing this
-    /// content.
+    /// content. Hash field names and members of sets and sorted sets do not count, because they have the size
+    /// limit of keys.
     pub fn largest_value_bytes(&self) -> usize {
         let bytes = |blob: &Blob| match blob {
             Blob::Text(text) => text.len(),
@@ -109,8 +111,8 @@ impl ExportedContent {
     }
 }
 
-/// Returns the size of an expiring field. Setting its expiry is a separate operation, which repeats the key
-/// and the field's name.
+/// Returns an upper bound on the bytes that an expiring hash field takes in a write. Setting its expiry is a
+/// separate operation, which repeats the key and the field's name.
 fn expiring_bytes(key: &Blob, (field, value, _): &ExpiringField) -> usize {
     blob_bytes(key) + 2 * blob_bytes(field) + blob_bytes(value)
 }

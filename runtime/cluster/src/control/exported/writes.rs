@@ -29,7 +29,7 @@ impl ExportedRecord {
     /// with this `value_max_bytes` refuses the record.
     ///
     /// With `keeps_existing`, the first write is not applied if the key exists. The caller must then skip the
-    /// other writes.
+    /// other writes, and also the records that continue this one, because their writes are unconditional.
     pub fn writes(
         &self,
         namespace: &Namespace,
@@ -68,18 +68,20 @@ impl ExportedRecord {
             return Ok(Vec::new());
         }
         let mut packer = Packer { key, bytes_max: value_max_bytes + OPERATIONS_ROOM_BYTES, all: Vec::new() };
-        // A write holds the key at least twice: once for routing, and once in each operation.
+        // Leave room for the key twice, because a write holds it once for routing and again in each
+        // operation.
         for (number, mut acts) in
             pieces(&self.content, PIECE_BYTES - 2 * key.bytes.len())?.into_iter().enumerate()
         {
             let mut watched = Vec::new();
             match (number == 0 && !self.continues, keeps_existing) {
-                // Version 0 means that the key does not exist.
+                // Watching version 0 applies the write only if the key does not exist.
                 (true, true) => watched.push((key.bytes.clone(), 0)),
                 (true, false) => acts.insert(0, Act::Key(KeyAct::Delete { others: Vec::new() })),
                 (false, _) => {}
             }
-            // Every piece sets the expiry, because the key may have expired after the piece before.
+            // Every piece sets the expiry. If the key expires between two pieces, the later piece recreates
+            // it, and the key would otherwise never expire.
             if expiry != Expiry::Never {
                 acts.push(Act::Key(KeyAct::Expire { expiry, condition: None }));
             }
@@ -98,12 +100,12 @@ struct Packer<'k> {
 
 impl Packer<'_> {
     /// Adds the operations of one piece. They share one atomic write unless a long key or a large element
-    /// makes that write too large.
+    /// makes that write too large. Only the first write checks the key versions in `watched`.
     fn push(&mut self, watched: Vec<(Bytes, u64)>, acts: Vec<Act>) -> Result<(), String> {
         let key = self.key;
         let begin = |watched| Operations { key: key.clone(), watched: Some(watched), all: Vec::new() };
         let mut write = begin(watched);
-        // The number of operations is encoded in up to three bytes, of which one is counted already.
+        // Add two bytes, because the number of operations takes up to three and an empty write counts one.
         let mut bytes = write.payload_bytes() + 2;
         for act in acts {
             let operation = Operation { key: key.bytes.clone(), act };
@@ -216,7 +218,8 @@ fn bytes(blob: &Blob) -> Result<Bytes, String> {
     blob.to_bytes().map(Bytes::from).map_err(|error| error.to_string())
 }
 
-/// Decodes a hash field or a set member.
+/// Decodes the name of a hash field, or a member of a set or sorted set. It refuses one that is longer than a
+/// key may be.
 fn name(blob: &Blob) -> Result<Bytes, String> {
     let name = bytes(blob)?;
     match name.len() {
