@@ -11,8 +11,8 @@ pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 /// The size limits of a log.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
-    /// The size of a segment file. The first segment of a new log is smaller, because it is not allocated in
-    /// the background.
+    /// The size of a segment file. The first segment of a new log is smaller, because opening the log waits
+    /// while it is filled with zeros.
     pub segment_bytes: u64,
     /// Bytes of recent payloads that each group keeps in memory. Older payloads are read from the segments.
     pub group_cache_bytes: usize,
@@ -33,7 +33,8 @@ pub struct GroupState {
     /// The last position passed to `save_committed`. After a crash it may be an earlier position, but never a
     /// later one.
     pub committed: Option<Bytes>,
-    /// The last purged index, and the marker that the caller passed with it.
+    /// The last purged index, and the opaque bytes (Raft's log id) with which the caller identified that
+    /// entry.
     pub purged: Option<(u64, Bytes)>,
     pub first_index: Option<u64>,
     pub last_index: Option<u64>,

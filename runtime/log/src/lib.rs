@@ -3,7 +3,7 @@
 //! A server hosts many Raft groups, and a log file for each would need one `fdatasync` for each group. This
 //! crate appends the records of all groups to one sequence of segment files instead. A single writer thread
 //! takes everything that is queued and makes it durable with one `fdatasync`. That unit of group commit is
-//! called a *round*.
+//! called a *round*. A segment's sequence number, which is also its file name, is its *generation*.
 //!
 //! `dkc-server` opens the [`SharedLog`], and `dkc-raft` adapts one [`GroupLog`] for each group to openraft.
 //! Entries, votes and commit positions are opaque bytes here. The callers decide what they mean, and when
@@ -29,7 +29,7 @@
 //! - *D1, D7:* the [`Done`] callback of an append, a vote, a truncation, a purge or a drop reports success
 //!   only after an `fdatasync` that covers the request. These calls happen in the order of submission.
 //! - *D2:* on a full disk all requests wait until there is space, and [`SharedLog::trouble`] returns the
-//!   reason. A failed `fdatasync` ends the process and is never retried.
+//!   reason. A failed `fdatasync` of records ends the process and is never retried.
 //! - *D3:* the log opens only if its damage, if any, can be explained by a torn last round, which was never
 //!   acknowledged. Otherwise [`SharedLog::open`] reports what is missing.
 //!

@@ -100,7 +100,7 @@ impl SharedLog {
         &self.open.syncs
     }
 
-    /// Does nothing, because the simulation injects disk faults only into real writes.
+    /// Does nothing, because the simulation injects disk faults only into writes of records.
     pub fn measure(&self) -> io::Result<()> {
         Ok(())
     }

@@ -22,7 +22,8 @@ struct Times {
 /// Statistics of the syncs of the last 30 seconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SyncStats {
-    /// The typical duration. See [`RecentDurations::usual_us`].
+    /// The duration without contention: the median of each second's shortest sync. See
+    /// [`RecentDurations::usual_us`].
     pub usual: Option<Duration>,
     /// The longest duration, including syncs in progress.
     pub most: Option<Duration>,

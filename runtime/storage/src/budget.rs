@@ -14,14 +14,14 @@ use tokio::time::Instant;
 
 use crate::memtable::Growth;
 
-/// A waiter polls at this interval, even without a notification.
+/// A task that waits for room checks again at this interval, even without a notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct Budget {
     generation_bytes_max: u64,
     replay_bytes_max: u64,
     growing_bytes: AtomicI64,
-    /// The replay cost of the commits in the growing generation.
+    /// The estimated cost, in bytes, of applying the growing generation's commits again after a crash.
     replay_bytes: AtomicU64,
     frozen_bytes: AtomicU64,
     /// True once the ingestion loop runs. Before that, a wait for room would never end.

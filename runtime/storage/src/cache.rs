@@ -1,6 +1,6 @@
 //! Caches rows for reads, including the read of the previous value before a write. All groups of a server
-//! share the cache's memory, so a busy tablet can use all of it. Eviction (S3-FIFO, by `quick_cache`) prefers
-//! rows that were read only once.
+//! share the cache's memory, so a busy tablet can use all of it. Rows that were read only once are evicted
+//! first (S3-FIFO, by `quick_cache`).
 //!
 //! *Invariant:* a hit is the newest value of its row. A lookup inserts its result only if nothing was
 //! committed to its group since it began. A commit removes its rows from the cache, and the memtable serves
@@ -23,7 +23,7 @@ const SHARDS: usize = 8;
 /// The row size that is assumed for the cache's history of evicted hashes. The history has half as many
 /// entries as the cache would hold rows of this size.
 const TYPICAL_ROW_BYTES: u64 = 1024;
-/// This fraction (1/n) of the memory is reserved for that history.
+/// This fraction (1/n) of the memory is reserved for the cache's history of evicted hashes.
 const RESERVE_DIVISOR: u64 = 16;
 
 #[cfg(not(feature = "simulation"))]
@@ -119,7 +119,8 @@ impl RowCache {
         }
     }
 
-    /// Makes the look-ups that are under way stale.
+    /// Keeps the engine lookups that are under way from caching their results, which this commit may make
+    /// stale.
     pub fn begin_commit(&mut self) {
         self.changes += 1;
     }

@@ -27,7 +27,7 @@ pub const FORMAT_WITH_SHARED_ROWS: u32 = 3;
 /// The format after the first write of [`Feature::Recache`]. The state is as in format 3, but the log has
 /// commands that older releases do not know.
 pub const FORMAT_WITH_RECACHE: u32 = 4;
-/// The format after the first script, message or stream.
+/// The format after the first script, published message or stream.
 pub const FORMAT_WITH_SCRIPTS: u32 = 5;
 /// The format after the first write of [`Feature::Settings`].
 pub const FORMAT_WITH_SETTINGS: u32 = 6;
@@ -57,7 +57,8 @@ pub struct Catalog {
     pub vote_floors: BTreeMap<GroupId, Bytes>,
     /// The last incarnation number that was allocated.
     pub incarnations: u64,
-    /// The newest feature that a write has used.
+    /// The newest feature that a write has used. It determines the format version, so that releases without
+    /// the feature refuse the directory.
     pub feature: Feature,
 }
 

@@ -91,7 +91,7 @@ pub fn rows_keyspace(database: &Database) -> Result<Keyspace, StorageError> {
     opened.map_err(StorageError::engine("open a keyspace"))
 }
 
-/// Writes a placeholder row into an empty store, so that no snapshot ever has sequence number 0.
+/// Writes a placeholder row into an empty store, so that no engine snapshot ever has sequence number 0.
 ///
 /// `SnapshotTracker::gc` in fjall 3.1.13 takes 0 to mean that no snapshot is open. While such a snapshot
 /// exists, the engine loses track of later snapshots, removes their data, and panics when they read again.
@@ -128,7 +128,8 @@ pub fn write_catalog(directory: &Path, text: &str) -> Result<(), StorageError> {
         .map_err(StorageError::io("write", path.clone()))
 }
 
-/// Creates the compaction filters, which drop the rows of incarnations that are no longer in use.
+/// Creates the compaction filters, which drop the rows of incarnations that are no longer in use, and of
+/// slots that no tablet claims after a split.
 pub struct CompactionRules {
     pub incarnations: Arc<Incarnations>,
     pub moments: Arc<SnapshotRegistry>,
@@ -141,7 +142,8 @@ impl Factory for CompactionRules {
         "incarnations"
     }
 
-    /// The engine calls this at the start of each compaction, on the compaction's thread.
+    /// Also lowers the thread's priority if the store is large. The engine calls this at the start of each
+    /// compaction, on the compaction's thread.
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
         if self.moments.is_large() {
             step_back();

@@ -1,5 +1,6 @@
-//! Decides when tombstones and replaced versions justify an early flush or merge. They take few bytes, so the
-//! limits on memory and disk space do not notice them, but every scan of their range steps over them.
+//! Decides when *dead entries* (tombstones and replaced versions) justify an early ingestion (a *flush*) or
+//! compaction (a *merge*). They take few bytes, so the limits on memory and disk space do not notice them,
+//! but every scan of their range steps over them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,22 +9,24 @@ use crate::snapshot::ScanSteps;
 
 /// A scan counts as slowed down if it met this many dead entries, and more dead entries than live rows.
 const SLOW_SCAN_ENTRIES: u64 = 1024;
-/// Slowed scans must have wasted this many steps before a flush or merge, which syncs files, pays off.
+/// Slowed scans must have stepped over this many dead entries before an early ingestion or compaction, which
+/// syncs files, pays off.
 const WASTED_STEPS_MIN: u64 = 250_000;
-/// A merge of a large store rewrites only some tables, so its price has an upper limit.
+/// The most wasted scan steps that are required before a compaction. The requirement grows with the store
+/// only up to here, because a large store rewrites only some of its tables at a time.
 const WASTED_STEPS_MAX: u64 = 16_000_000;
-/// A merge is due without any scan once the engine has this many new tombstones, if they are also a third of
-/// its entries. Each merged entry is then paid for by a third of a deletion.
+/// A compaction is due without any scan once the engine has this many new tombstones, if they are also a
+/// third of its entries. It then rewrites at most three entries for each deletion.
 const TOMBSTONES_MIN: u64 = 4096;
 const TOMBSTONES_DIVISOR: u64 = 3;
 
 #[derive(Debug, Default)]
 pub struct DeadEntries {
-    /// Steps that slowed scans have wasted in the memtable since the last flush.
+    /// Dead entries that slowed scans have stepped over in the memtable since the last ingestion.
     wasted_in_memory: AtomicU64,
-    /// Steps that slowed scans have wasted in the engine since the last merge.
+    /// Dead entries that slowed scans have stepped over in the engine since the last `Engine::merge`.
     wasted_in_engine: AtomicU64,
-    /// Tombstones that the last merge could not remove.
+    /// Tombstones that `Engine::merge` could not remove. They do not count towards the next compaction.
     tombstones_left: AtomicU64,
 }
 
@@ -41,7 +44,7 @@ impl DeadEntries {
         if dead < SLOW_SCAN_ENTRIES || dead <= steps.live {
             return Cleanup::default();
         }
-        // How many times the minimum was wasted, before and after this scan.
+        // Returns how many multiples of `WASTED_STEPS_MIN` were wasted, before and after this scan.
         let add = |wasted: &AtomicU64, steps: u64| {
             let before = wasted.fetch_add(steps, Ordering::Relaxed);
             (before / WASTED_STEPS_MIN, (before + steps) / WASTED_STEPS_MIN)
@@ -66,8 +69,8 @@ impl DeadEntries {
             || self.wasted_in_engine.load(Ordering::Relaxed) >= merge_steps
     }
 
-    /// Records the result of a merge. A merge of a large store does only a part of the work, so the remaining
-    /// tombstones count as new for as long as merges remove some of them.
+    /// Records the result of `Engine::merge`. In a large store it compacts only some tables, so the remaining
+    /// tombstones count towards the next compaction for as long as each one removes some of them.
     pub fn note_merge(&self, before: EntryCounts, after: EntryCounts) {
         self.wasted_in_engine.store(0, Ordering::Relaxed);
         if after.tombstones >= before.tombstones {

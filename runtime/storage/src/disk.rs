@@ -34,12 +34,14 @@ use crate::{StorageError, StorageOptions, entries, format_migration, merging};
 const KEY_MAX_BYTES: usize = u16::MAX as usize;
 /// Values below this size are copied when they are read. Larger values share the engine's buffer.
 const COPY_BELOW_BYTES: usize = 4096;
-/// An ingestion waits while level 0 has this many runs, because each run makes every read slower.
+/// An ingestion waits while level 0 of the LSM tree has this many sorted runs, because each one makes every
+/// read slower.
 const WAITING_RUNS_MAX: usize = 20;
 /// The longest time that an ingestion waits for compaction before it proceeds anyway.
 const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(20);
 const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The length of the loader thread's queue. To bound memory, only one piece waits while another is written.
+/// The length of the loader thread's queue. To bound memory, only one batch of rows waits while another is
+/// written.
 const PIECES_WAITING: usize = 1;
 
 /// Creates the directory, or converts it from format 1 if necessary. Returns the text of the catalog.
@@ -52,8 +54,8 @@ pub fn prepare(directory: &Path, options: &StorageOptions) -> Result<String, Sto
         let why = "there are rows but no catalog that says whose they are".to_owned();
         return Err(StorageError::Damaged { path: directory.into(), why });
     }
-    // Write the catalog before the engine's directory exists, so that a crash here is not mistaken for
-    // damage.
+    // Write the catalog before the engine's directory exists. After a crash, a directory of the engine
+    // without a catalog would count as damage.
     let text = crate::Catalog::default().render();
     write_catalog(directory, &text)?;
     Ok(text)

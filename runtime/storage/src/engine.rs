@@ -22,8 +22,8 @@ pub trait View: Send + Sync {
     /// Visits the rows in `from..to`, in key order.
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError>;
 
-    /// Like `scan`, but also reports the dead entries that it steps over, if the engine can show them. A row
-    /// that is ingested during the scan may have its old or its new value.
+    /// Like `scan`, but also reports the tombstones and replaced versions that it steps over, if the engine
+    /// can show them. A row that is ingested during the scan may have its old or its new value.
     fn scan_entries(&self, from: &[u8], to: &[u8], visit: VisitEntry<'_>) -> Result<(), StorageError> {
         self.scan(from, to, &mut |key, value| visit(key, Some(value)))
     }
@@ -40,7 +40,7 @@ pub trait Engine: View {
     fn forget(&self, from: &[u8], to: &[u8]) -> Result<(), StorageError>;
     /// Replaces the catalog, durably and as a whole.
     fn write_catalog(&self, text: &str) -> Result<(), StorageError>;
-    /// Returns whether a read could currently have to wait for a sync.
+    /// Returns whether a read could currently block, because the engine may be syncing its list of files.
     fn may_block(&self) -> bool {
         false
     }
@@ -58,8 +58,8 @@ pub trait Engine: View {
     fn is_pinned(&self) -> bool;
     /// Compacts tables so that replaced and deleted rows are dropped, then removes unneeded files.
     ///
-    /// Blocks for seconds, while reads and ingestions continue. May run at a low priority unless `is_awaited`
-    /// is true.
+    /// Blocks for seconds, while reads and ingestions continue. May run at a low CPU priority unless
+    /// `is_awaited` is true, which means that an ingestion waits for it or that space is needed urgently.
     fn merge(&self, is_awaited: bool) -> Result<(), StorageError>;
     /// Compacts recent ingestions before the engine would, if that writes much less data. Blocks like
     /// [`Engine::merge`].

@@ -65,7 +65,8 @@ impl SeparateValues<'_> {
                 break;
             }
         }
-        // The cursor has passed a key that the scan may still ask for.
+        // The row is gone, and the cursor has consumed a later key that the scan may still ask for. The next
+        // call therefore needs a new cursor.
         self.cursor = None;
         Ok(None)
     }

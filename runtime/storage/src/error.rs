@@ -37,8 +37,9 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Returns whether the process must end with exit status 74. The engine accepts no more writes after such
-    /// an error. A caller that can wait for space should check [`StorageError::is_disk_full`] first.
+    /// Returns whether the process must end with exit status 74, because the disk or the engine can no longer
+    /// be trusted. This includes a full disk, so a caller that can wait for space should check
+    /// [`StorageError::is_disk_full`] first.
     pub fn is_fatal(&self) -> bool {
         matches!(self, StorageError::Io { .. } | StorageError::Engine { .. } | StorageError::BadBytes(_))
     }

@@ -1,6 +1,6 @@
 //! Tracks which incarnations are in use. An incarnation is a number that prefixes every row and identifies
-//! one state of one replica. A new replica and an incoming snapshot each get a new number. The allocation is
-//! durable before the first row is written, and a number is never reused.
+//! one state of one replica. A new replica and an incoming Raft snapshot each get a new number. The
+//! allocation is durable before the first row is written, and a number is never reused.
 //!
 //! *Invariant:* an incarnation is released only when the catalog on disk no longer names it, and no store,
 //! snapshot or ingestion holds it. Compaction removes the rows of released incarnations, and the unclaimed

@@ -26,7 +26,8 @@ use crate::{Storage, StorageError, TabletStore, incarnation};
 
 /// The bytes of rows that one step writes.
 const STEP_BYTES: usize = if cfg!(feature = "simulation") { 512 } else { 1 << 20 };
-/// The free space that every change to the engine's files needs for the manifest, in addition to the rows.
+/// The free space that every change to the engine's files needs for the manifest (the engine's list of
+/// files), in addition to the rows.
 pub(super) const MANIFEST_ROOM_BYTES: u64 = 4 << 20;
 
 /// The frozen rows of all groups, each as of one commit.
@@ -38,7 +39,8 @@ pub struct Generation {
 
 /// A set of rows that are adjacent in the engine's key order.
 enum GenerationPart {
-    /// The rows of one key range. Several tablets contribute if they share the range after a split.
+    /// The rows of one key range. `tablets` has indexes into `Generation::tablets`, and has several if the
+    /// tablets share the range after a split.
     Rows { stretch: KindRange, tablets: Vec<usize> },
     /// The applied position and membership of a tablet, which sort after its other rows.
     Position { tablet: usize },
@@ -71,8 +73,8 @@ enum Stage {
 pub type IngestionGuard = tokio::sync::OwnedMutexGuard<()>;
 
 impl Storage {
-    /// Makes applied rows durable, while commits continue. If an earlier call left a frozen generation
-    /// unfinished, this call ingests only that generation.
+    /// Makes applied rows durable, while commits continue, and frees the space of released incarnations. If
+    /// an earlier call left a frozen generation unfinished, this call ingests only that generation.
     ///
     /// If the disk has too little room, it fails before it writes anything (see
     /// [`StorageError::is_disk_full`]).
@@ -85,7 +87,8 @@ impl Storage {
             storage.forget_ended()?;
             storage.begin_ingesting(turn)
         });
-        // The runtime is shutting down, so the step did not run. The durable position stays as it was.
+        // An error means that the runtime is shutting down, so the step did not run. Returning `Ok` is safe,
+        // because the durable position stays as it was.
         let Ok(begun) = beginning.await else { return Ok(()) };
         let Some(mut ingesting) = begun? else { return Ok(()) };
         if is_new && mutant::is_active(Mutant::PurgeBeyondPersisted) {
@@ -238,8 +241,9 @@ impl IngestionJob {
         }
     }
 
-    /// Adds the tablets that splits create to the catalog. This must precede the registration of the files.
-    /// After that, the parent does not replay the split, so only the catalog can lead to the new tablets.
+    /// Adds the tablets that splits create to the catalog. This must happen before the ingestion is durable.
+    /// From then on the parent does not replay the split, so a restart finds the new tablets only through the
+    /// catalog.
     fn name_births(&self) -> Result<(), StorageError> {
         if mutant::is_active(Mutant::BirthNotNamed) {
             return Ok(());
@@ -256,7 +260,7 @@ impl IngestionJob {
     }
 
     /// Records the durable commits and the results of splits in the catalog. A failure, such as a full disk,
-    /// is harmless, because the old counts remain valid lower bounds.
+    /// fails the ingestion but loses nothing, because the old counts remain valid lower bounds.
     fn count_in_catalog(&self) -> Result<(), StorageError> {
         self.storage.shared.change_catalog(|catalog| {
             for (_, frozen) in &self.generation.tablets {

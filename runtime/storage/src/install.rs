@@ -1,4 +1,4 @@
-//! Installs an incoming snapshot. Its rows are ingested under a new incarnation, and one change of the
+//! Installs an incoming Raft snapshot. Its rows are ingested under a new incarnation, and one change of the
 //! catalog makes them the group's state.
 //!
 //! *Invariant (D6):* the old state serves reads until [`Install::finish`] has changed the catalog. An earlier
@@ -16,7 +16,8 @@ use crate::row::check_row;
 use crate::row_prefix::RowLocation;
 use crate::tablet::TabletStore;
 
-/// The installation of an incoming snapshot. It has no effect if it is dropped before [`Install::finish`].
+/// The installation of an incoming Raft snapshot. It has no effect if it is dropped before
+/// [`Install::finish`].
 pub struct Install {
     store: TabletStore,
     home: RowLocation,
@@ -26,7 +27,7 @@ pub struct Install {
 }
 
 impl Install {
-    /// Starts to install a snapshot of another replica.
+    /// Starts to install a Raft snapshot from another replica.
     pub fn begin(store: TabletStore) -> Result<Install, StorageError> {
         let old = store.home()?;
         let home = if mutant::is_active(Mutant::InstallUnderOldIncarnation) {
@@ -78,8 +79,8 @@ impl Drop for Install {
         if self.is_state {
             return;
         }
-        // Register the unfinished ingestion, so that the engine owns its files and can delete them. An error
-        // is harmless, because the catalog does not name the incarnation.
+        // Finish the partial ingestion, so that the engine owns its files and can delete them. Its rows are
+        // never read and an error is harmless, because the catalog does not name the incarnation.
         if let Some(Err(error)) = self.ingestion.take().map(|ingestion| ingestion.finish()) {
             tracing::warn!(%error, "a snapshot that was given up leaves files until the next start");
         }

@@ -1,14 +1,15 @@
 //! The state store, which holds the applied rows of all replicas of a server.
 //!
-//! The store is an LSM tree (fjall) without a write-ahead log of its own, because the Raft log already has
-//! every write. Applied rows stay in memtables, one for each group. Together these form a *generation*. When
-//! the generation is full, or the caller asks, it is frozen and *ingested*: written in key order to new table
-//! files, which the engine adds in one atomic step.
+//! The store is an LSM tree (fjall, the *engine*) without a write-ahead log of its own, because the Raft log
+//! already has every write. A *commit* here is not a Raft commit: it stores the row changes of applied
+//! entries in the group's memtable. The memtables of all groups form a *generation*. When the generation is
+//! full, or the caller asks, it is frozen and *ingested*: written in key order to new files, which the engine
+//! adds in one atomic step. Keys and small values go into *tables*, and large values into *blob files*.
 //!
 //! All groups share one keyspace. Every key starts with an *incarnation*, a number that identifies one
-//! replica's state. A small file, the *catalog*, names each group's current incarnation. Installing a
-//! snapshot or dropping a replica therefore only changes the catalog, and compaction removes the old rows
-//! later.
+//! replica's state. A small file, the *catalog*, names each group's current incarnation. Installing a Raft
+//! snapshot or dropping a replica therefore switches the state by a change of the catalog, and compaction
+//! removes the old rows later.
 //!
 //! `dkc-raft` commits and reads through a [`TabletStore`], and `dkc-server` runs the loops that call
 //! [`Storage::ingest`] and [`Storage::reclaim`]. The store does not interpret rows, apart from their kind and
@@ -270,8 +271,8 @@ impl Storage {
 
     /// Drops a tablet's state and records `vote_floor` in its place, in one durable step.
     ///
-    /// Existing handles then return [`StorageError::Dropped`], while snapshots stay valid. Compaction removes
-    /// the rows later.
+    /// Existing handles then return [`StorageError::Dropped`], while an open `TabletSnapshot` stays readable.
+    /// Compaction removes the rows later.
     pub fn drop_tablet(&self, tablet: TabletId, vote_floor: Bytes) -> Result<(), StorageError> {
         let mut stores = self.stores.lock();
         let Some(store) = stores.get(&tablet.group()) else { return Ok(()) };
@@ -300,7 +301,8 @@ impl Storage {
         self.shared.budget.wait_until_full().await;
     }
 
-    /// Waits until rows have been ingested since the last call, or until scans have met many dead entries.
+    /// Waits until there may be work for `reclaim`: rows have been ingested since the last call, or scans
+    /// have stepped over many tombstones and replaced versions.
     pub async fn wait_until_ingested(&self) {
         self.shared.ingested.notified().await;
     }
@@ -326,13 +328,15 @@ impl Storage {
         self.shared.files_bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the free bytes on the disk. The server stops acknowledging writes well before they run out.
+    /// Returns the free bytes on the disk. The server stops acknowledging writes well before the disk is
+    /// full.
     pub fn free_bytes(&self) -> Result<u64, StorageError> {
         self.shared.engine.free_bytes()
     }
 }
 
-/// Opens every group in the catalog, and fails if one has fewer commits than the catalog counts (D3).
+/// Opens every group in the catalog, and fails if one has fewer commits than the catalog counts (D3). A
+/// tablet from a split that never became durable is removed from the catalog instead.
 fn open_stores(
     shared: &Arc<Shared>,
     kept: Vec<(GroupId, RowLocation)>,

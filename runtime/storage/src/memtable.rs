@@ -25,12 +25,12 @@ use crate::split::PendingTablet;
 
 /// The memory of a row apart from its bytes: its entry in the map and the headers of two allocations.
 const ROW_OVERHEAD_BYTES: usize = 128;
-/// Replay reads a log entry from the disk, but builds the values of its rows by copying memory. A small
-/// command that rewrites a few pages is therefore charged for its entry and its rows, and for this fraction
-/// of the pages.
+/// The replay cost of a commit includes only this fraction (1/n) of its values, in addition to its log entry
+/// and its row keys. Replay reads the entry from the disk, but builds the values by copying memory. This
+/// matters for a small command that rewrites whole pages of a collection.
 const VALUE_REPLAY_DIVISOR: usize = 16;
-/// The most sealed layers in one generation, beyond which they are merged into one. Each snapshot seals the
-/// growing layer.
+/// The most sealed (read-only) layers in one generation, beyond which they are merged into one. Each
+/// `TabletSnapshot` seals the growing layer.
 const SEALED_MAX: usize = 4;
 
 /// The effects of splits that take place when their generation is ingested.
@@ -108,7 +108,8 @@ impl Memtables {
         growth
     }
 
-    /// Looks up a row. Returns `Some(None)` if it was removed, and `None` if the caller must ask the engine.
+    /// Looks up a row. Returns `Some(None)` if it was removed, and `None` if the caller must ask the row
+    /// cache or the engine.
     pub fn get(&self, row: &[u8]) -> Option<Option<Bytes>> {
         let older = self.sealed.iter().chain(self.frozen.iter().flat_map(|frozen| &frozen.layers));
         let found = self.growing.get(row).or_else(|| older.into_iter().find_map(|layer| layer.get(row)));

@@ -5,7 +5,7 @@
 //!
 //! - The files that a compaction replaced still belong to the previous version of the manifest, so that older
 //!   snapshots can read them.
-//! - A version is dropped by the next compaction that is given a later sequence number.
+//! - A manifest version is dropped by the next compaction that is given a later sequence number.
 //! - When a compaction finds that a blob file has no live value, the following compaction drops the file.
 //!
 //! *Invariant:* no compaction is given a sequence number that is later than the oldest open snapshot. The
@@ -28,7 +28,7 @@ use crate::reclaim::MERGED_AT_ONCE_BYTES;
 const TABLES_DIRECTORY: &str = "tables";
 pub const VALUES_DIRECTORY: &str = "blobs";
 const TABLE_BYTES: u64 = 16 << 20;
-/// The most compactions in one merge of a large store. Each one moves a few tables to the next level.
+/// The most compactions in one call of `compact_by`. Each one moves a few tables to the next level.
 const STEPS_MAX: usize = 8;
 /// The engine compacts level 0 when it has this many tables. Each such compaction rewrites the next level,
 /// even if the new tables have few rows, as after a split.
@@ -75,8 +75,9 @@ impl SnapshotRegistry {
         !self.open.lock().is_empty()
     }
 
-    /// Makes compactions keep abandoned rows whenever a snapshot is open, so that dropping them cannot make a
-    /// blob file partly dead. This protects stores in which the engine rewrites such files.
+    /// Makes compactions keep abandoned rows whenever an engine snapshot is open, so that dropping them
+    /// cannot make a blob file partly dead. In stores that older releases created, the engine rewrites such
+    /// files, and can panic if a snapshot is open meanwhile.
     pub fn spare_files(&self) {
         self.spares_files.store(true, Ordering::Relaxed);
     }
@@ -124,7 +125,8 @@ pub fn files_bytes(rows: &Keyspace) -> Result<u64, StorageError> {
     Ok(bytes)
 }
 
-/// Compacts tables, so that replaced and deleted rows are dropped.
+/// Compacts tables, so that replaced and deleted rows are dropped. A small store is compacted completely, and
+/// a large one only in part.
 pub fn merge(database: &Database, rows: &Keyspace, moments: &SnapshotRegistry) -> fjall::Result<()> {
     if table_bytes(rows) <= MERGED_AT_ONCE_BYTES {
         rows.tree.major_compact(TABLE_BYTES, moments.earliest(database))?;
@@ -156,8 +158,8 @@ pub fn compact_front(database: &Database, rows: &Keyspace, moments: &SnapshotReg
         .with_table_target_size(FRONT_TABLE_BYTES)
         .with_level_ratio_policy(FRONT_RATIOS.to_vec());
     compact_by(strategy, database, rows, moments)?;
-    // The engine attempts one compaction for each ingestion, and skips it if the levels are busy. Make up for
-    // that.
+    // The engine attempts one compaction for each ingestion, and skips it if the levels are busy. The
+    // compactions above may have caused such a skip, so run the engine's own strategy once.
     rows.tree.compact(rows.config.compaction_strategy.clone(), moments.earliest(database))?;
     Ok(())
 }

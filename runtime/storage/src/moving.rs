@@ -42,7 +42,8 @@ struct StepOutput {
 }
 
 impl Storage {
-    /// Moves the next batch of values. Returns the ingestion lock, unless the runtime is shutting down.
+    /// Moves the next batch of values to new blob files. `turn` is the ingestion lock, which is handed back
+    /// unless the runtime is shutting down.
     pub(super) async fn move_values(
         &self,
         turn: Option<IngestionGuard>,

@@ -5,7 +5,8 @@ use bytes::Bytes;
 /// The applied position and membership of a group. Both are opaque bytes from the Raft layer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Position {
-    /// The number of commits so far. Comparing it with the catalog detects lost data.
+    /// The number of commits to the store so far. A number below the catalog's count means that data was
+    /// lost.
     pub commits: u64,
     pub applied: Option<Bytes>,
     pub membership: Option<Bytes>,

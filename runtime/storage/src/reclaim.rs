@@ -4,9 +4,10 @@
 //! blob file only when all its values are dead. In a small store both happen late, and under random writes a
 //! blob file keeps some live values until all keys have been rewritten about ten times.
 //!
-//! So a reclaim run starts when the files have grown to a multiple of the live data. It first merges the
-//! tables. If that is not enough, it moves live values into new blob files, one key range at a time
-//! (`moving.rs`). Tables are also merged when they hold many tombstones (`dead_entries.rs`).
+//! So a reclaim run starts when the files have grown to a multiple of the live data. It consists of two kinds
+//! of *tasks*. It first *merges* (compacts) the tables. If that is not enough, it *moves* live values into
+//! new blob files, one key range at a time (`moving.rs`). Tables are also merged when they hold many
+//! tombstones (`dead_entries.rs`).
 //!
 //! *Invariant:* only one short task runs at a time, and the caller can pause between tasks. No task starts
 //! while a snapshot is open, because the snapshot would keep the old files. No task starts on a disk that has
@@ -19,31 +20,32 @@ use crate::ingest::{IngestionGuard, MANIFEST_ROOM_BYTES};
 use crate::moving::{SMALLER, STEP_BYTES};
 use crate::{Storage, StorageError};
 
-/// A run starts when the files exceed this percentage of the live data, plus `SPARED_BYTES`.
+/// A reclaim run starts when the files exceed this percentage of the live data, plus `SPARED_BYTES`.
 const BEGIN_PERCENT: u64 = 175;
-/// A run ends when the files have shrunk to this percentage of the live data.
+/// A reclaim run ends when the files have shrunk to this percentage of the live data.
 const END_PERCENT: u64 = 160;
-/// An amount of wasted space that is too small to be worth a run.
+/// An amount of wasted space that is too small to be worth reclaiming.
 const SPARED_BYTES: u64 = if cfg!(feature = "simulation") { 1 << 10 } else { (16 << 20) / SMALLER };
-/// Above this percentage, a run continues without pauses and at normal priority.
+/// While the files exceed this percentage of the live data, reclaiming continues without pauses and at normal
+/// CPU priority.
 const URGENT_PERCENT: u64 = 200;
-/// Tables are merged each time this fraction (1/n) of the live data has moved. Until then, the moved values
-/// take up space twice.
+/// Tables are compacted each time this fraction (1/n) of the live data has moved to new blob files. Until
+/// then, the moved values take up space twice.
 const PARTS: u64 = 4;
-/// A run gives up after this many passes over all keys. The remaining excess is overhead, because a row takes
-/// more space than the live data counts for it.
+/// A reclaim run gives up after moving the values of all keys this many times. The remaining excess is
+/// overhead, because a row takes more space than the live data counts for it.
 const ROUNDS_MAX: u8 = 2;
 /// Moving values is pointless if blob files make up less than this fraction (1/n) of all files.
 const VALUES_PART: u64 = 4;
 /// The free space that reclaiming leaves for other writers.
 const ROOM_KEPT_BYTES: u64 = 64 << 20;
-/// The disk counts as nearly full if it has less than this much free space beyond a task's needs. A run then
-/// starts as soon as about a sixth is wasted.
+/// The disk counts as nearly full if it has less than this much free space beyond what reclaiming needs. A
+/// reclaim run then starts as soon as the files exceed the live data by about a sixth.
 const PRESSED_BYTES: u64 = 256 << 20;
 
 /// Tables up to this total size are merged into one level in a single compaction, which takes about a second.
 pub const MERGED_AT_ONCE_BYTES: u64 = 128 << 20;
-/// The most that one merge writes at once, because the engine compacts at most fifty tables together.
+/// The most bytes that one compaction writes, because the engine compacts at most fifty tables together.
 const MERGE_BYTES_MAX: u64 = 50 * (64 << 20);
 
 /// The outcome of one call of [`Storage::reclaim`].
@@ -51,8 +53,8 @@ const MERGE_BYTES_MAX: u64 = 50 * (64 << 20);
 pub enum ReclaimOutcome {
     /// There is nothing to do for now.
     Enough,
-    /// A task ran, and more work may remain. The caller should pause before the next call, unless `is_urgent`
-    /// is true.
+    /// Tables were compacted or values were moved, and more work may remain. The caller should pause before
+    /// the next call, unless `is_urgent` is true.
     Some { is_urgent: bool },
 }
 
@@ -68,16 +70,16 @@ enum Task {
 #[derive(Debug, Default)]
 pub struct ReclaimRun {
     is_on: bool,
-    /// The bytes moved since the last merge, or `None` if no move has run since.
+    /// The bytes of values moved since the tables were last compacted, or `None` if no move has run since.
     moved_bytes: Option<u64>,
-    /// The bytes to move before the next merge.
+    /// The bytes of values to move before the tables are compacted again.
     part_bytes: u64,
     /// The key after which the next move starts.
     after: Option<Vec<u8>>,
     /// The number of times that moving has reached the last key.
     rounds: u8,
-    /// The size of the files, in percent of the live data, that a run could not reduce further. The next run
-    /// starts only at a quarter more than this.
+    /// The size of the files, in percent of the live data, that a reclaim run could not reduce further. The
+    /// next one starts only at a quarter more than this.
     needed_percent: Option<u64>,
 }
 
@@ -145,8 +147,9 @@ struct ReclaimDecision {
 }
 
 impl Storage {
-    /// Runs one task if the files are much larger than `live_bytes`, or hold too many tombstones. Only one
-    /// task may call this at a time.
+    /// Compacts tables or moves some values if the files are much larger than `live_bytes`, or hold too many
+    /// tombstones. A small store may do both in one call. Before that, it compacts recent ingestions early if
+    /// that saves writes. Calls must not overlap.
     pub async fn reclaim(&self, live_bytes: u64) -> Result<ReclaimOutcome, StorageError> {
         let mut turn = None;
         loop {
@@ -165,8 +168,8 @@ impl Storage {
                 return Ok(ReclaimOutcome::Enough);
             };
             let since = tokio::time::Instant::now();
-            // Make the next ingestion wait for a short merge. Otherwise the writers of a small store would
-            // create garbage faster than it is reclaimed.
+            // Moving values always needs the ingestion lock. A short compaction takes it too, because
+            // otherwise the writers of a small store would create garbage faster than it is reclaimed.
             let is_short = sizes.tables_bytes <= MERGED_AT_ONCE_BYTES;
             if turn.is_none() && (is_short || task == Task::Move) {
                 turn = Some(self.shared.turn.clone().lock_owned().await);
@@ -202,7 +205,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Returns the free space that a task may need, based on the last measurement of the files.
+    /// Returns the free space that one step of reclaiming may need, based on the last measurement of the
+    /// files.
     pub fn reclaim_room_bytes(&self) -> u64 {
         self.shared.tables_bytes.load(Ordering::Relaxed).clamp(2 * STEP_BYTES, MERGE_BYTES_MAX)
     }
@@ -219,7 +223,8 @@ impl Storage {
         if has_room { self.shared.engine.compact_early() } else { Ok(()) }
     }
 
-    /// Chooses a merge if dead entries slow down scans, even though the merge frees little space.
+    /// Chooses to compact the tables if tombstones and replaced versions slow down scans, even though that
+    /// frees little space.
     fn choose_for_scans(&self) -> Result<Option<ReclaimDecision>, StorageError> {
         let engine = &self.shared.engine;
         let is_due = self.shared.dead_entries.is_merge_due(engine.entry_counts())

@@ -18,7 +18,8 @@ use crate::{StorageError, incarnation};
 const FIRST_OF_SLOTS: u8 = KIND_EXPIRY;
 const BEHIND_SLOTS: u8 = KIND_GARBAGE + 1;
 
-/// The incarnations that hold a group's rows. Compaction keeps those rows for as long as this value exists.
+/// The incarnations that hold a group's rows. Compaction keeps those rows until `forget` has been called and
+/// every clone of this value is dropped.
 #[derive(Clone)]
 pub struct RowLocation {
     own: Arc<Incarnation>,
@@ -90,8 +91,8 @@ impl RowLocation {
         rows
     }
 
-    /// Returns the group's key ranges in row order: private rows, rows of slots, and the remaining private
-    /// rows.
+    /// Returns the group's key ranges in row order: the private rows (those of no slot) that sort first, the
+    /// rows of slots, and the remaining private rows.
     pub fn stretches(&self) -> [KindRange; 3] {
         let (own, slots) = (self.own.number(), self.slots.number());
         [

@@ -43,7 +43,7 @@ pub struct PendingTablet {
 
 impl PendingTablet {
     /// Allocates an incarnation for the new tablet and claims its slots. Returns `None` if this server
-    /// already has a replica of that tablet, or had one before.
+    /// already has a replica of that tablet, is creating one, or had one before.
     pub(super) fn begin(
         shared: &Arc<Shared>,
         parent: &RowLocation,
@@ -69,8 +69,8 @@ impl PendingTablet {
         Ok(Some(Arc::new(PendingTablet { group, home, rows, position, shared: shared.clone() })))
     }
 
-    /// Returns the tablet's catalog entry. The entry is written before the rows, so that the tablet exists as
-    /// soon as the ingestion is durable.
+    /// Returns the tablet's catalog entry. The entry is first written before the rows, with `commits` 0, so
+    /// that the tablet exists as soon as the ingestion is durable.
     pub(super) fn catalog_entry(&self, commits: u64) -> CatalogEntry {
         CatalogEntry { incarnation: self.home.number(), commits, rows: self.home.shared_rows() }
     }
@@ -80,7 +80,7 @@ impl PendingTablet {
         TabletStore::open(self.shared.clone(), self.group, self.home.clone())
     }
 
-    /// Abandons the new tablet, because the parent was replaced by a snapshot or dropped.
+    /// Abandons the new tablet, because the parent was replaced by a Raft snapshot or dropped.
     pub(super) fn give_up(&self) {
         self.home.forget();
         self.shared.being_born.lock().remove(&self.group);

@@ -104,8 +104,8 @@ impl TabletStore {
         self.commit_entry(changes, applied, membership, None)
     }
 
-    /// Like `commit`. If the size of the log entry is given, the replay budget is charged for the entry and
-    /// only for a fraction of the values that it writes.
+    /// Like `commit`, with the size of the log entry if it is known. The estimated cost of a replay after a
+    /// crash then includes the entry, but only a fraction of the values that it writes.
     pub fn commit_entry(
         &self,
         changes: Changes,
@@ -172,12 +172,13 @@ impl TabletStore {
         }
     }
 
-    /// Releases this group's claim on all rows outside `slots`. A crash in the middle of a split can leave
-    /// the parent with a claim on the child's slots.
+    /// Restricts this group to `slots` within an incarnation that it shares, so that it no longer keeps other
+    /// rows from being removed. A crash in the middle of a split can leave the parent with a claim on the
+    /// child's slots.
     pub fn keep_slots(&self, slots: RangeInclusive<SlotId>) -> Result<(), StorageError> {
         let is_wider = self.live(&self.read())?.shared_rows().is_none_or(|rows| rows.slots != slots);
-        // An unshared incarnation has no rows of other tablets. A split that is not durable yet must not take
-        // effect early.
+        // Do nothing if the incarnation is not shared, because it then has no rows of other tablets. Also do
+        // nothing while a split is not durable yet, because the split must not take effect early.
         let is_waiting = self.read().split.narrowed_to.is_some();
         if !is_wider || is_waiting || !self.is_shared()? {
             return Ok(());
@@ -223,7 +224,7 @@ impl TabletStore {
     }
 
     /// Waits until the memory budget allows more commits, which it does not while two generations are full.
-    /// Do not hold a lock while waiting.
+    /// Do not hold a lock while waiting, because the ingestion that makes room may need it.
     pub async fn room(&self) {
         self.inner.shared.budget.wait_for_room().await;
     }
@@ -291,7 +292,7 @@ impl TabletStore {
     }
 
     /// Records that `frozen` is durable, so that the Raft log may be purged up to its position. Does nothing
-    /// if a snapshot has replaced the state meanwhile.
+    /// if the group was dropped, or replaced by a Raft snapshot, meanwhile.
     pub(super) fn durable(&self, frozen: &FrozenMemtable) {
         let mut state = self.write();
         if state.home.as_ref().is_some_and(|home| home.number() == frozen.home.number()) {
@@ -299,7 +300,8 @@ impl TabletStore {
         }
     }
 
-    /// Makes the rows of a finished install the group's state. The write to the catalog is the commit point.
+    /// Makes the rows of an installed Raft snapshot the group's state. The switch survives a crash once the
+    /// catalog is written.
     pub(super) fn switch_to(&self, home: RowLocation, position: Position) -> Result<(), StorageError> {
         let mut state = self.write();
         self.live(&state)?;
@@ -393,7 +395,7 @@ impl Rows for TabletStore {
         let home = self.live(&state)?;
         let engine: &dyn View = &*self.inner.shared.engine;
         let steps = scan_merged(engine, home, state.memtable.rows_from(from), (from, to), visit)?;
-        // The seek counts as one.
+        // The seek to the start of the range counts as one visited row.
         let visited = 1 + steps.live + steps.dead_in_memory + steps.dead_in_engine;
         self.inner.rows_visited.fetch_add(visited, Ordering::Relaxed);
         let shared = &self.inner.shared;

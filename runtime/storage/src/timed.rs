@@ -16,8 +16,10 @@ const ROWS_UNTIMED: u32 = 64;
 /// The action to take when work turns out to be long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LongWorkPolicy {
-    /// Fail with [`StorageError::TooLong`]. This suits a task that has other work too.
+    /// Fail with [`StorageError::TooLong`], so that a task that has other work too can repeat the read on a
+    /// blocking thread.
     GiveUp,
+    /// Hand the runtime's other tasks to another thread, and continue on this one.
     LeaveRuntime,
     /// Continue, because the work already has a thread to itself.
     GoOn,

@@ -16,7 +16,8 @@ pub const FORMAT_VERSION: u16 = dkc_cluster::versions::LOG_FORMAT as u16;
 pub const HEADER_BYTES: usize = 4096;
 const HEADER_USED_BYTES: usize = 40;
 /// The size of a record's header. Its fields, with their sizes in bytes, are: checksum (4), payload length
-/// (4), low half of the generation (4), round (4), index (8), group (2), kind (1) and zeros (5).
+/// (4), low half of the segment's generation (4), start offset of the round (4), index (8), group (2), kind
+/// (1) and zeros (5).
 pub const RECORD_HEADER_BYTES: usize = 32;
 /// The alignment of records, which limits the offsets that recovery must search for surviving records.
 const ALIGN_BYTES: usize = 8;
@@ -49,7 +50,7 @@ pub enum RecordKind {
     Committed = 4,
     /// Truncates all entries from the index on.
     Truncate = 5,
-    /// Purges all entries up to and including the index. The payload is the caller's marker for that entry.
+    /// Purges all entries up to and including the index. The payload is the caller's opaque id of that entry.
     Purge = 6,
     /// The group has left this server, so all its earlier records are obsolete.
     Drop = 7,
@@ -170,7 +171,7 @@ pub enum Ending {
     Damaged { at: u32, witness: u32 },
 }
 
-/// Visits the records of a segment in order and returns how the chain ends.
+/// Visits the valid records of a segment in order, except the seal, and returns how they end.
 pub fn scan<E>(
     bytes: &[u8],
     segment: &SegmentHeader,

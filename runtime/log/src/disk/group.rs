@@ -19,8 +19,8 @@ pub(super) struct RecordPosition {
     pub payload_length: u32,
 }
 
-/// A group's log as callers see it. It has a slot for every live entry, but only recent entries have their
-/// payload in memory.
+/// A group's log as callers see it. It has an element for every live entry, but only recent entries have
+/// their payload in memory.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
     pub vote: Option<Bytes>,
@@ -34,8 +34,8 @@ pub(super) struct Tail {
     cached_bytes: usize,
     /// The first index that the writer has not written yet.
     written_below: u64,
-    /// The number of truncations so far. It identifies outdated reports from the writer, whose entries may
-    /// have been truncated meanwhile.
+    /// The number of truncations so far. Each append carries the value from when it was queued, so that
+    /// `written` can ignore an append whose entries may have been truncated meanwhile.
     pub truncations: u64,
 }
 
@@ -114,7 +114,7 @@ impl Tail {
         self.assert_order();
     }
 
-    /// Asserts that nothing unwritten has been released.
+    /// Asserts that every entry that is not written yet still has its payload in memory.
     fn assert_order(&self) {
         debug_assert!(
             self.payloads.is_empty()

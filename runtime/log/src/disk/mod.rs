@@ -152,8 +152,8 @@ impl SharedLog {
     /// Returns the position up to which the log is synced, as a segment generation and an offset.
     ///
     /// The position never decreases, even across crashes, truncations and purges. An older copy of the
-    /// directory that lacks some writes therefore has a smaller position, which is how a rollback is
-    /// detected.
+    /// directory that lacks some writes therefore has a smaller position. Other servers remember the
+    /// position, which is how a server detects that it was started from such a copy.
     pub fn synced_end(&self) -> LogEnd {
         LogEnd(self.open.shared.synced_end.load(Ordering::Acquire))
     }
@@ -179,7 +179,8 @@ impl SharedLog {
         file.sync_data()
     }
 
-    /// Sets the size of future segments.
+    /// Sets the size of future segments. The size is clamped to the allowed range, and reduced on a small
+    /// disk.
     pub fn set_segment_bytes(&self, bytes: u64) {
         self.open.shared.pool.set_segment_bytes(bytes);
     }
@@ -271,8 +272,8 @@ impl GroupLog {
         self.enqueue(tail, Submission::Truncate(index), done);
     }
 
-    /// Removes the entries up to and including `index`, and stores `marker` to identify that entry. If
-    /// `index` is beyond the last entry, the log continues at `index + 1`.
+    /// Removes the entries up to and including `index`, and stores `marker`, the caller's opaque id of that
+    /// entry. If `index` is beyond the last entry, the log continues at `index + 1`.
     pub fn purge_to(&self, index: u64, marker: Bytes, done: Done) {
         let mut tail = self.tail.lock();
         tail.purge_to(index, marker.clone());

@@ -163,7 +163,8 @@ fn check_generation(
     }
 }
 
-/// Replays a segment. Returns the offset at which writing continues, or `None` if the segment is sealed.
+/// Replays a segment, and fails if it is damaged. The newest segment is also synced, after the remains of a
+/// torn round are erased. Returns the offset at which writing continues, or `None` if the segment is sealed.
 fn read_segment(
     file: &SegmentFile,
     bytes: &mut Vec<u8>,
@@ -210,8 +211,8 @@ fn sync(file: &SegmentFile) -> Result<(), LogError> {
     file.sync().map_err(LogError::io("sync", &file.path))
 }
 
-/// Checks that no group has a gap. Then fills `locations` from the replayed state and returns the tail of
-/// each group.
+/// Checks that no group has a gap in its entries. Then fills `locations` from the replayed state and returns
+/// each group's in-memory state.
 fn finish_replay(
     replays: Replays,
     locations: &mut Locations,

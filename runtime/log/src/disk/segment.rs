@@ -19,15 +19,15 @@ use super::format;
 use super::format::{HEADER_BYTES, SegmentHeader};
 use crate::LogError;
 
-/// The number of retired segments that are kept as spares: one for the next segment and one for a burst. Any
-/// others are deleted.
+/// The number of retired segments that are kept as spares: one for the next segment and one for a burst of
+/// writes. Any others are deleted.
 const SPARES_MAX: usize = 2;
 /// The retry interval on a full disk. It is short, so that writes resume as soon as an operator frees space.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The amount of zeros that is written to a new spare between two syncs.
 const ZERO_BYTES: usize = 1024 * 1024;
-/// The size of one write of zeros. Linux caches a file in pieces (folios) as large as the writes that created
-/// them, and every later sync processes a whole piece.
+/// The size of one write of zeros. It is small, because Linux caches a file in pieces (folios) as large as
+/// the writes that created them, and every later sync processes a whole piece.
 const ZERO_WRITE_BYTES: usize = 32 * 1024;
 /// The allowed segment sizes. A smaller segment could not hold the state of all groups, and a larger one
 /// could overflow 32-bit offsets.
@@ -172,8 +172,8 @@ struct PoolState {
 }
 
 impl SegmentPool {
-    /// Lists the directory and removes unfinished files. Returns the pool of spares, and the segments in
-    /// order of generation.
+    /// Lists the directory, and removes unfinished files and spares that are surplus or have the wrong size.
+    /// Returns the pool of spares, and the segments in order of generation.
     pub fn open(
         directory: &Path,
         segment_bytes: u64,

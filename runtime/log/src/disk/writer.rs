@@ -29,21 +29,21 @@ type CommitPositions = Vec<(GroupId, Bytes)>;
 
 /// The size above which the buffer is written to the file. Larger writes are not faster.
 const BUFFER_BYTES: usize = 4 << 20;
-/// Live entries are copied only if the log has more segments than this. Until then, purges usually free the
-/// old segments.
+/// Live entries are copied out of the oldest segment only if the log has more segments than this. Until then,
+/// purges usually free the old segments.
 const SEGMENTS_BEFORE_REWRITE: usize = 3;
-/// The limit on the bytes copied in one round, so that copying delays acknowledgements by only a few
-/// milliseconds.
+/// The most bytes of live entries that one round copies out of the oldest segment, so that copying delays
+/// acknowledgements by only a few milliseconds.
 const REWRITE_BYTES_PER_ROUND: usize = 1 << 20;
-/// The idle time after a round before the writer appends a `Mark` record. Under load, the next round's
-/// records serve the same purpose.
+/// The idle time after a round before the writer appends a `Mark` record, which proves to recovery that the
+/// round was durable. Under load, the next round's records serve the same purpose.
 const MARK_AFTER: Duration = Duration::from_millis(5);
 /// The exit status for a disk that cannot be trusted.
 const EXIT_DISK: i32 = 74;
 
 enum Work {
     Round(Vec<Request>, CommitPositions),
-    /// The last round has no successor, so it needs a `Mark` record.
+    /// No further round has followed the last one, so a `Mark` record must prove that it is durable.
     Quiet,
     End,
 }
@@ -96,7 +96,8 @@ impl Writer {
     }
 
     pub fn run(mut self) {
-        // The previous process may have crashed while it wrote this state at the start of the segment.
+        // Write every group's vote and positions again. The previous process may have crashed while it wrote
+        // them at the start of the segment.
         let mut is_open = self.put_state_of_groups().is_ok();
         loop {
             match self.wait_for_work() {
@@ -347,9 +348,9 @@ impl Writer {
         self.shared.synced_end.store(end_of(self.file.header.generation, self.at), Ordering::Release);
     }
 
-    /// Writes an empty record which proves that the last round is durable. Without it, recovery could not
-    /// distinguish damage to that round from a torn write. The record is not synced here, and counts as the
-    /// first record of the next round.
+    /// Writes an empty record which proves that the last round is durable, unless the segment has no room for
+    /// it. Without it, recovery could not distinguish damage to that round from a torn write. The record is
+    /// not synced here, and counts as the first record of the next round.
     fn mark(&mut self) -> Result<(), LogClosedError> {
         self.is_marked = true;
         if u64::from(self.at) + 2 * SEAL_BYTES as u64 <= self.file.header.segment_bytes {
@@ -386,7 +387,7 @@ impl Writer {
         Ok(moves)
     }
 
-    /// Points the index at the copied entries. The copies must have been written.
+    /// Makes readers use the new positions of the copied entries. The copies must have been written.
     fn carry_out(&self, moves: Vec<Move>) {
         let mut locations = self.shared.locations.lock();
         for Move { group, index, from, to } in moves {
@@ -396,8 +397,8 @@ impl Writer {
         }
     }
 
-    /// Returns the oldest segment if less than half of the whole log is live. On average, each copied byte
-    /// then frees at least one other byte.
+    /// Returns the oldest segment if the log has more than `SEGMENTS_BEFORE_REWRITE` segments and less than
+    /// half of it is live. On average, each copied byte then frees at least one other byte.
     fn segment_to_rewrite(&self) -> Option<u64> {
         let locations = self.shared.locations.lock();
         let bytes: u64 = locations.segments.values().map(|segment| segment.file.header.segment_bytes).sum();
@@ -415,8 +416,8 @@ impl Writer {
         of_group.collect()
     }
 
-    /// Retires the oldest segments without live entries. Called after a sync, so that the copies and the
-    /// state at the head of their successors are durable.
+    /// Retires the oldest segments without live entries. Called after a sync, so that the entries copied out
+    /// of them and the groups' state at the start of the next segment are durable.
     fn retire_segments(&mut self) {
         loop {
             let mut locations = self.shared.locations.lock();
