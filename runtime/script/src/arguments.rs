@@ -9,7 +9,8 @@ use crate::watch::check_time;
 /// most 200.
 pub const DEPTH_MAX: usize = 128;
 
-/// A library function. If its name begins with `unpack`, it must return [`Results`].
+/// A library function that is written in Rust. If its Lua name begins with `unpack`, it must return
+/// [`Results`], which `sandbox.lua` turns into multiple values.
 pub type Native = fn(&Lua, &Arguments) -> Result<Value>;
 
 /// The arguments of a library call. They are counted from 1, as in Lua.
@@ -78,7 +79,8 @@ pub fn number_of(value: &Value) -> Option<f64> {
 
 /// Returns the number of keys in a table, and the greatest key if all keys are positive integers.
 pub fn shape(lua: &Lua, table: &Table) -> Result<(usize, Option<usize>)> {
-    // A table that was emptied takes long to walk but adds nothing to the output, so no size limit helps.
+    // Check the time limit, because a size limit does not help here: a large table that was emptied takes
+    // long to walk but adds nothing to the output.
     check_time(lua)?;
     let (mut count, mut greatest) = (0, Some(0));
     table.for_each(|key: Value, _: Value| {

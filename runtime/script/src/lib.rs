@@ -18,7 +18,7 @@
 //!     │                └─ every 1,000 instructions ──▶ watch.rs (time limit)
 //!     ▼
 //!  Ok(Value): the result, or the script's own error
-//!  Err(Ended): aborted by a limit or by the host
+//!  Err(ScriptAbort): aborted by a limit or by the host
 //! ```
 //!
 //! # Invariants
@@ -223,7 +223,8 @@ fn limited(libraries: StdLib) -> mlua::Result<Lua> {
 }
 
 fn compile(lua: &Lua, code: &[u8], environment: Table) -> Result<Function, String> {
-    // The parser of Lua 5.1 does not anchor the chunk's name while it works.
+    // The parser of Lua 5.1 does not protect the chunk's name from the garbage collector, so this holds a
+    // reference to the name while the code is compiled.
     let _name: Option<LuaString> = lua.create_string(CHUNK_NAME).ok();
     let chunk = lua.load(code).set_name(CHUNK_NAME).set_mode(ChunkMode::Text).set_environment(environment);
     chunk
@@ -231,7 +232,8 @@ fn compile(lua: &Lua, code: &[u8], environment: Table) -> Result<Function, Strin
         .map_err(|error| format!("ERR Error compiling script (new function): {}", words_of(&error)))
 }
 
-/// Passes a flag of the script or function that is about to run to the host.
+/// Passes a flag of the script or function that is about to run to the host. Only `no-writes` and `allow-oom`
+/// have an effect.
 fn declare(flag: &str, host: &mut dyn Host) {
     match flag {
         "no-writes" => host.forbid_writes(),
@@ -264,8 +266,9 @@ fn split_header(source: &[u8]) -> Result<(Vec<&'static str>, &[u8]), String> {
     Ok((given, code))
 }
 
-/// Returns an error as a second result, for `sandbox.lua` to raise. An error that mlua raises keeps a
-/// traceback in Rust's memory until Lua collects it, and a script can make both the size and the delay large.
+/// Returns an error's text, with the script's line, as a second result for `sandbox.lua` to raise. An error
+/// that mlua raises would keep a traceback in Rust's memory, outside Lua's limit, until Lua collects it. A
+/// script can make both the size and the delay large.
 fn raised_by_lua(
     lua: &Lua,
     result: mlua::Result<mlua::Value>,

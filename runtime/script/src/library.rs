@@ -45,8 +45,9 @@ fn split_header(source: &[u8]) -> Result<(&str, &str), String> {
     }
 }
 
-/// Copies one registration out of Lua and adds its size to `bytes`. Lua stores a string only once, however
-/// many functions or flags refer to it, so Lua's memory limit does not bound the copies.
+/// Copies the name, description and flags of one registered function out of Lua, and adds their size to
+/// `bytes`. Fails if that exceeds `DESCRIBED_MAX_BYTES`. Lua stores a string only once, however many
+/// functions or flags refer to it, so Lua's memory limit does not bound the copies.
 fn described(function: &Table, bytes: &mut usize) -> mlua::Result<settings::Function> {
     let mut copy = |text: LuaString| {
         *bytes += size_of::<String>() + text.as_bytes().len();

@@ -5,7 +5,7 @@ local libraries, null, check_time, words_of, line = ...
 local PATTERN_MAX_BYTES = 4096
 -- `unpack` computes with 32-bit integers, which a larger index could overflow.
 local INDEX_MAX = 2 ^ 29
--- `table.insert` takes one step for each index between a negative position and the end, without any hook.
+-- `table.insert` takes one step for each index from a negative position to the end, and checks no time limit.
 local POSITION_MIN = -2 ^ 16
 -- A longer error from loading a library is truncated.
 local ERROR_MAX_BYTES = 4096

@@ -30,11 +30,12 @@ pub struct ApplyContext<'a, R: Rows> {
     pub tablet: &'a mut Tablet,
     pub rows: &'a R,
     pub changes: Overlay,
-    /// Measures the running command.
+    /// Measures the running command against its memory budget.
     pub meter: Meter,
     /// The size of the answers to the items so far.
     pub answer_bytes: usize,
-    /// The part of the running command's changes that removed expired data. It is not charged to the command.
+    /// The bytes of the running command's changes that only removed expired hash fields. They do not count
+    /// against its budget.
     pub expired_bytes: usize,
 }
 
@@ -44,12 +45,13 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         ApplyContext { tablet, rows, changes, meter, answer_bytes: 0, expired_bytes: 0 }
     }
 
-    /// Whether the items so far have used up the budget of the entry.
+    /// Whether the items so far have used up the memory budget of the log entry.
     pub fn is_full(&self) -> bool {
         self.answer_bytes + self.changes.committed_bytes() >= ENTRY_FULL_BYTES
     }
 
-    /// Whether an entry without a budget has more answers than it may hold in memory.
+    /// Whether large answers must be dropped to save memory. This happens only in a log entry without a
+    /// budget, once its answers exceed `UNBUDGETED_ANSWERS_MAX_BYTES`.
     pub fn drops_answers(&self) -> bool {
         !self.tablet.has_budget() && self.answer_bytes > UNBUDGETED_ANSWERS_MAX_BYTES
     }
@@ -92,7 +94,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         }
     }
 
-    /// Decides whether to apply an item, based on its slot and its session.
+    /// Decides whether to apply an item, based on its slot and its session. If the item belongs to this
+    /// tablet, this also starts or refreshes its session.
     pub fn admit(&mut self, item: &Item) -> Verdict {
         if !self.is_here(&item.write) {
             return Verdict::Answer(Outcome::NotHere);
@@ -100,7 +103,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.tablet.sessions.check(item, self.tablet.state.session_clock_ms)
     }
 
-    /// Applies one item if it is admitted, and stores the outcome in its session.
+    /// Applies one item if it is admitted, and stores the outcome in its session. The first write that needs
+    /// a newer feature also records that feature in the rows.
     pub fn item(&mut self, item: &Item) -> Result<Outcome, R::Error> {
         if let Verdict::Answer(outcome) = self.admit(item) {
             return Ok(outcome);
@@ -133,7 +137,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         Ok(Some(reply).filter(|_| bytes <= KEPT_VALUE_MAX_BYTES || !self.drops_answers()))
     }
 
-    /// Applies a write that affects at most one record and therefore cannot exceed a budget.
+    /// Applies a write other than Redis operations, and publishes its key events. Such a write changes at
+    /// most one record and therefore cannot exceed the memory budget.
     fn plain_write(&mut self, write: &Write) -> Result<Reply, R::Error> {
         let Some(key) = write.key() else { return self.carry_out(write) };
         self.settle(&key.namespace, &key.bytes)?;
@@ -277,7 +282,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             (None, Some(Initial { value, .. })) => {
                 Ok(CounterUpdate { number: value.to_vec(), value: value.to_vec() })
             }
-            // memcached looks at this before it looks at the version.
+            // memcached refuses an empty value before it compares the version.
             (Some(record), _) if record.value.is_empty() => return Ok(Reply::NotANumber),
             (Some(record), _) if adjustment.version.is_some_and(|version| version != record.version) => {
                 return Ok(Reply::Exists);
@@ -414,6 +419,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     }
 
     /// Writes the head of a collection or paged string. If the key held another one, its rows become garbage.
+    /// If the new head has already expired, the key is removed instead.
     pub fn put_head(&mut self, key_row: KeyRow, header: &RecordHeader, head: &Head) {
         let is_other = |present: &Head| present.incarnation != head.incarnation;
         if key_row.present.as_ref().and_then(|present| present.head.as_ref()).is_some_and(is_other) {
@@ -424,7 +430,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         }
         if head.has_entry_rows() {
             self.tablet.has_entry_rows = true;
-            // A rename or a copy may put the collection among the keys that the conversion has passed.
+            // A rename or a copy may move an unconverted collection to a key that the conversion to trees has
+            // already passed. The conversion then goes back to that key.
             if self.tablet.convert_from.as_ref().is_some_and(|from| key_row.row < *from) {
                 self.set_conversion(Some(key_row.row.clone()));
             }
@@ -432,7 +439,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.put_row(key_row, header, head.encode(header), head.counted_bytes(), head.fields_due_ms());
     }
 
-    /// Starts a layout and the earlier ones, unless the tablet already uses them.
+    /// Switches the tablet to a storage layout and to all earlier layouts, unless it already uses them.
     pub fn start(&mut self, layout: Layout) {
         self.start_trees();
         if layout == Layout::PagedStrings && !self.tablet.uses_paged_strings() {
@@ -452,7 +459,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.set_conversion(has_records.then(|| vec![KIND_DATA]));
     }
 
-    /// Records the data row at which the conversion continues. `None` means that it is done.
+    /// Records the data row at which the conversion to trees continues. `None` means that it is done.
     pub fn set_conversion(&mut self, from: Option<Vec<u8>>) {
         self.changes.extend([conversion_row(from.as_deref())]);
         self.tablet.convert_from = from;
@@ -594,14 +601,15 @@ fn refusal(mode: StoreMode, key_row: &KeyRow) -> Option<Reply> {
     }
 }
 
-/// Returns the recache state after an increment or decrement. As in memcached, a value that keeps its length
-/// keeps the state, and any other value counts as a new record.
+/// Returns memcached's stale and winner flags after an increment or decrement. As in memcached, a value that
+/// keeps its length keeps the flags, and any other value counts as a new record.
 fn after_counting(before: Option<&Record>, value: &[u8]) -> Recache {
     let in_place = before.filter(|before| before.value.len() == value.len());
     in_place.map(|before| before.recache).unwrap_or_default()
 }
 
-/// Marks every record of a namespace up to this version as flushed.
+/// Marks every record of a namespace up to this version as flushed. It also resets the counts and cancels a
+/// pending delayed flush.
 fn kill_all(namespace: &mut NamespaceState, version: u64) {
     *namespace = NamespaceState {
         records: 0,
@@ -613,8 +621,8 @@ fn kill_all(namespace: &mut NamespaceState, version: u64) {
     };
 }
 
-/// Starts the sweep from the first row. A running sweep restarts, because it may have passed rows that this
-/// flush killed.
+/// Starts the sweep that removes flushed records, at the first data row. A running sweep restarts, because it
+/// may have passed rows that this flush killed.
 fn begin_sweep(sweep_from: &mut Option<Vec<u8>>, changes: &mut Overlay) {
     let start = vec![KIND_DATA];
     changes.insert(SWEEP_ROW.to_vec(), Some(encode_sweep(&start)));

@@ -21,7 +21,7 @@ use dkc_kv::{Feature, Key, Write, codec};
 
 use crate::{Batch, Item, Outcome};
 
-/// The maximum size of an entry, unless a single write is larger. It keeps a follower's append short.
+/// The maximum size of a log entry, unless a single write is larger. It keeps a follower's append short.
 pub const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Upper bound of an item's size in an entry besides its key and value.
 pub const ITEM_REST_MAX_BYTES: usize = 192;
@@ -38,8 +38,8 @@ const ITEM_TYPICAL_BYTES: usize = 64;
 
 /// A way of storing data that a tablet starts to use at an entry of its log. Each includes the earlier ones.
 ///
-/// The number is the format of that entry, at which a release that does not know the layout stops instead of
-/// diverging. Format 3 is a split.
+/// The number is the format byte of that entry, so a release that does not know the layout stops there
+/// instead of diverging. Format 3 is taken by the entry that splits a tablet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
     /// Collections are trees (state format 7).
@@ -69,7 +69,7 @@ pub struct EntryTerms {
     /// The maximum size of a value that the entry's writes may produce.
     pub value_max_bytes: usize,
     /// Whether a command that needs too much memory is rolled back. Releases before wire version 10 carry out
-    /// such a command, so a leader sets this only when it knows of no such server.
+    /// such a command, so a leader sets this only when it knows of no server with such a release.
     pub has_budget: bool,
     /// The tablet uses this layout from this entry on. A leader sets it only when it knows that all replicas
     /// can read the layout.
@@ -77,7 +77,7 @@ pub struct EntryTerms {
 }
 
 impl Batch {
-    /// Encodes the batch as a log entry without terms.
+    /// Encodes the batch as a log entry without the leader's settings (`EntryTerms`).
     pub fn encode(&self) -> Bytes {
         self.encode_as(FORMAT)
     }
@@ -95,7 +95,8 @@ impl Batch {
         out.freeze()
     }
 
-    /// Decodes a log entry and discards its terms. Keys and values are slices of `bytes`.
+    /// Decodes a log entry and discards the leader's settings (`EntryTerms`). Keys and values are slices of
+    /// `bytes`.
     pub fn decode(bytes: &Bytes) -> Result<Batch, BadBytes> {
         Ok(Batch::decode_with_limit(bytes)?.0)
     }
@@ -105,10 +106,12 @@ impl Batch {
         self.encode_with_terms(EntryTerms { value_max_bytes, has_budget: false, starts: None })
     }
 
-    /// Encodes the batch together with the terms under which it must be applied.
+    /// Encodes the batch together with the leader's settings, with which every replica must apply it. An
+    /// empty batch carries only the layout that it starts.
     pub fn encode_with_terms(mut self, terms: EntryTerms) -> Bytes {
         let EntryTerms { value_max_bytes, has_budget, starts } = terms;
-        // An empty batch must stay empty, because that is the signal for background work.
+        // The terms travel as an extra item. An empty batch must stay empty, because that is the signal for
+        // background work.
         if !self.items.is_empty() {
             let key = Key { namespace: Default::default(), bytes: Bytes::from_static(LIMIT_KEY) };
             let write = Write::Delete { key, version: Some(LIMIT_MARK | value_max_bytes as u64) };
@@ -128,7 +131,7 @@ impl Batch {
         Ok((batch, terms.map(|terms| terms.value_max_bytes)))
     }
 
-    /// Decodes a log entry and its terms, if it has any.
+    /// Decodes a log entry and the leader's settings in it, if it has any.
     pub fn decode_with_terms(bytes: &Bytes) -> Result<(Batch, Option<EntryTerms>), BadBytes> {
         let mut reader = Reader::new(bytes, "batch");
         if reader.u8()? != FORMAT && Batch::starts(bytes).is_none() {

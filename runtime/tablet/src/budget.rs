@@ -15,8 +15,8 @@ use dkc_kv::{Fault, OPERATIONS_ROOM_BYTES, Value};
 
 use crate::stop::EarlyExit;
 
-/// The maximum number of elements that one operation reads or changes, so that no entry blocks its tablet for
-/// long.
+/// The maximum number of elements that one operation reads or changes, so that no log entry blocks its tablet
+/// for long.
 pub const ELEMENTS_MAX: usize = 1_000_000;
 /// The maximum size of the answer to one command or transaction, unless a single value may be larger.
 pub const ANSWER_MAX_BYTES: usize = 32 * 1024 * 1024;
@@ -25,16 +25,17 @@ pub const ANSWER_MAX_BYTES: usize = 32 * 1024 * 1024;
 pub const WORK_MAX_BYTES: usize = 256 * 1024 * 1024;
 /// Counted for each loaded element and each changed row, in addition to its length.
 pub const ROW_COST_BYTES: usize = 64;
-/// An entry starts no further command after this many bytes of answers and changed rows.
+/// Once a log entry has produced this many bytes of answers and changed rows, its remaining commands are not
+/// started.
 pub const ENTRY_FULL_BYTES: usize = 32 * 1024 * 1024;
-/// An entry without a budget drops its answers beyond this size. That changes no row, and it lets a server
-/// replay an entry on which an earlier release ran out of memory.
+/// A log entry without a budget drops its large answers once all its answers exceed this size. That changes
+/// no row, and it lets a server replay an entry on which an earlier release ran out of memory.
 pub const UNBUDGETED_ANSWERS_MAX_BYTES: usize = 128 * 1024 * 1024;
 
-/// The limits of one command, and the bytes that its current operation has used.
+/// The memory budget of one command, and the bytes that its current operation has used.
 pub struct Meter {
-    /// False for entries that are applied as earlier releases apply them, and for the effects of scripts,
-    /// which the leader has already measured.
+    /// False for log entries without a budget, which are applied as earlier releases apply them, and for the
+    /// effects of scripts, which the leader has already measured. Removing expired data has no budget either.
     pub is_enforced: bool,
     pub answer_max_bytes: usize,
     loaded_bytes: Cell<usize>,
@@ -42,7 +43,8 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// The largest value always fits into an answer, so that it can be popped.
+    /// Creates a meter that enforces the budget. The limit on answers is raised to fit a value of
+    /// `value_max_bytes`, so that every stored value can be popped.
     pub fn enforced(value_max_bytes: usize) -> Meter {
         let answer_max_bytes = ANSWER_MAX_BYTES.max(value_max_bytes.saturating_add(OPERATIONS_ROOM_BYTES));
         Meter { is_enforced: true, answer_max_bytes, ..Meter::unenforced() }
@@ -100,7 +102,8 @@ impl Meter {
         }
     }
 
-    /// Turns the result of an operation into its answer. Only a failure of the storage stays an error.
+    /// Turns the result of an operation into its answer. A value that is too large, like any failure of the
+    /// operation, becomes an error reply. Only a failure of the storage stays an `Err`.
     pub fn answer<E>(&self, ran: Result<Value, EarlyExit<E>>) -> Result<Value, E> {
         match ran {
             Ok(value) if value.size_bytes() > self.answer_max_bytes => {

@@ -27,13 +27,15 @@ use crate::{Rows, Tablet};
 const SAMPLE: usize = 1024;
 /// The lowest percentile that a round evicts. A lower one would read too many rows for each evicted key.
 const TAKEN_MIN_PERCENT: u64 = 15;
-/// The maximum number of rows that one step reads. No entry is applied during a step.
+/// The maximum number of rows that one step of the search reads. The tablet applies no log entry during a
+/// step.
 const ROWS_MAX: usize = 1024;
 const READ_MAX_BYTES: usize = 4 << 20;
 /// After this many consecutive rows of other namespaces, a seek is faster than reading on.
 const FOREIGN_MAX: usize = 16;
-/// The suffix of the marker keys that a pair with an upstream writes. Markers are never evicted, because the
-/// pair would then fetch an outdated value from the upstream.
+/// The suffix of the empty keys with which a pair marks a key as written or deleted while it migrates from
+/// another memcached or Redis (its upstream). These marks are never evicted, because the pair would then
+/// fetch an outdated value from the upstream.
 const MARK: &[u8] = b":moved";
 
 /// A namespace's use of its quota in one tablet.
@@ -68,18 +70,19 @@ pub struct Victims {
 }
 
 impl EvictionHand {
-    /// Whether the last round found no key that may be evicted.
+    /// Whether the last round over the tablet's keys found no key that may be evicted.
     pub fn has_found_none(&self) -> bool {
         self.ranks.as_ref().is_some_and(Vec::is_empty)
     }
 
-    /// Whether a round has just ended.
+    /// Whether the search is between two rounds over the tablet's keys, or has not begun.
     pub fn is_at_rest(&self) -> bool {
         self.from.is_empty()
     }
 
-    /// Returns the highest rank to evict: the percentile of the previous round's sample that matches the
-    /// excess. Returns `None` if there is no sample.
+    /// Returns the highest rank (time of last use or of expiry) to evict. It is the percentile of the
+    /// previous round's sample that matches the excess, but at least `TAKEN_MIN_PERCENT`. Returns `None` if
+    /// there is no sample.
     fn rank_max(&self, excess_bytes: u64, used_bytes: u64) -> Option<u64> {
         let percent = (excess_bytes * 100 / used_bytes.max(1)).clamp(TAKEN_MIN_PERCENT, 99) as usize;
         self.ranks.as_ref().and_then(|ranks| ranks.get(ranks.len() * percent / 100)).copied()
@@ -116,8 +119,9 @@ impl Tablet {
         })
     }
 
-    /// Advances the hand by one bounded step, or until the chosen keys free enough space. `read_ms` returns
-    /// the time at which the key with a given fingerprint was last read.
+    /// Chooses keys to evict, continuing the search at `hand`. It stops after a bounded number of rows, at
+    /// the end of a round, or when the chosen keys free enough space. `read_ms` returns the time at which the
+    /// key with a given fingerprint was last read.
     pub fn victims<R: Rows>(
         &self,
         rows: &R,
@@ -130,7 +134,7 @@ impl Tablet {
         else {
             return Ok(victims);
         };
-        // Aim 2% below the share, so that not every write triggers another step.
+        // Aim 2% below the tablet's share of the quota, so that not every write triggers another eviction.
         let excess_bytes = usage.bytes.saturating_sub(usage.share_bytes - usage.share_bytes / 50);
         let rank_max = hand.rank_max(excess_bytes, usage.bytes);
         let first = data_row(&Key { namespace: namespace.clone(), bytes: Bytes::new() });

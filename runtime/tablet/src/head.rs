@@ -17,9 +17,9 @@
 //! entry    5 u16 slot, u64 incarnation, mark, name    → the value
 //! ```
 //!
-//! The incarnation is the version under which the collection was created. A collection that is deleted,
-//! overwritten, expired or flushed loses only its head. Its other rows become garbage, and each empty batch
-//! removes a bounded number of them. A rename moves only the head.
+//! A collection's incarnation is the version under which it was created. It is unrelated to the incarnation
+//! of a replica. A collection that is deleted, overwritten, expired or flushed loses only its head. Its other
+//! rows become garbage, and each empty batch removes a bounded number of them. A rename moves only the head.
 //!
 //! *Invariant:* every row of kind 5 belongs either to a head or to a garbage row.
 
@@ -34,7 +34,8 @@ use crate::rows::{
 };
 use crate::tree::Tree;
 
-/// The first byte of an entry's key. The modules of the types describe the names and values that follow.
+/// A mark is the first byte of the key of a collection's entry, and tells what kind of entry it is. The
+/// modules of the types describe the names and values that follow.
 pub mod marks {
     /// Not an entry, but the row of a page.
     pub const PAGE: u8 = 0;
@@ -48,21 +49,21 @@ pub mod marks {
     pub const FIELD_TIME: u8 = b't';
     /// The index of expiring fields by time.
     pub const BY_TIME: u8 = b'x';
-    /// The counters of a stream.
+    /// The ids and counters of a stream as a whole, such as its last id.
     pub const STATE: u8 = b'f';
     /// A consumer group.
     pub const GROUP: u8 = b'g';
     /// A consumer of a group.
     pub const CONSUMER: u8 = b'h';
-    /// The index of pending entries by consumer. Only trees have it.
+    /// The index of a stream's pending entries by consumer. Only streams that are stored as trees have it.
     pub const BY_CONSUMER: u8 = b'i';
-    /// An entry that was delivered and not yet acknowledged.
+    /// A stream entry that was delivered to a consumer and not yet acknowledged.
     pub const PENDING: u8 = b'p';
     /// The ids of a stream in reverse order. Trees do not have it.
     pub const REVERSED: u8 = b'r';
 
-    /// Whether such entries are counted in `Contents::auxiliary_bytes`. The others are elements, or are
-    /// small and occur once.
+    /// Whether entries with this mark are counted in `Contents::auxiliary_bytes`. The others are elements,
+    /// which `Head::bytes` counts, or are small and occur once in a collection.
     pub fn is_auxiliary(mark: u8) -> bool {
         !matches!(mark, ELEMENT | FIELD_ORDER | STATE)
     }
@@ -121,7 +122,8 @@ pub struct Contents {
     pub tree: Tree,
     /// The size of indexes, expiry times, consumers and pending entries. It counts against quotas.
     pub auxiliary_bytes: u64,
-    /// During a conversion, entries from this key on still have rows of their own.
+    /// While the collection is converted to a tree, its entries from this key on still have rows of their
+    /// own. `None` once all are in the tree.
     pub rows_from: Option<Bytes>,
 }
 
@@ -142,7 +144,7 @@ impl Head {
         self.kind == CollectionKind::PagedString
     }
 
-    /// Whether some entries have yet to be moved into the tree.
+    /// Whether some of the collection's entries still have rows of their own and must be moved into a tree.
     pub fn has_entry_rows(&self) -> bool {
         !self.is_string() && self.contents.as_ref().is_none_or(|contents| contents.rows_from.is_some())
     }

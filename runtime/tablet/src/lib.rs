@@ -22,6 +22,10 @@
 //! of deleted collections. A flush itself writes no data row. It stores the latest version in the namespace's
 //! row, and every record up to that version is dead from then on.
 //!
+//! A *record* is the data row of one key. A *collection* is a list, hash, set, sorted set or stream. Its data
+//! row holds a *head* with its metadata, and its elements and indexes are *entries* in a B+-tree. Older
+//! releases stored a row for each entry, and empty batches convert such collections to trees.
+//!
 //! # Invariants
 //!
 //! - *Invariant (D5):* data, sessions, the version counter and the replicated clock are returned as one list
@@ -138,8 +142,9 @@ pub enum Outcome {
     Unknown,
     /// The write was never applied. It would start a session, and the session table is full.
     NoSession,
-    /// This entry did not apply the write. Either the sender's ring map is outdated (M5), or the entry was
-    /// void (S1), or earlier commands used up the entry's budget.
+    /// This log entry did not apply the write. Either the sender's ring map is outdated (M5), or the entry
+    /// holds script effects that were evaluated for another log index (S1), or earlier commands used up its
+    /// memory budget.
     NotHere,
 }
 
@@ -181,9 +186,11 @@ pub struct Tablet {
     starts: Option<Layout>,
     /// The data row at which the conversion of collections to trees continues.
     convert_from: Option<Vec<u8>>,
-    /// A hint for the leader that some collection still has a row for each entry. No row depends on it.
+    /// A hint for the leader that some collection still has a row for each entry, so that the tablet should
+    /// start to use trees. No row depends on the hint, so replicas may differ in it.
     has_entry_rows: bool,
-    /// A hint for the leader that paged strings would save work. No row depends on it.
+    /// A hint for the leader that a command has changed a part of a large string, so that the tablet should
+    /// start to use paged strings. No row depends on the hint, so replicas may differ in it.
     has_edited_large_string: bool,
     slots: RangeInclusive<SlotId>,
     /// The minimum epoch of a request that has no key, such as a flush or a scan. A split raises it.
@@ -195,18 +202,19 @@ pub struct Tablet {
     sessions: Sessions,
     /// The data row at which the sweep for flushed records continues. `None` if no sweep is running.
     sweep_from: Option<Vec<u8>>,
-    /// The recount after a split. The namespaces' counts are estimates until it ends.
+    /// The progress of counting the records again after a split. The namespaces' counts are estimates until
+    /// it ends.
     recount: Option<Recount>,
     /// A lower bound on the times of all expiry rows. An empty batch corrects a bound that is too early.
     expiry_not_before_ms: Option<u64>,
     /// Whether rows of deleted collections may be left. The next empty batch corrects a stale `true`.
     has_garbage: bool,
     removal: removal::Progress,
-    /// The feature that a release must support to read this tablet's rows.
+    /// The newest storage feature that this tablet has used. A release must support it to read the rows.
     feature: Feature,
     cursors: cursors::Cursors,
     absent_watches: watches::AbsentWatches,
-    /// The messages that the last batch published.
+    /// The pub/sub messages and key events that the last batch published.
     published: Vec<PublishedMessage>,
 }
 
@@ -271,8 +279,9 @@ impl Tablet {
         self.feature >= Feature::PagedStrings
     }
 
-    /// Whether the leader should start this layout with this batch, if all replicas can read it. A tablet
-    /// that has no use for a layout never starts it, so that it stays readable for earlier releases.
+    /// Whether the leader should start this storage layout with this batch, provided that all replicas can
+    /// read it. The caller checks that. A tablet that has no use for a layout never starts it, so that it
+    /// stays readable for earlier releases.
     pub fn needs(&self, layout: Layout, batch: &Batch) -> bool {
         let writes_collection = |item: &Item| match &item.write {
             Write::Operations(operations) => operations.has(|act| act.is_write() && act.is_for_collection()),
@@ -282,11 +291,13 @@ impl Tablet {
             Layout::Trees => self.has_entry_rows || batch.items.iter().any(writes_collection),
             Layout::PagedStrings => self.has_edited_large_string,
         };
-        // An entry must be applied with the layout that its evaluation on the leader used.
+        // The leader evaluates a batch with the current layout, and replicas must apply it with the same one.
+        // So a batch that needs an evaluation never starts a layout.
         self.feature < layout.feature() && has_use() && !batch.items.iter().any(Item::needs_rehearsal)
     }
 
-    /// A command that fails halfway through a tree must be rolled back, so trees imply a budget.
+    /// Whether commands have a memory budget and are rolled back when they fail. A command that fails halfway
+    /// through editing a tree must be rolled back, so this is always true once the tablet uses trees.
     fn has_budget(&self) -> bool {
         self.has_budget || self.uses_trees()
     }
@@ -296,7 +307,8 @@ impl Tablet {
         self.value_max_bytes = bytes;
     }
 
-    /// Sets the terms under which the following batches are applied.
+    /// Sets the leader's settings from a log entry, such as the maximum size of a value. They apply to the
+    /// following batches.
     pub fn set_terms(&mut self, terms: EntryTerms) {
         EntryTerms {
             value_max_bytes: self.value_max_bytes,
@@ -467,18 +479,20 @@ impl Tablet {
         self.namespaces.values().map(|n| n.bytes + n.records * rows::ROW_OVERHEAD_BYTES).sum()
     }
 
-    /// Takes the messages that the last batch published. Key events may belong to channels of another tablet.
+    /// Takes the pub/sub messages that the last batch published. Key events among them may belong to channels
+    /// of another tablet.
     pub fn take_published(&mut self) -> Vec<PublishedMessage> {
         std::mem::take(&mut self.published)
     }
 
-    /// Returns the version counter, which also numbers published messages. No message so far has a later
-    /// position.
+    /// Returns the tablet's position, which is its version counter and not a log index. The counter also
+    /// numbers published messages, so no message so far has a later position.
     pub fn position(&self) -> u64 {
         self.state.version
     }
 
-    /// Returns the feature that a release must support to read the rows, as far as the rows record it.
+    /// Returns the newest feature that the rows record as used. A release must support it to read them.
+    /// Features before `Feature::Scripts` are not recorded.
     pub fn feature(&self) -> Feature {
         self.feature
     }

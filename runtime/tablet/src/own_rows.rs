@@ -1,8 +1,8 @@
 //! Hides the rows of sibling tablets from a tablet's scans.
 //!
 //! A split moves no rows. Parent and child keep sharing one key range of the store, until a compaction or a
-//! snapshot separates them. Which foreign rows a replica sees therefore depends on its history, and no result
-//! may depend on them (R1). All scans of a tablet go through [`OwnRows`].
+//! Raft snapshot separates them. Which foreign rows a replica sees therefore depends on its history, and no
+//! result may depend on them (R1). All scans of a tablet go through [`OwnRows`].
 
 use std::ops::RangeInclusive;
 

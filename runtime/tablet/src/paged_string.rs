@@ -150,8 +150,9 @@ enum Draft {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    /// Starts to change a string or an absent key, and pads it with zeros to `length_min`. Flags and expiry
-    /// are kept. Returns `None`, and changes nothing, if the string would be too long.
+    /// Starts to change a string or an absent key, and pads it with zeros to `length_min`. A string that is
+    /// then longer than `ROW_MAX_BYTES` is divided into pages, if the tablet uses them. Flags and expiry are
+    /// kept. Returns `None`, and changes nothing, if the string would exceed `value_max_bytes`.
     pub fn begin_edit(&mut self, key_row: KeyRow, length_min: u64) -> Option<Edit> {
         debug_assert!(key_row.head().is_none(), "the caller has checked the type");
         let length = length_min.max(key_row.present().map_or(0, |present| present.value_bytes()));

@@ -129,7 +129,8 @@ fn count_some<R: Rows>(
     Ok(next)
 }
 
-/// Returns the exact count for a read, if at most one batch of a recount is left. The tablet is not changed.
+/// Returns a namespace's exact count for a read, by finishing a copy of the recount. Returns `None` if no
+/// recount is running, or if more than one batch of it is left.
 pub fn ahead<R: Rows>(tablet: &Tablet, rows: &R, namespace: &Namespace) -> Result<Option<Count>, R::Error> {
     let Some(mut recount) = tablet.recount.clone() else { return Ok(None) };
     let next = count_some(&mut recount, tablet, rows)?;
@@ -137,7 +138,7 @@ pub fn ahead<R: Rows>(tablet: &Tablet, rows: &R, namespace: &Namespace) -> Resul
 }
 
 /// Counts the next rows, and replaces the estimates when it reaches the end. It must run before the batch
-/// removes any row, because it reads the rows without the overlay.
+/// removes any row, because it reads the stored rows and does not see the batch's changes.
 pub fn go_on<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
     let Some(mut recount) = context.tablet.recount.take() else { return Ok(()) };
     match count_some(&mut recount, context.tablet, context.rows)? {

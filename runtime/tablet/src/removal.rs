@@ -28,7 +28,8 @@ pub const GARBAGE_PER_BATCH_MAX: usize = 2048;
 /// The maximum number of deleted collections that one empty batch works on.
 const COLLECTIONS_PER_BATCH_MAX: usize = 256;
 
-/// The progress of the removal. It is kept in memory only and saves work without changing any result.
+/// Caches where the removal of expired keys and of deleted collections continues. It is kept in memory only
+/// and saves work without changing any result.
 #[derive(Debug)]
 pub struct Progress {
     expiry: RowQueue,
@@ -54,12 +55,12 @@ impl Progress {
         Ok(first.map(|row| split_expiry_row(&row)).transpose()?.map(|(at_ms, _)| at_ms))
     }
 
-    /// Whether there are elements to remove.
+    /// Whether a deleted collection still has rows to remove.
     pub fn has_garbage<R: Rows>(&mut self, rows: &R) -> Result<bool, R::Error> {
         Ok(!self.garbage.front(rows, 1, |_| true)?.is_empty())
     }
 
-    /// Must be called with the changes of every batch.
+    /// Updates the cached expiry and garbage rows. It must be called with the changes of every batch.
     pub fn update(&mut self, changes: &Changes) {
         self.expiry.update(changes);
         self.garbage.update(changes);
@@ -161,7 +162,8 @@ pub fn remove_garbage<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), 
     for garbage in all {
         let prefix = [&[KIND_ELEMENT], &garbage[1..]].concat();
         let end = prefix_end(&prefix);
-        // No command writes to a collection without a head, so the rows before this one stay absent.
+        // The scan resumes where the last batch stopped. No command writes to a deleted collection, so the
+        // earlier rows stay absent.
         let from = progress.next_elements.remove(&garbage).unwrap_or(prefix);
         context.rows.scan_range(&from, &end, &mut |row, _| {
             if removed == GARBAGE_PER_BATCH_MAX {

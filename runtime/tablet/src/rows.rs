@@ -38,7 +38,7 @@ pub const KIND_SYSTEM: u8 = 1;
 pub const KIND_SESSION: u8 = 2;
 /// The kind of the rows that index data rows by expiry time.
 pub const KIND_EXPIRY: u8 = 3;
-/// The kind of the rows that hold a record or a head.
+/// The kind of the rows that hold a key's value, or the head of its collection or paged string.
 pub const KIND_DATA: u8 = 4;
 /// The kind of the rows that hold a page or entry of a collection, or a page of a string.
 pub const KIND_ELEMENT: u8 = 5;
@@ -64,13 +64,13 @@ pub const NAMESPACE_PREFIX: &[u8] = &[KIND_SYSTEM, b'n'];
 
 /// The first byte of the value of a string's data row, a session row and most system rows.
 pub const FORMAT: u8 = 1;
-/// The first byte of a head row whose collection has a row for each entry, or of a paged string.
+/// The first byte of a head row for a paged string, or for an old collection that has a row for each entry.
 pub const FORMAT_HEAD: u8 = 2;
 /// The first byte of a head row whose collection is a tree.
 pub const FORMAT_TREE_HEAD: u8 = 3;
 /// The size of a head's fixed fields, which follow the record header.
 pub const HEAD_BYTES: usize = 1 + 8 + 8 + 8 + 8;
-/// Offset of `bytes` in a head row.
+/// The offset of `Head::bytes` in the value of a head row.
 pub const HEAD_BYTES_AT: usize = 29 + 1 + 8 + 8;
 /// Offset of `auxiliary_bytes` in the head row of a tree.
 const AUXILIARY_BYTES_AT: usize = RECORD_HEADER_BYTES + HEAD_BYTES;
@@ -83,8 +83,9 @@ const NAMESPACE_MIN_BYTES: usize = 1 + 4 * 8;
 /// The approximate size of a record without its key and value. Quotas count it for each key.
 pub const ROW_OVERHEAD_BYTES: u64 = 48;
 
-/// Returns the row that records a feature, or `None` for the features before `Feature::Scripts`. The row
-/// travels with snapshots, so that a release can detect state that it does not support.
+/// Returns the row that records that the tablet has used a feature, or `None` for the features before
+/// `Feature::Scripts`. The row travels with Raft snapshots, so that a release can detect state that it does
+/// not support. Trees and paged strings each have a further row.
 pub fn feature_row(feature: Feature) -> Option<(Vec<u8>, Option<Bytes>)> {
     let value: &[u8] = match feature {
         Feature::Basic | Feature::Recache => return None,
@@ -199,8 +200,8 @@ pub fn decode_record(bytes: &Bytes) -> Result<Record, BadBytes> {
     Ok(Record { flags, version, expires_at_ms, modified_at_ms, recache, value: reader.rest() })
 }
 
-/// Returns a record's version, expiry time and value length without reading the value. For a collection, the
-/// length is the size that counts against quotas.
+/// Returns a record's version, expiry time and value length without reading the value. For a collection or a
+/// paged string, the length is the size that counts against quotas.
 pub fn peek_record(bytes: &[u8]) -> Result<(u64, Option<u64>, usize), BadBytes> {
     let bad = BadBytes { what: "record", at: 0, rule: "a known format and a whole header" };
     let number = |at: usize| {
@@ -364,8 +365,8 @@ pub fn try_scan_range<R: Rows>(
     result.map(drop).map_err(R::Error::from)
 }
 
-/// Returns the smallest key that is greater than all rows with this prefix. No row of a tablet has the kind
-/// 0xFF.
+/// Returns the smallest key that is greater than all rows with this prefix. If every byte of the prefix is
+/// 0xFF, it returns the key 0xFF, which is enough because no row of a tablet has that kind.
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     match prefix.iter().rposition(|byte| *byte < u8::MAX) {
         Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
@@ -426,7 +427,7 @@ pub fn changed_keys(changes: &Changes) -> impl Iterator<Item = u64> {
     })
 }
 
-/// Encodes the data row at which a sweep or conversion continues.
+/// Encodes the data row at which the sweep for flushed records, or the conversion to trees, continues.
 pub fn encode_sweep(from: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + from.len());
     out.put_u8(FORMAT);

@@ -106,7 +106,8 @@ impl Sessions {
         self.by_id.contains_key(&id)
     }
 
-    /// Forgets the sessions that were idle too long.
+    /// Forgets the sessions that were idle for `IDLE_MAX_MS`. `now_ms` is the sessions' clock, not the
+    /// replicated clock.
     pub fn forget_idle(&mut self, now_ms: u64) {
         if now_ms < self.none_idle_before_ms {
             return;
@@ -126,7 +127,8 @@ impl Sessions {
     }
 
     /// Decides whether to apply an item. Also starts or refreshes its session, and drops the replies that the
-    /// sender no longer needs.
+    /// sender no longer needs. A retry never starts a session: its first attempt may have been applied in a
+    /// session that was since forgotten, so it gets `Unknown`.
     pub fn check(&mut self, item: &Item, now_ms: u64) -> Verdict {
         if item.session == 0 {
             return Verdict::Apply;

@@ -137,7 +137,7 @@ impl Tablet {
         }
         self.since_epoch = since_epoch;
         self.is_split = true;
-        // The removal's cache may hold rows that now belong to the child.
+        // The cached expiry and garbage rows may now belong to the child.
         self.removal = Default::default();
         self.state.epoch = self.state.epoch.max(split.epoch);
         changes.insert(RANGE_ROW.to_vec(), Some(Range { slots: lower, since_epoch }.encode()));

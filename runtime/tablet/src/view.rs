@@ -99,8 +99,8 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Visits the rows that have a prefix, starting at `prefix` followed by `from`, until `visit` returns
-    /// false. `visit` gets the keys without the prefix. Fails as soon as it has loaded more than the meter
-    /// allows.
+    /// false. `visit` gets the keys without the prefix. Fails as soon as `visit` has exceeded the command's
+    /// memory budget.
     pub fn scan(
         &self,
         prefix: &[u8],

@@ -1,7 +1,7 @@
 //! Implements `WATCH` for keys that do not exist. Such a key has no version, so its rows cannot show that
-//! another client created it and deleted it again. Instead, the replica remembers the position since which
-//! each watched key has not been written. `WATCH` returns a token with the tablet's position, and the leader
-//! checks the token before it proposes the transaction.
+//! another client created it and deleted it again. Instead, the replica remembers the position (the value of
+//! the tablet's version counter) since which each watched key has not been written. `WATCH` returns a token
+//! with the tablet's position, and the leader checks the token before it proposes the transaction.
 //!
 //! A replica that does not remember a key aborts the transaction, for example after an election. Clients
 //! retry aborted transactions, and the replica remembers the key from then on.
@@ -13,11 +13,13 @@ use std::collections::BTreeMap;
 use dkc_kv::Key;
 use parking_lot::Mutex;
 
-/// Marks a token among the versions of watched keys. Versions never get this large.
+/// The bit that distinguishes the token for an absent key from the version of an existing key. Versions never
+/// get this large.
 const TOKEN: u64 = 1 << 62;
 /// A version that no key has, which aborts the transaction on every replica.
 const NO_VERSION: u64 = TOKEN - 1;
-/// The maximum number of keys in each of the two generations.
+/// The maximum number of watched keys in each of the two generations. When the young one is full, it replaces
+/// the old one, whose keys are forgotten.
 const GENERATION_KEYS: usize = 4096;
 
 /// Whether a watched version is a token for an absent key.
@@ -28,7 +30,7 @@ pub fn is_token(version: u64) -> bool {
 #[derive(Debug, Default)]
 pub struct AbsentWatches(Mutex<Generations>);
 
-/// For each fingerprint of a key, the position since which the key has not been written.
+/// For each fingerprint of a key, the value of the version counter since which the key has not been written.
 #[derive(Debug, Default)]
 struct Generations {
     young: BTreeMap<u64, u64>,
@@ -60,7 +62,8 @@ impl AbsentWatches {
         }
     }
 
-    /// Returns a copy with only these keys, for an evaluation at this position.
+    /// Returns a copy with only these keys, for the leader's evaluation of a batch. A key that was not
+    /// remembered is remembered from `position` on, so that the retry of its transaction can succeed.
     pub fn copy_for(&self, keys: impl Iterator<Item = Key>, position: u64) -> AbsentWatches {
         let fingerprints = keys.map(|key| key.fingerprint());
         let young = fingerprints.map(|it| (it, self.unwritten_since(it, position))).collect();

@@ -112,7 +112,8 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         }
         let step = self.context.step(&self.command.key.namespace, &operation);
         let mut answer = match self.read(step)? {
-            // Replicas repeat writes without a budget, so a write that has exceeded it must not be logged.
+            // Replicas apply a script's writes without a memory budget, so a write that has exceeded the
+            // budget here must abort the script and stay out of the log.
             Step::Answer(answer) if !operation.act.is_write() || !self.context.meter.is_exceeded() => answer,
             Step::Answer(error) | Step::Abort(error) => {
                 return Err(ScriptAbort(abort_text(self.command, &error)));
@@ -153,7 +154,8 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         })
     }
 
-    /// Charges an operation to the script's limits on writes and growth.
+    /// Charges an operation to the script's limits on write commands and on added data. Aborts the script if
+    /// it exceeds one.
     fn count(&mut self, operation: &Operation) -> Result<(), ScriptAbort> {
         let tablet = &*self.context.tablet;
         let bytes_max = WRITTEN_MAX_BYTES.max(tablet.value_max_bytes + OPERATIONS_ROOM_BYTES);
@@ -178,7 +180,7 @@ struct RunningScript<'r, 'c, 'a, R: Rows> {
     script: &'r Script,
     may_write: bool,
     shortage: Option<Shortage>,
-    /// Whether the script may add data in spite of the shortage.
+    /// Whether the script may add data although the quota is used up or the disks are full.
     may_grow: bool,
     user: Option<User>,
     seed: u64,
@@ -277,11 +279,12 @@ impl<R: Rows> RunningScript<'_, '_, '_, R> {
         }
     }
 
-    /// As in Redis, a shortage refuses a command that adds data only if it is the script's first write. A
-    /// script that starts by taking a job from a queue can therefore finish, and the queue can drain.
+    /// Runs an operation unless space has run out, and records the use of its keys for eviction. As in Redis,
+    /// a used-up quota refuses a command that adds data only if it is the script's first write. A script that
+    /// starts by taking a job from a queue can therefore finish, and the queue can drain.
     ///
-    /// Full disks are stricter, because scripts must not use up the reserve: the first write must really
-    /// change something, and the script as a whole may add only a little.
+    /// Full disks are stricter, because scripts must not use up the reserved disk space: the first write must
+    /// really change something, and the script as a whole may add only a little.
     fn operation_within_space(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
         if is_use(&operation.act) {
             operation

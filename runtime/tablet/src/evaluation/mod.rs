@@ -68,9 +68,9 @@ pub trait Leader {
     fn is_known(&self, feature: Feature) -> bool;
     /// Returns the number of clients that will receive a message.
     fn receivers(&self, namespace: &Namespace, message: &Message) -> u64;
-    /// Whether the entry has room for another item after `items`.
+    /// Whether the log entry has room and time left for another item after `items`.
     fn takes_more(&self, items: &[Item]) -> bool;
-    /// Whether the entry will be proposed with a budget (`EntryTerms::has_budget`).
+    /// Whether the log entry will be proposed with a memory budget (`EntryTerms::has_budget`).
     fn has_budget(&self) -> bool {
         true
     }
@@ -94,21 +94,23 @@ pub enum Shortage {
 /// The result of an evaluation: a batch that is ready to be proposed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EvaluatedBatch {
-    /// The index of the first item of `batch` in the original batch.
+    /// The index of the first item of `batch` in the original batch. It is 0 unless the caller has given up
+    /// on a stuck script and proposes only that script's error.
     pub first: usize,
     /// The items from `first` onwards, with effects in place of scripts. Later items may be left out.
     pub batch: Batch,
-    /// For each item, its answer if that is too large for the log. It is valid only once the entry is
-    /// applied.
+    /// For each item, its answer if that is too large for the log. The leader may send it only after the
+    /// entry has been applied.
     pub large_answers: Vec<Option<Value>>,
     /// Present if the items may be answered without a log entry.
     pub unlogged: Option<UnloggedResult>,
 }
 
-/// The result of a batch that changes nothing. It is valid under the same conditions as a read.
+/// The result of a batch that changes nothing. Like a read, it may be sent only after the leader has
+/// confirmed that it still leads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnloggedResult {
-    /// The index of the first entry that the evaluation has not seen.
+    /// The index of the first log entry that the evaluation has not seen.
     pub index: u64,
     /// The outcomes that the entry would have had.
     pub outcomes: Vec<Outcome>,
@@ -130,8 +132,8 @@ impl Batch {
 }
 
 impl Item {
-    /// Whether the leader must evaluate the item, because it has a script or a message, or watches an absent
-    /// key.
+    /// Whether the leader must evaluate the item before proposing it, for example because it runs a script,
+    /// publishes a message or watches an absent key.
     pub fn needs_rehearsal(&self) -> bool {
         self.write.needs_rehearsal() || self.absent_watches().next().is_some()
     }
@@ -145,7 +147,8 @@ impl Item {
         absent.map(|(key, _)| Key { namespace: self.write.namespace().clone(), bytes: key.clone() })
     }
 
-    /// Returns a copy with plain versions in place of the tokens for absent keys.
+    /// Returns a copy in which the `WATCH` token of each absent key is replaced by a version that every
+    /// replica can check (see `watches.rs`).
     fn with_watches_resolved(&self, tablet: &Tablet) -> Item {
         let mut item = self.clone();
         if let Write::Operations(operations) = &mut item.write {
@@ -198,8 +201,8 @@ impl Evaluation {
         let mut context = ApplyContext::new(&mut self.tablet, &own);
         context.move_clock(batch.now_ms);
         context.begin_due_flushes();
-        // Whether a flush is admitted depends on the epoch. A batch with an old epoch is refused when it is
-        // applied.
+        // The copy must record the batch's epoch, because that decides whether a flush is admitted. A batch
+        // with an old epoch needs a log entry, which refuses it when it is applied.
         let mut needs_entry = !context.is_of_this_epoch(batch.epoch);
         let mut batch_usage = EvaluationFacts::default();
         let (mut items, mut large_answers) = (Vec::new(), Vec::new());
@@ -247,7 +250,7 @@ impl Evaluation {
                 }
             }
         }
-        // A flush that has become due changes rows, too.
+        // A delayed flush that has become due changes rows, so it needs a log entry too.
         needs_entry |= context.changes.writes() > 0 || batch_usage.needs_entry();
         let unlogged = (!needs_entry)
             .then(|| UnloggedResult { index: self.index, outcomes: unlogged::outcomes(&items) });
@@ -278,7 +281,8 @@ fn rehearse<R: Rows>(
             Some(_) if found.head().is_some() => Reply::WrongType,
             live => live.cloned().map_or(Reply::NotFound, Reply::Record),
         };
-        // The record may have expired, so this read always gets an entry.
+        // This is a `get` that was sent as a write to keep its place in a pipeline. The record may have
+        // expired, so it always gets a log entry, which moves the replicated clock (T1).
         let usage = EvaluationFacts { saw_expiry: true, ..EvaluationFacts::default() };
         return Ok((Ok((Vec::new(), dkc_kv::logged_read::pack(reply))), usage));
     }
@@ -309,7 +313,7 @@ fn rehearse<R: Rows>(
     let answers: Result<Vec<Value>, ScriptAbort> = answers.collect();
     let usage = calls.usage;
     let written = calls.written()?;
-    // An error ends the evaluation, so the changes need no rollback.
+    // An aborted command needs no rollback, because it ends the evaluation and the copy is discarded.
     context.changes.commit();
     Ok((answers.map(|answers| (written, joined(operations, answers))), usage))
 }

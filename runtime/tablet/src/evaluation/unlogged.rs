@@ -27,9 +27,10 @@ use crate::{Item, Outcome, Rows};
 pub struct EvaluationFacts {
     /// False if the write consists only of reads and of scripts that are declared as read-only.
     pub may_write: bool,
-    /// Whether the answer may depend on an expiry that the replicated clock has not reached.
+    /// Whether the answer may depend on an expiry time that the batch's time has passed, but that the
+    /// replicated clock may not have reached.
     pub saw_expiry: bool,
-    /// Whether the write is a retry, or its answer is too large for the session.
+    /// Whether the write is a retry, or its answer is too large for the session to keep.
     pub is_retry_or_large: bool,
 }
 
@@ -41,7 +42,7 @@ impl EvaluationFacts {
         self.is_retry_or_large |= item.is_retry || is_large(answer);
     }
 
-    /// Whether the batch needs an entry although it has no effects.
+    /// Whether the batch needs a log entry although it has changed nothing.
     pub fn needs_entry(self) -> bool {
         self.saw_expiry || (self.may_write && self.is_retry_or_large)
     }
@@ -52,6 +53,8 @@ fn is_large(answer: &Value) -> bool {
 }
 
 /// Whether the reply to one attempt at a script may be used although another attempt has been sent since.
+/// This holds only for a large answer. If the script may write, such an answer always has a log entry, so no
+/// other attempt runs the script again.
 pub fn is_final_for_all_attempts(reply: &Reply) -> bool {
     matches!(reply, Reply::Value(answer) if is_large(answer))
 }

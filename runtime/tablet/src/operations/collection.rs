@@ -30,8 +30,9 @@ impl<R: Rows> View<'_, R> {
         self.entry_value(open, &entry_key(ELEMENT, name))
     }
 
-    /// Releases before trees refuse some cheap commands on a large collection. Until the tablet uses trees,
-    /// one of its replicas may run such a release, and all must decide alike (R1).
+    /// Applies `check_count` only while the tablet does not use trees. Releases before trees refuse some
+    /// cheap commands on a large collection. Until the tablet uses trees, one of its replicas may run such a
+    /// release, and all must decide alike (R1).
     pub fn check_count_before_trees(&self, elements: u64) -> ActResult<(), R> {
         if self.tablet.uses_trees() { Ok(()) } else { check_count(elements) }
     }
@@ -113,7 +114,8 @@ pub fn check_count<E>(elements: u64) -> Result<(), super::EarlyExit<E>> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    /// Opens the key's collection, or creates an empty one if the key is absent.
+    /// Opens the key's collection, or creates an empty one if the key is absent. A new collection is stored
+    /// only by `close`.
     pub fn open_or_new(&mut self, key: &Key, kind: CollectionKind) -> ActResult<OpenCollection, R> {
         if let Some(open) = self.view().open(key, kind)? {
             return Ok(open);
@@ -159,15 +161,18 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(old)
     }
 
-    /// Writes the head of a changed collection. An empty collection is deleted, unless it is a stream.
+    /// Writes the head of a changed collection with a new version. An empty collection is deleted, unless it
+    /// is a stream.
     pub fn close(&mut self, open: OpenCollection) {
         let OpenCollection { key_row, head, .. } = open;
         if head.elements == 0 && head.kind != CollectionKind::Stream {
-            // A converted hash may still have a field-order entry that an early release left behind.
+            // Even an empty tree may have pages: a hash that was converted to a tree may still have a
+            // field-order entry that an early release left behind.
             if head.contents.is_some() {
                 self.add_garbage(&key_row, &head);
             }
-            // The row may still hold a paged string that a flush has killed.
+            // The data row may still hold the head of a flushed paged string, whose pages must become
+            // garbage.
             if key_row.present.as_ref().and_then(|present| present.head.as_ref()).is_some_and(Head::is_string)
             {
                 return self.remove(key_row);
@@ -203,7 +208,8 @@ impl XorshiftRng {
         self.0 % bound.max(1)
     }
 
-    /// Returns up to `count` distinct ranks below `length`. A negative count allows repetitions.
+    /// Returns up to `count` distinct random ranks below `length`. A negative count asks for that many ranks
+    /// with repetitions allowed, as in `SRANDMEMBER`.
     pub fn ranks(&mut self, length: u64, count: i64) -> Vec<u64> {
         let wanted = count.unsigned_abs().min(ELEMENTS_MAX as u64);
         if count < 0 && length > 0 {

@@ -10,8 +10,8 @@ use crate::Rows;
 use crate::head::marks::ELEMENT;
 use crate::view::View;
 
-/// Members are probed in portions, which share the reading of pages. The first portion is small, because a
-/// command with a limit may need few.
+/// The members of one input are looked up in the others in portions, so that a portion reads each tree page
+/// only once. The first portion is small, because a command with a `LIMIT` may need few members.
 const FIRST_PORTION: usize = 16;
 const PORTION_MAX: usize = 1024;
 
@@ -69,7 +69,8 @@ impl<R: Rows> View<'_, R> {
         self.each_filtered(smallest, others, true, visit)
     }
 
-    /// Visits the members of `walked` that are in all of `probed`, or in none of them.
+    /// Visits, in portions, the members of `walked` that are in all of `probed` if `must_be_present` is set,
+    /// and otherwise those that are in none of them.
     fn each_filtered(
         &self,
         walked: &OpenCollection,

@@ -21,14 +21,14 @@ const KEYS_PER_STEP: usize = 2048;
 const COLLECTIONS_PER_STEP: usize = 256;
 /// One step moves about this many bytes, which takes a few milliseconds.
 const BYTES_PER_STEP: usize = 1024 * 1024;
-/// Counted for each entry in addition to its length.
+/// Counted against `BYTES_PER_STEP` for each entry of a collection, in addition to its length.
 const ENTRY_COST_BYTES: usize = 512;
 
 /// Keys and values of entries, and the key of the next entry if there is one.
 type Portion = (Vec<(Vec<u8>, Vec<u8>)>, Option<Bytes>);
 
 impl<R: Rows> ApplyContext<'_, R> {
-    /// Carries out the next step, if a conversion is under way.
+    /// Carries out the next step of the conversion of old collections to trees, if it is under way.
     pub fn convert_collections(&mut self) -> Result<(), R::Error> {
         let Some(from) = self.tablet.convert_from.clone() else { return Ok(()) };
         let (mut old_heads, mut visited, mut next) = (Vec::new(), 0, None);
@@ -64,7 +64,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
-    /// Converts as much of a collection as `room` allows. Returns whether the collection is done.
+    /// Moves as many of a collection's entries into its tree as the bytes left in `room` allow, and reduces
+    /// `room`. Returns whether the collection is done.
     fn convert(&mut self, key: &Key, room: &mut usize) -> ActResult<bool, R> {
         let key_row = self.find_row(key)?;
         let (Some(head), Some(record)) = (key_row.head().cloned(), key_row.live()) else { return Ok(true) };

@@ -37,7 +37,8 @@ pub struct KeySnapshot {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    /// Publishes an event, if the namespace has enabled its class.
+    /// Publishes a key event, if the namespace has enabled its class. `class` is a letter of
+    /// `notify-keyspace-events`.
     pub fn notify(&mut self, key: &Key, class: char, event: &'static str) {
         for message in self.tablet.events(&key.namespace).messages(class, event, &key.bytes) {
             let position = self.tablet.next_version();
@@ -168,7 +169,8 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 }
 
-/// Returns an action's event for one of its keys. An action that overwrites a key has no event of its own if
+/// Returns an action's event for one of its keys. `is_first` tells whether that is the operation's first key,
+/// and `exists` whether the key exists afterwards. An action that overwrites a key has no event of its own if
 /// the result is empty.
 fn event_of(act: &Act, is_first: bool, exists: bool) -> Option<Event> {
     match act {

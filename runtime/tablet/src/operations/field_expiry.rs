@@ -41,7 +41,8 @@ impl<R: Rows> View<'_, R> {
         Ok(field.len() <= KEY_MAX_BYTES && self.element(open, field)?.is_some())
     }
 
-    /// Returns a field's value unless it has expired. This is for hashes on which `settle` was not called.
+    /// Returns a field's value unless it has expired. This is for hashes whose expired fields `settle` has
+    /// not removed, such as those that a `SORT` pattern names.
     pub(super) fn living_field(&self, key: &Key, field: &[u8]) -> ActResult<Option<Bytes>, R> {
         let Some(open) = self.open(key, CollectionKind::Hash)? else { return Ok(None) };
         let lives = self.field_expiry(&open, field)?.is_none_or(|at_ms| at_ms > self.tablet.clock_ms());

@@ -43,7 +43,8 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    /// Updates the order after `fields` were added or removed. `before` is the previous number of fields.
+    /// Updates the stored insertion order of a small hash after `fields` were added or removed. `before` is
+    /// the previous number of fields.
     pub(super) fn keep_order(
         &mut self,
         open: &mut OpenCollection,

@@ -17,7 +17,8 @@ use crate::head::marks::BY_SCORE;
 use crate::head::{CollectionKind, ordered};
 use crate::view::View;
 
-/// A search steps over this many members between two cells. For a longer gap, a new seek is cheaper.
+/// A search reads past at most this many members between two geohash cells. For a longer gap, a new seek is
+/// cheaper.
 const SKIPPED_MAX: usize = 128;
 
 struct GeoMatch {

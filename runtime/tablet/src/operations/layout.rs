@@ -29,7 +29,7 @@ pub struct OpenCollection {
     pub(super) prefix: Vec<u8>,
 }
 
-/// Builds the key of an entry.
+/// Builds the key of a collection's entry from its kind (see `head::marks`) and its name.
 pub fn entry_key(mark: u8, name: &[u8]) -> Vec<u8> {
     [&[mark], name].concat()
 }
@@ -44,12 +44,13 @@ impl OpenCollection {
         OpenCollection { key_row, head, prefix }
     }
 
-    /// Returns the row key of an entry that is not in the tree.
+    /// Returns the row key of an entry that is not in the tree, because the collection has not been fully
+    /// converted.
     pub(super) fn row(&self, key: &[u8]) -> Vec<u8> {
         [&self.prefix, key].concat()
     }
 
-    /// Returns the tree if it holds all entries.
+    /// Returns the collection's tree, or `None` if some entries still have rows of their own.
     pub fn whole_tree(&self) -> Option<&Tree> {
         self.head
             .contents
@@ -58,7 +59,7 @@ impl OpenCollection {
             .map(|contents| &contents.tree)
     }
 
-    /// Returns the tree if an entry with this key belongs in it.
+    /// Returns the collection's tree, or `None` if an entry with this key still has a row of its own.
     pub fn tree_for(&self, key: &[u8]) -> Option<&Tree> {
         let contents = self.head.contents.as_ref()?;
         contents.rows_from.as_ref().is_none_or(|first_row| key < first_row).then_some(&contents.tree)
@@ -122,8 +123,8 @@ impl<R: Rows> View<'_, R> {
         self.meter.check()
     }
 
-    /// Visits the entries whose keys have a prefix, starting at the name `from`. A name is a key without the
-    /// prefix. Fails as soon as `visit` has loaded more than the meter allows.
+    /// Visits the collection's entries whose keys have a prefix, starting at the name `from`. A name is a key
+    /// without the prefix. Fails as soon as `visit` has exceeded the command's memory budget.
     pub fn each(
         &self,
         open: &OpenCollection,
@@ -184,8 +185,8 @@ impl<R: Rows> View<'_, R> {
         Ok(count)
     }
 
-    /// Returns a key's rank in the tree. Two cases need no lookup: the elements come first, and in a sorted
-    /// set the index by score follows them.
+    /// Returns the number of entries in the tree that sort before a key. Two keys need no lookup: the start
+    /// of the elements, which come first, and the start of a sorted set's index by score, which follows them.
     fn rank_in(&self, open: &OpenCollection, tree: &Tree, key: &[u8]) -> Result<u64, R::Error> {
         match (key, open.head.kind) {
             ([marks::ELEMENT], _) => Ok(0),
@@ -211,7 +212,8 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    /// Writes an entry, or removes it with `None`. Returns its previous value.
+    /// Writes an entry of a collection, or removes it with `None`. Returns its previous value. It does not
+    /// update the head's counts of elements.
     pub fn swap_entry(
         &mut self,
         open: &mut OpenCollection,

@@ -322,8 +322,9 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::Integer(length as i64))
     }
 
-    /// Replaces the elements starting at index `start`, in a list that still has a row for each element.
-    /// Unchanged elements are not written.
+    /// Replaces the elements from index `start` to the end, which are `old`, with `new`. This is for a list
+    /// that is not wholly in a tree, where elements cannot be inserted or removed in the middle. Unchanged
+    /// elements are not written.
     fn rewrite(
         &mut self,
         open: &mut OpenCollection,

@@ -36,7 +36,8 @@ impl OpenCollection {
         self.whole_tree().map_or_else(|| self.list_tree().map_or(0, Tree::length), |_| self.head.elements)
     }
 
-    /// Returns the name of an element's row.
+    /// Returns the name of the row of the element at this index, for the part of a list that is not in a
+    /// tree.
     pub(super) fn position(&self, index: u64) -> [u8; POSITION_BYTES] {
         self.head.first.wrapping_add(index).to_be_bytes()
     }

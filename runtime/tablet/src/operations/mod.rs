@@ -65,7 +65,8 @@ fn misrouted<T, E>() -> Result<T, EarlyExit<E>> {
     refuse("ERR internal error: a read was taken for a write, or a write for a read; please report this")
 }
 
-/// Answers operations that change nothing. Once their answers exceed the budget, the rest get an error.
+/// Answers operations that change nothing. Once their answers exceed the memory budget, the rest get an
+/// error. A `WATCH` of an absent key also makes this replica remember the key (see `watches.rs`).
 pub fn read<R: Rows>(tablet: &Tablet, rows: &R, operations: &Operations) -> Result<Reply, R::Error> {
     let (changes, meter) = (Overlay::default(), Meter::enforced(tablet.value_max_bytes));
     let view = View { tablet, rows, changes: &changes, meter: &meter, cursors: Some(&tablet.cursors) };
@@ -119,7 +120,8 @@ fn key_of(namespace: &Namespace, bytes: &Bytes) -> Key {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    /// Carries out one operation, and publishes its key events. `settle` must have been called for its keys.
+    /// Carries out one operation, and publishes its key events. `settle` must already have removed the
+    /// expired data of its keys.
     fn answer_settled(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Value, R::Error> {
         if !operation.act.is_write() {
             return self.meter.answer(self.view().operation(namespace, operation));
@@ -141,7 +143,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(value)
     }
 
-    /// Removes a key if it has expired, or else its expired fields, and publishes the events.
+    /// Removes a key if it has expired, or else its expired fields, and publishes the events. It does nothing
+    /// before the tablet has used `Feature::Settings`, which introduced both key events and expiring fields.
     pub fn settle(&mut self, namespace: &Namespace, key: &Bytes) -> Result<(), R::Error> {
         let now_ms = self.tablet.clock_ms();
         if self.tablet.feature < Feature::Settings

@@ -15,7 +15,7 @@ use crate::view::View;
 impl<R: Rows> View<'_, R> {
     pub(super) fn namespace(&self, namespace: &Namespace, act: &NamespaceAct) -> ActResult<Value, R> {
         Ok(match act {
-            // The stored counts are only estimates during a recount.
+            // After a split, the stored counts are only estimates until the records have been counted again.
             NamespaceAct::Count if self.tablet.recount.is_some() => {
                 Value::count(self.keys(namespace, b"*", None)?.len())
             }

@@ -13,15 +13,17 @@ use crate::Rows;
 use crate::head::marks::ELEMENT;
 use crate::view::View;
 
-/// The minimum number of elements in a step, because a step may first have to search for its start.
+/// The minimum number of elements that one call returns if that many are left, whatever its `COUNT`. A call
+/// may first have to search for its start, so small steps would be slow. `SCAN_BYTES` may end it earlier.
 const SCAN_MIN: usize = 1000;
 const SCAN_MAX: usize = 10_000;
 /// A step ends with the element that reaches this size.
 const SCAN_BYTES: usize = 8 * 1024 * 1024;
-/// The number of parts into which a cursor divides a tree. A tree's cursor is even, and the bits above the
-/// lowest one name the part that held the element.
+/// The number of equal parts into which a cursor divides the elements of a tree. A tree's cursor is even, and
+/// the 14 bits above the lowest one name the part that held the last returned element.
 const PARTS: u64 = 1 << 14;
-/// The search begins this many elements before that part, because earlier elements may have been deleted.
+/// The search for a cursor's element begins this many elements before the part that the cursor names, because
+/// earlier elements may have been deleted.
 const SEARCH_MARGIN: u64 = 128;
 
 /// Names and values of elements, and the cursor that follows them.

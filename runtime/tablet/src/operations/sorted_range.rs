@@ -14,16 +14,17 @@ use crate::view::View;
 
 type Elements = Vec<(Bytes, f64)>;
 
-/// An index name that sorts after every score.
+/// A name in the index by score that sorts after every member.
 const END: [u8; 9] = [0xFF; 9];
 
 /// A range translated into positions in the index by score.
 enum IndexRange<'w> {
     Ranks(std::ops::Range<u64>),
-    /// From the first name up to, but not including, the second.
+    /// The names in the index from the first up to, but not including, the second. A name is a score followed
+    /// by a member.
     Names(Vec<u8>, Vec<u8>),
-    /// Bounds against which the members have to be tested one by one. Redis leaves the result unspecified if
-    /// the scores differ.
+    /// Lexicographic bounds against which the members have to be tested one by one, because their scores
+    /// differ or they are not all in the tree. Redis leaves the result unspecified if the scores differ.
     Members(&'w LexBound, &'w LexBound),
 }
 

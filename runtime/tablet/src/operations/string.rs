@@ -342,7 +342,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    /// Changes a key's expiry time. A time in the past removes the key.
+    /// Changes a key's expiry time and, unlike memcached's `touch`, gives the key a new version. A time in
+    /// the past removes the key.
     pub(super) fn expire(&mut self, key_row: KeyRow, expires_at_ms: Option<u64>) {
         let Some(Record { flags, recache, value, .. }) = key_row.live().cloned() else { return };
         let header = RecordHeader { recache, ..self.new_header(flags, expires_at_ms) };

@@ -121,8 +121,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Some(Reply::Value(joined(operations, answers))))
     }
 
-    /// Applies operations without a budget or a rollback, so that the rows match those written by older
-    /// releases.
+    /// Applies operations without a memory budget or a rollback, so that the rows match those written by
+    /// older releases. Returns `None` if the answer was dropped to save memory.
     fn operations_without_budget(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
         self.meter = Meter::unenforced();
         let (mut answers, mut bytes) = (Some(Vec::new()), 0);
@@ -131,7 +131,8 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.step(&operations.key.namespace, operation)?;
             bytes += answer.size_bytes();
             self.answer_bytes += answer.size_bytes();
-            // A session keeps no answer of this size, so its row is the same with and without it.
+            // Only an answer that is too large for a session is dropped, so the session's row is the same as
+            // on a replica that keeps the answer (R1).
             answers.take_if(|_| bytes > KEPT_VALUE_MAX_BYTES && self.drops_answers());
             if let Some(answers) = &mut answers {
                 answers.push(answer);
@@ -140,8 +141,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(answers.map(|answers| Reply::Value(joined(operations, answers))))
     }
 
-    /// Replays the writes of an evaluation. The leader has already checked their budget and has their
-    /// answers.
+    /// Applies the writes that the leader recorded when it evaluated a script or message. The leader has
+    /// already checked their memory budget and has their answers.
     pub fn apply_effects(&mut self, operations: &Operations) -> Result<(), R::Error> {
         self.meter = Meter::unenforced();
         if self.refusal(operations)?.is_none() {
@@ -159,8 +160,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.changes.begin();
     }
 
-    /// Returns the reply if no operation may run: the keys span slots, a limit is exceeded, or a watched key
-    /// has changed.
+    /// Returns the reply if no operation may run: the keys span slots, a key is too long, or a watched key
+    /// has changed. It removes the expired data of each watched key before it compares the version.
     pub fn refusal(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
         if !is_in_one_slot(operations) {
             return Ok(Some(Reply::Value(Value::Fault(Fault::CrossSlot))));
@@ -178,7 +179,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(None)
     }
 
-    /// Carries out one operation of the running command.
+    /// Carries out one operation of the running command, after removing the expired data of its keys.
     pub fn step(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Step, R::Error> {
         operation.keys().try_for_each(|key| self.settle(namespace, key))?;
         self.meter.reset();
@@ -199,7 +200,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.meter.is_enforced && self.changes.pending_bytes() > WORK_MAX_BYTES + self.expired_bytes
     }
 
-    /// Fails if the command has changed too much. Loops over elements call it, so that they stop early.
+    /// Fails if the command's changed rows exceed `WORK_MAX_BYTES`. Loops over elements call it, so that they
+    /// stop early.
     pub(super) fn check_changes(&self) -> ActResult<(), R> {
         if self.has_changed_too_much() { Err(EarlyExit::Refused(too_much_work())) } else { Ok(()) }
     }

@@ -11,13 +11,13 @@ use dkc_kv::codec::BadBytes;
 use super::{Path, ReadPage, Target, Tree, read_child};
 use crate::page::{Child, Item, Page};
 
-/// A larger page is split if it has enough items. A large value therefore gets a page of its own.
+/// A page larger than this is split if it has enough items. A large value therefore gets a page of its own.
 pub(super) const PAGE_MAX_BYTES: usize = 2048;
-/// A collection up to this size is stored in its head row.
+/// A root leaf up to this size is not split, so that a small collection is stored wholly in its head row.
 pub(super) const SINGLE_ROW_MAX_BYTES: usize = 4096;
-/// A page that shrinks below this size is merged with a neighbour.
+/// A page that shrinks below this size is merged with a neighbour, if one has room.
 const PAGE_MIN_BYTES: usize = PAGE_MAX_BYTES / 4;
-/// A merged page leaves room, so that the next insertion does not split it again.
+/// Two pages are merged only up to this size, so that the next insertion does not split them again.
 const MERGED_MAX_BYTES: usize = PAGE_MAX_BYTES * 3 / 4;
 
 /// The result of an edit.
@@ -48,7 +48,8 @@ impl Tree {
         self.replace(read, path, &[(key, value)])
     }
 
-    /// Adds an entry without a key. The entries from this rank on move up by one.
+    /// Inserts an entry without a key, such as a list's element, at this rank. The entries from this rank on
+    /// move up by one.
     pub fn insert<E: From<BadBytes>>(
         &mut self,
         read: ReadPage<'_, E>,

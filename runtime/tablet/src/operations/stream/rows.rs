@@ -32,7 +32,7 @@ use crate::view::View;
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct State {
     /// The id of the oldest entry, or 0-0 if the stream is empty. Reads start here, so that they skip the
-    /// tombstones of trimmed entries.
+    /// tombstones that the store keeps for the rows of trimmed entries.
     pub first: StreamId,
     /// The greatest id that was ever added.
     pub last: StreamId,
@@ -60,7 +60,7 @@ pub struct PendingEntry {
     pub deliveries: u64,
 }
 
-/// The index by consumer is read this many ids at a time.
+/// A consumer's pending entries are read from the index by consumer this many at a time.
 const PENDING_PORTION: u64 = 1024;
 
 pub type Entry = (StreamId, Vec<Bytes>);
@@ -91,7 +91,8 @@ impl Stream {
     }
 }
 
-/// Builds the key of an entry that belongs to a group.
+/// Builds the key of a collection entry that belongs to a consumer group, such as a consumer or a pending
+/// entry.
 pub fn key_in(mark: u8, group: &[u8], name: &[u8]) -> Vec<u8> {
     [&[mark], &(group.len() as u16).to_be_bytes()[..], group, name].concat()
 }
@@ -355,7 +356,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
-    /// Moves an entry from its row into the tree.
+    /// Moves one row of an old stream into its tree. It drops the reverse index, which a tree does not need,
+    /// and adds each pending entry to the index by consumer.
     pub(in crate::operations) fn convert_stream_entry(
         &mut self,
         open: &mut OpenCollection,

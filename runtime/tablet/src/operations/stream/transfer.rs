@@ -13,7 +13,7 @@ use crate::operations::layout::entry_key;
 use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
 use crate::view::View;
 
-/// An exported page ends once it has reached this size.
+/// A stream is exported in pieces. A piece ends once it has reached this size.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
 impl<R: Rows> View<'_, R> {
