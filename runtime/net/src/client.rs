@@ -31,39 +31,39 @@ use crate::{NetError, connection, stream};
 
 /// The combined timeout for the TCP connect, the TLS handshake and the Hello exchange.
 pub const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// The maximum number of requests in flight on one connection. It is far above the sum of the callers' own
-/// limits.
+/// The maximum number of requests in flight on one connection. Further requests fail. It is far above the
+/// number of requests that callers allow themselves.
 pub const PENDING_MAX: usize = 65_536;
 /// The interval at which silence and deadlines are checked. Deadlines are only this precise.
 const TICK: Duration = Duration::from_millis(250);
 /// The number of silent ticks after which the client sends a Ping.
 const QUIET_TICKS_BEFORE_PING: u32 = 2;
-/// The number of silent ticks after which [`Client::is_silent`] becomes true, so that callers try another
-/// route. At this point a Ping has been unanswered for one tick.
+/// The number of silent ticks after which [`Client::is_silent`] becomes true, so that callers use a relay or
+/// another server. At this point a Ping has been unanswered for one tick.
 const SILENT_TICKS: u32 = 3;
 /// The number of silent ticks after which the peer counts as dead (1.75 s).
 const SILENCE_TICKS_MAX: u32 = 7;
-/// How long a replaced connection stays open for its requests in flight.
+/// The longest time that a replaced or unused connection stays open for its requests in flight.
 const REPLACED_MAX: Duration = Duration::from_secs(10);
 /// The number of ticks between two readings of the kernel's packet counters.
 const PACKETS_TICKS: u32 = 4;
 
-/// The bits of a request id that hold the slot number.
+/// The bits of a request id that hold its index in `OutstandingRequests::slots`.
 const SLOT_MASK: u64 = 0xffff_ffff;
 
 /// Receives the reply to one request. Runs on the task that reads the connection, so it must not block.
 pub trait Receive: Send {
     fn receive(self: Box<Self>, answer: Result<Frame, NetError>);
 
-    /// Returns how long the request may outlive its timeout while the server confirms that it still leads.
-    /// With `None`, the timeout is never extended. See `progress.rs`.
+    /// Returns how long the request may outlive its timeout while the server confirms that it still leads the
+    /// request's Raft group. With `None`, the timeout is never extended. See `progress.rs`.
     fn extension_limits(&self) -> Option<ExtensionLimits> {
         None
     }
 
     /// Called just before `receive` gets a timeout. `is_leading` is true if the server has recently confirmed
-    /// that it leads. The method may return another receiver, which waits for the late reply until the given
-    /// time.
+    /// that it leads the request's Raft group. The method may return another receiver, which waits for the
+    /// late reply until the given time.
     fn timed_out(&mut self, _is_leading: bool) -> Option<(Box<dyn Receive>, Instant)> {
         None
     }
@@ -91,12 +91,12 @@ struct OutstandingRequest {
     group: GroupId,
     since: Instant,
     deadline: Instant,
-    /// Whether this request has caused a progress query to the server.
+    /// Whether the client has asked the server, because of this request, if it still leads `group`.
     is_queried: bool,
 }
 
-/// The requests in flight, each in its own slot. The low half of a request id is the slot number. The high
-/// half is the slot's use count, so a stale reply cannot match a newer request.
+/// The requests in flight, each in one element of `slots`. The low half of a request id is that element's
+/// index. The high half is its use count, so a stale reply cannot match a newer request.
 #[derive(Default)]
 struct OutstandingRequests {
     slots: Vec<(u32, Option<OutstandingRequest>)>,
@@ -109,7 +109,8 @@ struct OutstandingRequests {
 #[derive(Default)]
 struct TickOutcome {
     timed_out: Vec<OutstandingRequest>,
-    /// The groups that have slow requests.
+    /// The Raft groups with requests that are slow or about to time out. The client asks the server whether
+    /// it still leads them.
     to_query: BTreeSet<GroupId>,
 }
 
@@ -145,8 +146,9 @@ impl OutstandingRequests {
         self.slots.len() - self.free.len()
     }
 
-    /// Removes the requests that have timed out, and collects the groups that need a progress query.
-    /// `may_query` is true if the server supports [`Kind::ProgressQuery`].
+    /// Removes the requests that have timed out and are not extended, and collects the groups that need a
+    /// progress query. A timed-out request may leave a receiver for its late reply behind. `may_query` is
+    /// true if the server supports [`Kind::ProgressQuery`].
     fn review(&mut self, now: Instant, may_query: bool) -> TickOutcome {
         let mut review = TickOutcome::default();
         self.confirmations.remove_expired(now);
@@ -154,7 +156,8 @@ impl OutstandingRequests {
             let Some(waiting) = entry else { continue };
             let mut keeps_waiting = now < waiting.deadline;
             if may_query && let Some(limits) = waiting.receiver.extension_limits() {
-                // Before a request fails permanently, the server gets one tick to confirm its leadership.
+                // At its overall deadline (`limits.leading`), a request waits one more tick if the server has
+                // not yet been asked whether it leads.
                 keeps_waiting |= !waiting.is_queried && limits.leading <= now;
                 keeps_waiting |= self.confirmations.extends(waiting.group, limits, now);
                 if keeps_waiting && (waiting.since + TICK <= now || waiting.deadline <= now + TICK) {
@@ -312,7 +315,8 @@ impl Client {
         self.shared.sender.send(kind, 0, group, body)
     }
 
-    /// Waits until the send queue has room. Call it before sending bulk data, such as snapshots.
+    /// Waits until the send queue is short or the connection is closed. Call it before sending bulk data,
+    /// such as Raft snapshots.
     pub async fn ready(&self) {
         self.shared.sender.ready().await;
     }
@@ -359,8 +363,8 @@ impl Client {
         &self.shared.hello
     }
 
-    /// Returns the connection's script dictionary. Use it only while writing the body of a frame, so that the
-    /// dictionary changes in the order of the frames.
+    /// Returns the dictionary of the Lua scripts that this connection has carried. Use it only while writing
+    /// the body of a frame, so that the dictionary changes in the order of the frames.
     pub fn script_sources(&self) -> &ScriptSources {
         self.shared.sender.script_sources()
     }
@@ -389,8 +393,9 @@ async fn connect(
     let greeted = exchange_hello(&mut frames, &sender, hello, peer).await;
     if let Some(wanted) = target.node.filter(|wanted| *wanted != peer.node) {
         sender.close("another node was expected");
-        // Another member may have taken over the address. Accept its report that this node was removed,
-        // because after a long absence no other known server may be left to report it.
+        // Another member may have taken over the address. If it reports that the cluster has removed the
+        // local node, pass that on, because after a long absence no other known server may be left to report
+        // it.
         return Err(match greeted {
             Err(NetError::Refused(Refusal::Removed)) => NetError::Refused(Refusal::Removed),
             _ => at(format!("node {} answered, expected node {wanted}", peer.node)),
@@ -447,7 +452,8 @@ fn accepted(body: &Bytes, peer: Identity) -> Result<Hello, NetError> {
     Ok(hello)
 }
 
-/// Delivers replies until the connection ends, then fails every request still in flight.
+/// Delivers replies and pushed messages, and checks for silence and timeouts on every tick. When the
+/// connection ends, it fails every request still in flight.
 async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: stream::PacketCounts) {
     let mut tick = grid::interval(TICK);
     let mut silence = IdleWatch::default();
@@ -543,8 +549,8 @@ struct IdleWatch {
 }
 
 impl IdleWatch {
-    /// Returns true if this tick does not count as silence. That is the case while no request is in flight
-    /// and the extra idle time of [`Quality::patience`] has not run out.
+    /// Returns true if this tick does not count as silence. That is the case while no request is in flight,
+    /// no silent tick has been counted, and the extra idle time of [`Quality::patience`] has not run out.
     fn is_excused(&mut self, shared: &Shared) -> bool {
         if shared.sender.received_count() != self.seen_count {
             self.excused_ticks = 0;

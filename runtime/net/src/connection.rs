@@ -38,14 +38,16 @@ use crate::tls::{Alpn, explain};
 pub const QUEUE_SOFT_MAX_BYTES: usize = 4 * 1024 * 1024;
 /// [`Sender::send`] fails while more bytes than this are queued. Two frames of the maximum size fit.
 pub const QUEUE_MAX_BYTES: usize = 2 * FRAME_MAX_BYTES;
-/// Large replies have no room while more bytes than this are queued. The rest of `QUEUE_MAX_BYTES` is
-/// reserved for small replies, so that a few large requests cannot make all others fail.
+/// [`Sender::has_room_for_large`] is false while more bytes than this are queued. The rest of
+/// `QUEUE_MAX_BYTES` is left for small replies, so that a few large replies cannot make all other requests
+/// fail.
 const QUEUE_LARGE_MAX_BYTES: usize = QUEUE_MAX_BYTES / 2;
 /// The number of bytes allocated when the read buffer is used up. Frames share the buffer without copying.
 const READ_BYTES: usize = 64 * 1024;
 /// The minimum free space in the buffer before a read, in bytes.
 const READ_MIN_BYTES: usize = 8 * 1024;
-/// The interval of keep-alives while a large frame arrives. It is well below the peer's silence limit.
+/// The interval of keep-alives while a large frame arrives. It is well below the 1.75 s of silence after
+/// which a client closes its connection.
 const SIGN_OF_LIFE_INTERVAL: Duration = Duration::from_millis(500);
 /// The capacity in bytes above which a write buffer is freed instead of reused.
 const SPARE_MAX_BYTES: usize = 1024 * 1024;
@@ -74,7 +76,7 @@ struct Shared {
     work: Notify,
     /// Wakes senders that wait for room.
     room: Notify,
-    /// Serialises the senders that produce more than one batch of replies.
+    /// The lock behind `BulkPermit`. Tasks with large replies take turns, so they do not overfill the queue.
     bulk: Arc<tokio::sync::Mutex<()>>,
     /// Wakes the reader when this side closes the connection.
     reader: AtomicWaker,
@@ -137,8 +139,9 @@ impl Sender {
         self.send_with(kind, id, group, |out| out.extend_from_slice(body))
     }
 
-    /// Waits until the queue has room or the connection is closed. A server calls this before it takes the
-    /// next batch of requests, so that it stops serving a peer that does not read its replies.
+    /// Waits until at most `QUEUE_SOFT_MAX_BYTES` are queued or the connection is closed. A server calls this
+    /// before it takes the next batch of requests, so that it stops serving a peer that does not read its
+    /// replies.
     pub async fn ready(&self) {
         loop {
             let room = self.shared.room.notified();
@@ -153,14 +156,16 @@ impl Sender {
         }
     }
 
-    /// Waits until no other bulk sender is active on this connection and the queue has room.
+    /// Waits until no other task holds this connection's `BulkPermit`, and then until `ready` completes. Call
+    /// it before sending large replies.
     pub async fn turn_of_bulk(&self) -> BulkPermit {
         let turn = self.shared.bulk.clone().lock_owned().await;
         self.ready().await;
         BulkPermit { _turn: turn }
     }
 
-    /// Returns false while the queue has room only for small frames.
+    /// Returns false while the send queue is more than half full. The caller should then send only small
+    /// frames.
     pub fn has_room_for_large(&self) -> bool {
         let queue = self.shared.queue();
         queue.buffer.len() + queue.writing_bytes <= QUEUE_LARGE_MAX_BYTES
@@ -197,7 +202,8 @@ impl Sender {
     }
 }
 
-/// The exclusive right to send bulk data on a connection. Other bulk senders wait until it is dropped.
+/// The exclusive right to send large replies on a connection. Other callers of `turn_of_bulk` wait until it
+/// is dropped. Ordinary sends do not wait for it.
 pub struct BulkPermit {
     _turn: tokio::sync::OwnedMutexGuard<()>,
 }
@@ -251,8 +257,8 @@ impl FrameReader {
         }
     }
 
-    /// Sends a keep-alive if a frame has been arriving for a while. The peer cannot get one by pinging,
-    /// because its Pings are queued behind that frame.
+    /// Sends a keep-alive (an unrequested Pong) if a frame has been arriving for a while. The peer's own
+    /// Pings get no reply meanwhile, because they are queued behind that frame.
     fn tell_of_large_frame(&mut self) {
         if self.buffer.is_empty() {
             self.told_at = Instant::now();
@@ -312,8 +318,8 @@ impl FrameReader {
         if let Some(why) = self.sender.closed() {
             return Poll::Ready(Err(std::io::Error::other(why.to_string())));
         }
-        // Reuse the buffer from its start, unless a frame still refers to it. Otherwise Pings alone would
-        // eventually touch all its pages.
+        // Reuse the buffer from its start, unless a frame still refers to it. Otherwise even an idle
+        // connection, which carries only Pings, would eventually make the whole buffer resident in memory.
         if self.buffer.is_empty() {
             let _ = self.buffer.try_reclaim(READ_BYTES);
         }

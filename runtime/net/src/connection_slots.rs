@@ -1,10 +1,10 @@
 //! Limits the connections of authenticated peers.
 //!
-//! Each node has its own limit. Slaves together cannot use all slots, and the slaves of one host can use only
-//! half of the slots for slaves.
+//! Each admitted connection occupies one slot. Each connecting node has its own limit. Slaves together cannot
+//! use all `connections_max` slots, and the slaves of one host can use only half of the slots for slaves.
 //!
-//! *Invariant:* a member gets a slot however many connections slaves open. A node that opens too many
-//! connections evicts its own oldest connection.
+//! *Invariant:* a server gets a slot however many connections slaves open, because their connections are not
+//! counted when it asks for one. A node that opens too many connections evicts its own oldest connection.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -19,8 +19,8 @@ use crate::connection::Sender;
 use crate::identity::{Identity, NodeRole, Peer};
 use crate::tls::Alpn;
 
-/// The maximum number of connections per node and ALPN protocol. A node needs only one, but its dead
-/// connections may not have been detected yet.
+/// The maximum number of connections per node and ALPN protocol. A node needs only one, but the listener may
+/// not yet have noticed that its earlier connections are dead.
 pub(super) const CONNECTIONS_PER_IDENTITY_MAX: usize = 8;
 /// The maximum number of slots reserved for servers. The reserve is a quarter of `connections_max`, up to
 /// this number.
@@ -98,12 +98,13 @@ impl ConnectionSlots {
         slaves.filter_map(|((peer, _), takers)| Some((peer.node, told(takers.last()?)))).collect()
     }
 
-    /// Returns how many of `all` slots the slaves may use together.
+    /// Returns how many connections the slaves may have together if `connections_max` is `all`.
     fn slaves_max(all: u32) -> u32 {
         all - (all / 4).min(CONNECTIONS_RESERVED_MAX)
     }
 
-    /// Takes a slot for a new connection, or returns the refusal to send to the peer.
+    /// Takes a slot for a new connection, or returns the refusal to send to the peer. If the peer already has
+    /// `CONNECTIONS_PER_IDENTITY_MAX` connections for this ALPN protocol, it closes the oldest.
     pub fn take(
         &self,
         peer: &Peer,

@@ -24,7 +24,8 @@ use crate::identity::{NodeRole, Peer};
 use crate::tls::explain;
 use crate::{connection, tls};
 
-/// The timeout of the whole exchange with one server. It includes the commit of a log entry.
+/// The timeout of the whole exchange with one server. It includes the time that the meta group needs to
+/// commit the enrolment.
 const ENROL_MAX: Duration = Duration::from_secs(8);
 
 #[derive(Debug, thiserror::Error)]

@@ -4,8 +4,8 @@
 //! that has the most handshakes. A slave uses the same mechanism for applications that have not yet sent
 //! their password.
 //!
-//! *Invariant:* other sources never evict a handshake from a member's source address, and never use the slots
-//! reserved for members.
+//! *Invariant:* other sources never use the slots reserved for members. They evict a handshake from a
+//! member's source address only if members hold every slot.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
@@ -20,7 +20,8 @@ use crate::stream;
 
 /// The maximum number of concurrent handshakes on the node port.
 pub(super) const HANDSHAKES_MAX: usize = 256;
-/// The number of slots reserved for members' addresses. Several dozen servers may reconnect at once.
+/// The number of handshake slots reserved for the addresses of the cluster's servers. Several dozen servers
+/// may reconnect at once.
 pub(super) const HANDSHAKES_RESERVED: usize = 64;
 /// The maximum number of concurrent handshakes from one address. A valid handshake takes milliseconds.
 pub(super) const HANDSHAKES_PER_SOURCE_MAX: usize = 32;
@@ -29,11 +30,11 @@ const OF_NODES: Limits =
     Limits { all: HANDSHAKES_MAX, reserved: HANDSHAKES_RESERVED, per_source: HANDSHAKES_PER_SOURCE_MAX };
 /// The maximum number of member addresses that are remembered. It is far more than a cluster has.
 const MEMBER_SOURCES_MAX: usize = 4096;
-/// The timeout of a name lookup. The caller retries later.
+/// The timeout of the DNS lookup of a member's host name. The caller of `learn_name` retries later.
 const RESOLVE_MAX: Duration = Duration::from_secs(5);
 
-/// The source addresses of members. An address is added when a peer presents a server certificate from it, or
-/// when a host name in the ring map resolves to it.
+/// The IP addresses of the cluster's servers, which may use the reserved handshake slots. An address is added
+/// when a peer presents a server certificate from it, or when a host name in the ring map resolves to it.
 #[derive(Clone, Default)]
 pub struct MemberSources(Arc<RwLock<HashSet<IpAddr>>>);
 
@@ -88,8 +89,8 @@ impl Handshakes {
         self.begin_within(OF_NODES, source, is_member)
     }
 
-    /// Takes a slot for an application that has not authenticated yet. At most `max` of them hold a slot, so
-    /// another one may be evicted.
+    /// Takes a slot for an application that has connected to a slave and has not authenticated yet. If `max`
+    /// applications already hold a slot, one of them is evicted.
     pub fn begin_stranger(&self, source: IpAddr, max: usize) -> (HandshakeSlot, Eviction) {
         self.begin_within(Limits { all: max, reserved: 0, per_source: max }, source, false)
     }
@@ -153,7 +154,7 @@ pub struct HandshakeSlot {
     all: Handshakes,
 }
 
-/// Notifies the holder of a slot when the slot is evicted.
+/// Notifies the holder of a handshake slot when a newer handshake has taken the slot.
 pub struct Eviction(oneshot::Receiver<()>);
 
 impl Eviction {

@@ -1,6 +1,7 @@
 //! Reads a node's identity, issuer and permissions from its certificate chain.
 //!
-//! The TLS handshake must already have verified that the chain leads to a trusted CA.
+//! The TLS handshake must already have verified that the chain leads to a trusted CA. An *issuer* is the
+//! intermediate CA that each server has for signing certificates.
 //!
 //! *Invariant:* a chain is either a leaf alone, or a leaf and one issuer. An issuer can vouch for its own
 //! server and for slaves, but never for another server.
@@ -76,12 +77,13 @@ pub enum IdentityError {
 #[derive(Debug, Clone)]
 pub struct Peer {
     pub identity: Identity,
-    /// The server whose issuer signed the certificate, or `None` if the cluster's CA signed it directly.
+    /// The server whose issuer (its intermediate CA) signed the certificate, or `None` if the cluster's CA
+    /// signed it directly.
     pub issuer: Option<NodeUuid>,
-    /// The namespaces that a slave may use. It is `None` for servers, and for slaves whose certificate was
-    /// issued by an earlier release.
+    /// The namespaces that a slave may use. `None` allows all namespaces. It applies to servers, and to
+    /// slaves whose certificate was issued by an earlier release.
     pub namespaces: Option<Arc<[Namespace]>>,
-    /// The id that a deploy assigned to this grant of namespaces, if the certificate contains one.
+    /// The id that `dkc deploy` assigned when it granted these namespaces, if the certificate contains one.
     pub access: Option<NodeUuid>,
     /// The addresses at which applications reach a slave over TLS.
     pub addresses: Arc<[HostAddress]>,
@@ -98,7 +100,8 @@ impl fmt::Display for Peer {
 }
 
 impl Peer {
-    /// Reads a chain whose signatures have been checked.
+    /// Reads a chain whose signatures have been checked. Fails if the chain is too long, or if its issuer may
+    /// not vouch for the leaf.
     pub fn of_chain(chain: &[CertificateDer<'_>]) -> Result<Peer, IdentityError> {
         let leaf = chain.first().ok_or(IdentityError::NoUri)?;
         if chain.len() > CHAIN_MAX {

@@ -25,12 +25,14 @@ use crate::{NetError, connection, download, newcomer, refusal_words, stream};
 
 /// The combined timeout for the TLS handshake and the Hello exchange.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
-/// The idle timeout of a connection. A live client sends Pings, so it does not reach this limit.
+/// The interval of idle checks. A connection is closed if nothing has arrived between two checks. A live
+/// client sends Pings more often than this.
 const IDLE_MAX: Duration = Duration::from_secs(20);
 /// The pause after a failed `accept`, so that the loop does not spin when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Decides whether to admit a peer whose certificate is valid and whose Hello matches the certificate.
+/// Decides whether to admit a peer whose certificate is valid and whose Hello matches the certificate. It
+/// also serves the peers that have no certificate.
 pub trait Admit: Send + Sync + 'static {
     /// Returns this node's Hello to admit the peer, or the refusal to send.
     fn admit(&self, peer: &Peer, alpn: Alpn, hello: &Hello) -> Result<Hello, Refusal>;
@@ -40,7 +42,8 @@ pub trait Admit: Send + Sync + 'static {
         Box::pin(async { EnrolAnswer::Refused("this node enrols nobody".into()) })
     }
 
-    /// Returns the file to serve under `path`, for a machine that does not have the program yet.
+    /// Returns the dkc executable for a machine that wants to download it, or `None` if nothing is served
+    /// under `path`.
     fn download(&self, _path: String) -> BoxFuture<'_, Option<Download>> {
         Box::pin(async { None })
     }
@@ -83,7 +86,8 @@ impl Listener {
         ConnectedSlaves(self.places.clone())
     }
 
-    /// Returns the shared set of member addresses. The caller should add the addresses from the ring map.
+    /// Returns the shared set of the servers' IP addresses, for which handshake slots are reserved. The
+    /// caller should add the addresses from the ring map.
     pub fn members(&self) -> MemberSources {
         self.members.clone()
     }
@@ -94,7 +98,8 @@ impl Listener {
     }
 
     /// Accepts connections until the future is dropped. Calls `serve` for each admitted connection in a
-    /// separate task, and closes the connection when `serve` completes.
+    /// separate task, and closes the connection when `serve` completes or the peer falls silent. Enrolments
+    /// and downloads go to `admit` instead.
     pub async fn run<A, S, F>(self, admit: Arc<A>, serve: S)
     where
         A: Admit,
@@ -119,7 +124,8 @@ impl Listener {
                 let outcome = tokio::select! {
                     biased;
                     outcome = tokio::time::timeout(HANDSHAKE_MAX, handshake.run(stream, address, &*admit)) => outcome,
-                    // An eviction is not logged, because there can be thousands.
+                    // A newer handshake has taken the slot. This is not logged, because it can happen
+                    // thousands of times.
                     () = eviction.evicted() => return,
                 };
                 drop(place);
@@ -140,7 +146,8 @@ impl Listener {
     }
 }
 
-/// Runs `serve`, and closes the connection once nothing has arrived for `IDLE_MAX`.
+/// Runs `serve`, and closes the connection when `serve` completes or nothing has arrived during a whole
+/// `IDLE_MAX` interval.
 async fn serve_until_idle<S, F>(connection: Connection, serve: S)
 where
     S: Fn(Connection) -> F,

@@ -1,8 +1,8 @@
 //! Maintains the connections to many servers.
 //!
-//! A connection opens on first use. If it is lost, it is reopened with exponential backoff. At most one
-//! attempt per server is in progress, and no attempt starts during the backoff. Requests for a dead server
-//! are therefore cheap, however frequent they are.
+//! A connection opens on first use. If it is lost, the next use reopens it, with exponential backoff between
+//! failed attempts. At most one attempt per server is in progress, and no attempt starts during the backoff.
+//! Requests for a dead server are therefore cheap, however frequent they are.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,8 +27,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The longest backoff. A server that is back is reconnected within about this time.
 const BACKOFF_MAX: Duration = Duration::from_millis(1000);
 
-/// The largest ring in which every node stays connected to all servers, so that no request waits for a
-/// connection. The simulation uses a lower value, so that some of its small rings count as large.
+/// The largest number of servers with which every node stays connected to all of them, so that no request
+/// waits for a connection. The simulation uses a lower value, so that some of its small rings count as large.
 pub const ALL_CONNECTED_MAX: usize = if cfg!(feature = "simulation") { 4 } else { 16 };
 
 /// Returns true if the ring counts as large. In a large ring, a node connects only to the servers that it
@@ -97,8 +97,8 @@ impl Peers {
         join_all(links.iter().map(Link::reconnect)).await;
     }
 
-    /// Reconnects all failed links without waiting for their backoff. Call it when the cause may have been
-    /// fixed.
+    /// Reconnects all links that have lost their connection or failed to connect, and ignores their backoff.
+    /// Call it when the cause may have been fixed.
     pub async fn try_again(&self) {
         let links: Vec<Arc<Link>> = self.links.lock().values().cloned().collect();
         join_all(links.iter().filter(|link| link.has_failed()).map(Link::client_now)).await;
@@ -136,7 +136,7 @@ pub struct LinkState {
 
 enum State {
     Idle,
-    /// Notifies receivers when the attempt has ended.
+    /// A connection attempt is running. The receiver wakes when the attempt has ended.
     Connecting(watch::Receiver<()>),
     Connected(Client, Instant),
 }
@@ -156,7 +156,7 @@ pub struct Link {
     shared: Arc<Shared>,
     target: Target,
     quality: Arc<Quality>,
-    /// Whether the link was used since the last call of `rest_if_unused`.
+    /// Whether `note_use` was called since the last call of `rest_if_unused`.
     is_used: AtomicBool,
     inner: Mutex<Inner>,
 }
@@ -189,13 +189,13 @@ impl Link {
         self.is_used.store(true, Ordering::Relaxed);
     }
 
-    /// Sets the extra idle time before a Ping. See [`Quality::set_patience`].
+    /// Sets how much longer the server may be silent before it gets a Ping, while no request is in flight.
     pub fn set_patience(&self, patience: Duration) {
         self.quality.set_patience(patience);
     }
 
-    /// Disconnects the link and clears its errors if it was not used since the last call. A link that is
-    /// connecting or has requests in flight is kept.
+    /// Disconnects the link and clears its error and backoff, unless `note_use` was called since the last
+    /// call of this method. A link that is connecting or has requests in flight is kept.
     pub fn rest_if_unused(&self) {
         let mut inner = self.lock();
         let is_needed = match &inner.state {
@@ -320,7 +320,8 @@ impl Link {
     }
 
     /// Replaces the open connection, if there is one. Requests use the old connection until the new one is
-    /// ready, and requests in flight still get their replies there.
+    /// ready, and requests in flight have up to 10 s to get their replies there. The old connection is given
+    /// up even if the new one fails.
     async fn reconnect(self: &Arc<Self>) {
         let attempt = match &self.lock().state {
             State::Connecting(ended) => Some(ended.clone()),

@@ -14,25 +14,26 @@ use dkc_base::ids::GroupId;
 use dkc_cluster::wire::Progress;
 use tokio::time::Instant;
 
-/// How long one confirmation is valid.
+/// How long a server's confirmation that it leads a Raft group can extend timeouts.
 const CONFIRMATION_VALID: Duration = Duration::from_secs(1);
 
-/// How far confirmations may extend the timeout of a request.
+/// How far the timeout of a request may be extended while the server confirms that it still leads.
 #[derive(Debug, Clone, Copy)]
 pub struct ExtensionLimits {
-    /// The limit while the server leads the group.
+    /// The latest timeout while the server leads the request's Raft group.
     pub leading: Instant,
-    /// The limit while the server leads the group and is not waiting for its replicas.
+    /// The latest timeout while the server leads and has committed its whole log, so that only the execution
+    /// of commands delays the reply.
     pub executing: Instant,
 }
 
-/// When the server last reported each state of one group.
+/// When the server last reported that it leads one Raft group, and that it is executing the group's commands.
 struct ConfirmationTimes {
     leading: Instant,
     executing: Option<Instant>,
 }
 
-/// The recent confirmations on one connection.
+/// The Raft groups that the server on one connection has recently confirmed that it leads.
 #[derive(Default)]
 pub(super) struct Confirmations(BTreeMap<GroupId, ConfirmationTimes>);
 
@@ -41,7 +42,8 @@ impl Confirmations {
         let earlier = self.0.remove(&group).and_then(|confirmed| confirmed.executing);
         let executing = match progress {
             Progress::NotLeading => return,
-            // A command that has finished executing needs a moment to be replicated.
+            // Keep the time of the last `Executing` report, because a command that has finished executing
+            // needs a moment to be replicated.
             Progress::Replicating => earlier,
             Progress::Executing => Some(now),
         };

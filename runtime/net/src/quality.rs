@@ -21,7 +21,7 @@ const PACKETS_MIN: u64 = 40;
 pub struct Packets {
     /// The number of packets sent, including retransmissions.
     pub sent: u64,
-    /// The number of retransmissions of packets that were really lost.
+    /// The number of retransmissions, without those that the peer reported as duplicates.
     pub again: u64,
 }
 
@@ -40,7 +40,7 @@ pub struct Quality {
     state: Mutex<State>,
     /// True if the last connection attempt established a TCP connection but timed out waiting for the server.
     hangs: AtomicBool,
-    /// The extra idle time in milliseconds. See [`Quality::set_patience`].
+    /// The extra silence in milliseconds that is allowed before a Ping. See [`Quality::set_patience`].
     patience_ms: AtomicU64,
 }
 
@@ -51,14 +51,14 @@ struct State {
     heard_at: Instant,
 }
 
-/// A snapshot of the measurements of one link.
+/// The measurements of one link at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LinkMeasurements {
     /// The typical recent round-trip time, or `None` without recent replies.
     pub round_trip: Option<Duration>,
     /// The share of packets that had to be retransmitted, in thousandths.
     pub sent_again_permille: u32,
-    /// How long the server has been silent, if that is long enough to report.
+    /// How long the server has been silent, or `None` if that is less than two seconds.
     pub unanswered: Option<Duration>,
     /// Whether the host accepts TCP connections while the server does not complete the handshake.
     pub hangs: bool,
@@ -86,7 +86,8 @@ impl Quality {
         Duration::from_millis(self.patience_ms.load(Ordering::Relaxed))
     }
 
-    /// Records that data has arrived from the server.
+    /// Records that the server counts as alive now, because data has arrived or its silence is still within
+    /// `patience`.
     pub fn heard(&self) {
         self.hangs.store(false, Ordering::Relaxed);
         self.state.lock().heard_at = Instant::now();

@@ -29,7 +29,7 @@ use crate::tls::{Alpn, Caller, Tls, TlsError};
 
 /// The number of bytes buffered in one direction, like the socket buffers of both hosts together.
 const PIPE_MAX_BYTES: usize = 256 * 1024;
-/// How often a connection attempt polls whether the link is open.
+/// How often a connection attempt checks again while the host is partitioned or does not answer.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One direction of a stream.
@@ -137,7 +137,8 @@ impl AsyncRead for Stream {
     }
 }
 
-/// Moves as much of the first chunk into `buffer` as fits. The end marker stays, so every later read sees it.
+/// Moves as much of the first chunk into `buffer` as fits. The empty chunk that ends the stream stays queued,
+/// so every later read sees the end too.
 fn take(state: &mut PipeState, buffer: &mut ReadBuf<'_>) {
     let Some((_, chunk)) = state.chunks.front_mut() else { return };
     let count = chunk.len().min(buffer.remaining());

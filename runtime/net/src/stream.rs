@@ -24,8 +24,10 @@ const READ_BYTES: usize = 32 * 1024;
 /// A stream before the handshake.
 pub(super) type IncomingStream = TcpStream;
 
-/// Connects and performs the TLS handshake. Returns the stream, its wire version, and the peer's identity and
-/// address. Sets `is_taken` as soon as the TCP connection is established.
+/// Connects, performs the TLS handshake, and checks that the peer is a server of this cluster. Returns the
+/// stream, its wire version, and the peer's identity and address. Sets `is_taken` as soon as the TCP
+/// connection is established, so that after a timeout the caller can distinguish a hanging server from an
+/// unreachable host.
 pub(super) async fn open(
     tls: &Tls,
     alpn: Alpn,
@@ -88,8 +90,8 @@ pub(super) async fn shake_hands(
     let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(failed)?;
     let names: Vec<&[u8]> = hello.client_hello().alpn().map(Iterator::collect).unwrap_or_default();
     let opener = opener(&names);
-    // Without a common wire version, continue the handshake so that the peer gets a TLS alert. Then report
-    // the more precise local error.
+    // Without a common wire version, continue the handshake so that the peer gets a TLS alert. Then return
+    // the error of `check_names`, which names the versions of both sides.
     let names = if opener == Opener::Node { tls.check_names(&names) } else { Ok(()) };
     let stream = hello.into_stream(tls.server_config(opener)).await;
     names?;

@@ -87,7 +87,8 @@ pub(super) const ENROL_ALPN: &str = "dkc-enrol/1";
 /// The ALPN name for downloading the program, which needs no certificate.
 pub(super) const DOWNLOAD_ALPN: &str = "http/1.1";
 
-/// The kind of client according to its ALPN names, before the handshake. It selects the TLS configuration.
+/// The kind of client according to its ALPN names, before the handshake: a node, a machine that enrols, or
+/// one that downloads the program. It selects the TLS configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Opener {
     Node,
@@ -144,7 +145,7 @@ struct Files {
 struct LoadedTls {
     files: Files,
     roots: Arc<RootCertStore>,
-    /// The contents of this node's own certificate.
+    /// The identity, permissions and validity in this node's own certificate.
     own: Peer,
     server: Arc<ServerConfig>,
     /// The configuration for peers that enrol.
@@ -211,7 +212,8 @@ impl Tls {
         self.identity
     }
 
-    /// Reloads the files and returns true if they have changed. Open connections are kept.
+    /// Reloads the TLS files and returns true if they have changed. If the new files are invalid, it fails
+    /// and the old ones stay in use. Open connections are kept.
     pub fn reload_if_changed(&self) -> Result<bool, TlsError> {
         let files = read_files(&self.directory)?;
         if files == self.current().files {
@@ -222,7 +224,8 @@ impl Tls {
         Ok(true)
     }
 
-    /// Returns the contents of this node's own certificate, or `None` in a simulation.
+    /// Returns the identity, permissions and validity in this node's own certificate, or `None` in a
+    /// simulation.
     pub fn own(&self) -> Option<Peer> {
         let loaded = self.loaded.read();
         loaded.as_ref().map(|loaded| loaded.own.clone())
@@ -254,8 +257,8 @@ impl Tls {
         }
     }
 
-    /// Returns the acceptor for a slave's applications, which authenticate with a password instead of a
-    /// certificate.
+    /// Returns the TLS acceptor for the applications that connect to a slave. It asks for no client
+    /// certificate, because applications authenticate with a password.
     pub fn acceptor(&self) -> TlsAcceptor {
         TlsAcceptor::from(self.current().applications.clone())
     }
@@ -289,7 +292,7 @@ impl Tls {
     }
 
     /// Checks before the handshake that a client's ALPN names include a wire version that this program
-    /// supports.
+    /// supports. A client that names no dkc protocol at all passes this check.
     pub(crate) fn check_names(&self, names: &[&[u8]]) -> Result<(), TlsError> {
         let named: Vec<(Alpn, u32)> = names.iter().filter_map(|name| Alpn::parse(name)).collect();
         // A client that offers no dkc protocol gets its refusal after the handshake.
@@ -369,8 +372,8 @@ fn load(
     }
     let validity = own.validity;
     let loaded = make(wire, directory, own, files)?;
-    // Verify at the start of the validity period, so that an expired certificate loads. A server renews it
-    // once it runs.
+    // Verify the chain as of the start of its validity period, so that a node can start with an expired
+    // certificate. A server then renews it with its own issuer.
     let leads = verify(&loaded.roots, &chain, validity.from_s.max(0));
     leads.map_err(|error| content(format!("no CA in {} vouches for it ({error})", layout::TLS_CA)))?;
     Ok(loaded)

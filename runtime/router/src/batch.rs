@@ -1,8 +1,8 @@
 //! Collects the replies to commands that were started together. Only the last reply wakes the caller, so a
 //! whole pipeline costs one wake-up.
 //!
-//! *Invariant:* a record that is not admitted is dropped immediately, so admission limits the memory of
-//! unconsumed replies.
+//! *Invariant:* a value that `AdmitValue` rejects is dropped immediately, unless it may be the only copy of
+//! data that a write removed. This limits the memory of replies that the caller has not consumed yet.
 
 use std::future::{Future, poll_fn};
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 
 use crate::RouteError;
 
-/// Decides whether the value of a received record may be kept until it is consumed. Called on the task that
-/// reads the connection, so it must not wait.
+/// Decides whether there is memory to keep the value in a reply until the caller consumes it. Called on the
+/// task that reads the connection, so it must not wait.
 pub trait AdmitValue: Send + Sync {
     fn admit(&self, bytes: usize) -> bool;
 }
@@ -37,8 +37,8 @@ impl ReplyBatch {
         Arc::new(ReplyBatch { outcomes, remaining: AtomicUsize::new(size), waker: AtomicWaker::new(), admit })
     }
 
-    /// Stores the outcome of the command at `index`. If `is_kept` is true, the reply is kept even if its
-    /// value is not admitted.
+    /// Stores the outcome of the command at `index`, and wakes the caller if it was the last one. A reply
+    /// whose value `admit` rejects becomes `RouteError::NoRoom`, unless `is_kept` is true.
     pub fn complete(&self, index: usize, mut outcome: Outcome, is_kept: bool) {
         let bytes = outcome.as_ref().map_or(0, Reply::value_bytes);
         if let Some(admit) = &self.admit

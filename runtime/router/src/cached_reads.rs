@@ -9,12 +9,12 @@ use dkc_net::PushReceiver;
 
 /// The interface of a read cache. The methods run on the tasks that read connections, so they must not block.
 pub trait CachedReads: Send + Sync {
-    /// Invalidates the keys with these fingerprints.
+    /// Invalidates the keys with these fingerprints, which are hashes of the namespace and key.
     fn forget(&self, fingerprints: &[u64]);
     /// Invalidates the whole cache, because any key may have changed.
     fn forget_all(&self);
-    /// Reports that no server tracks a read although the call asked for it, for example because the read was
-    /// relayed. It is called just before the caller gets the reply.
+    /// Reports that no server will push an invalidation for a read although the call asked for that, for
+    /// example because the read was relayed. It is called just before the caller gets the reply.
     fn note_untracked(&self);
 }
 

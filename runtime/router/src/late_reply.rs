@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use crate::RouteError;
 use crate::batch::Outcome;
 
-/// A slot for a late reply. A command shares it with the connections that still wait for its earlier
-/// attempts.
+/// The place where a late reply is stored. A command shares it with the connections that still wait for its
+/// earlier attempts.
 #[derive(Clone)]
 pub(super) struct LateReply {
     outcome: Arc<Mutex<Option<Outcome>>>,
@@ -26,8 +26,9 @@ impl LateReply {
         LateReply { outcome: Arc::default(), has_script }
     }
 
-    /// Stores the answer if it settles the command. The reply to a script counts only if it is final (see
-    /// [`is_final_for_all_attempts`]).
+    /// Stores the answer if it settles the command. The reply to a script counts only if `is_final` says that
+    /// it certainly went through the log (see [`is_final_for_all_attempts`]). Otherwise a later attempt may
+    /// run the script again, with a different result.
     fn keep(&self, answer: Answer, is_final: bool) {
         // Any other answer is about this one attempt, and a later attempt may still succeed.
         let outcome = match answer {
@@ -57,14 +58,14 @@ impl Receive for LateReply {
     }
 }
 
-/// The late-reply slots of all commands in one attempt of a run, in order.
+/// The places for the late replies to all commands in one attempt of a run, in order.
 pub(super) struct LateReplies(pub Vec<LateReply>);
 
 impl Receive for LateReplies {
     fn receive(self: Box<Self>, answer: Result<Frame, NetError>) {
         let Ok(Ok(answers)) = answer.map(|frame| decode_answers(frame.body)) else { return };
-        // The answers come from one evaluation on the leader. Using only some of them could put an older read
-        // after a newer one.
+        // The leader evaluated these commands together, so one final answer makes all of them final. Using
+        // only some of them could put an older read after a newer one.
         let is_final = answers.iter().any(is_final);
         for (late, answer) in self.0.iter().zip(answers) {
             late.keep(answer, is_final);

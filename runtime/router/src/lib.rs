@@ -97,8 +97,8 @@ use routes::{Tablets, View};
 use session::TabletState;
 use tokio::time::Instant;
 
-/// How long [`Router::try_again`] waits. Only servers that are down reach this limit, because the others
-/// connect within milliseconds.
+/// How long [`Router::try_again`] waits for its connections. Only a server that is down takes this long,
+/// because the others connect within milliseconds.
 const TRY_AGAIN_MAX: Duration = Duration::from_secs(1);
 /// How often a request that waits for the first ring map checks whether this node's identity was revoked.
 const REVOKED_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -118,8 +118,8 @@ pub enum RouteError {
     /// The command may or may not have been executed.
     #[error("outcome unknown after {after_ms} ms: {why}")]
     Unknown { after_ms: u64, why: String },
-    /// The command was executed, but its value of `bytes` bytes was dropped. Either [`AdmitValue`] rejected
-    /// the value, or the server did not send it ([`Call::reply_is_bounded`]).
+    /// The command was executed, but the value in its reply, of `bytes` bytes, was dropped. Either the caller
+    /// had no memory for it ([`AdmitValue`]), or the server did not send it ([`Call::reply_is_bounded`]).
     #[error("no room for a reply of {bytes} bytes")]
     NoRoom { bytes: usize },
 }
@@ -153,7 +153,8 @@ pub struct Call {
     /// If set, any replica may answer this read. The reply reflects all writes that were acknowledged more
     /// than this many milliseconds ago.
     pub staleness_max_ms: Option<u32>,
-    /// Whether the server should track this read, so that [`RouterOptions::cache`] can keep the record.
+    /// Whether the server should push an invalidation when the key of this read changes, so that
+    /// [`RouterOptions::cache`] can keep the record.
     pub is_tracked: bool,
 }
 impl From<Command> for Call {
@@ -178,12 +179,13 @@ pub struct RouterOptions {
     pub servers: Vec<ServerEntry>,
     /// The last known ring map.
     pub ring: Option<RingMap>,
-    /// The time that a command may take, including all retries.
+    /// The time that a command may take, including all retries. A write may take up to two minutes longer
+    /// while its leader confirms that it is executing commands.
     pub deadline: Duration,
     /// Whether the router watches the servers for newer ring maps and keeps connections to them open. It is
     /// false on a server, which routes few commands and supplies the map through [`Router::set_ring`].
     pub is_following: bool,
-    /// The cache that holds the results of tracked reads and receives their invalidations.
+    /// The slave's read cache. The router passes it the invalidations that servers push for cached keys.
     pub cache: Option<Arc<dyn CachedReads>>,
 }
 
@@ -204,7 +206,8 @@ pub(crate) struct Shared {
     ring_error: Mutex<String>,
     retries: Retries,
     operations: AtomicU64,
-    /// The number of follower reads so far. It decides which reads measure a replica's latency.
+    /// The number of follower reads so far. Every 32nd goes to the replicas in rotation instead of the
+    /// fastest one (`nearest_replica.rs`).
     reads_any: AtomicU32,
     relayed: RelayCounts,
     is_following: bool,
@@ -295,8 +298,9 @@ impl Router {
         self.execute_admitted(calls, None)
     }
 
-    /// Like [`Router::execute_all`], but replaces a reply with [`RouteError::NoRoom`] if `admit` rejects its
-    /// value. The reply to a write is always kept, unless its call sets [`Call::reply_is_bounded`].
+    /// Like [`Router::execute_all`], but asks `admit` whether there is memory for the value in each reply. If
+    /// not, the reply becomes [`RouteError::NoRoom`]. The reply to a write is always kept, unless its call
+    /// sets [`Call::reply_is_bounded`].
     pub fn execute_admitted(
         &self,
         calls: Vec<Call>,
@@ -358,8 +362,8 @@ impl Router {
         }
     }
 
-    /// Returns all tablet ids in ascending order, so tablets from later splits come last. Waits for a ring
-    /// map if there is none yet.
+    /// Returns all tablet ids in ascending order, so tablets from later splits come last. If there is no ring
+    /// map yet, it waits for one, and fails at the request deadline or if this node's identity was revoked.
     pub async fn tablets(&self) -> Result<Vec<TabletId>, RouteError> {
         let mut ring = self.shared.ring.subscribe();
         if ring.borrow().is_none() {
@@ -393,7 +397,7 @@ impl Router {
     }
 
     /// Replaces all connections, so that the servers see the permissions in this node's current certificate.
-    /// Commands in flight are not affected.
+    /// Commands in flight finish on the old connections.
     pub async fn reconnect(&self) {
         self.shared.peers.reconnect().await;
     }
@@ -404,7 +408,8 @@ impl Router {
         let _ = tokio::time::timeout(TRY_AGAIN_MAX, self.shared.peers.try_again()).await;
     }
 
-    /// Adopts a ring map if it is newer than the current one, and returns true in that case.
+    /// Adopts a ring map if it belongs to this cluster, has tablets and is newer than the current one.
+    /// Returns true in that case.
     pub fn set_ring(&self, ring: impl Into<Arc<RingMap>>) -> bool {
         self.shared.set_ring(ring)
     }
@@ -540,7 +545,7 @@ impl Shared {
         format!("no ring map yet ({last_error})")
     }
 
-    /// Directs the next attempt on this tablet to a replica other than `node`.
+    /// Makes the voter after `node` the tablet's presumed leader, if `node` is still the presumed leader.
     fn suspect_leader(&self, state: &TabletState, node: NodeId) {
         if let Some(view) = self.view()
             && let Some(route) = view.of_tablet(state.tablet)
@@ -549,7 +554,8 @@ impl Shared {
         }
     }
 
-    /// Signals that a ring map is needed. A router that follows the ring is already asking for one.
+    /// Wakes the caller of `Router::wants_ring`. It does nothing if `is_following` is set, because the
+    /// router's own ring watch is then already asking for a map.
     fn ask_for_first_ring(&self) {
         if !self.is_following {
             self.ring_wanted.notify_one();

@@ -9,7 +9,7 @@ use dkc_kv::Key;
 use crate::read_batch::leader_of;
 use crate::routes::View;
 
-/// A snapshot of the ring map. It is only a hint: a run keeps its order even if its keys have moved.
+/// The ring map at one moment. It is only a hint: a run keeps its order even if its keys have moved.
 #[derive(Clone)]
 pub struct Placement(pub(super) Arc<View>);
 
@@ -18,7 +18,8 @@ impl Placement {
         self.0.of_key(key).place.tablet
     }
 
-    /// Returns true if the presumed leader of the key is connected and accepts runs.
+    /// Returns true if the presumed leader of the key's tablet is connected, and its wire version allows a
+    /// run in one frame. It may start a connection to that server.
     pub fn takes_runs(&self, key: &Key) -> bool {
         let leader = leader_of(&self.0, &self.0.of_key(key));
         leader.is_some_and(|(_, client)| client.wire_version() >= WIRE_VERSION_RUNS)

@@ -90,14 +90,15 @@ pub(super) fn send(
     rest
 }
 
-/// Returns true for a leader read by key with a bounded reply. A read that may return a large value gets its
-/// own frame.
+/// Returns true for a read that goes to the leader of its key and sets `reply_is_bounded`. A read that may
+/// return a large value gets its own frame.
 fn may_go_together(call: &Call) -> bool {
     let is_read = matches!(call.command, Command::Read(_));
     is_read && call.reply_is_bounded && call.tablet.is_none() && call.staleness_max_ms.is_none()
 }
 
-/// Returns the presumed leader if it is connected and supports batched reads.
+/// Returns the presumed leader if it is connected, is not silent and supports batched reads. If the link to
+/// it is unused so far, this starts a connection attempt.
 pub(super) fn leader_of(view: &View, route: &Route<'_>) -> Option<(NodeId, Client)> {
     let leader = route.state.leader();
     let link = view.use_link(leader).filter(|link| !relay::is_wanted(link))?;
@@ -146,8 +147,8 @@ impl Receive for ReadsInFlight {
                 Vec::new()
             }
         };
-        // The server may send one answer for the whole batch, such as a redirect. Each read then gets that
-        // answer again when it is sent individually.
+        // The request may have failed, or the server may have sent one answer for the whole batch, such as a
+        // redirect. Resend each read individually, so that the normal retry logic handles the cause.
         if answers.len() != calls.len() {
             return calls.into_iter().for_each(|call| self.alone(call));
         }

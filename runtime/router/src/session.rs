@@ -1,8 +1,8 @@
 //! Holds the router's state for each tablet, which is kept across ring maps. It consists of the presumed
 //! leader and of the session that lets the tablet detect retried writes.
 //!
-//! *Invariant (X1):* if the tablet has no room for a session, a write goes without one. Such a write is not
-//! sent again once it may have arrived (see [`crate::in_flight`]).
+//! *Invariant (X1):* if the tablet's session table is full, a write goes without a session. Such a write is
+//! not sent again once it may have arrived (see [`crate::in_flight`]).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const WINDOW_MAX: usize = REPLIES_PER_SESSION_MAX / 2;
 pub(super) struct TabletState {
     pub tablet: TabletId,
     session: Mutex<Arc<Session>>,
-    /// When the tablet last had no room for the session.
+    /// When the tablet last refused the session because its session table was full.
     crowded_at: Mutex<Option<Instant>>,
     leader: AtomicU64,
 }
@@ -90,8 +90,8 @@ impl TabletState {
         *self.crowded_at.lock() = Some(Instant::now());
     }
 
-    /// Returns true if the tablet has recently had no room for a session. Writes then do not ask for one,
-    /// because each refusal costs a round of replication.
+    /// Returns true if the tablet's session table was recently full. Writes then go without a session,
+    /// because each refusal of a session costs a round of replication.
     pub fn is_crowded(&self, now: Instant) -> bool {
         self.crowded_at.lock().is_some_and(|at| now < at + Duration::from_millis(KEEP_MIN_MS))
     }
@@ -103,8 +103,8 @@ impl TabletState {
 
     /// Reserves `count` consecutive sequence numbers and returns the ticket of the first.
     ///
-    /// One slow write keeps the window from advancing. When the window reaches `WINDOW_MAX`, a new session
-    /// starts, and the old one ends with its last reply.
+    /// One slow write keeps the window of unanswered sequence numbers from advancing. When the window reaches
+    /// `WINDOW_MAX`, a new session starts, and the old one ends with its last reply.
     pub fn begin_many(&self, count: usize) -> Ticket {
         let mut session = self.session.lock();
         if session.sequences().is_answered.len() >= WINDOW_MAX {

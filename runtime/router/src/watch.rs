@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::Shared;
 
-/// The timeout of a ring watch. The connection detects a dead server much earlier.
+/// The timeout of one long poll for a newer ring map. The connection detects a dead server much earlier.
 const WATCH_MAX: Duration = Duration::from_secs(60);
 /// The pause after a server has failed, or has replied immediately without a newer map.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -25,8 +25,8 @@ const NEWER_RING_MAX: Duration = Duration::from_millis(300);
 /// old ring map beyond their deadline.
 const CONNECTED_MAX: Duration = Duration::from_millis(300);
 
-/// The number of skipped servers that are remembered. This many can be skipped before the first one's
-/// connection attempt times out.
+/// How many servers that were skipped for connecting too slowly are remembered. This many can be skipped
+/// before the first one's connection attempt times out.
 const PASSED_OVER_MAX: usize = 10;
 /// The interval at which lost connections are reopened. It is short, so that a restarted server is connected
 /// before it leads again.
@@ -50,7 +50,7 @@ pub(super) async fn keep_connected(shared: Arc<Shared>) {
 
 /// Watches the servers for newer ring maps, one server at a time.
 pub(super) async fn follow(shared: Arc<Shared>) {
-    // In a large ring, start at a random server, so that the slaves spread their watches.
+    // In a large ring, start at a random server, so that the slaves do not all poll the same one.
     let is_large = dkc_net::is_large(shared.ring_sources().len());
     let first = if is_large { dkc_platform::random::unique_u64() as u16 } else { 0 };
     let mut passed_over: VecDeque<Target> = VecDeque::new();
@@ -61,8 +61,9 @@ pub(super) async fn follow(shared: Arc<Shared>) {
             tokio::time::sleep(PAUSE).await;
             continue;
         }
-        // Prefer a skipped server that has connected in the meantime. For a distant slave, every attempt
-        // exceeds `CONNECTED_MAX`, and a full round through a large ring takes long.
+        // Prefer a skipped server that has connected in the meantime. For a distant slave, every connection
+        // attempt exceeds `CONNECTED_MAX`, so it would otherwise skip all servers of a large ring before it
+        // uses one.
         let is_connected =
             |target: &Target| targets.contains(target) && shared.peers.link(target).answering().is_some();
         let connected = passed_over.iter().position(is_connected).and_then(|at| passed_over.remove(at));

@@ -89,7 +89,8 @@ impl LeafIssuer {
     }
 
     /// Signs a certificate for `key` with the same contents as `before` and a new validity period. Returns
-    /// the chain in PEM.
+    /// the chain in PEM. Fails if this issuer has expired, or if the new certificate would expire before
+    /// `before`. The latter is allowed if `before` is not valid yet.
     pub fn renew(
         &self,
         before: &Peer,

@@ -1,7 +1,7 @@
 //! Keeps the certificates of a running node valid.
 //!
 //! It reloads changed files and renews the node's own certificate before it expires. A server signs with its
-//! own issuer, and a slave asks any server to sign. Open connections are kept.
+//! own issuer (an intermediate CA), and a slave asks any server to sign. Open connections are kept.
 //!
 //! *Invariant:* a renewed certificate replaces the current one only if every node that trusts this node's CA
 //! would accept it.
@@ -37,13 +37,15 @@ use crate::{Identity, NodeRole, Peer, Tls, TlsError};
 
 /// The longest interval between two checks for changed files. Certificates with a normal lifetime use it.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The interval of checks for an urgent renewal. It is also the shortest interval between file checks, which
-/// applies to the short-lived certificates of tests.
+/// How often a slave checks whether the server that signed its certificate is leaving. It is also the
+/// shortest interval between file checks, which applies to the short-lived certificates of tests.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(250);
-/// The longest pause after a renewal attempt, in seconds.
+/// The longest pause between two renewal attempts, in seconds. The pause is a hundredth of the certificate's
+/// lifetime, up to this value.
 const TRY_AGAIN_MAX_S: i64 = 600;
 
-/// A machine's request for its first certificate, together with the issuer that can sign it.
+/// A machine's request for its first certificate, together with this server's issuer (intermediate CA), which
+/// can sign it.
 pub struct FirstCertificateRequest {
     /// The new slave's UUID. It is derived from the public key, so the machine cannot choose it and a retry
     /// yields the same slave.
@@ -78,7 +80,7 @@ pub fn chain_until_s(chain: &str) -> Option<i64> {
 pub struct Certificates {
     directory: PathBuf,
     tls: Arc<Tls>,
-    /// The reason why the last renewal failed.
+    /// The reason why the most recent renewal failed, or `None` if it succeeded.
     trouble: Mutex<Option<String>>,
 }
 
@@ -165,7 +167,8 @@ impl Certificates {
         issuer.renew(peer, clock::certificate_now_s(), &key)
     }
 
-    /// Watches the files and renews the certificate until the future is dropped.
+    /// Reloads the TLS files when they change, and renews the certificate when it is due or its signing
+    /// server is leaving. Runs until the future is dropped.
     pub async fn keep(self: Arc<Self>, signer: Signer) {
         let (mut not_before_s, mut looked_at_s) = (i64::MIN, i64::MIN);
         let mut file_trouble = String::new();
@@ -196,8 +199,9 @@ impl Certificates {
             }
             let share = Duration::from_secs(own.validity.lifetime_s().max(0) as u64) / 40;
             let looks_again = Instant::now() + share.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL);
-            // Wake early if the signing server starts to leave, because it can be removed within a second.
-            // After an urgent attempt, wait for the full interval.
+            // Wake early if the server that signed the certificate starts to leave. It can be removed within
+            // a second, and peers then refuse the certificate. If this round has already tried to renew for
+            // that reason, wait for the full interval.
             let can_wait = || is_urgent || !self.tls.own().is_some_and(|own| signer.is_urgent(&own));
             while Instant::now() < looks_again && can_wait() {
                 tokio::time::sleep(POLL_INTERVAL_MIN).await;

@@ -23,9 +23,10 @@ const PUBLIC_MODE: u32 = 0o644;
 
 /// The party that signs this node's renewed certificate.
 pub enum Signer {
-    /// This server's own issuer.
+    /// This server's own issuer, which is its intermediate CA.
     Own,
-    /// Any server of the cluster. The function returns the servers in the order in which to try them.
+    /// Any server that stays in the cluster. The function returns those servers in the order in which to try
+    /// them.
     Servers(Box<dyn Fn() -> Vec<Target> + Send + Sync>),
 }
 
@@ -94,7 +95,7 @@ impl Certificates {
     }
 
     /// Installs the key and the chain, unless peers would refuse them or they expire before the current
-    /// certificate.
+    /// certificate. An earlier expiry is accepted if the current certificate is not valid yet.
     fn take(&self, key: &KeyPair, chain: &str) -> Result<(), CertificateError> {
         let path = self.directory.join(layout::TLS_CERT);
         let bad = |why: String| TlsError::Content { path: path.clone(), why };

@@ -44,8 +44,8 @@ pub(super) const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 /// How long after its deadline a write waits for a leader that is still executing commands. Giving up would
 /// leave the outcome unknown. The largest command needs this long only on a host that is badly overloaded.
 const WRITE_OVERTIME_MAX: Duration = Duration::from_secs(120);
-/// The number of failures (30 ms of backoff in total) for which a command waits for a connection that is
-/// still opening. After that it tries another replica.
+/// The number of failed attempts (30 ms of backoff in total) during which a command waits for a connection to
+/// the presumed leader that is still opening. After that it tries another replica.
 const CONNECTING_FAILURES_MAX: u32 = 4;
 
 /// One command and the state of its attempts.
@@ -57,19 +57,20 @@ pub(super) struct InFlightCommand {
     /// The session and presumed leader of the tablet of the last attempt. It is `None` before the first
     /// attempt.
     state: Option<Arc<TabletState>>,
-    /// The session of a write, assigned by its first attempt. It is `None` if the tablet has no room for a
-    /// session.
+    /// The session of a write, assigned by its first attempt. It is `None` for a read, and if the tablet's
+    /// session table is full.
     session: Option<Arc<Session>>,
     /// The server that the last attempt was meant for.
     node: NodeId,
     /// The server that relayed the last attempt, if it was not sent directly.
     relay: Option<NodeUuid>,
-    /// The last relay did not reach the leader either, so the next attempt is sent directly.
+    /// The last relayed attempt was answered with `NotLeader` or `Busy`, so the next attempt is sent
+    /// directly.
     is_relay_useless: bool,
-    /// The staleness bound of a follower read. The first attempt takes it, so retries go to the leader.
+    /// The staleness bound of a follower read. The first attempt clears it, so retries go to the leader.
     staleness_max_ms: Option<u32>,
-    /// The caller wants to cache the reply. `request.is_tracked` says whether the last attempt was really
-    /// tracked.
+    /// The caller wants to cache the reply. `request.is_tracked` says whether the last attempt really asked
+    /// the server for invalidations.
     is_cached: bool,
     /// When the current attempt was sent, if it is a follower read.
     asked_any: Option<Instant>,
@@ -80,13 +81,14 @@ pub(super) struct InFlightCommand {
     unknown_answers: u32,
     /// The number of attempts that timed out.
     timeouts: u32,
-    /// The time after which the server no longer starts the last attempt.
+    /// The time by which the server must start executing the current attempt. After that, it rejects the
+    /// attempt.
     start_by: Instant,
     /// An attempt has expired in the leader's queue, so further attempts may queue until the deadline.
     has_queued_too_long: bool,
-    /// The last attempt timed out although its leader had just confirmed that it leads.
+    /// The command has reached its deadline, although its leader had just confirmed that it still leads.
     is_leader_slow: bool,
-    /// The slot for replies to earlier attempts. It is set once an attempt has timed out.
+    /// The place where a late reply to an earlier attempt is stored. It is set once an attempt has timed out.
     late_reply: Option<LateReply>,
     /// An attempt got no definite reply, so the write may have been applied.
     is_ambiguous: bool,
@@ -276,14 +278,16 @@ impl InFlightCommand {
         }
     }
 
-    /// Asks the server to track the read if it can push invalidations. That needs a direct connection with a
-    /// recent wire version. `client` is `None` for a relayed attempt.
+    /// Sets whether the request asks the server to push an invalidation when the key changes. That needs a
+    /// read that the caller wants to cache, and a direct connection with a recent wire version. `client` is
+    /// `None` for a relayed attempt.
     fn track_by(&mut self, client: Option<&Client>) {
         let is_able = |client: &Client| client.wire_version() >= WIRE_VERSION_TRACKING;
         self.request.is_tracked = self.is_cached && client.is_some_and(is_able);
     }
 
-    /// Returns a server that can relay the attempt, if `self.node` is not reachable directly.
+    /// Returns a connection to a server that can relay the attempt, if `self.node` is not reachable directly.
+    /// Returns `None` once after a relayed attempt that did not help.
     fn detour(&mut self, view: &View, link: &Arc<Link>, voters: &[NodeId]) -> Option<Client> {
         let is_useless = std::mem::take(&mut self.is_relay_useless);
         let is_wanted = !is_useless && relay::is_wanted(link);
@@ -389,7 +393,8 @@ impl InFlightCommand {
                 self.has_queued_too_long |= Instant::now() >= self.start_by;
                 self.last_error = LastError::Busy(node);
             }
-            // A read has no outcome to lose. The server had no room for the reply, or closed the tablet.
+            // A read changes nothing, so `Unknown` is treated like `Busy`. The server had no room for the
+            // reply in its send queue, or has closed the tablet.
             Ok(Answer::Unknown) if !self.is_write() => self.last_error = LastError::Busy(node),
             Ok(Answer::Unknown) => {
                 self.is_ambiguous = true;
@@ -407,8 +412,8 @@ impl InFlightCommand {
         NextStep::Later
     }
 
-    /// Removes the session from this write and its followers, because the tablet has no room for it. Later
-    /// writes to the tablet also go without a session for a while.
+    /// Removes the session from this write and the later commands of its run, because the tablet's session
+    /// table is full. New writes to the tablet also go without a session for `KEEP_MIN_MS`.
     fn leave_session(&mut self) {
         self.followers.all.iter_mut().rev().for_each(|follower| follower.leave_session());
         self.state.iter().for_each(|state| state.note_crowded());
@@ -427,8 +432,8 @@ impl InFlightCommand {
         self.session.is_none() && self.is_write()
     }
 
-    /// Handles the reply to a follower read. If the replica gave no result, the next attempt goes to the
-    /// leader.
+    /// Handles the reply to a follower read, and records the replica's latency. If the replica gave no
+    /// result, the next attempt goes to the leader.
     fn judge_any(&mut self, asked: Instant, answer: Result<Frame, NetError>) -> NextStep {
         if let Some(pace) = self.shared.view().as_ref().and_then(|view| view.pace(self.node)) {
             pace.note(asked.elapsed());
@@ -445,7 +450,8 @@ impl InFlightCommand {
         }
     }
 
-    /// Counts a relayed attempt that reached the leader. Otherwise makes the next attempt skip the relay.
+    /// Counts a relayed attempt for the status report. If its answer is `NotLeader` or `Busy`, it makes the
+    /// next attempt skip the relay instead.
     fn judge_relay(&mut self, answer: &Result<Answer, BadBody>) {
         let reached = !matches!(answer, Ok(Answer::NotLeader { .. } | Answer::Busy));
         let number = |view: Arc<View>| view.ring.node(self.node).map(|node| node.number);
@@ -539,7 +545,8 @@ impl InFlightCommand {
         }
     }
 
-    /// Hands the outcome of this one command to the caller.
+    /// Hands the outcome of this one command to the caller, and marks its sequence number as answered. It
+    /// also updates the count of errors, and tells the cache if no invalidation will follow for this read.
     fn complete(&self, outcome: Result<Reply, RouteError>) {
         let outcome = if self.logged_read.is_some() { self.outcome_of_read(outcome) } else { outcome };
         match outcome {
@@ -557,8 +564,8 @@ impl InFlightCommand {
         {
             self.shared.cache.iter().for_each(|cache| cache.note_untracked());
         }
-        // Keep the reply to a write even without room, because a value that the write removed exists nowhere
-        // else.
+        // Keep the reply to a write even if the caller has no memory for it, because a value that the write
+        // removed exists nowhere else.
         let is_kept = self.is_write() && !self.request.reply_is_bounded && self.logged_read.is_none();
         self.batch.complete(self.index, outcome, is_kept);
     }
@@ -596,7 +603,8 @@ impl Receive for InFlightCommand {
     }
 
     fn extension_limits(&self) -> Option<ExtensionLimits> {
-        // A relay cannot confirm anything for the leader, and a poll for messages is always slow.
+        // A relay cannot confirm that the leader still leads. A `Read::Channels` query may be a long poll,
+        // which is slow on purpose.
         let is_poll = matches!(self.request.command, Command::Read(Read::Channels(_)));
         let overtime = if self.is_write() { WRITE_OVERTIME_MAX } else { Duration::ZERO };
         let limits = ExtensionLimits { leading: self.deadline, executing: self.deadline + overtime };
@@ -606,7 +614,8 @@ impl Receive for InFlightCommand {
     fn timed_out(&mut self, is_leading: bool) -> Option<(Box<dyn Receive>, Instant)> {
         let has_time = Instant::now() < self.deadline;
         self.is_leader_slow = is_leading && !has_time && self.relay.is_none();
-        // Whether a reply is tracked depends on the attempt, so a cached read takes only the latest reply.
+        // A read for the cache ignores late replies, because `request.is_tracked` describes only the latest
+        // attempt. An earlier attempt may not have asked for invalidations.
         if !has_time || self.is_cached {
             return None;
         }

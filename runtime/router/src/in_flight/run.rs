@@ -33,7 +33,7 @@ const ATTEMPT_MAX_BYTES: usize = 4 * 1024 * 1024;
 #[derive(Default)]
 pub(super) struct Followers {
     pub all: VecDeque<Box<InFlightCommand>>,
-    /// The number of followers that the current attempt carries.
+    /// The number of commands from `all` that the current attempt carries in addition to the head.
     pub sent: usize,
 }
 
@@ -73,7 +73,8 @@ impl InFlightCommand {
         Some(head)
     }
 
-    /// Returns the number of followers that can go to this server together with the head.
+    /// Returns how many of the run's later commands can go to this server together with the head. They must
+    /// belong to `tablet` and fit into one log entry.
     pub(super) fn followers_for(&self, client: &Client, view: &View, tablet: TabletId) -> usize {
         if self.followers.all.is_empty() || client.wire_version() < WIRE_VERSION_RUNS {
             return 0;
@@ -110,7 +111,7 @@ impl InFlightCommand {
         });
     }
 
-    /// Handles the reply to an attempt that carried followers.
+    /// Handles the reply to an attempt that carried several commands of a run.
     pub(super) fn receive_run(mut self: Box<Self>, answer: Result<Frame, NetError>) {
         let sent = std::mem::take(&mut self.followers.sent);
         let is_never_sent = answer.as_ref().is_err_and(NetError::is_never_sent);
@@ -135,7 +136,8 @@ impl InFlightCommand {
         for (place, mut member) in members.into_iter().enumerate() {
             match answers.next() {
                 Some(Answer::Reply(reply)) => member.complete(Ok(reply)),
-                // A later command was applied, so this one was too. Its reply was too large to be kept.
+                // A later command of the run was applied, so this one was too. Its reply was too large for
+                // the tablet's session to keep.
                 Some(Answer::Unknown) if Some(place) < last_reply => {
                     let late = member.late_reply.as_ref().and_then(LateReply::take);
                     let outcome = late.unwrap_or_else(|| Err(member.unknown("its reply was lost".into())));
@@ -168,7 +170,8 @@ impl InFlightCommand {
         self.deadline = Instant::now() + self.shared.deadline();
     }
 
-    /// Completes the head, and continues with the next command or fails all of them.
+    /// Completes the head of the run. After a success, it sends the next command. After an error, all
+    /// remaining commands fail too.
     pub(super) fn finish_head(mut self: Box<Self>, outcome: Outcome) {
         let followers = std::mem::take(&mut self.followers.all);
         let error = match outcome {
@@ -183,8 +186,9 @@ impl InFlightCommand {
                 return;
             }
         };
-        // Complete the commands in reverse order. Otherwise `answered_below` could stop inside the run, and a
-        // late attempt would skip the head and apply a follower.
+        // Complete the commands in reverse order. Otherwise the session's `answered_below` could briefly
+        // point into the run, and another write could carry it to the tablet. A late attempt would then skip
+        // the head and apply a later command.
         for follower in followers.into_iter().rev() {
             let error = match &error {
                 _ if follower.may_have_happened() => follower.unknown(error.to_string()),
@@ -203,8 +207,8 @@ impl InFlightCommand {
         self.logged_read == Some(LoggedRead::Record) && logged_read::unpack(reply).is_none()
     }
 
-    /// Returns the error for such a read. A refusal tells the caller that no later command has started, so it
-    /// can send an ordinary read instead.
+    /// Returns the error for a `Read::Get` that the leader could not answer through its log. A refusal tells
+    /// the caller that no later command has started, so it can send an ordinary read instead.
     fn unanswered_get(&self) -> RouteError {
         let why = "the leader does not answer reads from its log".to_owned();
         if self.is_ambiguous { self.unknown(why) } else { RouteError::Refused(why) }
