@@ -134,7 +134,8 @@ impl ReplySender {
         ReplySender::parts(sender, id, group, count, false)
     }
 
-    /// Creates one responder for each of the `count` writes of a run. Their answers share one frame.
+    /// Creates one responder for each of the `count` writes of a run. Their answers share one frame. On a
+    /// congested connection they wait for room instead of becoming `Busy`.
     pub fn run(sender: Sender, id: u64, group: GroupId, count: usize) -> impl Iterator<Item = ReplySender> {
         ReplySender::parts(sender, id, group, count, true)
     }

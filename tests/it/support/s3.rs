@@ -8,6 +8,7 @@ use std::time::Duration;
 
 /// The only account that the server knows; its name is its secret, too.
 pub const ACCOUNT: &str = "S3RVER";
+const PROGRAM: &str = "target/node/node_modules/s3rver/bin/s3rver.js";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Looks until the server answers: half a minute.
 const TRIES_MAX: u32 = 600;
@@ -24,10 +25,13 @@ impl S3Server {
         let port = listener.local_addr().expect("its address").port();
         drop(listener);
         let directory = tempfile::tempdir().expect("a directory");
-        let program = concat!(env!("CARGO_MANIFEST_DIR"), "/target/node/node_modules/s3rver/bin/s3rver.js");
-        assert!(Path::new(program).exists(), "{program} is missing: tests/run installs it");
+        // The tests of two packages include this file, and `target` is at the root of their workspace.
+        let parents = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+        let program = parents.map(|parent| parent.join(PROGRAM)).find(|path| path.exists());
+        let program = program.unwrap_or_else(|| panic!("{PROGRAM} is missing: tests/run installs it"));
         let child = Command::new("node")
-            .args([program, "--silent", "--address", "127.0.0.1", "--port", &port.to_string()])
+            .arg(program)
+            .args(["--silent", "--address", "127.0.0.1", "--port", &port.to_string()])
             .args(["--configure-bucket", "backups", "--directory"])
             .arg(directory.path())
             .stdout(Stdio::null())

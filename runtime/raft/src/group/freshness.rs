@@ -17,7 +17,7 @@ pub struct Freshness {
 
 impl Freshness {
     /// Returns whether the state is at most `staleness_max` old. Returns false if the host may have been
-    /// suspended since then.
+    /// suspended since the follower was last known to be up to date.
     pub fn is_within(&self, staleness_max: Duration, standstill: &Standstill) -> bool {
         let age = self.as_of.lock().map(|as_of| as_of.elapsed());
         age.is_some_and(|age| age <= staleness_max && !standstill.is_possible_within(age))

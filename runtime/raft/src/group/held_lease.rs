@@ -2,8 +2,8 @@
 //!
 //! Another leader can be elected before the lease expires in only two ways, and this node sees both. Either
 //! it transfers its leadership, or it grants its vote. A change of voters is harmless, because the new voters
-//! acknowledge its entry after the lease was confirmed. `Group::is_leaving` handles a leader that loses its
-//! own vote in such a change.
+//! acknowledge its entry after the lease was confirmed. `Group::is_leaving` handles a leader that such a
+//! change removes from the voters.
 //!
 //! *Invariant:* the cache never keeps a lease that was requested before a transfer or vote request entered
 //! the Raft task's queue. The Raft task handles a later lease request after that message.

@@ -82,8 +82,8 @@ impl Group {
     }
 
     /// Replaces the voters through joint consensus, unless the membership has changed since `seen`. A node
-    /// that loses its vote leaves a tablet's group. In the meta group, which every server follows, it becomes
-    /// a learner.
+    /// that is no longer a voter leaves a tablet's group. In the meta group, which every server follows, it
+    /// becomes a learner.
     pub async fn change_voters(&self, voters: &[NodeId], seen: &Members) -> Result<(), GroupError> {
         let voters = voters.iter().map(|node| node.0).collect();
         self.change_members(ChangeMembers::ReplaceAllVoters(voters), seen).await

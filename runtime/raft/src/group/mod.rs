@@ -74,8 +74,8 @@ type MetricsReceiver = openraft::type_config::alias::WatchReceiverOf<Types, Raft
 /// The maximum number of entries in one append request. The log reader limits their total size.
 const APPEND_ENTRIES_MAX: u64 = 1024;
 
-/// A leader counts as cut off after this many lease periods without a quorum. The other voters elect a new
-/// leader much sooner.
+/// A leader counts as cut off if no quorum has answered it for this many lease periods. Voters that still
+/// form a quorum elect a new leader much sooner.
 const DESERTED_LEASES: u32 = 20;
 
 /// The resources and settings that all groups of a node share.
@@ -336,7 +336,7 @@ impl Group {
     /// Returns the leader, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
         let metrics = self.metrics.borrow_watched();
-        // A node that lost its vote, and so its leadership, still reports itself as the last leader.
+        // openraft still names a leader that was removed from the voters as `current_leader`.
         let is_former = metrics.current_leader == Some(self.node.0) && metrics.state != ServerState::Leader;
         metrics.current_leader.map(NodeId).filter(|_| !is_former)
     }
@@ -374,8 +374,8 @@ impl Group {
         }
     }
 
-    /// Returns whether this leader is awake but has not heard from a quorum for a long time. The result has
-    /// no meaning on a follower.
+    /// Returns whether this leader is awake but has not heard from a quorum for a long time, or not yet in
+    /// its term. The result has no meaning on a follower.
     pub fn is_deserted(&self) -> bool {
         let answered = self.metrics.borrow_watched().last_quorum_acked;
         self.hibernation.keeper().is_none()

@@ -24,12 +24,13 @@ const LAG_MAX_ENTRIES: u64 = 16;
 /// The maximum length of the description of one write in a failed entry.
 const DESCRIPTION_MAX_CHARS: usize = 1_000;
 
-/// Why a repair was not carried out.
+/// Why a repair was refused, or why its outcome is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum RepairError {
     /// The request was refused for this reason, and nothing was changed.
     #[error("{0}")]
     Refused(String),
+    /// The request may still take effect.
     #[error("the tablet's replicas did not confirm the request in time")]
     Unconfirmed,
 }

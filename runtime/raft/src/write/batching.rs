@@ -15,8 +15,8 @@ use tokio::time::Instant;
 const ENTRIES_MAX: usize = 2;
 /// This many writes amortise the cost of an entry, so the proposer does not wait for more.
 const ENOUGH: usize = 256;
-/// If fewer writes than this are expected, the proposer does not wait. The processors are idle then, and
-/// waiting would only add latency.
+/// If fewer writes than this are expected after an entry, the proposer does not wait for them. The CPUs are
+/// mostly idle then, so waiting would only add latency.
 const WORTH_HOLDING: usize = 8;
 /// How long to wait for the next writes of clients that were just answered. It is the timer's shortest delay.
 const HOLD: Duration = Duration::from_millis(1);
@@ -57,7 +57,8 @@ impl BatchPacer {
         self.under_way += 1;
     }
 
-    /// Records that an entry with `answered` writes has finished.
+    /// Records that an entry has finished. The proposer now expects the `waiting` writes and one more for
+    /// each of the `answered` ones, and may wait up to `HOLD` for them.
     pub fn ended(&mut self, answered: usize, waiting: usize, now: Instant) {
         self.under_way -= 1;
         self.expected = answered + waiting;

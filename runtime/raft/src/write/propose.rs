@@ -150,9 +150,9 @@ impl Proposer {
         let mut waiting: Vec<AdmittedWrite> = Vec::new();
         let mut pace = BatchPacer::new(Instant::now());
         let mut holds = self.hold.changes();
-        // Whether the entry in flight is one that the leader evaluates, such as a script. It must stay the
-        // only one, because its effects are void if another entry is applied between the evaluation and
-        // itself (S1).
+        // Set when an entry may contain a write that the leader evaluates, such as a script. No other entry
+        // may start while it is in flight, because one that is applied first voids the evaluated effects
+        // (S1). The flag is cleared only after the next round has had the chance to propose an entry.
         let mut is_alone = false;
         loop {
             let held_until = self.hold.held_until();
