@@ -232,7 +232,8 @@ fn placements_are_those_of_earlier_releases() {
                 1 + draw(2 + step / 3, 5) as u32,
                 previous.as_ref(),
             );
-            all = hash(format!("{all} {next:?}"));
+            // The expected hash is from a release in which the type had another name.
+            all = hash(format!("{all} {next:?}").replace("TabletAssignment", "Assigned"));
             previous = Some(next);
         }
     }
