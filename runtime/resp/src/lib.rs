@@ -21,11 +21,11 @@
 //!
 //! ```
 //! use bytes::BytesMut;
-//! use dkc_resp::{Parsed, Parser, Request, Version, request, write_value};
+//! use dkc_resp::{Parser, Request, RespParseOutcome, Version, request, write_value};
 //!
 //! let mut input = BytesMut::from("*2\r\n$4\r\nECHO\r\n$5\r\nhello\r\n");
 //! let mut parser = Parser::new(1024);
-//! let Parsed::Command(words) = parser.next(&mut input) else { panic!("incomplete command") };
+//! let RespParseOutcome::Command(words) = parser.next(&mut input) else { panic!("incomplete command") };
 //!
 //! let (seed, now_ms) = (0, 0);
 //! let Ok(Request::Known(reply)) = request(&words, seed) else { panic!("ECHO needs no tablet") };
