@@ -16,6 +16,7 @@ const LARGE: usize = 100_000;
 const MEDIUM: usize = 5_000;
 /// The cost of a command that does not depend on the size may grow by this factor, because trees get deeper.
 const GROWTH_MAX: u64 = 3;
+const RANDOM_DRAWS: usize = 31;
 
 const LIBRARY: &str = "#!lua name=library\\n\
     redis.register_function('pop', function(keys) return redis.call('zpopmax', keys[1]) end) \
@@ -67,6 +68,17 @@ impl Case {
 
     /// Returns the cost of the last command, or the reason why the case does not test what it should.
     async fn run(&self, database: &mut Database, size: usize) -> Result<Cost, String> {
+        // The cost of a random choice depends on the chosen elements, so such a case reports its median.
+        let is_random = ["rand", "spop"].iter().any(|word| self.line.contains(word));
+        let mut costs = Vec::new();
+        for _ in 0..if is_random { RANDOM_DRAWS } else { 1 } {
+            costs.push(self.run_once(database, size).await?);
+        }
+        costs.sort_by_key(|cost| cost.bytes_read);
+        Ok(costs[costs.len() / 2])
+    }
+
+    async fn run_once(&self, database: &mut Database, size: usize) -> Result<Cost, String> {
         let (mut answer, mut cost) = (Told::Text(Vec::new()), Cost::default());
         for command in &self.commands {
             let mut command = with_positions(command, size);
