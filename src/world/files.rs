@@ -122,7 +122,7 @@ impl Host {
         let unpack = match present.text().trim() {
             "present" => return Ok(false),
             // Compression is not worthwhile for a copy on the same machine.
-            "gzip -dc" if !self.is_local() => "gzip -dc",
+            "gzip -dc" if !self.is_local() && upload.program.is_sent_packed() => "gzip -dc",
             _ => "cat",
         };
         let bytes = upload.program.bytes.len().to_string();
