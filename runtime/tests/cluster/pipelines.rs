@@ -21,6 +21,19 @@ fn without_time_limits(servers: usize, tablets: u16) -> Lab {
     }
     lab.start_all();
     lab.found();
+    lab.wait_for_leaders();
+    // A later transfer of leadership would append an entry while a test counts them.
+    wait_for("the preferred leaders lead", || {
+        let (Some(meta), Some(status)) = (lab.servers[0].try_meta(), lab.servers[0].try_status()) else {
+            return false;
+        };
+        meta.ring.tablets.iter().all(|place| {
+            status
+                .tablets
+                .iter()
+                .any(|it| it.tablet == place.tablet && it.leader == Some(place.preferred_leader))
+        })
+    });
     lab
 }
 
@@ -69,12 +82,6 @@ impl Bench {
         self.lab.servers.iter().map(of_server).max().expect("there is a server")
     }
 
-    /// The highest term of each tablet, added up.
-    fn terms(&self) -> u64 {
-        let of_server = |server: &Server| server.status().tablets.iter().map(|it| it.term).sum();
-        self.lab.servers.iter().map(of_server).max().expect("there is a server")
-    }
-
     /// Sends the steps from 1 to `count` as one pipeline on a new connection. Each step gives its requests
     /// and their replies.
     #[track_caller]
@@ -91,7 +98,7 @@ impl Bench {
         }
         let mut stream = TcpStream::connect(&self.listen).expect("the slave listens");
         stream.set_read_timeout(Some(TIMEOUT)).expect("a limit");
-        let (terms_before, before) = (self.terms(), self.entries());
+        let before = self.entries();
         stream.write_all(&sent).expect("the slave reads");
         for want in want.chunks(64) {
             let mut got = vec![0; want.len()];
@@ -100,10 +107,7 @@ impl Bench {
         }
         let taken = self.entries() - before;
         println!("{taken} entries: {}", sent[..sent.len().min(50)].escape_ascii());
-        // A new leader appends an empty entry, for example when leadership returns to the preferred leader.
-        let elections = self.terms() - terms_before;
-        let allowed = *entries.start()..=entries.end() + elections;
-        assert!(allowed.contains(&taken), "{taken} entries and {elections} elections");
+        assert!(entries.contains(&taken), "{taken} entries");
     }
 }
 
