@@ -8,6 +8,9 @@ use std::path::{Path, PathBuf};
 
 /// Above the ports of playgrounds, and below the ports that Linux gives to outgoing connections.
 const PORTS: Range<u16> = 21_000..32_000;
+/// The distance between two ports that are handed out. The gap is for commands that choose the next port
+/// themselves, such as `rescue`.
+const PORT_STRIDE: u16 = 5;
 
 /// Returns a path in the directory that cargo provides for all tests of the workspace.
 pub fn path(name: &str) -> PathBuf {
@@ -33,6 +36,6 @@ pub fn free_port() -> u16 {
     let first: u16 = stored.unwrap_or(PORTS.start + (std::process::id() % 100) as u16 * 100);
     let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
     let port = (first..PORTS.end).chain(PORTS).find(is_free).expect("a free port");
-    fs::write(counter, (port + 1).to_string()).expect("the counter is written");
+    fs::write(counter, (port + PORT_STRIDE).to_string()).expect("the counter is written");
     port
 }
