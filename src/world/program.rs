@@ -67,8 +67,8 @@ impl Program {
         Ok(OWN.get_or_init(|| program))
     }
 
-    /// Returns whether an upload should use gzip. A debug build sends itself as it is, because it would not be
-    /// compressed anyway (see `LEVEL`).
+    /// Returns whether an upload should use gzip. A debug build sends itself as it is, because it would not
+    /// be compressed anyway (see `LEVEL`).
     pub(super) fn is_sent_packed(&self) -> bool {
         !(cfg!(debug_assertions) && OWN.get().is_some_and(|own| std::ptr::eq(own, self)))
     }
@@ -129,8 +129,8 @@ impl Program {
 }
 
 /// Returns the digest of a program from the file `PROGRAM.digest`, and updates the file if it is from another
-/// build. Returns `None` if there is no such file. The gate creates one, because hashing the large debug build
-/// in every command would take a tenth of the time of the tests.
+/// build. Returns `None` if there is no such file. The gate creates one, because hashing the large debug
+/// build in every command slows the tests.
 fn remembered_digest(program: &Path, bytes: &[u8]) -> Option<String> {
     let path = program.canonicalize().ok()?.with_added_extension("digest");
     let text = std::fs::read_to_string(&path).ok()?;

@@ -21,7 +21,7 @@ const PACKETS_MIN: u64 = 40;
 pub struct Packets {
     /// The number of packets sent, including retransmissions.
     pub sent: u64,
-    /// The number of retransmissions, without those that the peer reported as duplicates.
+    /// The number of retransmitted packets. A packet that the peer reported as a duplicate is not counted.
     pub again: u64,
 }
 

@@ -87,8 +87,8 @@ pub(super) const ENROL_ALPN: &str = "dkc-enrol/1";
 /// The ALPN name for downloading the program, which needs no certificate.
 pub(super) const DOWNLOAD_ALPN: &str = "http/1.1";
 
-/// The kind of client according to its ALPN names, before the handshake: a node, a machine that enrols, or
-/// one that downloads the program. It selects the TLS configuration.
+/// The kind of client: a node, an enrolling machine, or a machine that downloads the program. The client's
+/// ALPN names show the kind before the handshake, and the kind selects the TLS configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Opener {
     Node,

@@ -91,8 +91,8 @@ impl RowLocation {
         rows
     }
 
-    /// Returns the group's key ranges in row order: the private rows (those of no slot) that sort first, the
-    /// rows of slots, and the remaining private rows.
+    /// Returns the group's three key ranges in row order: the first private rows, the rows of slots, and the
+    /// remaining private rows. A private row belongs to no slot.
     pub fn stretches(&self) -> [KindRange; 3] {
         let (own, slots) = (self.own.number(), self.slots.number());
         [

@@ -393,8 +393,7 @@ pub struct SnapshotPage {
     pub next: Option<String>,
 }
 
-/// The progress of a Raft snapshot that this node is sending, to a new replica or to one that has fallen
-/// behind.
+/// The progress of a Raft snapshot that this node is sending to a new or lagging replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
     /// The tablet whose state is sent.

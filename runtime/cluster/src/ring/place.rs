@@ -191,7 +191,8 @@ impl Placement {
     }
 
     /// Returns whether `node` may take a replica of `tablet`: it has none yet, and the limits per host and
-    /// zone allow one more. The replica on `leaving` is not counted, because it is the one that would move.
+    /// zone allow one more. The replica on `leaving` is not counted, because that replica would move to
+    /// `node`.
     fn is_allowed(&self, tablet: usize, node: usize, leaving: Option<usize>) -> bool {
         self.has_room(self.holders[tablet].iter().copied(), node, leaving)
     }

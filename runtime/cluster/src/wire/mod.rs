@@ -355,8 +355,8 @@ pub struct Reads {
     pub commands: Vec<Command>,
 }
 
-/// Writes to one tablet that must be applied in order. The leader admits the writes before the first one that
-/// it cannot take, and puts them into one log entry like any other writes.
+/// Writes to one tablet that must be applied in order. The leader admits writes until it has to refuse one,
+/// and puts the admitted writes into one log entry like any other writes.
 ///
 /// The reply (`encode_answers`) may have fewer answers than the run has writes. This attempt has not started
 /// the remaining writes, but an earlier attempt may have.

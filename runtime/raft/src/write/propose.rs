@@ -151,8 +151,8 @@ impl Proposer {
         let mut pace = BatchPacer::new(Instant::now());
         let mut holds = self.hold.changes();
         // Set when an entry may contain a write that the leader evaluates, such as a script. No other entry
-        // may start while it is in flight, because one that is applied first voids the evaluated effects
-        // (S1). The flag is cleared only after the next round has had the chance to propose an entry.
+        // may start while it is in flight, because an entry applied before it would void its effects (S1).
+        // The flag is cleared only after the next round has had the chance to propose an entry.
         let mut is_alone = false;
         loop {
             let held_until = self.hold.held_until();

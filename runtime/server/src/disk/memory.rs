@@ -15,7 +15,7 @@ const GROUP_CACHE_BYTES_MIN: u64 = 64 * 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemorySplit {
     /// The budget for applied rows that are not yet ingested (written to the state store's files). It covers
-    /// both the growing memtable and the frozen one that is being written.
+    /// both the growing memtable and the frozen memtable that is being written.
     pub memtable_bytes: u64,
     /// The budget for recently read table blocks.
     pub block_cache_bytes: u64,

@@ -206,7 +206,7 @@ impl MergeDriver {
         self.report(&MetaCommand::CaughtUp { merge, tablet }).await
     }
 
-    /// Adds those of `learners` that are not members of the group. A leader with a stale meta state may have
+    /// Adds any of `learners` that the group lacks. A leader with a stale meta state may have
     /// removed them as leftovers.
     async fn keep_following(
         &self,

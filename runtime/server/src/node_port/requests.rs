@@ -143,7 +143,7 @@ impl Requests {
         reads.entry(id).or_insert_with(|| (group, Vec::new())).1.extend(taken);
     }
 
-    /// Accepts the writes of a run (dependent pipelined commands) up to the first one that fails a check.
+    /// Accepts the writes of a run (dependent pipelined commands) until a write fails a check.
     /// Only the first write of the run is ever refused. A later one is left for the sender's next attempt,
     /// because the writes before it may free the space that it needs.
     pub fn take_run(&self, frame: Frame, connection: &Connection) {

@@ -207,7 +207,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             if self.socket.is_broken() && only_reads(&request) {
                 continue;
             }
-            // If the pair mirrors its writes, the upstream receives those of one batch in any order. Commands
+            // If the pair mirrors writes, the upstream receives the writes of a batch in any order. Commands
             // that depend on each other must then be in separate batches.
             let is_mirrored = self.service.upstream.as_ref().is_some_and(|upstream| upstream.gets_writes());
             self.held = batch.offer(request, (!is_mirrored).then_some(&self.service.router));

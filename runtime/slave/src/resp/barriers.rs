@@ -62,8 +62,9 @@ impl Form {
     }
 
     /// Returns the commands that publish the messages which scripts and transactions have left to the slave.
-    /// Each comes with an index into the tablet's answers: that of its script, or for a transaction's
-    /// `PUBLISH`, the index at which its result will be appended.
+    /// Each command comes with an index into the tablet's answers. For a script's message, it is the index of
+    /// the script's answer. For a transaction's `PUBLISH`, it is the index at which the result will be
+    /// appended.
     pub(super) fn publications(&self, touched: &CommandTarget, reply: &Reply) -> Vec<(usize, Command)> {
         let (Some(key), Reply::Value(answer)) = (&touched.key, reply) else { return Vec::new() };
         let mut messages = Vec::new();

@@ -31,8 +31,8 @@ pub(super) struct Discovery {
     dialect: &'static dyn Dialect,
     /// The configured addresses, which are never forgotten.
     seeds: Vec<NodeAddress>,
-    /// The known Sentinels or cluster nodes, in the order in which they are asked. Those that fail move to
-    /// the end.
+    /// The known Sentinels or cluster nodes, in the order in which they are asked. A server that fails moves
+    /// to the end.
     known: Vec<Link>,
     /// Redis's configuration epoch in the last accepted answer, and when it was seen.
     accepted: Option<(u64, Instant)>,

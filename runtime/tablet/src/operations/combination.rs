@@ -69,8 +69,8 @@ impl<R: Rows> View<'_, R> {
         self.each_filtered(smallest, others, true, visit)
     }
 
-    /// Visits, in portions, the members of `walked` that are in all of `probed` if `must_be_present` is set,
-    /// and otherwise those that are in none of them.
+    /// Visits members of `walked` in portions. With `must_be_present`, a member must be in every collection
+    /// of `probed`. Without it, a member must be in none of them.
     fn each_filtered(
         &self,
         walked: &OpenCollection,

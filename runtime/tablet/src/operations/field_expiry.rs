@@ -42,7 +42,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Returns a field's value unless it has expired. This is for hashes whose expired fields `settle` has
-    /// not removed, such as those that a `SORT` pattern names.
+    /// not removed, such as a hash named by a `SORT` pattern.
     pub(super) fn living_field(&self, key: &Key, field: &[u8]) -> ActResult<Option<Bytes>, R> {
         let Some(open) = self.open(key, CollectionKind::Hash)? else { return Ok(None) };
         let lives = self.field_expiry(&open, field)?.is_none_or(|at_ms| at_ms > self.tablet.clock_ms());

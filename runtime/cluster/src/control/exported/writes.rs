@@ -218,8 +218,8 @@ fn bytes(blob: &Blob) -> Result<Bytes, String> {
     blob.to_bytes().map(Bytes::from).map_err(|error| error.to_string())
 }
 
-/// Decodes the name of a hash field, or a member of a set or sorted set. It refuses one that is longer than a
-/// key may be.
+/// Decodes the name of a hash field, or a member of a set or sorted set. Fails if the name exceeds
+/// `KEY_MAX_BYTES`.
 fn name(blob: &Blob) -> Result<Bytes, String> {
     let name = bytes(blob)?;
     match name.len() {
