@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const UNIT_BYTES: usize = 1024;
 /// The base reservation of every connection. It covers the task, one read buffer and [`FREE_BYTES`].
 const CONNECTION_UNITS: usize = 16;
-/// Bytes that a connection may use without reserving them.
+/// The base reservation already includes this many bytes, so a connection reserves more only beyond them.
 const FREE_BYTES: usize = 8 * 1024;
 /// Values up to this size, such as numbers, are covered by every connection's base reservation.
 pub(super) const UNCOUNTED_MAX_BYTES: usize = 64;

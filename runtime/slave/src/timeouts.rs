@@ -22,7 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// applies to all connections while any connection waits for memory.
 const SHORT_MAX_POLLS: u32 = 3;
 
-/// The time that a connection has for its TLS handshake and login.
+/// A connection has at most this long for its TLS handshake and login together. It has less time if
+/// `client_stall_timeout_ms` is shorter, or while any connection waits for memory.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
 
 /// The event that a connection is waiting for.

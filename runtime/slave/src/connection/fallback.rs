@@ -10,6 +10,8 @@ use crate::batch::PipelineBatch;
 use crate::protocol::{Fallback, Outcome, Protocol};
 
 /// Runs the fallbacks of failed commands. `is_meant` selects the commands by their position in the batch.
+/// The original error stays in `outcomes` if a clean-up succeeds or a retry finds no key. Otherwise the
+/// fallback's outcome replaces it.
 pub(super) async fn carry_out<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     connection: &Connection<'_, P, S>,
     batch: &PipelineBatch<P>,

@@ -42,7 +42,8 @@ struct SettingsSnapshot<T> {
 #[derive(Default)]
 pub struct Settings<T> {
     last: Mutex<Option<SettingsSnapshot<T>>>,
-    /// Serializes reads, so that one read serves all callers that were waiting for it.
+    /// Makes callers take turns to read from the cluster. A caller reuses another's result only if that read
+    /// began after its own call. A caller that has waited for `FRESH` goes ahead without the lock.
     turn: tokio::sync::Mutex<()>,
 }
 
