@@ -69,6 +69,16 @@ pub enum Noun {
     Slave,
 }
 
+impl Noun {
+    pub fn word(self) -> &'static str {
+        match self {
+            Noun::Host => "host",
+            Noun::Cluster => "cluster",
+            Noun::Slave => "slave",
+        }
+    }
+}
+
 // The next four structs define `-n`, which names the cluster of a command. A verb flattens one of them into
 // its arguments, and can replace the help text with `#[command(mut_arg(CLUSTER, |arg| arg.help(...)))]`. They
 // have no doc comments, because clap would use those as the description of the verb.

@@ -66,7 +66,6 @@ pub enum Command {
     Check(check::Args),
     #[command(subcommand)]
     Diff(diff::Args),
-    #[command(subcommand)]
     Apply(apply::Args),
     Deploy(deploy::Args),
     #[command(subcommand)]

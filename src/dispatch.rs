@@ -260,13 +260,13 @@ mod tests {
         register host h; register cluster -n c0 h; register slave; register pair --id 0; register config -n prod
         unregister host h; unregister cluster -n c0; unregister slave --id 0; unregister pair --id 0; unregister config -n prod
         modify host h; modify cluster -n c0; modify slave --id 0; modify pair --id 0; modify config heartbeat_ms=60
-        undo; check --fix; apply config; deploy; launch cluster -n c0 --servers 3 --from h; start cluster; start slave; stop cluster
+        undo; check --fix; apply config; apply f; deploy; launch cluster -n c0 --servers 3 --from h; start cluster; start slave; stop cluster
         stop slave; restart cluster; restart slave; upgrade -n c0; grow h; shrink -n c0 --no 1; replace -n c0 --no 1 --address h
         rescue -n c0 --no 1; detach -n c0 --no 1; attach h; autoscale --min 3 --max 9 --spares h; plan apply 1; plan discard
         destroy cluster -n c0; destroy slave --id 0; ring merge; data import f; backup create; backup delete b; backup prune
         backup schedule --every daily; backup schedule remove -n c0; restore -n c0 --backup b; recover -n c0; push h f d
         tls rotate; tls revoke --slave 0; authority export --to f; authority import --from f; token issue
-        token revoke 0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a01; join --token f; adopt slave --id 0; fetch h; resume; playground down
+        token revoke 0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a01; join --token f; adopt slave --id 0; fetch h; fetch; resume; playground down
         playground list; repair skip --tablet 0 --entry 1; repair rebuild --tablet 0 --no 1";
     /// Commands that act at once and therefore refuse `--dry-run`.
     const REFUSE: &str = "
@@ -278,7 +278,7 @@ mod tests {
     /// Commands that write nothing, or that skip their writes with `--dry-run`.
     const READ: &str = "
         show host; show cluster; show slave; show pair; show instance; show config; list host; list cluster; list slave; list pair
-        list instance; list config; history; check; trust show; diff config; status; top; metrics; ring version; plan show
+        list instance; list config; list namespace; show namespace; history; check; trust show; diff config; status; top; metrics; ring version; plan show
         plan list; tls show; token list; userdata --token f; logs; symbolize; data print k; data attr k; data history k
         data sub list k; data queue length q; data queue dump q; data keyqueue length q; data keyqueue dump q; data cas get k
         data keys; data count; data export; backup list; backup show b; backup verify b; backup schedule list; backup key f

@@ -1,6 +1,8 @@
 //! Suggests the dkc equivalent when an operator types a command or setting of a predecessor system: K2HDKC,
 //! CHMPX or the PAXOS shell.
 
+use dkc_inventory::model::Inventory;
+
 /// Pairs of a legacy command's first words, in lower case, and the dkc command to suggest. The first match
 /// wins.
 pub const ELSEWHERE: &[(&str, &str)] = &[
@@ -64,6 +66,22 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
     ("chmpx", "start slave --id 0"),
     ("print", "data print -n c0 KEY"),
 ];
+
+/// The cluster name in [`ELSEWHERE`].
+const EXAMPLE_CLUSTER: &str = " c0";
+
+/// Like [`advice`], but names the operator's cluster. With several clusters it leaves a placeholder, because a
+/// guess could be the wrong one. A command that creates a cluster keeps the example name.
+pub fn advice_for(words: &[String], inventory: Option<Inventory>) -> Option<String> {
+    let advice = advice(words)?;
+    let names: Vec<String> =
+        inventory.iter().flat_map(|it| it.clusters.keys()).map(|it| it.to_string()).collect();
+    Some(match &names[..] {
+        [] => advice.to_owned(),
+        [only] if !advice.starts_with("launch") => advice.replace(EXAMPLE_CLUSTER, &format!(" {only}")),
+        _ => advice.replace(EXAMPLE_CLUSTER, " NAME"),
+    })
+}
 
 /// Returns the dkc command to suggest for a line that begins with a legacy command or setting.
 pub fn advice(words: &[String]) -> Option<&'static str> {

@@ -13,6 +13,7 @@ pub mod redact;
 use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use dkc_inventory::generation::Generation;
 
 use crate::cli::Command;
 use crate::dispatch::{Effect, dispatch};
@@ -21,7 +22,6 @@ use crate::interrupt::Interrupt;
 use crate::session::Session;
 use crate::shorthand::Names;
 use crate::ui::{Format, Ui};
-use dkc_inventory::generation::Generation;
 
 /// After the second Ctrl-C a command has this long to report the state before it is abandoned.
 const LAST_WORDS: Duration = Duration::from_secs(2);
@@ -87,6 +87,7 @@ pub async fn run_command(session: &mut Session, command: Command, line: String) 
     let kind = command.kind();
     let is_recorded = kind != Effect::Read && !session.settings.dry_run;
     let before = if is_recorded { generation(session) } else { Generation::NONE };
+    session.ui.take_change();
     let result = if session.settings.dry_run && !command.has_dry_run() {
         Err(no_dry_run())
     } else {
@@ -102,7 +103,23 @@ pub async fn run_command(session: &mut Session, command: Command, line: String) 
     if is_recorded {
         record(session, &line, &result, before);
     }
-    result.map_or_else(|error| error.exit, |()| Exit::Done)
+    let exit = result.map_or_else(|error| error.exit, |()| Exit::Done);
+    if matches!(kind, Effect::Local | Effect::Remote) && matches!(exit, Exit::Done | Exit::Pending) {
+        report_change(session);
+    }
+    exit
+}
+
+/// Tells a script that asked for JSON whether the command changed anything. Like an error, this is the last line
+/// of standard error, because standard output belongs to the command's own data.
+fn report_change(session: &Session) {
+    // A command that cannot tell, such as `exec`, counts as a change.
+    let is_change = session.ui.take_change().unwrap_or(true);
+    if matches!(session.settings.output, Some(Format::Json | Format::Jsonl)) && !session.ui.is_remote() {
+        let dry_run = session.settings.dry_run;
+        let result = serde_json::json!({ "changed": is_change && !dry_run, "pending": is_change && dry_run });
+        session.ui.say(&result.to_string());
+    }
 }
 
 fn no_dry_run() -> CommandError {
@@ -179,7 +196,7 @@ pub fn report_parse(ui: &Ui, error: clap::Error, words: &[String], output: Optio
 
 /// Converts a clap error to the common error format, with a suggestion.
 fn usage_error(error: &clap::Error, words: &[String]) -> CommandError {
-    let instead = crate::legacy_words::advice(words);
+    let instead = crate::legacy_words::advice_for(words, crate::complete::inventory());
     if error.kind() == ErrorKind::InvalidSubcommand
         && let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
     {
@@ -213,7 +230,7 @@ fn usage_error(error: &clap::Error, words: &[String]) -> CommandError {
             answer = answer.cause(tip.trim());
         }
     }
-    answer.next(instead.map_or_else(|| usage_of(words), str::to_owned))
+    answer.next(instead.unwrap_or_else(|| usage_of(words)))
 }
 
 /// Replaces the standard library's messages about invalid integers with plainer ones.

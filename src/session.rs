@@ -97,6 +97,7 @@ impl Session {
     pub fn inventory(&self) -> Result<Inventory, CommandError> {
         let inventory = self.store.load()?;
         self.world.know_jump_hosts(inventory.jump_pins());
+        self.world.know_inventory(self.store.id());
         Ok(inventory)
     }
 
@@ -112,6 +113,7 @@ impl Session {
     ) -> Result<(), CommandError> {
         let locked = self.lock()?;
         let edited = edit(&locked.load()?)?;
+        self.ui.note_change(edited.is_changed);
         if edited.is_changed && !self.settings.dry_run {
             locked.save(&edited.inventory)?;
         }
@@ -200,6 +202,16 @@ impl Session {
                     .next("add -n NAME, or set a default: use cluster NAME"))
             }
         }
+    }
+
+    /// Returns the error for a health check that finds nothing to check. Success would keep a monitoring job
+    /// green while it reads the wrong inventory.
+    pub(crate) fn nothing_to_check(&self, verb: &str, what: &str) -> CommandError {
+        let file = self.store.inventory_file();
+        let state = if file.exists() { "has none" } else { "does not exist" };
+        CommandError::new(&codes::NO_CLUSTERS, format!("{verb}: no {what} is registered"))
+            .cause(format!("the inventory {} {state}", file.display()))
+            .next("select another inventory with --inventory PATH, or build this one: fetch --follow HOST")
     }
 
     /// Returns the configuration group that the command names, or else the command's cluster.

@@ -121,10 +121,10 @@ fn readings(words: &[String], names: &Names) -> Vec<Vec<String>> {
     readings
 }
 
-/// Maps a CHMPX control command to the word that `ring` accepts. `dump` and `split` are excluded, because
-/// they are dkc's own.
+/// Maps a CHMPX control command to the word that `ring` accepts. `split` is excluded, because it is
+/// dkc's own.
 fn control_word(verb: &str) -> Option<String> {
-    let word = Word::from_str(verb, true).ok().filter(|word| !matches!(word, Word::Dump | Word::Split))?;
+    let word = Word::from_str(verb, true).ok().filter(|word| !matches!(word, Word::Split))?;
     Some(word.to_possible_value()?.get_name().to_owned())
 }
 
@@ -197,6 +197,7 @@ mod tests {
         check("stop slave 0", Some("stop slave --id 0"));
         check("SERVICEOUT -n c0 --no 2", Some("ring serviceout -n c0 --no 2"));
         check("SERVICEOUT 10.0.0.10:8020", Some("ring serviceout -nc0 --no=0"));
+        check("DUMP", Some("ring dump"));
         check("SELFSTATUS", Some("ring selfstatus"));
         check("grow cluster -n c0 10.0.0.11:8020", Some("grow -n c0 10.0.0.11:8020"));
         check("check 10.0.0.10", Some("check host 10.0.0.10"));

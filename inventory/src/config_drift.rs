@@ -7,6 +7,7 @@ use dkc_cluster::config::{ConfigChange, NodeConfig, Pair, Parameter, layout};
 use dkc_cluster::control::RoleStatus;
 use serde::Serialize;
 
+use crate::divergence::foreign_author;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, NodeView, ObservedState};
 use crate::render;
@@ -141,7 +142,10 @@ fn rows_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> 
                     let rows = changed(inventory, node, Some(written), &change);
                     rows.into_iter().map(|row| DiffRow { takes: "its next start", ..row }).collect()
                 }
-                _ => whole(format!("{} was changed by hand", layout::CONFIG), "writing it", false),
+                _ => {
+                    let by = foreign_author(inventory, node, &view).map_or("hand", |author| &author.who);
+                    whole(format!("{} was changed by {by}", layout::CONFIG), "writing it", false)
+                }
             }
         }
     }

@@ -7,8 +7,10 @@ use dkc_cluster::member::MemberState;
 use serde::Serialize;
 
 use crate::LISTED_MAX;
+use crate::divergence::has_left;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::ObservedState;
+use crate::ring_facts::RingFacts;
 
 /// The maximum number of lines per server in [`brief_text`].
 const BRIEF_LINES_MAX: usize = 3;
@@ -44,7 +46,9 @@ pub fn sides(inventory: &Inventory, observed: &ObservedState, name: &ClusterName
         })
         .collect();
     let Some(newest) = answers.iter().map(|answer| answer.ring_version).max() else { return Vec::new() };
-    servers.iter().map(|server| side(server, &answers, newest)).collect()
+    let ring = RingFacts::of(inventory, observed, name);
+    let members = servers.iter().filter(|server| !has_left(observed, name, ring.as_ref(), server));
+    members.map(|server| side(server, &answers, newest)).collect()
 }
 
 fn answer(number: u32, status: &NodeStatus) -> Option<Answer<'_>> {

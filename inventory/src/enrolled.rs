@@ -29,10 +29,10 @@ pub struct UnknownSlave {
 }
 
 impl UnknownSlave {
-    /// Returns a notice for the operator, including the command that disconnects the slave.
+    /// Returns a notice for the operator, with the commands that adopt and disconnect the slave.
     pub fn notice(&self) -> String {
         format!(
-            "not in this inventory; to disconnect it: tls revoke -n {} --slave {}",
+            "not in this inventory; to adopt it: fetch -n {0}; to disconnect it: tls revoke -n {0} --slave {1}",
             self.cluster, self.node_uuid
         )
     }

@@ -61,6 +61,7 @@ mod comments;
 mod condition;
 pub mod config_drift;
 pub mod cross_check;
+pub mod divergence;
 pub mod document;
 mod duration;
 pub mod edit;
@@ -81,11 +82,13 @@ pub mod replicas;
 pub mod ring_facts;
 pub mod secrets;
 pub mod show;
+pub mod spec;
 pub mod status;
 pub mod system_user;
 pub mod troubles;
 mod undeployed;
 pub mod yaml;
+mod yaml_limits;
 
 /// The longest list of hosts, servers or slaves that a terminal shows in full. For longer lists it shows the
 /// unusual entries and counts the rest.

@@ -9,6 +9,7 @@ use dkc_cluster::control::{MetaView, NodeStatus, TokensView};
 use dkc_cluster::versions::ProgramVersions;
 use serde::{Deserialize, Serialize};
 
+use crate::divergence::Author;
 use crate::model::NodeName;
 
 /// The answers of all queried hosts. Any fact may be out of date when it is used, so plan steps check again.
@@ -286,6 +287,12 @@ pub struct NodeView {
     pub files: BTreeMap<String, String>,
     /// The current text of `node.yaml`, used for diffs.
     pub config_text: Option<String>,
+    /// The author of `node.yaml`, if dkc wrote the present file from another inventory than the observer's.
+    #[serde(default)]
+    pub other_author: Option<Author>,
+    /// The time at which dkc wrote the present `node.yaml`, from any inventory, as in [`Author::time`].
+    #[serde(default)]
+    pub config_written_at: Option<String>,
     /// The current text of the systemd unit, used for diffs.
     #[serde(default)]
     pub unit_text: Option<String>,

@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, SlaveId};
 use dkc_cluster::config::{Parameters, RetiredParameter};
+use serde::de::DeserializeOwned;
 
 use crate::document::Document;
 use crate::edit::{self, EditError};
 use crate::model::{Cluster, INVENTORY_VERSION, Inventory};
 use crate::problem::{Problem, ProblemKind};
-use crate::{comments, error_ids};
+use crate::{comments, error_ids, yaml_limits};
 
 /// Why a file is not a valid inventory. Lines and columns count from 1.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -65,23 +66,14 @@ pub fn to_text_after(inventory: &Inventory, before: &str) -> String {
 /// Parses and validates a whole file. `file_name` is used only in error messages.
 pub fn parse(text: &str, file_name: &str) -> Result<Inventory, YamlError> {
     let at = Source { text, file: file_name };
-    if text.trim().is_empty() {
-        return Err(at.error((1, 1), "the file is empty".into()));
-    }
-    // Parsed twice: only parsing into a plain value detects duplicate keys.
-    let mut value: serde_yaml::Value = serde_yaml::from_str(text).map_err(|e| at.yaml_error(&e))?;
+    let mut value = at.value()?;
     check_version(&at, &value)?;
     // Generators often write the version as "1" or 1.0.
     let is_respelled = value.get("version").is_some_and(|version| !version.is_u64());
     if let Some(version) = value.get_mut("version") {
         *version = INVENTORY_VERSION.into();
     }
-    let read = if is_respelled || text.contains(MERGE) {
-        value.apply_merge().and_then(|()| serde_yaml::from_value(value))
-    } else {
-        serde_yaml::from_str(text)
-    };
-    let mut inventory: Inventory = read.map_err(|e| at.yaml_error(&e))?;
+    let mut inventory: Inventory = at.typed(value, is_respelled)?;
     // Retired parameters have no effect. Drop them, so that upgrading dkc does not make the inventory
     // unreadable.
     let of_clusters = inventory.clusters.values_mut().map(|cluster| &mut cluster.parameters);
@@ -122,12 +114,39 @@ fn check_version(at: &Source, value: &serde_yaml::Value) -> Result<(), YamlError
     }
 }
 
-struct Source<'a> {
-    text: &'a str,
-    file: &'a str,
+/// The text of a YAML file that a person may have written, with its name for error messages.
+pub(crate) struct Source<'a> {
+    pub text: &'a str,
+    pub file: &'a str,
 }
 
 impl Source<'_> {
+    /// Parses the text into a plain value. Only this form of parsing detects duplicate keys.
+    pub fn value(&self) -> Result<serde_yaml::Value, YamlError> {
+        if self.text.trim().is_empty() {
+            return Err(self.error((1, 1), "the file is empty".into()));
+        }
+        if let Some((place, message)) = yaml_limits::violation(self.text) {
+            return Err(self.error(place, message));
+        }
+        serde_yaml::from_str(self.text).map_err(|error| self.yaml_error(&error))
+    }
+
+    /// Converts the result of [`Source::value`] to its type. Unless the value was edited or has merge keys, the
+    /// text is parsed again, because only then do errors have a position.
+    pub fn typed<T: DeserializeOwned>(
+        &self,
+        mut value: serde_yaml::Value,
+        is_edited: bool,
+    ) -> Result<T, YamlError> {
+        let read = if is_edited || self.text.contains(MERGE) {
+            value.apply_merge().and_then(|()| serde_yaml::from_value(value))
+        } else {
+            serde_yaml::from_str(self.text)
+        };
+        read.map_err(|error| self.yaml_error(&error))
+    }
+
     /// Finds the first tab in an indentation, or non-ASCII space, outside comments. Returns its position and
     /// a message.
     fn odd_blank(&self) -> Option<((usize, usize), &'static str)> {
@@ -141,7 +160,7 @@ impl Source<'_> {
         })
     }
 
-    fn error(&self, (line, column): (usize, usize), message: String) -> YamlError {
+    pub fn error(&self, (line, column): (usize, usize), message: String) -> YamlError {
         YamlError { file: self.file.into(), line, column, message }
     }
 
@@ -161,7 +180,7 @@ impl Source<'_> {
 
     /// Searches for `words` in order, each on a later line, for example a section, a name and a value.
     /// Returns the line and column of the last word found.
-    fn find(&self, words: &[impl AsRef<str>]) -> (usize, usize) {
+    pub fn find(&self, words: &[impl AsRef<str>]) -> (usize, usize) {
         let mut found = (1, 1);
         let mut lines = self.text.lines().enumerate();
         for word in words {

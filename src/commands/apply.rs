@@ -1,7 +1,10 @@
-//! `apply config` rolls out changed parameters, one node at a time. A health check and a canary write follow
-//! each node.
+//! `apply FILE` makes a cluster match its description. `apply config` rolls out changed parameters, one node at
+//! a time, with a health check and a canary write after each node.
+
+mod file;
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::model::Inventory;
@@ -10,21 +13,46 @@ use dkc_inventory::show;
 
 use super::deploy::authorities_of;
 use crate::arguments::{ConfigTarget, OfConfig};
-use crate::error::CommandError;
+use crate::error::{CommandError, codes};
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 
-/// Apply changed parameters to running nodes
+/// Make a cluster match a file, or apply changed parameters to running nodes
+///
+/// FILE describes a cluster in YAML: its hosts, servers, parameters, quotas, slaves and pairs. apply compares it
+/// with the cluster, and shows one plan that launches, reconfigures, grows or shrinks as needed. Servers and
+/// slaves that the file does not list are removed. A second run changes nothing. If the plan is interrupted,
+/// run resume or the same command again. To get the file of an existing cluster, run show cluster NAME --spec.
+///
+/// A small file is: {cluster: c0, servers: [10.0.0.10, 10.0.0.11, 10.0.0.12], slaves: [{host: 10.0.0.20, pairs:
+/// [{protocol: redis, one_slot: true}]}]}
 ///
 /// Nodes reload the parameters that can change at run time. For the others they restart, one node at a time.
 /// After each node, the cluster must be healthy and accept a test write in every tablet. Otherwise the
 /// operation stops: fix the cause, then resume.
-#[derive(Debug, clap::Subcommand)]
+#[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  apply config -n prod --dry-run\n  apply config -n prod\n  apply config -c c0"
+    subcommand_negates_reqs = true,
+    override_usage = "apply [OPTIONS] <FILE>\n       apply config [OPTIONS]",
+    after_help = "EXAMPLES\n  apply cluster.yaml --dry-run\n  apply cluster.yaml\n  apply config -n prod --dry-run\n  apply config -n prod\n  apply config -c c0"
 )]
-pub enum Args {
+pub struct Args {
+    #[command(subcommand)]
+    pub what: Option<What>,
+    /// The description of a cluster; - reads it from standard input
+    #[arg(required = true, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    pub file: Option<PathBuf>,
+    /// Leave out installed nodes whose hosts do not answer
+    #[arg(long)]
+    pub allow_silent: bool,
+    /// Change the servers although a remaining one is down and no further failure is tolerated
+    #[arg(long)]
+    pub allow_no_tolerance: bool,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum What {
     /// Apply a configuration group to its clusters, or the parameters of one cluster
     Config(ConfigArgs),
 }
@@ -42,7 +70,22 @@ pub struct ConfigArgs {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let Args::Config(ConfigArgs { of, allow_silent, allow_no_quorum }) = args;
+    match (args.what, args.file) {
+        (None, Some(path)) => {
+            let (allow_silent, allow_no_tolerance) = (args.allow_silent, args.allow_no_tolerance);
+            file::run(session, &path, file::Options { allow_silent, allow_no_tolerance }).await
+        }
+        (Some(What::Config(config)), None) => {
+            let allow_silent = config.allow_silent || args.allow_silent;
+            run_config(session, ConfigArgs { allow_silent, ..config }).await
+        }
+        _ => Err(CommandError::new(&codes::USAGE, "apply takes either a file or config").next("help apply")),
+    }
+}
+
+async fn run_config(session: &mut Session, args: ConfigArgs) -> Result<(), CommandError> {
+    let ConfigArgs { of, allow_silent, allow_no_quorum } = args;
+    session.ui.note_change(false);
     let Some(clusters) = clusters(session, &of)? else { return Ok(()) };
     let scope = Scope::of(hosts(&session.inventory()?, &clusters), session.timeout());
     let (inventory, observed) = operation::observe_scope(session, scope).await?;

@@ -104,6 +104,7 @@ struct DecisionOutput {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    session.ui.note_change(false);
     let rules = rules(&args)?;
     let name = session.cluster_name(args.of.name.as_ref())?;
     let inventory = session.inventory()?;

@@ -60,8 +60,7 @@ pub struct Args {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let hosts = hosts(&session.inventory()?, &args)?;
     if hosts.is_empty() {
-        session.ui.say("check: no hosts are registered; see: help register");
-        return Ok(());
+        return Err(session.nothing_to_check("check", args.noun.map_or("host", Noun::word)));
     }
     if args.fix {
         fix(session, &hosts).await?;

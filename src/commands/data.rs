@@ -3,10 +3,12 @@
 
 mod attributes;
 mod cas;
+mod collections;
 mod companion;
 mod export;
 mod import;
 mod keys;
+pub mod namespaces;
 mod outcome;
 mod prompt;
 mod queue;
@@ -20,10 +22,10 @@ use std::time::Duration;
 
 pub use attributes::HISTORY_MAX;
 use bytes::Bytes;
-use dkc_base::ids::Namespace;
+use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::text::quoted;
 use dkc_cluster::control::DataRequest;
-use dkc_kv::{Command, Expiry, Key, StoreMode, Value, Write};
+use dkc_kv::{Command, Expiry, Key, Reply, StoreMode, Value, Write};
 use outcome::{print, print_done, print_number, print_outcome};
 pub use prompt::keys_with_prefix;
 use sealed::{DecryptArgs, EncryptArgs};
@@ -32,7 +34,7 @@ pub use sub::TREE_KEYS_MAX;
 use values::{Style, ValueArgs};
 
 use crate::arguments::{CLUSTER, OfCluster};
-use crate::error::CommandError;
+use crate::error::{CommandError, codes};
 use crate::session::Session;
 
 const DEFAULT_NAMESPACE: &str = "default";
@@ -92,7 +94,7 @@ pub enum DataCommand {
         #[command(flatten)]
         encrypt: EncryptArgs,
     },
-    /// Print a key's value
+    /// Print a key's value, of any type
     #[command(
         visible_alias = "get",
         after_help = "EXAMPLES\n  data print -n c0 k\n  data print -n c0 k --hex\n  data print -n c0 photo --raw > photo.jpg\n  \
@@ -107,6 +109,9 @@ pub enum DataCommand {
         /// Also print its sub-keys, and theirs
         #[arg(long, conflicts_with_all = ["long", "raw"])]
         all: bool,
+        /// Maximum number of elements of a list, hash, set, sorted set or stream
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=collections::ELEMENTS_MAX))]
+        limit: u32,
         #[command(flatten)]
         style: Style,
         #[command(flatten)]
@@ -259,43 +264,60 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let namespace = args.namespace.unwrap_or(default);
     let Some(command) = args.command else { return prompt::open(session, cluster, namespace).await };
     let mut server = Server::find(session, cluster.clone(), namespace).await?;
+    let result = run_command(session, &mut server, &cluster, command, is_namespace_chosen).await;
+    let is_miss = |error: &CommandError| error.code == &codes::NO_KEY;
+    if server.has_missed || result.as_ref().is_err_and(is_miss) {
+        namespaces::note_miss(session, &cluster, &server.namespace);
+    }
+    result.map_err(|error| server.with_scope(error))
+}
+
+async fn run_command(
+    session: &mut Session,
+    server: &mut Server,
+    cluster: &ClusterName,
+    command: DataCommand,
+    is_namespace_chosen: bool,
+) -> Result<(), CommandError> {
     match command {
-        DataCommand::Export(args) => export::run(session, &mut server, &cluster, args).await,
-        DataCommand::Import(args) => {
-            import::run(session, &mut server, &cluster, args, is_namespace_chosen).await
-        }
-        DataCommand::Keys { prefix, limit } => keys::list(session, &mut server, prefix, limit).await,
-        DataCommand::User(command) => user::run(session, &mut server, command).await,
-        DataCommand::Sub(command) => sub::run(session, &mut server, command).await,
-        DataCommand::Queue(command) => queue::run(session, &mut server, command).await,
-        DataCommand::Keyqueue(command) => queue::run_keys(session, &mut server, command).await,
-        DataCommand::Cas(args) => cas::run(session, &mut server, args).await,
-        DataCommand::Attr { key } => attributes::print(session, &mut server, &key).await,
+        DataCommand::Export(args) => export::run(session, server, cluster, args).await,
+        DataCommand::Import(args) => import::run(session, server, cluster, args, is_namespace_chosen).await,
+        DataCommand::Keys { prefix, limit } => keys::list(session, server, prefix, limit).await,
+        DataCommand::User(command) => user::run(session, server, command).await,
+        DataCommand::Sub(command) => sub::run(session, server, command).await,
+        DataCommand::Queue(command) => queue::run(session, server, command).await,
+        DataCommand::Keyqueue(command) => queue::run_keys(session, server, command).await,
+        DataCommand::Cas(args) => cas::run(session, server, args).await,
+        DataCommand::Attr { key } => attributes::print(session, server, &key).await,
         DataCommand::History { key, style, decrypt } => {
-            attributes::print_history(session, &mut server, &key, style, decrypt).await
+            attributes::print_history(session, server, &key, style, decrypt).await
         }
         DataCommand::Count => {
             let namespace = server.namespace.clone();
             let reply = server.ask(DataRequest::Count { namespace }).await?;
+            server.has_missed = matches!(reply, Reply::Count { records: 0, .. });
             print_outcome(session, "", reply)
         }
-        DataCommand::Rm { keys, all: true } => sub::remove_all(session, &mut server, &keys).await,
-        DataCommand::Rm { keys, all: false } => keys::remove(session, &mut server, keys).await,
+        DataCommand::Rm { keys, all: true } => sub::remove_all(session, server, &keys).await,
+        DataCommand::Rm { keys, all: false } => keys::remove(session, server, keys).await,
         DataCommand::Rename { old, new, keep_existing, parent } => {
-            keys::rename(session, &mut server, (&old, &new), keep_existing, parent.as_deref()).await
+            keys::rename(session, server, (&old, &new), keep_existing, parent.as_deref()).await
         }
         DataCommand::Print { key, all: true, style, decrypt, .. } => {
             let mut opener = decrypt.opener(session)?;
-            sub::print_tree(session, &mut server, &key, style, &mut opener).await
+            sub::print_tree(session, server, &key, style, &mut opener).await
         }
-        DataCommand::Print { key, long, style, decrypt, .. } => {
+        DataCommand::Print { key, long, limit, style, decrypt, .. } => {
             let opener = decrypt.opener(session)?;
-            let record = server.record(&key).await?;
+            let Some(record) = server.string(&key).await? else {
+                return collections::print(session, server, &key, limit, style).await;
+            };
+            server.has_missed = record.is_none();
             print(session, &key, record, long, style, opener)
         }
         DataCommand::Set { key, given, expires, history: Some(kept), encrypt, .. } => {
             let value = encrypt.sealed(session, vec![given.bytes(session)?])?.remove(0);
-            attributes::set_with_history(&mut server, &key, value, expires, kept).await?;
+            attributes::set_with_history(server, &key, value, expires, kept).await?;
             print_done(session, &key, "stored", None)
         }
         other => {

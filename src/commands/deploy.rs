@@ -58,6 +58,7 @@ pub async fn run_selection(
     let inventory = session.inventory()?;
     let hosts = selection.hosts(&inventory).map_err(operation::refused("deploy"))?;
     if hosts.is_empty() {
+        session.ui.note_change(false);
         session.ui.say("deploy: no clusters or slaves are registered; see: help register");
         return Ok(());
     }

@@ -1,38 +1,43 @@
-//! `fetch` rebuilds a lost inventory from the nodes that are installed on the hosts.
+//! `fetch` brings the inventory up to date with its clusters, or rebuilds a lost one from the hosts.
 
 use std::collections::BTreeSet;
 
 use dkc_base::ids::HostAddress;
-use dkc_inventory::edit::{self, EditOutcome, Fetch, RegisterHosts};
-use dkc_inventory::model::Inventory;
+use dkc_inventory::edit::{self, RegisterHosts};
+use dkc_inventory::model::{Host, Inventory};
 use dkc_inventory::observed::{HostView, ObservedState};
+use dkc_inventory::plan::Target;
 
+use super::discovery::{Search, discover, usual_login};
+use crate::arguments::OnlyCluster;
 use crate::error::{CommandError, codes};
-use crate::observe::Scope;
 use crate::operation;
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
 
-/// Maximum number of rounds of `--follow`. Each round adds the hosts that the previous one discovered.
-const ROUNDS_MAX: usize = 8;
-
-/// Rebuild the inventory from the nodes installed on hosts
+/// Adopt other operators' changes, or rebuild the inventory from hosts
 ///
-/// Reads the configuration of every node on these hosts, and the ring from running servers. From these it
-/// registers clusters, with their identity, members and parameters, and slaves. It changes nothing on the
-/// hosts. Existing entries are kept, and a cluster with the same name but another identity is refused. The
-/// hosts of other members are registered and listed, and --follow reads them too.
+/// Without hosts, fetch asks the hosts of the registered clusters, and adopts the servers, slaves, parameters
+/// and pairs that others have changed. These replace any change of yours that is not deployed yet, so try
+/// --dry-run first. New hosts get the login of the cluster's first host.
 ///
-/// fetch cannot recover the key of a certificate authority (kept in authority/ next to the inventory), the
-/// names of configuration groups, or host groups.
+/// With hosts, fetch reads the configuration of every node on them, and the ring from running servers. From
+/// these it registers clusters, with their identity, members and parameters, and slaves. The hosts of other
+/// members are registered and listed, and --follow reads them too. A cluster with a registered name but another
+/// identity is refused.
+///
+/// fetch changes nothing on the hosts. It cannot recover the key of a certificate authority (kept in authority/
+/// next to the inventory), the names of configuration groups, or host groups.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  fetch 10.0.0.10 10.0.0.11 10.0.0.12\n  fetch --follow --accept-new 10.0.0.10\n  fetch --dry-run 10.0.0.10"
+    after_help = "EXAMPLES\n  fetch -n c0 --dry-run\n  fetch -n c0\n  fetch 10.0.0.10 10.0.0.11 10.0.0.12\n  fetch --follow --accept-new 10.0.0.10\n  fetch --dry-run 10.0.0.10"
 )]
 pub struct Args {
-    /// Hosts on which nodes are installed
-    #[arg(required = true, value_name = "HOST", add = crate::complete::hosts())]
+    /// Hosts on which nodes are installed (default: all hosts of the registered clusters)
+    #[arg(value_name = "HOST", add = crate::complete::hosts())]
     pub hosts: Vec<HostAddress>,
+    #[command(flatten)]
+    pub of: OnlyCluster,
     /// Login user (default: dkc)
     #[arg(short = 'u', long, value_name = "USER")]
     pub user: Option<String>,
@@ -48,57 +53,51 @@ pub struct Args {
     /// This is the local machine: read without SSH
     #[arg(long, conflicts_with = "follow")]
     pub local: bool,
-    /// Ask the hosts of all members that are found, too
+    /// Also ask the hosts of all servers and connected slaves that are found
     #[arg(long)]
     pub follow: bool,
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let mut asked: BTreeSet<HostAddress> = args.hosts.iter().cloned().collect();
-    let mut found = look(session, &args, &asked).await?;
-    for _ in 1..ROUNDS_MAX {
-        let next = found.further_hosts(&asked);
-        if !args.follow || next.is_empty() {
-            break;
-        }
-        session.ui.say(&format!("asking {}", words(&next)));
-        asked.extend(next);
-        found = look(session, &args, &asked).await?;
+    let named: BTreeSet<HostAddress> = args.hosts.iter().cloned().collect();
+    let inventory = with_hosts(&session.inventory()?, &args, &named)?;
+    let also = if named.is_empty() { registered_hosts(&inventory, &args)? } else { BTreeSet::new() };
+    let follow = (args.follow || named.is_empty())
+        .then(|| login(&args, usual_login(&inventory, named.iter().chain(&also))));
+    let search = Search { inventory, named: named.clone(), also, cluster: args.of.name.as_ref(), follow };
+    let found = discover(session, search).await?.fetch;
+    check_answers(session, &found.observed, &named)?;
+    if !named.is_empty() || session.settings.output.is_some() {
+        show(session, &found.observed);
     }
-    show(session, &found.fetch.observed);
     // Apply the edit to the current inventory, which another process may have changed meanwhile.
-    session.edit(|inventory| edit::fetch(inventory, &found.fetch))
+    session.edit(|inventory| edit::fetch(inventory, &found))
 }
 
-/// The facts collected in one round, and the inventory that would result from them.
-struct FetchRound {
-    fetch: Fetch,
-    edited: EditOutcome,
-}
-
-impl FetchRound {
-    /// Returns the hosts in the resulting inventory that have not been queried yet.
-    fn further_hosts(&self, asked: &BTreeSet<HostAddress>) -> BTreeSet<HostAddress> {
-        let nodes = self.edited.inventory.node_names();
-        let hosts = nodes.iter().filter_map(|node| self.edited.inventory.host_of(node));
-        hosts.filter(|host| !asked.contains(host)).collect()
+/// Returns the hosts of the selected cluster, or of all clusters.
+fn registered_hosts(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAddress>, CommandError> {
+    if inventory.clusters.is_empty() {
+        return Err(CommandError::new(&codes::USAGE, "fetch: no cluster is registered, so a host is needed")
+            .next("fetch --follow HOST     (the host of any server)"));
+    }
+    match &args.of.name {
+        Some(name) => {
+            let target = Target::Servers { cluster: name.clone(), numbers: Vec::new() };
+            target.hosts(inventory).map_err(operation::refused("fetch"))
+        }
+        None => Ok(inventory.node_names().iter().filter_map(|node| inventory.host_of(node)).collect()),
     }
 }
 
-async fn look(
-    session: &mut Session,
-    args: &Args,
-    hosts: &BTreeSet<HostAddress>,
-) -> Result<FetchRound, CommandError> {
-    let before = session.inventory()?;
-    let provisional = with_hosts(&before, args, hosts)?;
-    let scope = Scope { wants_unregistered: true, ..Scope::of(hosts.iter().cloned(), session.timeout()) };
-    let (_, planned, observed) = operation::observe_provisional(session, &provisional, scope).await?;
-    silence(&observed)?;
-    let asked = hosts.iter().filter_map(|host| Some((host.clone(), planned.host(host)?.into_owned())));
-    let fetch = Fetch { hosts: asked.collect(), observed };
-    let edited = edit::fetch(&session.inventory()?, &fetch)?;
-    Ok(FetchRound { fetch, edited })
+/// Applies the login options to the login for discovered hosts.
+fn login(args: &Args, usual: Host) -> Host {
+    Host {
+        user: args.user.clone().unwrap_or(usual.user),
+        port: args.port.unwrap_or(usual.port),
+        accept_new: args.accept_new || usual.accept_new,
+        data_dir: args.data_dir.clone().or(usual.data_dir),
+        ..usual
+    }
 }
 
 /// Returns a copy of the inventory with these hosts registered. Hosts that are already registered keep their
@@ -124,14 +123,20 @@ fn with_hosts(
     }
 }
 
-/// Fails if any host did not answer, so that the inventory is not rebuilt from incomplete facts.
-fn silence(observed: &ObservedState) -> Result<(), CommandError> {
+/// Fails if a named host did not answer, or if none did. Other hosts only cause a warning, because a cluster
+/// with a dead server must still be fetched.
+fn check_answers(
+    session: &Session,
+    observed: &ObservedState,
+    named: &BTreeSet<HostAddress>,
+) -> Result<(), CommandError> {
     let silent = observed.hosts.iter().filter_map(|(host, view)| match view {
         HostView::Silent { message, .. } => Some(format!("{host}: {message}")),
         HostView::Facts(_) => None,
     });
     let silent: Vec<String> = silent.collect();
-    if silent.is_empty() {
+    if silent.len() < observed.hosts.len() && named.iter().all(|host| observed.facts(host).is_some()) {
+        silent.iter().for_each(|line| session.ui.warn(&format!("{line}; fetch again when it answers")));
         return Ok(());
     }
     let error = CommandError::new(
@@ -167,8 +172,4 @@ fn show(session: &Session, observed: &ObservedState) {
         }
     }
     session.show(Format::Table, &listing);
-}
-
-fn words(hosts: &BTreeSet<HostAddress>) -> String {
-    hosts.iter().map(HostAddress::as_str).collect::<Vec<_>>().join(" ")
 }

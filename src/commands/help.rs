@@ -43,7 +43,7 @@ pub(super) const TASKS: &[(&str, &[(&str, &str)])] = &[
             ("trust", "trust show"),
             ("deploy", "deploy --dry-run"),
             ("diff", "diff config -n prod"),
-            ("apply", "apply config -n prod --dry-run"),
+            ("apply", "apply cluster.yaml --dry-run"),
             ("resume", "resume"),
         ],
     ),
@@ -127,7 +127,8 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
                     Parameter::named(&word.to_lowercase()).filter(|_| at == 0).map(about_parameter);
                 told = parameter.or_else(|| about_value(&args.topic[..at], &page, word));
                 told = told.or_else(|| {
-                    crate::legacy_words::advice(&args.topic).map(|here| format!("here: {here}\n"))
+                    crate::legacy_words::advice_for(&args.topic, crate::complete::inventory())
+                        .map(|here| format!("here: {here}\n"))
                 });
                 told.is_some().then_some(()).ok_or_else(|| unknown_topic(word, &page))?;
                 break;
@@ -209,12 +210,13 @@ fn exits_of(verb: &str) -> &'static [Exit] {
     use Exit::*;
     match verb {
         "register" | "unregister" | "modify" | "undo" => &[Unknown, Refused, Busy],
-        "show" | "list" => &[Unknown, Interrupted],
+        "show" | "list" => &[Unknown, Unreachable, Interrupted],
         "history" | "use" | "explain" => &[Unknown],
         "exec" | "push" | "pull" | "logs" | "trust" => &[Unknown, NotConfirmed, Unreachable, Interrupted],
         "check" | "deploy" | "apply" | "launch" | "start" | "stop" | "restart" | "destroy" | "resume"
         | "playground" | "grow" | "shrink" | "replace" | "rescue" | "upgrade" | "detach" | "attach"
-        | "autoscale" | "plan" | "ring" | "tls" | "token" | "join" => &[
+        | "autoscale" | "plan" | "ring" | "tls" | "token" | "join" | "backup" | "restore" | "recover"
+        | "repair" => &[
             Unknown,
             Refused,
             NotConfirmed,
@@ -232,7 +234,7 @@ fn exits_of(verb: &str) -> &'static [Exit] {
         "userdata" => &[Unknown, Refused, Unreachable, Interrupted],
         "adopt" => &[Unknown, Refused, Busy, Unreachable],
         "authority" => &[Unknown, Refused, NotConfirmed, Busy, Unreachable],
-        "fetch" => &[Refused, Busy, Unreachable, Pending, Interrupted],
+        "fetch" => &[Unknown, Refused, Busy, Unreachable, Pending, Interrupted],
         "report" => &[Unknown, Interrupted],
         "lock" => &[NotConfirmed],
         "dkc" => &Exit::ALL,

@@ -105,6 +105,7 @@ pub async fn stop(session: &Session, node: &NodeName, slave: &JoinedSlave) -> Re
             .next(format!("{next}\nor cut it off: tls revoke -n {cluster} --slave {id}"))
     };
     let Some(address) = slave.address.as_ref().and_then(|address| address.parse::<HostAddress>().ok()) else {
+        session.ui.note_change(false);
         session.ui.say(&format!("slave {id}: nothing to do; no server has a connection of it"));
         return Ok(());
     };

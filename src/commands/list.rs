@@ -11,7 +11,7 @@ use crate::session::Session;
 /// List registered names, one per line
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  list host\n  list host --group c0\n  list host -o table\n  list cluster\n  list slave --cluster c0\n  list pair\n  list config"
+    after_help = "EXAMPLES\n  list host\n  list host --group c0\n  list host -o table\n  list cluster\n  list slave --cluster c0\n  list pair\n  list config\n  list namespace -n c0"
 )]
 pub struct Args {
     #[command(subcommand)]
@@ -19,6 +19,11 @@ pub struct Args {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    if let What::Cluster(words) = &args.what
+        && words.spec
+    {
+        return super::show::describe(session, words);
+    }
     if let Some(format) = session.settings.output {
         let listing = super::show::listing(session, &args.what).await?;
         session.ui.show(format, &listing);
@@ -30,6 +35,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         What::Cluster(words) => show::list_clusters(&inventory, &words.filter())?,
         What::Slave(words) => show::list_slaves(&inventory, &words.filter())?,
         What::Pair(words) => show::list_pairs(&inventory, &words.filter())?,
+        // A bare name would not answer the question that leads here, which is where the keys are.
+        What::Namespace(_) => return super::show::run(session, args.what).await,
         What::Instance(words) => {
             let nodes = super::show::nodes(&inventory, words)?;
             nodes.iter().map(ToString::to_string).collect()

@@ -19,6 +19,7 @@ pub enum Args {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let mut listing = Listing::new(&["who", "from", "process", "since", "what"]);
     let Some(owner) = session.store.lock_owner()? else {
+        session.ui.note_change(false);
         match (args, session.settings.output) {
             (Args::Show, Some(format)) => session.ui.show(format, &listing),
             _ => session.ui.say("the lock is free"),

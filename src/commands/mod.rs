@@ -20,6 +20,7 @@ pub mod deploy;
 pub mod destroy;
 pub mod detach;
 pub mod diff;
+mod discovery;
 pub mod exec;
 pub mod explain;
 pub mod fetch;

@@ -11,7 +11,7 @@ use super::launch;
 use super::register::parse_config;
 use crate::archive::{self, BackupLocation, Selection};
 use crate::arguments::{NamedCluster, NewShape};
-use crate::error::CommandError;
+use crate::error::{CommandError, codes};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 
@@ -78,6 +78,15 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         // does not cause a refusal.
         let edited = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)?;
         return launch::carry_out(session, "restore", &cluster, edited, Some(records)).await;
+    }
+    if !session.inventory()?.clusters.contains_key(&cluster) {
+        // The usual suggestion of a similar name would point at a cluster that is in use.
+        return Err(CommandError::new(
+            &codes::UNKNOWN_NAME,
+            format!("restore: cluster {cluster} is not registered"),
+        )
+        .now("nothing changed")
+        .next(format!("to create it, name its servers: {} HOST:PORT…", session.line)));
     }
     let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
     let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("restore"))?;

@@ -8,9 +8,11 @@ use dkc_cluster::config::{Parameter, Setting};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::parameters::{Origin, ResolvedParameter};
 use dkc_inventory::show::{self, ClusterFilter, HostFilter, PairFilter, SlaveFilter};
+use dkc_inventory::spec;
 use dkc_inventory::status::InstanceReport;
 
-use crate::arguments::{CLUSTER, ConfigTarget, OfConfig, OnlyCluster};
+use super::data::namespaces;
+use crate::arguments::{CLUSTER, ConfigTarget, OfCluster, OfConfig, OnlyCluster};
 use crate::error::CommandError;
 use crate::observe::Scope;
 use crate::operation;
@@ -21,7 +23,7 @@ use crate::ui::{Format, Listing};
 /// Show registered hosts, clusters, slaves, pairs and parameters, and the nodes of all clusters
 #[derive(Debug, clap::Subcommand)]
 #[command(
-    after_help = "EXAMPLES\n  show host\n  show host 10.0.0.10 -o json\n  show host --group c0\n  show cluster c0\n  show slave --id 0\n  show pair\n  show config -n prod -o table\n  show config -c c0 -o table\n  show instance\n  show instance @rack1 -o json"
+    after_help = "EXAMPLES\n  show host\n  show host 10.0.0.10 -o json\n  show host --group c0\n  show cluster c0\n  show cluster c0 --spec > c0.yaml\n  show slave --id 0\n  show pair\n  show config -n prod -o table\n  show config -c c0 -o table\n  show namespace -n c0\n  show instance\n  show instance @rack1 -o json"
 )]
 pub enum Args {
     /// Show hosts
@@ -38,6 +40,8 @@ pub enum Args {
     Instance(InstanceWords),
     /// Show the parameters of a configuration group or of a cluster: value, origin, range and meaning
     Config(ConfigWords),
+    /// Show a cluster's namespaces with their keys, size, quota and pairs; asks the servers
+    Namespace(OfCluster),
 }
 
 #[derive(Debug, clap::Args)]
@@ -68,6 +72,9 @@ pub struct ClusterWords {
     /// Only clusters with a server on this host
     #[arg(long, value_name = "HOST", add = crate::complete::hosts())]
     pub host: Option<HostAddress>,
+    /// Print the cluster's description, which apply FILE reads
+    #[arg(long, conflicts_with = "host")]
+    pub spec: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -115,7 +122,11 @@ pub struct ConfigWords {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let mut usual = if matches!(args, Args::Instance(_)) { Format::Table } else { Format::Yaml };
+    if let Args::Cluster(words @ ClusterWords { spec: true, .. }) = &args {
+        return describe(session, words);
+    }
+    let mut usual =
+        if matches!(args, Args::Instance(_) | Args::Namespace(_)) { Format::Table } else { Format::Yaml };
     let mut listing = listing(session, &args).await?;
     match (&args, session.brief_screen()) {
         (Args::Config(_), Some(_)) => {
@@ -129,6 +140,20 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         _ => {}
     }
     session.show(usual, &listing);
+    Ok(())
+}
+
+/// Prints one cluster's description as a whole file. JSON is valid YAML, so `apply` reads both forms.
+pub fn describe(session: &Session, words: &ClusterWords) -> Result<(), CommandError> {
+    let name = session.cluster_name(words.filter().name.as_ref())?;
+    let description = spec::describe(&session.inventory()?, &name)?;
+    match session.settings.output {
+        Some(Format::Json | Format::Jsonl) => {
+            let listing = Listing { documents: vec![description], ..Listing::default() };
+            session.ui.show(Format::Jsonl, &listing);
+        }
+        _ => session.ui.data(&description.file_text()),
+    }
     Ok(())
 }
 
@@ -146,6 +171,7 @@ pub async fn listing(session: &mut Session, what: &Args) -> Result<Listing, Comm
     let inventory = &session.inventory()?;
     Ok(match what {
         Args::Instance(words) => instances(session, words).await?,
+        Args::Namespace(of) => namespaces::listing(session, &session.cluster_name(of.name.as_ref())?).await?,
         Args::Host(words) => show::show_hosts(inventory, &words.filter())?.into(),
         Args::Cluster(words) => show::show_clusters(inventory, &words.filter())?.into(),
         Args::Slave(words) => show::show_slaves(inventory, &words.filter())?.into(),

@@ -3,6 +3,7 @@
 
 use dkc_base::ids::{ClusterName, SlaveId};
 use dkc_inventory::certificates::{self, CertificateRow};
+use dkc_inventory::enrolled;
 use dkc_inventory::model::Cluster;
 use dkc_inventory::plan::{self, NamedSlave, Plan, RevokeRequest, RotateRequest, Target};
 
@@ -10,7 +11,7 @@ use super::deploy;
 use super::token::anchors_pem;
 use crate::arguments::OfCluster;
 use crate::authority;
-use crate::error::{CommandError, Exit};
+use crate::error::{CommandError, Exit, codes};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::store::holder;
@@ -137,28 +138,44 @@ async fn revoke(
     with_token: bool,
 ) -> Result<(), CommandError> {
     let cluster = session.cluster_name(of.name.as_ref())?;
-    let plan = revocation(session, cluster, slave, with_token).await?;
+    let (plan, _) = revocation(session, cluster, slave, with_token).await?;
     operation::carry_out(session, plan, InventoryChanges::default()).await
 }
 
+/// Plans a revocation. Also returns whether a registered slave is running or connected.
 async fn revocation(
     session: &mut Session,
     cluster: ClusterName,
     slave: NamedSlave,
     with_token: bool,
-) -> Result<Plan, CommandError> {
+) -> Result<(Plan, bool), CommandError> {
     let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
     let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("tls revoke"))?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let operation = operation::begin(session);
+    let node = match slave {
+        NamedSlave::Id(id) => inventory.slave_node(id),
+        NamedSlave::Identity(_) => None,
+    };
+    let connected = enrolled::tokens(&inventory, &observed, &cluster).unwrap_or_default().connected;
+    let is_serving = node.is_some_and(|node| match observed.node(&node) {
+        Some(view) if view.is_running() => true,
+        // A connection of a slave that is not installed can only come from a copy of its directory.
+        _ => {
+            let is_connected = inventory.uuid_of(&node).is_some_and(|uuid| connected.contains_key(&uuid));
+            is_connected && inventory.deployed_of(&node).is_some()
+        }
+    });
     let request = RevokeRequest { operation, cluster, slave, with_token, holder: holder() };
-    plan::revoke(&inventory, &observed, &request).map_err(operation::refused("tls revoke"))
+    let plan = plan::revoke(&inventory, &observed, &request).map_err(operation::refused("tls revoke"))?;
+    Ok((plan, is_serving))
 }
 
 /// Revokes a slave that is about to be unregistered. Otherwise anyone with a copy of its directory could keep
 /// using the cluster unnoticed.
 ///
-/// If the revocation fails, this only warns and prints the command to run later.
+/// A serving slave is revoked only after a confirmation. In a script without `--yes` it keeps serving, as it did
+/// in the releases that had no revocation. If the revocation fails, this only warns and prints the command to run later.
 pub async fn cut_off(session: &mut Session, slave: SlaveId) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let Some(known) = inventory.slaves.get(&slave) else { return Ok(()) };
@@ -168,18 +185,26 @@ pub async fn cut_off(session: &mut Session, slave: SlaveId) -> Result<(), Comman
         return Ok(());
     }
     let revoked = match revocation(session, cluster.clone(), NamedSlave::Id(slave), false).await {
-        Ok(plan) if plan.is_empty() => Ok(()),
-        Ok(plan) => {
-            // Unregistering implies the revocation, so do not ask for confirmation.
-            let asked = std::mem::replace(&mut session.settings.yes, true);
+        Ok((plan, _)) if plan.is_empty() => Ok(()),
+        Ok((_, true)) if !session.settings.yes && !session.is_interactive => {
+            session.ui.warn(&format!(
+                "slave {slave} keeps serving, because nobody confirmed its revocation. To disconnect it \
+                 permanently: tls revoke -n {cluster} --slave {identity}"
+            ));
+            Ok(())
+        }
+        Ok((plan, is_serving)) => {
+            // Only the revocation of a serving slave needs a confirmation.
+            let given = session.settings.yes;
+            session.settings.yes |= !is_serving;
             let revoked = operation::carry_out(session, plan, InventoryChanges::default()).await;
-            session.settings.yes = asked;
+            session.settings.yes = given;
             revoked
         }
         Err(error) => Err(error),
     };
     match revoked {
-        Err(error) if error.exit == Exit::Interrupted => Err(error),
+        Err(error) if error.exit == Exit::Interrupted || error.code == &codes::DECLINED => Err(error),
         Err(error) => {
             session.ui.warn(&format!(
                 "slave {slave} is not revoked ({}); whoever has its directory can still use {cluster}. Once it answers: \

@@ -105,6 +105,7 @@ async fn update(session: &mut Session, name: String, wanted: Option<String>) -> 
     let PinnedHost { address, host, is_jump_host } = entry(&session.inventory()?, &name)?;
     let shown = match session.world.shown_key(&address, &host).await {
         Ok(KeyVerdict::Trusted) => {
+            session.ui.note_change(false);
             session.ui.say(&format!("{address}: the pinned key is current; nothing changed"));
             return Ok(());
         }
@@ -131,5 +132,6 @@ async fn update(session: &mut Session, name: String, wanted: Option<String>) -> 
     } else {
         edit::set_pins(&locked.load()?, &address, &[shown])?
     };
+    session.ui.note_change(edited.is_changed);
     locked.save(&edited.inventory)
 }

@@ -18,7 +18,7 @@ pub struct Args {
     /// Generation to restore (default: the previous one)
     #[arg(long, value_name = "GENERATION")]
     pub to: Option<Generation>,
-    /// Replace an unreadable inventory file with the newest kept generation; the broken file is kept
+    /// Replace an unreadable inventory file with the last one that dkc saved; the broken file is kept
     #[arg(long)]
     pub broken: bool,
 }
@@ -51,9 +51,11 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 /// Returns the newest saved generation for which `is_meant` is true.
 fn newest_kept(session: &Session, is_meant: impl Fn(Generation) -> bool) -> Result<Generation, CommandError> {
     let kept = session.store.generations()?;
-    kept.iter().rev().map(|k| k.generation).find(|generation| is_meant(*generation)).ok_or_else(|| {
-        CommandError::new(&codes::GENERATION_UNKNOWN, "no earlier generation is kept").next("history")
-    })
+    kept.iter().rev().map(|k| k.generation).find(|generation| is_meant(*generation)).ok_or_else(none_kept)
+}
+
+fn none_kept() -> CommandError {
+    CommandError::new(&codes::GENERATION_UNKNOWN, "no earlier generation is kept").next("history")
 }
 
 fn replace_broken(
@@ -66,17 +68,19 @@ fn replace_broken(
             .now("nothing changed")
             .next("undo     (without --broken)"));
     }
-    let target = match to {
-        Some(generation) => generation,
-        None => newest_kept(session, |_| true)?,
+    let newest = session.store.last_intact()?.ok_or_else(none_kept)?;
+    // The broken file's generation was at most one above the newest intact one, so this number is unused.
+    let generation = newest.generation.next().next();
+    let kept = match to.filter(|to| *to != newest.generation) {
+        Some(to) => edit::keep_recorded(session.store.load_generation(to)?, &newest),
+        None => newest,
     };
-    let kept = session.store.load_generation(target)?;
+    let target = kept.generation;
     if session.settings.dry_run {
         session.ui.say(&format!("would restore generation {target} and keep the broken file"));
         return Ok(());
     }
-    // The broken file's generation was at most one above the newest kept one, so this number is unused.
-    let inventory = Inventory { generation: newest_kept(session, |_| true)?.next().next(), ..kept };
+    let inventory = Inventory { generation, ..kept };
     let aside = locked.save_over_broken(&inventory)?;
     session.ui.say(&format!(
         "restored generation {target} as generation {}; the broken file is kept as {}",

@@ -50,7 +50,7 @@ is_fetched() {
 tries=0
 until is_fetched; do
   tries=$((tries + 1))
-  [ "$tries" -lt 20 ] || fail "no server of the cluster sent the program (is the token still alive?)"
+  [ "$tries" -lt 20 ] || fail "no server of the cluster sent the program (the token may have ended, or the servers may no longer keep this program: make a new script with dkc userdata)"
   sleep 3
 done
 chmod 700 "$work/dkc"

@@ -154,8 +154,8 @@ codes! {
         "No configuration group has this name. `list config` lists registered groups; `register config` adds one.",
         "その名前の設定グループは登録されていません。`list config` で登録済みのグループを確認し、`register config` で追加してください。";
     INVENTORY_BROKEN = inventory, Unknown,
-        "The inventory file is invalid: it is truncated, was edited incorrectly, or has a field unknown to this version. The error shows the line. dkc never falls back to an older copy by itself: correct the line, or restore the previous generation with `undo --broken`.",
-        "インベントリファイルが不正です。途中で切れている、手作業での編集に誤りがある、または未知の項目があります。該当行が表示されます。古い世代が自動的に使われることはありません。その行を修正するか、`undo --broken` で前の世代に戻してください。";
+        "The inventory file is invalid: it is truncated, was edited incorrectly, or has a field unknown to this version. The error shows the line. dkc never falls back to an older copy by itself: correct the line, or restore the last inventory that dkc saved with `undo --broken`.",
+        "インベントリファイルが不正です。途中で切れている、手作業での編集に誤りがある、または未知の項目があります。該当行が表示されます。古い世代が自動的に使われることはありません。その行を修正するか、`undo --broken` で dkc が最後に保存した内容に戻してください。";
     ALREADY_REGISTERED = inventory, Refused,
         "It is already registered with different values; the error shows them. Use `modify` to change it. Registering the same values again succeeds.",
         "すでに異なる内容で登録されています。差異が表示されます。変更には `modify` を使用してください。同じ内容での再登録はエラーになりません。";
@@ -336,6 +336,15 @@ codes! {
     STALE_RING = inventory, Busy,
         "The ring has changed since the plan was made. Nothing was changed. Run the command again to make a new plan.",
         "計画の作成後にリングが変更されました。何も変更されていません。もう一度コマンドを実行してください。";
+    OUT_OF_DATE = inventory, Refused,
+        "The cluster has changes that this inventory does not have, usually from another operator. The command would undo them, so nothing was changed. Adopt them with `fetch -n NAME`, then repeat your change.",
+        "このインベントリにない変更がクラスタに加えられています。通常は別の運用者によるものです。このコマンドはそれを元に戻してしまうため、何も変更されていません。`fetch -n 名前` で取り込んでから、変更をやり直してください。";
+    SPEC_INVALID = inventory, Usage,
+        "The file given to `apply` is not a valid description of a cluster. The error shows the cause. `show cluster NAME --spec` prints a valid description of a registered cluster.",
+        "`apply` に指定されたファイルは、クラスタの記述として正しくありません。原因が表示されます。`show cluster 名前 --spec` で、登録済みクラスタの正しい記述を表示できます。";
+    NO_CLUSTERS = 321, Unknown,
+        "The inventory has nothing to check, so dkc cannot say that anything is healthy. Check the path in the error: another user has another inventory. Select one with --inventory or DKC_INVENTORY, or build one with `fetch --follow HOST`.",
+        "インベントリに確認する対象がないため、正常かどうかを判断できません。エラーに表示されたパスを確認してください。ユーザーが異なればインベントリも異なります。--inventory または DKC_INVENTORY で指定するか、`fetch --follow ホスト` で作成してください。";
     NOT_ASKED = inventory, Unreachable,
         "The host was not queried; its state is unknown.",
         "ホストへの問い合わせが行われていないため、状態が不明です。";

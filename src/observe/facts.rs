@@ -139,6 +139,7 @@ impl NodeLines {
                     self.view.files.insert(name.into(), digest.into());
                 }
             }
+            "author" => self.view.other_author = serde_json::from_str(value).ok(),
             "config" => self.config.push(value.into()),
             "unit_text" => self.unit_text.push(value.into()),
             "certificate" => self.certificate.push(value.into()),

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use daemons::Daemons;
 use dkc_base::ids::HostAddress;
-use dkc_cluster::config::Vocabulary;
+use dkc_cluster::config::{Vocabulary, layout};
 use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::check::wanted_reaches;
 use dkc_inventory::model::{Host as HostEntry, Inventory, NodeName};
@@ -229,6 +229,13 @@ async fn facts_of(
     }
     (facts.clock_offset_ms, facts.clock_doubt_ms) = clock::offset_and_doubt_ms(&host).await?;
     daemons.ask(&host, &mut facts).await;
+    let own = world.inventory_id();
+    for view in facts.nodes.values_mut() {
+        let present = view.files.get(layout::CONFIG);
+        let author = view.other_author.take().filter(|author| Some(&author.digest) == present);
+        view.config_written_at = author.as_ref().map(|author| author.time.clone());
+        view.other_author = author.filter(|author| author.inventory != own);
+    }
     let is_untold = |view: &NodeView| view.program.is_some() && vocabulary_told(view).is_none();
     let is_asked = scope.wants_programs || facts.nodes.values().any(is_untold);
     let programs = if is_asked { ask_programs(&host, &facts.root).await? } else { BTreeMap::new() };

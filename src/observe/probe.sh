@@ -215,6 +215,7 @@ node() {
   [ -n "$unit" ] && [ -f "$unit" ] && sum=$(digests < "$unit") && say file "${sum%% *} unit"
   [ -n "$unit" ] && [ -f "$unit" ] && sed 's/^/unit_text	/' "$unit"
   [ -f "$dir/node.yaml" ] && sed 's/^/config	/' "$dir/node.yaml"
+  [ -r "$root/receipts/.author-$name" ] && say_first author "$root/receipts/.author-$name"
   # The keys in the same files stay where they are.
   certificates "$dir/tls/node" certificate
   certificates "$dir/tls/issuer" issuer

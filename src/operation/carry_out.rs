@@ -22,9 +22,10 @@ pub async fn carry_out(
     plan: Plan,
     record: InventoryChanges,
 ) -> Result<(), CommandError> {
+    let changes = !plan.is_empty() || !plan.leaves.is_empty();
+    session.ui.note_change(changes);
     if session.settings.dry_run {
         show_dry(session, &plan);
-        let changes = !plan.is_empty() || !plan.leaves.is_empty();
         let is_pending = session.settings.exit_code && changes;
         return if is_pending { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) };
     }
@@ -60,6 +61,7 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
     let plan = recorded.plan;
     let refused = format!("resume {operation}");
     let left = plan.steps.len() - done.len();
+    session.ui.note_change(left > 0 && !recorded.is_complete);
     if left == 0 || recorded.is_complete {
         session.ui.say(&format!("{operation} ({}): nothing left to do", plan.command));
         // If the generation has advanced, this operation or a later one has already recorded its result.

@@ -9,7 +9,7 @@ use dkc_base::ids::{ClusterName, HostAddress, RingVersion};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::observed::ObservedState;
+use dkc_inventory::observed::{HostView, ObservedState, Silence};
 use dkc_inventory::plan::{self, Endpoint, Plan};
 use dkc_inventory::ring_facts::RingFacts;
 
@@ -70,8 +70,39 @@ pub async fn observe_planned(
 ) -> Result<(EditOutcome, ObservedState), CommandError> {
     let (now, mut inventory, observed) = observe_provisional(session, &edited.inventory, scope).await?;
     plan::check_unchanged(&edited.before, &now).map_err(super::refused(verb))?;
+    refuse_unknown_logins(verb, &now, &observed)?;
     inventory.generation = now.generation.next_if(edited.is_changed);
     Ok((EditOutcome { before: now, inventory, ..edited }, observed))
+}
+
+/// Refuses new hosts that need a host key or another login. The planners would advise `trust update` or `modify
+/// host`, which work only for registered hosts.
+fn refuse_unknown_logins(
+    verb: &str,
+    saved: &Inventory,
+    observed: &ObservedState,
+) -> Result<(), CommandError> {
+    for (host, view) in observed.hosts.iter().filter(|(host, _)| saved.host(host).is_none()) {
+        let HostView::Silent { kind, message } = view else { continue };
+        let advice = match (kind, verb) {
+            (Silence::HostKeyUnknown, "apply") => {
+                format!("in the file, give {host} a host_key or accept_new: true")
+            }
+            (Silence::Login, "apply") => {
+                format!("in the file, give {host} its user, or install your key: ssh-copy-id")
+            }
+            (Silence::HostKeyUnknown, _) => {
+                format!(
+                    "register host --accept-new {host}     (or --host-key SHA256:…), then run the command again"
+                )
+            }
+            (Silence::Login, _) => format!("register host --user USER {host}, then run the command again"),
+            _ => continue,
+        };
+        let error = super::unreachable_error(*kind, format!("{verb}: {host}: {message}"));
+        return Err(error.now("nothing changed").next(advice));
+    }
+    Ok(())
 }
 
 /// Observes the hosts for an inventory that has not been saved. Returns the inventory on disk, `planned` with
@@ -96,12 +127,10 @@ pub async fn observe_provisional(
     // New keys of registered hosts are saved now, in a separate generation before the plan's.
     let pinned = pin(session, registered)?;
     for (address, host) in &pinned.hosts {
-        planned
-            .hosts
-            .entry(address.clone())
-            .or_insert_with(|| host.clone())
-            .host_key
-            .clone_from(&host.host_key);
+        let entry = planned.hosts.entry(address.clone()).or_insert_with(|| host.clone());
+        if !host.host_key.is_empty() {
+            entry.host_key.clone_from(&host.host_key);
+        }
     }
     planned.jump_hosts.clone_from(&pinned.jump_hosts);
     Ok((pinned, planned, observed))

@@ -14,7 +14,7 @@ pub struct InventoryChanges {
     pub deployed: Vec<NodeName>,
     pub forgotten: Vec<NodeName>,
     pub founded: Vec<ClusterName>,
-    /// Members that have left the ring.
+    /// Members that have left the ring, and slaves that were removed for good.
     pub left: Vec<NodeName>,
     /// An edit to save before the first step. The inventory must know a new member before the ring does, or a
     /// retry would create the member twice.
@@ -75,7 +75,10 @@ impl InventoryChanges {
             NodeName::Server(cluster, number) => {
                 edit::remove_members(&inventory, cluster, &[*number]).inventory
             }
-            NodeName::Slave(..) => inventory,
+            NodeName::Slave(_, id) => {
+                let request = edit::UnregisterSlave { id: *id, forget: true };
+                edit::unregister_slave(&inventory, &request).map_or(inventory, |edited| edited.inventory)
+            }
         };
         let remaining = self.left.iter().fold(inventory.clone(), left);
         let deployed = edit::record_deployed(&remaining, &self.deployed).inventory;

@@ -11,6 +11,9 @@ use crate::error::{CommandError, codes};
 /// Number of generations to keep. They cover some weeks of work and take a few megabytes at most.
 pub const GENERATIONS_MAX: usize = 50;
 
+/// The copy of the current generation, as dkc saved it.
+const LAST_SAVED: &str = "last-saved.yaml";
+
 /// An earlier generation and the file that holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GenerationFile {
@@ -46,6 +49,27 @@ impl Store {
                 .next("history")
         })?;
         parse(&text, &file)
+    }
+
+    /// Returns the newest inventory that is intact, apart from the inventory file itself.
+    pub(crate) fn last_intact(&self) -> Result<Option<Inventory>, CommandError> {
+        let copy = self.generations_dir().join(LAST_SAVED);
+        let saved = files::read(&copy).ok().flatten().and_then(|text| parse(&text, &copy).ok());
+        // An earlier release saves the inventory without updating the copy.
+        match self.generations()?.last() {
+            Some(kept) if saved.as_ref().is_none_or(|saved| saved.generation <= kept.generation) => {
+                self.load_generation(kept.generation).map(Some)
+            }
+            _ => Ok(saved),
+        }
+    }
+
+    /// Keeps a copy of the text that was just saved, so that a broken edit of the file loses nothing else.
+    pub(super) fn keep_saved(&self, text: &str) {
+        // The inventory is saved already, and without the copy `undo --broken` uses the previous generation.
+        let directory = self.generations_dir();
+        let _ = files::make_private_dir(&directory)
+            .and_then(|()| files::replace(&directory.join(LAST_SAVED), text));
     }
 
     /// Keeps the inventory that is about to be replaced, and deletes the oldest generations.

@@ -90,7 +90,9 @@ impl InventoryGuard {
             }
             None => yaml::to_text(inventory),
         };
-        files::replace(&path, &text)
+        files::replace(&path, &text)?;
+        self.store.keep_saved(&text);
+        Ok(())
     }
 
     /// Saves the inventory over an unreadable file, which is kept under another name.
@@ -101,7 +103,9 @@ impl InventoryGuard {
         // Copy instead of renaming, so that a symlink stays in place.
         std::fs::copy(&path, &aside)
             .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "copy", &path, &e))?;
-        files::replace(&path, &yaml::to_text(inventory))?;
+        let text = yaml::to_text(inventory);
+        files::replace(&path, &text)?;
+        self.store.keep_saved(&text);
         Ok(aside)
     }
 

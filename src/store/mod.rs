@@ -17,13 +17,12 @@ use std::path::{Path, PathBuf};
 
 use dkc_inventory::model::Inventory;
 use dkc_inventory::yaml;
-
-use crate::error::{CommandError, codes};
-
 pub use generations::GENERATIONS_MAX;
 pub use lock::{InventoryGuard, check_readable};
 pub use staged::StagedChange;
 pub use state::{history_file, holder, now_text};
+
+use crate::error::{CommandError, codes};
 
 /// Name of the file that marks a playground's inventory, whose nodes do not use systemd.
 pub const SUPERVISED_MARKER: &str = ".supervised";
@@ -55,6 +54,14 @@ impl Store {
 
     pub fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    /// Returns an id that tells this inventory from its copies. It is derived from the operator, the machine and
+    /// the path, because a stored id would be copied too.
+    pub(crate) fn id(&self) -> String {
+        let path = std::path::absolute(&self.dir).unwrap_or_else(|_| self.dir.clone());
+        let path = path.canonicalize().unwrap_or(path);
+        dkc_inventory::render::digest(&format!("{}:{}", holder(), path.display()))
     }
 
     /// Returns whether this inventory's nodes always run under dkcd's own supervisor, as in a playground.
@@ -100,7 +107,7 @@ impl Store {
 
     /// Adds advice to the error for a broken inventory, naming the generation that can be restored.
     fn with_offer(&self, error: CommandError) -> CommandError {
-        let newest = self.generations().ok().and_then(|kept| kept.last().map(|k| k.generation));
+        let newest = self.last_intact().ok().flatten().map(|kept| kept.generation);
         let file = self.inventory_file();
         match newest {
             Some(generation) => {

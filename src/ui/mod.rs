@@ -50,6 +50,8 @@ struct Inner {
     has_color: bool,
     stdout_failure: Mutex<Option<std::io::Error>>,
     is_paging: AtomicBool,
+    /// Whether the running command has changed anything, if it has said so.
+    change: Mutex<Option<bool>>,
     questions: ask::Questions,
     /// If set, output and questions go to the web page instead of the standard streams.
     remote: Option<Arc<remote::Remote>>,
@@ -69,6 +71,7 @@ impl Ui {
                 has_color: is_stderr_terminal && !no_color && !env_says_no,
                 stdout_failure: Mutex::default(),
                 is_paging: AtomicBool::new(false),
+                change: Mutex::default(),
                 questions: ask::Questions::default(),
                 remote: None,
             }),
@@ -90,6 +93,17 @@ impl Ui {
     /// Sets whether [`Ui::data`] may show long text in a pager.
     pub fn set_paging(&self, is_paging: bool) {
         self.inner.is_paging.store(is_paging, Ordering::Relaxed);
+    }
+
+    /// Records whether a part of the running command changed anything. One change decides for the whole command.
+    pub(crate) fn note_change(&self, is_changed: bool) {
+        let mut change = self.inner.change.lock();
+        *change = Some(is_changed || *change == Some(true));
+    }
+
+    /// Returns and forgets what [`Ui::note_change`] has recorded.
+    pub(crate) fn take_change(&self) -> Option<bool> {
+        self.inner.change.lock().take()
     }
 
     /// Returns whether there is a terminal on which to ask questions.

@@ -235,6 +235,7 @@ pub struct World {
     hosts: Mutex<BTreeMap<HostAddress, Arc<tokio::sync::Mutex<Option<Host>>>>>,
     private_dir: Mutex<Option<PathBuf>>,
     next_serial: AtomicU64,
+    inventory_id: Mutex<String>,
 }
 
 impl World {
@@ -244,6 +245,7 @@ impl World {
             hosts: Mutex::default(),
             private_dir: Mutex::default(),
             next_serial: AtomicU64::new(0),
+            inventory_id: Mutex::default(),
         }
     }
 
@@ -302,6 +304,15 @@ impl World {
     /// Registers the pinned keys of all hosts that may serve as jump hosts.
     pub fn know_jump_hosts(&self, pins: BTreeMap<String, Vec<String>>) {
         self.prompts.know_jump_hosts(pins);
+    }
+
+    /// Sets the id under which hosts record the files that this session writes.
+    pub(crate) fn know_inventory(&self, id: String) {
+        *self.inventory_id.lock() = id;
+    }
+
+    pub(crate) fn inventory_id(&self) -> String {
+        self.inventory_id.lock().clone()
     }
 
     /// Takes the keys of jump hosts that were newly accepted. The caller pins them in the inventory.

@@ -66,7 +66,7 @@ impl Cluster {
     /// Waits until `status` says this, and returns the `repair` command that it prints.
     fn advice(&self, finding: &str) -> String {
         wait_for(finding, LIMIT, || {
-            let text = String::from_utf8(self.here.run("status").stdout).unwrap();
+            let text = String::from_utf8(self.here.run("status").stderr).unwrap();
             let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
             let command = text.lines().find_map(|line| line.trim().strip_prefix("→ repair "))?;
             words.contains(finding).then(|| format!("repair {command}"))

@@ -65,7 +65,8 @@ fn sub_keys_queues_and_numbers_are_what_other_clients_know() {
     assert_eq!(ok("kqueue length kq").trim(), "1");
     ok("queue push kq odd");
     assert!(exits("kqueue pop kq", 1).contains("is not a key-queue: its list has 3 elements"));
-    assert!(exits("print kq", 1).contains("holds another type of value"));
+    assert!(exits("incr kq", 1).contains("holds another type of value"));
+    assert!(ok("print kq").contains("list of 3 elements"));
     assert!(exits("queue push", 2).contains("DKC-E0101"));
 
     // Numbers: decimal, bounded by their width; a failed comparison says what is there.

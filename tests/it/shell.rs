@@ -206,6 +206,12 @@ fn a_broken_inventory_is_said_with_its_line_and_only_replaced_when_asked_to() {
         assert_eq!(std::fs::read_to_string(&file).expect("untouched"), broken);
         check_exit(&stage, "register host 10.0.0.77", 3);
         check_exit(&stage, "undo --broken", 0);
+        // Only the broken edit is undone, not the last good change.
+        let without_generation = |text: &str| -> Vec<String> {
+            text.lines().filter(|line| !line.starts_with("generation:")).map(str::to_owned).collect()
+        };
+        let restored = std::fs::read_to_string(&file).expect("an inventory");
+        assert_eq!(without_generation(&restored), without_generation(&text));
         check_exit(&stage, "show host 10.0.0.1", 0);
     }
 }

@@ -127,7 +127,8 @@ fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(lab:
     start_copy(lab, "/var/lib/dkc/second");
     let revoke = wait_for("the copy is seen", Duration::from_secs(20), || {
         let said = lab.dkc("status -n c0").stdout;
-        let (_, command) = said.split_once("not in this inventory; to disconnect it: ")?;
+        let (_, command) =
+            said.split_once("not in this inventory; to adopt it: fetch -n c0; to disconnect it: ")?;
         Some(command.lines().next()?.trim().to_owned())
     });
     lab.dkc(&format!("{revoke} --yes")).ok();

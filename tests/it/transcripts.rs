@@ -162,6 +162,7 @@ fn a_verb_with_a_plan_has_its_command_its_transcript_and_its_manual_page() {
         "tidy",
         "summary",
         "change_members",
+        "converge",
         "diff",
         "membership_lock",
         "staleness",
@@ -185,6 +186,7 @@ fn a_verb_with_a_plan_has_its_command_its_transcript_and_its_manual_page() {
         "text",
         "timeouts",
         "membership_abort",
+        "value_limit",
         "waves",
     ];
     let mut verbs: Vec<String> = std::fs::read_dir("inventory/src/plan")

@@ -37,8 +37,9 @@ fn found(
 ) -> Option<Finding> {
     let node = trouble.node(name);
     let nodes = match &node {
-        Some(node) => vec![node.clone()],
-        None => inventory.servers_of(name),
+        Some(node) if inventory.host_of(node).is_some() => vec![node.clone()],
+        // A member that the inventory lacks has no host to list it under.
+        _ => inventory.servers_of(name),
     };
     let mut places = nodes.iter().filter_map(|node| inventory.host_of(node));
     let host = places.find(|host| hosts.contains(host) && observed.facts(host).is_some())?;

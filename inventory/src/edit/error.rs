@@ -136,7 +136,7 @@ pub enum EditError {
         noun: &'static str,
     },
     /// DKC-E0407: the property became fixed when the cluster was bootstrapped or the slave was installed.
-    #[error("{what} of {cluster} can no longer change")]
+    #[error("{what} of {cluster} can no longer {}", if *what == "value_max_bytes" { "be lowered" } else { "change" })]
     Fixed {
         /// The property that the request would change.
         what: &'static str,

@@ -1,8 +1,8 @@
 //! Implements `fetch`, which rebuilds inventory entries from the hosts. It uses each node's configuration
 //! file and the ring that running servers report.
 //!
-//! *Invariant:* registered entries are only completed, never replaced by conflicting data. A cluster with a
-//! known name but a different id is refused.
+//! *Invariant:* registered entries are replaced only by changes that dkc made from another inventory
+//! (`catch_up.rs`). A cluster with a known name but a different id is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +10,7 @@ use dkc_base::ids::{ClusterName, HostAddress, NodeId, NodeUuid};
 use dkc_cluster::config::{NodeConfig, PARAMETERS, Parameters, Role, ServerEntry, ServerRole, layout};
 use dkc_cluster::control::{MetaView, RoleStatus};
 
+use super::catch_up::{catch_up, joining};
 use super::{EditError, EditOutcome, plural};
 use crate::model::{CONTACTS_MAX, Cluster, Host, Inventory, NodeName, Overrides, Server, Slave};
 use crate::observed::{HostView, NodeView, ObservedState};
@@ -54,11 +55,23 @@ pub fn fetch(inventory: &Inventory, request: &Fetch) -> Result<EditOutcome, Edit
     for node in &found {
         by_cluster.entry(&node.config.cluster).or_default().push(node);
     }
+    // `recover` gives a cluster a new id, and leaves the old servers' directories marked as removed.
+    for (name, nodes) in &mut by_cluster {
+        let current = nodes.iter().find(|node| !node.view.is_removed).map(|node| node.config.cluster_id);
+        let id = inventory.clusters.get(*name).map(|cluster| cluster.id).or(current);
+        nodes.retain(|node| !node.view.is_removed || id.is_none_or(|id| id == node.config.cluster_id));
+    }
+    by_cluster.retain(|_, nodes| !nodes.is_empty());
     let mut after = inventory.clone();
     for (name, nodes) in &by_cluster {
         check_one_id(inventory, name, nodes)?;
-        let fetched = fetched_cluster(nodes);
+        let is_told = !inventory.clusters.contains_key(*name) || nodes.iter().any(|it| it.server().is_some());
+        let fetched = fetched_cluster(nodes).filter(|_| is_told);
         merge_cluster(&mut after, name, fetched, &mut lines);
+        // This comes before the new slaves, because one of them may have the id of a removed slave.
+        if inventory.clusters.contains_key(name) {
+            catch_up(&mut after, &request.observed, name, &mut lines);
+        }
         add_slaves(&mut after, name, nodes, &mut lines)?;
     }
     add_hosts(&mut after, request, &found, &mut lines);
@@ -150,7 +163,10 @@ fn fetched_cluster(nodes: &[&FetchedNode<'_>]) -> Option<Cluster> {
         .flat_map(|node| node.config.servers.iter().map(|entry| entry.node_id))
         .collect();
     let mut servers: BTreeMap<NodeId, Server> = BTreeMap::new();
-    let named = nodes.iter().flat_map(|node| &node.config.servers);
+    // Slaves are trusted less than servers, so their seed lists count only if no server was found.
+    let has_servers = nodes.iter().any(|node| node.server().is_some());
+    let trusted = nodes.iter().filter(|node| node.server().is_some() || !has_servers);
+    let named = trusted.flat_map(|node| &node.config.servers);
     let in_ring: Vec<ServerEntry> =
         ring.map(|ring| ring.ring.nodes.iter().map(ServerEntry::from).collect()).unwrap_or_default();
     // Ring entries come last and win, because they are newer than the seed lists in configuration files.
@@ -158,10 +174,17 @@ fn fetched_cluster(nodes: &[&FetchedNode<'_>]) -> Option<Cluster> {
         servers.insert(entry.node_id, unseen(entry, &founders));
     }
     for node in nodes {
-        if let Some(role) = node.server() {
+        // A directory that an interrupted grow has left can have the id of a member that joined later.
+        let is_outdated = |role: &&ServerRole| {
+            in_ring.iter().any(|it| it.node_id == role.node_id && it.node_uuid != node.config.node_uuid)
+        };
+        if let Some(role) = node.server().filter(|role| !is_outdated(role)) {
             servers.insert(role.node_id, seen(node, role));
         }
     }
+    // The operation that adds these servers has not recorded them yet, and its rollback relies on that.
+    let joining = joining(ring);
+    servers.values_mut().filter(|it| joining.contains(&it.address)).for_each(|it| it.deployed = None);
     let others: Vec<NodeId> = servers.keys().copied().collect();
     for server in servers.values_mut().filter(|server| !server.is_founder && server.joins.is_empty()) {
         server.joins = others.iter().copied().filter(|id| *id != server.node_id).take(CONTACTS_MAX).collect();
@@ -289,16 +312,38 @@ fn merge_cluster(
 /// unchanged.
 fn complete(present: &mut Cluster, name: &ClusterName, fetched: Cluster, lines: &mut Vec<String>) {
     let removed: Vec<NodeUuid> = present.removed.iter().map(|server| server.node_uuid).collect();
+    // An entry that never joined gives way to the member that another operator has added with its number.
+    present.servers.retain(|own| {
+        let is_rival = |other: &Server| {
+            other.node_uuid != own.node_uuid && (other.number == own.number || other.node_id == own.node_id)
+        };
+        own.deployed.is_some()
+            || own.is_founder
+            || !fetched.servers.iter().chain(&fetched.removed).any(is_rival)
+    });
     for server in fetched.servers {
         let known = present.servers.iter_mut().find(|known| known.node_uuid == server.node_uuid);
         match known {
             Some(known) if known.deployed.as_deref() == Some(DEPLOYED_UNSEEN) => *known = server,
+            Some(known) if server.has_moved && !known.has_moved => {
+                lines.push(format!(
+                    "cluster {name}: server {} has moved to {}",
+                    server.number, server.address
+                ));
+                *known = server;
+            }
             Some(_) => {}
             None if removed.contains(&server.node_uuid) => {}
             None => {
                 lines.push(format!("cluster {name}: server {} at {}", server.number, server.address));
                 present.servers.push(server);
             }
+        }
+    }
+    // Members that joined and left in the meantime keep their numbers from being used again.
+    for server in fetched.removed {
+        if !present.servers.iter().chain(&present.removed).any(|known| known.node_uuid == server.node_uuid) {
+            present.removed.push(server);
         }
     }
     present.founded |= fetched.founded;
@@ -311,8 +356,12 @@ fn add_slaves(
     nodes: &[&FetchedNode<'_>],
     lines: &mut Vec<String>,
 ) -> Result<(), EditError> {
+    let revoked = newest_ring(nodes).map(|ring| &ring.revoked);
     for node in nodes {
         let Role::Slave(role) = &node.config.role else { continue };
+        if revoked.is_some_and(|revoked| revoked.contains_key(&node.config.node_uuid)) {
+            continue;
+        }
         match after.slaves.get(&role.id) {
             Some(present) if present.node_uuid == node.config.node_uuid => continue,
             Some(present) => {
@@ -322,7 +371,12 @@ fn add_slaves(
                         "its identity is {}, but {} on {}",
                         present.node_uuid, node.config.node_uuid, node.host
                     )],
-                    modify: format!("unregister slave --id {}", role.id),
+                    modify: match present.deployed {
+                        None => format!("unregister slave --id {}", role.id),
+                        Some(_) => {
+                            "two installed slaves have this id; use another --inventory for one".into()
+                        }
+                    },
                 });
             }
             None => {}
@@ -354,6 +408,16 @@ fn add_hosts(after: &mut Inventory, request: &Fetch, found: &[FetchedNode<'_>], 
     }
     let Some(login) = request.hosts.values().next() else { return };
     let login = Host { host_key: Vec::new(), zone: None, data_dir: None, local: false, ..login.clone() };
+    // Seed lists keep removed servers with their zones. Without the zone, every server's file would change.
+    let removed: BTreeSet<NodeUuid> =
+        after.clusters.values().flat_map(|it| &it.removed).map(|it| it.node_uuid).collect();
+    let seeds = found.iter().filter(|node| node.server().is_some()).flat_map(|node| &node.config.servers);
+    for seed in seeds.filter(|seed| seed.zone.is_some() && removed.contains(&seed.node_uuid)) {
+        after
+            .hosts
+            .entry(seed.address.host.clone())
+            .or_insert_with(|| Host { zone: seed.zone.clone(), ..login.clone() });
+    }
     let missing: BTreeSet<HostAddress> = after
         .clusters
         .values()
@@ -362,7 +426,12 @@ fn add_hosts(after: &mut Inventory, request: &Fetch, found: &[FetchedNode<'_>], 
         .filter(|host| after.host(host).is_none())
         .collect();
     for host in missing {
-        lines.push(format!("{host} was not asked: run fetch {host} to complete the entry of its server"));
-        after.hosts.insert(host, login.clone());
+        let asked = request.hosts.get(&host);
+        let why = if asked.is_some() { "did not show its server" } else { "was not asked" };
+        lines.push(format!("{host} {why}: run fetch {host} to complete the entry of its server"));
+        let entries =
+            found.iter().filter(|node| node.server().is_some()).flat_map(|node| &node.config.servers);
+        let zone = entries.filter(|seed| seed.address.host == host).find_map(|seed| seed.zone.clone());
+        after.hosts.insert(host, Host { zone, ..asked.unwrap_or(&login).clone() });
     }
 }

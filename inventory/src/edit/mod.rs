@@ -5,6 +5,7 @@
 
 mod address;
 mod adopt;
+mod catch_up;
 mod cluster;
 mod config;
 mod error;
@@ -17,10 +18,9 @@ mod record;
 mod recover;
 mod server;
 mod slave;
+mod spec;
 mod unknown;
 mod validation;
-
-use uuid::Uuid;
 
 pub use address::change_addresses;
 pub use adopt::{AdoptSlave, adopt_slave};
@@ -47,7 +47,9 @@ pub use server::{add_members, remove_members};
 pub use slave::{
     ModifySlave, RegisterSlave, UnregisterSlave, modify_slave, register_slave, unregister_slave,
 };
+pub use spec::{SpecEdit, match_spec, spec_hosts};
 pub(crate) use unknown::{unknown_cluster, unknown_config, unknown_host, unknown_slave};
+use uuid::Uuid;
 pub(crate) use validation::{check_data_dir, check_group, check_listen, check_pin, check_user};
 
 use crate::model::Inventory;

@@ -36,8 +36,8 @@ pub(super) fn change(overrides: &mut Overrides, set: &Overrides, unset: &[String
     Ok(())
 }
 
-/// Checks that a cluster's effective parameters are valid after a change, and that no fixed parameter
-/// changed.
+/// Checks that a cluster's effective parameters are valid after a change, and that the largest value has
+/// not become smaller.
 pub(super) fn check_cluster(
     before: &Inventory,
     after: &Inventory,
@@ -47,11 +47,8 @@ pub(super) fn check_cluster(
     let bad = |rule| EditError::BadValue { what: format!("parameter of cluster {name}"), rule };
     let wanted = after.parameters_of(cluster).map_err(bad)?;
     let was = before.clusters.get(name).and_then(|was| before.parameters_of(was).ok());
-    if cluster.founded && was.is_some_and(|was| was.value_max_bytes != wanted.value_max_bytes) {
-        // This limit affects the result of applying a log entry. Replicas would diverge while their limits
-        // differ, or if one replayed its log after the change.
-        let why = "replicas with different limits would diverge; create a new cluster with the limit you \
-             want, and move the data with `data export` and `data import`";
+    if cluster.founded && was.is_some_and(|was| was.value_max_bytes > wanted.value_max_bytes) {
+        let why = "larger values may already be stored";
         return Err(EditError::Fixed { what: "value_max_bytes", cluster: name.clone(), why });
     }
     Ok(())

@@ -81,7 +81,7 @@ pub fn keep_recorded(mut earlier: Inventory, now: &Inventory) -> Inventory {
     earlier
 }
 
-fn set_deployed(inventory: &mut Inventory, node: &NodeName, digest: Option<String>) {
+pub(super) fn set_deployed(inventory: &mut Inventory, node: &NodeName, digest: Option<String>) {
     match node {
         NodeName::Server(cluster, number) => {
             let servers = inventory.clusters.get_mut(cluster).map(|c| c.servers.iter_mut());

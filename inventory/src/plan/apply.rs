@@ -9,11 +9,13 @@ use std::collections::BTreeMap;
 use dkc_base::ids::ClusterName;
 use dkc_cluster::config::Parameters;
 
-use super::authority::{Authorities, AuthorityView, issue_certificate};
+use super::authority::{Authorities, AuthorityView, issue_certificate, lacks_access, replaced_authorities};
 use super::deploy::{config_step, parameter_refusals, service_step, unreadable};
 use super::gate::Gate;
 use super::header::ring_version;
 use super::restart::{meta_leader_last, restart_steps, rolling_refusal};
+use super::revoke_access::take_back_steps;
+use super::staleness::divergence_refusals;
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
 use super::timeouts::timeouts_refusal;
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal};
@@ -45,8 +47,20 @@ pub fn apply(
     request: &ApplyRequest,
 ) -> Result<Plan, PlanRefusals> {
     let nodes: Vec<NodeName> = request.clusters.iter().flat_map(|name| inventory.nodes_of(name)).collect();
-    let mut refusals = parameter_refusals(inventory, &nodes);
-    let places = places(inventory, observed, &nodes, &mut refusals);
+    apply_to(inventory, observed, request, &nodes)
+}
+
+/// Like [`apply`], but for only some nodes of the request's clusters.
+pub(super) fn apply_to(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &ApplyRequest,
+    nodes: &[NodeName],
+) -> Result<Plan, PlanRefusals> {
+    let mut refusals = parameter_refusals(inventory, nodes);
+    refusals.extend(divergence_refusals(inventory, observed, nodes));
+    refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
+    let places = places(inventory, observed, nodes, &mut refusals);
     let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
     if request.allow_silent {
         plan.impact = leave_out_silent(&mut refusals);
@@ -56,6 +70,9 @@ pub fn apply(
     for place in places {
         let way = ConfigAction::of(inventory, &place.node, &place.facts.node(&place.node));
         refusals.extend(unreadable(inventory, &place));
+        if !request.authorities.contains_key(place.node.cluster()) && lacks_access(inventory, &place) {
+            refusals.push(Refusal::authority_lost(place.node.cluster()));
+        }
         let name = request.clusters.iter().find(|name| *name == place.node.cluster());
         by_cluster.entry(name.expect("nodes of these clusters")).or_default().push((place, way));
     }
@@ -68,7 +85,7 @@ pub fn apply(
 
     plan.steps = rolling.steps.numbered();
     // Even a plan without restarts depends on the ring, because its health checks query these servers.
-    plan.ring_version = ring_version(observed, &nodes);
+    plan.ring_version = ring_version(observed, nodes);
     plan.target =
         record_deployed(inventory, &plan.recorded(super::RecordedFact::Deployed)).inventory.generation;
     plan.undo = "undo the inventory change, then apply config again".into();
@@ -124,6 +141,13 @@ impl RollingApply<'_> {
         for (place, way) in servers.iter().chain(&slaves) {
             self.node(place, way, gate.as_ref());
         }
+        for (place, _) in &slaves {
+            if self.steps.issues_certificate(&place.node) {
+                let (state, operation) = ((self.inventory, self.observed), &self.request.operation);
+                take_back_steps(&mut self.steps, Phase::Turn(self.turn), state, operation, place);
+            }
+        }
+        self.turn += 1;
         refusals
     }
 

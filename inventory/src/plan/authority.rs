@@ -15,7 +15,7 @@ use super::steps::{ObservedNode, Phase, Steps};
 use super::{HostAction, Refusal};
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
-use crate::observed::CertificateView;
+use crate::observed::{CertificateView, NodeView, ObservedState};
 
 /// A deploy reissues a certificate that expires in fewer than this many days. Certificates are valid for at
 /// most 90 days, so two missed deploys do no harm.
@@ -113,6 +113,40 @@ impl<'a> Authorities<'a> {
             }
         }
     }
+}
+
+/// Refuses an authority that another operator has replaced with `tls rotate --ca`. The cluster would not accept a
+/// node that got its certificate from it.
+pub(super) fn replaced_authorities(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    views: &BTreeMap<ClusterName, AuthorityView>,
+) -> Vec<Refusal> {
+    let refusal = |(name, authority): (&ClusterName, &AuthorityView)| {
+        let servers = inventory.servers_of(name);
+        let running = servers.iter().filter_map(|node| observed.node(node)).filter(|view| view.is_running());
+        let is_signed_by_another = |view: &NodeView| {
+            let signer = view.certificate.as_ref().map_or("", |certificate| &certificate.authority);
+            let trusts_others = view.files.get(layout::TLS_CA).is_some_and(|it| *it != authority.anchors);
+            trusts_others && !signer.is_empty() && signer != authority.key_id
+        };
+        let verdicts: Vec<bool> = running.map(is_signed_by_another).collect();
+        let what = format!("the servers of {name} use a newer certificate authority than this inventory has");
+        let advice =
+            format!("move authority/{name} out of the inventory, then: authority import --from FILE");
+        (!verdicts.is_empty() && !verdicts.contains(&false))
+            .then(|| Refusal::new(error_ids::AUTHORITY_LOST, what).advise([advice]))
+    };
+    views.iter().filter_map(refusal).collect()
+}
+
+/// Returns whether a slave's certificate lacks a namespace or an address that one of its pairs needs.
+pub(super) fn lacks_access(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
+    let Some(certificate) = place.facts.node(&place.node).certificate else { return false };
+    certificate.namespaces.is_some_and(|granted| {
+        !namespaces(inventory, &place.node).is_subset(&granted)
+            || !addresses(inventory, &place.node).is_subset(&certificate.addresses)
+    })
 }
 
 /// Returns the namespaces of a slave's pairs. Its certificate grants access to exactly these.

@@ -12,7 +12,7 @@ use dkc_cluster::meta::{MemberChange, MembershipOperation, OperationId, Split};
 use dkc_cluster::ring;
 use dkc_cluster::ring::{ActionProgress, PlaceNode, members_after, tablets_wanted};
 
-use super::authority::AuthorityView;
+use super::authority::{AuthorityView, replaced_authorities};
 use super::cluster_state::{failures, tolerated};
 use super::deploy::config_step;
 use super::header::endpoints_among;
@@ -20,9 +20,11 @@ use super::membership_lock::{MembershipChange, left_words};
 use super::splitting::SplitPlan;
 use super::steps::{ObservedNode, Phase, Steps};
 use super::take_over::{self, Continuation};
+use super::value_limit::value_limit_refusal;
 use super::{
     ClusterAction, Danger, Endpoint, HostAction, Operation, Plan, PlanRefusals, Program, Refusal, Target,
 };
+use crate::divergence::{Divergence, divergences};
 use crate::edit::{plural, remove_members};
 use crate::generation::Generation;
 use crate::model::{Inventory, NodeName, Server};
@@ -201,6 +203,15 @@ impl<'a> Membership<'a> {
         }
         if self.in_service_after() == 0 {
             return vec![refuse_last_server(&cluster())];
+        }
+        // New members and the slaves get their files from this inventory. Members that it lacks do no harm,
+        // because the placement is computed from the ring.
+        let mut undone = divergences(self.inventory, self.observed, &cluster());
+        undone.retain(|found| matches!(found, Divergence::Settings(_) | Divergence::Replicas { .. }));
+        let limit = || value_limit_refusal(self.inventory, self.observed, &cluster());
+        refusals.extend(Refusal::out_of_date(&cluster(), &undone).or_else(limit));
+        if !self.coming.is_empty() {
+            refusals.extend(replaced_authorities(self.inventory, self.observed, &self.request.authorities));
         }
         if let Some(why) = self.facts.trouble() {
             refusals.push(Refusal::not_serving(&cluster(), &why));

@@ -14,12 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::config::{Vocabulary, layout};
 
-use super::authority::{Authorities, AuthorityView, issue_certificate};
+use super::authority::{Authorities, AuthorityView, issue_certificate, replaced_authorities};
 use super::deploy::{
     config_step, impact, ownership_refusal, parameter_refusals, reload_step, runs_as, service_step,
     timeouts_refusals,
 };
 use super::header::ring_version;
+use super::revoke_access::take_back_steps;
+use super::staleness::divergence_refusals;
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program};
 use crate::edit::record_deployed;
@@ -54,6 +56,8 @@ pub fn mend(
         all.into_iter().filter(|place| is_mendable(inventory, place)).collect();
     let nodes: Vec<NodeName> = places.iter().map(|place| place.node.clone()).collect();
     let mut refusals = parameter_refusals(inventory, &nodes);
+    refusals.extend(divergence_refusals(inventory, observed, &nodes));
+    refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
     refusals.extend(timeouts_refusals(inventory, &nodes, &places));
     PlanRefusals::unless_empty(refusals)?;
 
@@ -64,6 +68,9 @@ pub fn mend(
     for place in &places {
         node_steps(&mut steps, inventory, request, &authorities, place);
         reload_step(&mut steps, inventory, place);
+        if steps.issues_certificate(&place.node) {
+            take_back_steps(&mut steps, Phase::Finish, (inventory, observed), &request.operation, place);
+        }
     }
     let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
     plan.ring_version = ring_version(observed, &nodes);

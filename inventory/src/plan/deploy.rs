@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::config::{ConfigChange, NodeConfig, Vocabulary, layout};
 
-use super::authority::{Authorities, AuthorityView, issue_certificate};
+use super::authority::{Authorities, AuthorityView, issue_certificate, replaced_authorities};
 use super::header::ring_version;
 use super::ownership::has_held_data;
 pub(super) use super::ownership::ownership_refusal;
 use super::revive::{listens_elsewhere, move_steps, revive_steps};
 use super::revoke_access::{owed_steps, take_back_steps};
+use super::staleness::divergence_refusals;
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::timeouts::timeouts_refusal;
 use super::{
@@ -66,6 +67,8 @@ pub fn deploy(
 ) -> Result<Plan, PlanRefusals> {
     let nodes = request.selection.nodes(inventory)?;
     let mut refusals = parameter_refusals(inventory, &nodes);
+    refusals.extend(divergence_refusals(inventory, observed, &nodes));
+    refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
     let places = places(inventory, observed, &nodes, &mut refusals);
     refusals.extend(host_refusals(inventory, &request.program, &places));
     refusals.extend(places.iter().filter_map(|place| node_refusal(inventory, request, place)));

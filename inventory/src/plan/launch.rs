@@ -10,11 +10,12 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::ClusterName;
 
-use super::authority::{Authorities, AuthorityView};
+use super::authority::{Authorities, AuthorityView, replaced_authorities};
 use super::cluster_state::{is_founded, tolerated};
 use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};
 use super::header::ring_version;
 use super::restore::is_left;
+use super::staleness::divergence_refusals;
 use super::start::{founding_words, has_started, is_kept, is_running, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{
@@ -56,6 +57,8 @@ pub fn launch(
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let nodes = inventory.nodes_of(name);
     let mut refusals = parameter_refusals(inventory, &nodes);
+    refusals.extend(divergence_refusals(inventory, observed, &nodes));
+    refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
     let places = places(inventory, observed, &nodes, &mut refusals);
     let deploy = DeployRequest {
         operation: request.operation.clone(),

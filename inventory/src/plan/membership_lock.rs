@@ -48,7 +48,7 @@ impl MembershipChange {
     }
 
     /// Returns the command that makes this change. Running it continues an interrupted operation.
-    fn command(&self, cluster: &ClusterName) -> String {
+    pub(super) fn command(&self, cluster: &ClusterName) -> String {
         let numbers: String = self.leave.iter().map(|number| format!(" --no {number}")).collect();
         let addresses: Vec<String> = self.come.iter().map(ToString::to_string).collect();
         match (self.come.as_slice(), self.leave.as_slice()) {
@@ -56,7 +56,7 @@ impl MembershipChange {
             ([], _) => format!("shrink -n {cluster}{numbers}"),
             (_, []) => format!("grow -n {cluster} {}", addresses.join(" ")),
             ([address], [_]) => format!("replace -n {cluster}{numbers} --address {address}"),
-            _ => "the same plan apply".into(),
+            _ => "the same apply or plan apply".into(),
         }
     }
 }

@@ -36,6 +36,7 @@ mod backup;
 mod change_members;
 mod check;
 mod cluster_state;
+mod converge;
 mod deploy;
 mod destroy;
 mod diff;
@@ -80,6 +81,7 @@ mod timeouts;
 mod tls;
 mod token;
 mod upgrade;
+mod value_limit;
 mod waves;
 
 pub use action::{Action, AuthorityStep, ClusterAction, Endpoint, HostAction, SalvageSource, UNREGISTERED};
@@ -88,6 +90,7 @@ pub use authority::{AuthorityView, CERTIFICATE_RENEW_DAYS};
 pub use backup::{BackupRequest, backup};
 pub use change_members::{Lock, MembersRequest, change_members};
 pub use check::{RepairRequest, mend};
+pub use converge::{ConvergeRequest, converge};
 pub use deploy::{CLOCK_OFFSET_MAX_MS, DeployRequest, deploy};
 pub(crate) use deploy::{exposures, restart_command};
 pub use destroy::{DestroyRequest, DestroyTarget, destroy};
@@ -176,7 +179,7 @@ pub struct Plan {
     pub undo: String,
     /// The steps, ordered by number.
     pub steps: Vec<Step>,
-    /// The members to remove from the inventory after the last step.
+    /// The members and slaves to remove from the inventory after the last step.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaves: Vec<NodeName>,
 }

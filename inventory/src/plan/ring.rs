@@ -16,7 +16,9 @@ use super::membership_resume::gone;
 use super::ring_changes::RingChangeBuilder;
 use super::steps::{Phase, Steps};
 use super::take_over::{self, Continuation};
-use super::{ClusterAction, Danger, Lock, Operation, Plan, PlanRefusals, Refusal, Target, splitting};
+use super::{
+    ClusterAction, Danger, Lock, MembershipChange, Operation, Plan, PlanRefusals, Refusal, Target, splitting,
+};
 use crate::error_ids;
 use crate::generation::Generation;
 use crate::model::Inventory;
@@ -127,7 +129,11 @@ pub fn ring(
     if request.word == RingSubcommand::ServiceOut {
         plan.impact.extend(lost_redundancy(inventory, &facts, request));
     }
-    plan.undo = undo(request);
+    plan.undo = match running.filter(|_| is_abort) {
+        // Aborting an operation also withdraws its pending members, so a merge would have nothing to do.
+        Some(running) => MembershipChange::parse(&running.what).command(name),
+        None => undo(request),
+    };
     Ok(plan)
 }
 

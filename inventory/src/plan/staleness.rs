@@ -1,14 +1,20 @@
-//! Detects stale plans, whose inventory or ring has changed since planning.
+//! Detects stale plans, whose inventory or ring has changed since planning, and inventories that lack
+//! another operator's changes.
 //!
 //! Comparing generations is not enough. An inventory that was edited by hand or came from another clone can
 //! have the same generation, so a digest of the content is compared too.
 
-use dkc_base::ids::RingVersion;
+use std::collections::BTreeSet;
+
+use dkc_base::ids::{ClusterName, RingVersion};
 use serde::{Deserialize, Serialize};
 
+use super::value_limit::value_limit_refusal;
 use super::{Plan, PlanRefusals, Refusal};
+use crate::divergence::{self, Divergence, divergences};
 use crate::generation::Generation;
-use crate::model::Inventory;
+use crate::model::{Inventory, NodeName};
+use crate::observed::ObservedState;
 use crate::problem::ProblemKind;
 use crate::{error_ids, render};
 
@@ -74,7 +80,29 @@ impl Plan {
     }
 }
 
+/// Refuses to write configuration files from an inventory that lacks another operator's changes, or whose
+/// `value_max_bytes` the servers cannot adopt.
+pub(super) fn divergence_refusals(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    nodes: &[NodeName],
+) -> Vec<Refusal> {
+    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(NodeName::cluster).collect();
+    let refusal = |name| {
+        let out_of_date = Refusal::out_of_date(name, &divergences(inventory, observed, name));
+        out_of_date.or_else(|| value_limit_refusal(inventory, observed, name))
+    };
+    clusters.into_iter().filter_map(refusal).collect()
+}
+
 impl Refusal {
+    /// Returns `None` if there are no differences.
+    pub(super) fn out_of_date(cluster: &ClusterName, found: &[Divergence<'_>]) -> Option<Refusal> {
+        let what = format!("{cluster} differs from this inventory: {}", divergence::summary(found));
+        let advice = format!("{}     (adopts the changes)", divergence::fetch_command(cluster));
+        (!found.is_empty()).then(|| Refusal::new(error_ids::OUT_OF_DATE, what).advise([advice]))
+    }
+
     pub(crate) fn stale_generation(planned: Generation, now: Generation) -> Refusal {
         Refusal::new(
             error_ids::STALE_GENERATION,

@@ -18,6 +18,7 @@ use super::diff::unified;
 use super::steps::{ObservedNode, places};
 use super::{HostAction, Program, Refusal};
 use crate::config_drift::ConfigAction;
+use crate::divergence::{fetch_command, foreign_author};
 use crate::edit::{DEPLOYED_UNSEEN, counted};
 use crate::model::{Inventory, NodeName};
 use crate::observed::{NodeView, ObservedState, UNIT_FILE};
@@ -44,7 +45,7 @@ pub enum DriftCause {
     InventoryIsNewer,
     /// The file was changed after the last deploy. The next deploy overwrites it.
     ChangedByHand,
-    /// The file differs, and the last deployed version is unknown.
+    /// The file differs, and the last deployed version is unknown or another operator wrote the file.
     Differs,
     /// The file or the whole node is missing.
     Missing,
@@ -178,6 +179,11 @@ impl DriftChecker<'_> {
     ) -> Option<FileDrift> {
         let action = config_step(&place.dir(), config, view, view.vocabulary())?;
         let HostAction::WriteFile { diff, .. } = action else { return None };
+        if let Some(author) = foreign_author(self.inventory, &place.node, view) {
+            let diff = format!("{} wrote this file at {}\n{diff}", author.who, author.time);
+            let advice = fetch_command(place.node.cluster());
+            return Some(of(place, layout::CONFIG, DriftCause::Differs, diff, advice));
+        }
         let cause = match (view.files.get(layout::CONFIG), self.inventory.deployed_of(&place.node)) {
             (None, _) => DriftCause::Missing,
             (Some(_), Some(DEPLOYED_UNSEEN)) => DriftCause::Differs,

@@ -14,7 +14,7 @@ use dkc_base::ids::{ClusterName, NodeUuid, SlaveId};
 use dkc_cluster::certificate::LEAF_DAYS;
 use dkc_cluster::meta::TokenView;
 
-use super::authority::{AuthorityView, issue_certificate};
+use super::authority::{AuthorityView, issue_certificate, replaced_authorities};
 use super::header::{endpoints, ring_version};
 use super::revoke_access::take_back_steps;
 use super::start::is_running;
@@ -107,6 +107,7 @@ pub fn rotate(
     if !request.authorities.contains_key(name) {
         return Err(Refusal::authority_lost(name).into());
     }
+    PlanRefusals::unless_empty(replaced_authorities(inventory, observed, &request.authorities))?;
 
     let mut turns = RotationBuilder { inventory, places: &installed, steps: Steps::default(), turn: 0 };
     if request.ca {

@@ -77,7 +77,7 @@ pub fn revoke_token(
         let known = known.iter().filter(|token| token.end.is_none()).map(|token| token.id.to_string());
         return Err(Refusal::unknown_name("token", &id.to_string(), &known.collect::<Vec<_>>()).into());
     };
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
+    let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);
     if matches!(token.end, Some(TokenEnd::Revoked(_))) {
         return Ok(plan);

@@ -20,6 +20,7 @@ use super::deploy::{config_step, host_refusals};
 use super::gate::Gate;
 use super::header::ring_version;
 use super::restart::{meta_leader_last, rolling_impact};
+use super::staleness::divergence_refusals;
 use super::start::{is_running, start_action, start_refusals};
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
 use super::timeouts::{timeouts, timeouts_refusal};
@@ -79,7 +80,7 @@ pub fn upgrade(
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let mut nodes = inventory.nodes_of(name);
     nodes.retain(|node| node.is_server() || !request.without_slaves);
-    let mut refusals = Vec::new();
+    let mut refusals = divergence_refusals(inventory, observed, &nodes);
     let places = places(inventory, observed, &nodes, &mut refusals);
     let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
     if request.allow_silent {

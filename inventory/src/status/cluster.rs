@@ -2,14 +2,16 @@
 
 use dkc_base::ids::{ClusterName, MemberNo};
 use dkc_cluster::control::{NodeStatus, QuotaStatus, RoleStatus, ServerStatus};
+use dkc_cluster::ring::Node;
 use serde::Serialize;
 
 use super::{RingReport, is_zero};
 use crate::condition::{NodeCondition, State};
+use crate::divergence::{has_left, unlisted_members};
 use crate::liveness::ClusterLiveness;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::ObservedState;
-use crate::ring_facts::leaderless;
+use crate::ring_facts::{RingFacts, leaderless};
 use crate::troubles::{HealthProblem, Severity, troubles_of};
 
 /// The status of a cluster, as shown by `status cluster`.
@@ -85,9 +87,7 @@ pub struct ServerReport {
 impl ClusterReport {
     /// Builds a cluster's report. Returns `None` if the cluster is not registered.
     pub fn of(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Option<ClusterReport> {
-        let cluster = inventory.clusters.get(name)?;
-        let report = |server| ServerReport::of(inventory, observed, name, server);
-        let mut server: Vec<ServerReport> = cluster.servers.iter().map(report).collect();
+        let mut server = members(inventory, observed, name)?;
         let founded: Vec<(u64, &ServerStatus)> = server.iter().filter_map(ServerReport::founded).collect();
         let all: Vec<&ServerStatus> = founded.iter().map(|(_, said)| *said).collect();
         let quotas = quotas(&all);
@@ -169,6 +169,20 @@ impl ClusterReport {
     }
 }
 
+/// Returns a report for each member. The ring decides who is a member, even if the inventory disagrees.
+fn members(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Option<Vec<ServerReport>> {
+    let ring = RingFacts::of(inventory, observed, name);
+    let listed = inventory.clusters.get(name)?.servers.iter();
+    let listed = listed.filter(|server| !has_left(observed, name, ring.as_ref(), server));
+    let mut reports: Vec<_> =
+        listed.map(|server| ServerReport::of(inventory, observed, name, server)).collect();
+    if let Some(ring) = &ring {
+        let unlisted = unlisted_members(inventory, name, ring).into_iter();
+        reports.extend(unlisted.map(|node| ServerReport::unlisted(node, ring.is_up(node.node_id))));
+    }
+    Some(reports)
+}
+
 /// Sums quota usage by namespace. Each server reports only the tablets that it leads.
 fn quotas(servers: &[&ServerStatus]) -> Vec<QuotaStatus> {
     let mut sums: Vec<QuotaStatus> = Vec::new();
@@ -228,6 +242,24 @@ impl ServerReport {
         report
     }
 
+    /// Builds the report of a member that the inventory lacks. Only the other servers can tell its state.
+    fn unlisted(node: &Node, is_up: bool) -> ServerReport {
+        ServerReport {
+            number: node.number,
+            address: node.address.host.to_string(),
+            status: if is_up { State::Running } else { State::Unknown },
+            port: node.address.port,
+            state: None,
+            leads: None,
+            replicas: None,
+            why: (!is_up).then(|| "no other server hears from it".into()),
+            notice: Some("not in this inventory".into()),
+            silent_s: None,
+            restarts: 0,
+            long: None,
+        }
+    }
+
     /// Returns the server-specific part of the status that the daemon reported.
     pub fn said(&self) -> Option<&ServerStatus> {
         match &self.long.as_ref()?.role {
@@ -254,6 +286,7 @@ fn judge(
     let (running, stopped, unknown) = (count(State::Running), count(State::Stopped), count(State::Unknown));
     let Some(speaker) = speaker else {
         return match (running, stopped, unknown) {
+            _ if of == 0 => (State::Unknown, Some("this inventory lists none of its current servers".into())),
             (_, stopped, _) if stopped == of => (State::Stopped, None),
             (0, _, unknown) if unknown > 0 => {
                 (State::Unknown, Some(format!("{unknown} of {of} servers do not answer")))

@@ -74,7 +74,10 @@ fn quorum(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
 /// for example after `recover`.
 fn replicas(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     let cluster = look.inventory.clusters.get(look.cluster).filter(|cluster| cluster.founded)?;
-    let (servers, replicas) = (cluster.servers.len(), cluster.replicas as usize);
+    let (servers, replicas) = match &look.ring {
+        Some(ring) => (ring.view.ring.nodes.len(), ring.view.ring.replicas as usize),
+        None => (cluster.servers.len(), cluster.replicas as usize),
+    };
     let risk = match servers {
         1 => "losing it loses the data",
         _ => "losing one stops the cluster",

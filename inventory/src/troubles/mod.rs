@@ -7,6 +7,7 @@
 mod cluster;
 mod distance;
 mod node;
+mod out_of_date;
 mod replicas;
 mod screen;
 mod server;
@@ -25,7 +26,8 @@ use serde::Serialize;
 pub(crate) use slave::link_trouble;
 pub(crate) use unreachable::silent_advice;
 
-use crate::model::{Inventory, NodeName};
+use crate::divergence;
+use crate::model::{Inventory, NodeName, Server};
 use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
@@ -129,6 +131,11 @@ impl<'a> DiagnosisContext<'a> {
         servers.iter().any(|node| self.observed.node(node).is_some_and(|view| view.status.is_some()))
     }
 
+    /// Returns whether the cluster has removed a server that the inventory still lists.
+    fn has_left(&self, server: &Server) -> bool {
+        divergence::has_left(self.observed, self.cluster, self.ring.as_ref(), server)
+    }
+
     /// Returns a server's measurements of its disk, clock and links.
     fn health(&self, number: MemberNo) -> Option<&Health> {
         let status = self.observed.node(&NodeName::Server(self.cluster.clone(), number))?.status.as_ref()?;
@@ -167,11 +174,12 @@ pub fn troubles_of(
     cluster: &ClusterName,
 ) -> Vec<HealthProblem> {
     let look = DiagnosisContext::of(inventory, observed, cluster);
-    let mut found = match cluster::at_rest(&look) {
+    let mut found = match out_of_date::all_replaced(&look).or_else(|| cluster::at_rest(&look)) {
         Some(rest) => vec![rest],
         None => {
             let mut found: Vec<HealthProblem> = cluster::cluster(&look);
             found.extend(replicas::replicas(&look));
+            found.extend(out_of_date::out_of_date(&look));
             found.extend(inventory.servers_of(cluster).iter().flat_map(|node| server::server(&look, node)));
             found.extend(inventory.slaves_of(cluster).into_iter().flat_map(|id| slave::slave(&look, id)));
             found

@@ -109,11 +109,15 @@ fn certificate(view: &NodeView) -> Option<String> {
     }
 }
 
-/// Describes how a `node.yaml` that was changed after the deploy affects the next start. Returns `None` if
-/// the file is unchanged, or if its deployed digest is unknown.
+/// Describes how a `node.yaml` that was changed by hand affects the next start. Returns `None` if dkc wrote
+/// the file, or if its deployed digest is unknown.
 fn changed_configuration(look: &DiagnosisContext<'_>, node: &NodeName, view: &NodeView) -> Option<String> {
     let (present, deployed) = (view.files.get(layout::CONFIG)?, look.inventory.deployed_of(node)?);
-    if present == deployed || deployed == DEPLOYED_UNSEEN || is_written(look, node, view) {
+    if present == deployed
+        || deployed == DEPLOYED_UNSEEN
+        || view.other_author.is_some()
+        || is_written(look, node, view)
+    {
         return None;
     }
     let text = view.config_text.as_deref()?;

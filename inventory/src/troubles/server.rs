@@ -4,6 +4,7 @@ use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus};
 
 use super::node::{self, NodeProblem};
 use super::{DiagnosisContext, HealthProblem, Severity, unreachable};
+use crate::edit::DEPLOYED_UNSEEN;
 use crate::model::NodeName;
 use crate::observed::{HostFacts, HostView};
 
@@ -16,6 +17,9 @@ const REPLICA_OVERHEAD_MIB: u64 = 1;
 pub(super) fn server(look: &DiagnosisContext<'_>, node: &NodeName) -> Vec<HealthProblem> {
     let NodeName::Server(cluster, number) = node else { return Vec::new() };
     let Some(server) = look.inventory.server(cluster, *number) else { return Vec::new() };
+    if look.has_left(server) {
+        return Vec::new();
+    }
     let subject = || format!("No.{number}");
     let facts = match look.observed.hosts.get(&server.address.host) {
         None => return Vec::new(),
@@ -28,6 +32,15 @@ pub(super) fn server(look: &DiagnosisContext<'_>, node: &NodeName) -> Vec<Health
         }
         Some(HostView::Facts(facts)) => facts,
     };
+    // `fetch` guesses the data directory of a host that it registers. A wrong guess must not look like lost
+    // data.
+    let is_up = look.ring.as_ref().is_some_and(|ring| ring.is_up(server.node_id));
+    if is_up && server.deployed.as_deref() == Some(DEPLOYED_UNSEEN) && !facts.node(node).exists {
+        let host = &server.address.host;
+        let what = format!("runs, but not below {} on {host}", facts.root);
+        let advice = format!("modify host {host} --data-dir DIRECTORY");
+        return vec![NodeProblem::new(what, advice).of(subject(), Severity::Notice)];
+    }
     if let Some(ill) = node::idle(look, node, facts) {
         return vec![ill.of(subject(), Severity::Weak)];
     }

@@ -7,9 +7,10 @@ use dkc_cluster::control::{RoleStatus, ServerLink, SlaveStatus};
 use super::{DiagnosisContext, HealthProblem, Severity, node, unreachable};
 use crate::condition::{NodeCondition, State};
 use crate::config_drift::in_use;
+use crate::divergence::{fetch_command, removed_by};
 use crate::enrolled::{unknown_slaves, views};
 use crate::model::{Inventory, NodeName};
-use crate::observed::{HostView, ObservedState, RunState};
+use crate::observed::{HostView, NodeView, ObservedState, RunState};
 
 /// Returns the problems of one slave.
 pub(super) fn slave(look: &DiagnosisContext<'_>, id: SlaveId) -> Vec<HealthProblem> {
@@ -24,6 +25,9 @@ pub(super) fn slave(look: &DiagnosisContext<'_>, id: SlaveId) -> Vec<HealthProbl
         Some(HostView::Facts(facts)) => facts,
     };
     let view = facts.node(&node);
+    if let Some(problem) = revoked(look, id, &view) {
+        return vec![problem];
+    }
     if let Some(ill) = node::idle(look, &node, facts) {
         // A slave that was stopped on purpose, or never installed, is only a notice.
         let is_missed = view.is_wanted || view.run != RunState::Stopped;
@@ -46,6 +50,21 @@ pub(super) fn slave(look: &DiagnosisContext<'_>, id: SlaveId) -> Vec<HealthProbl
         found.retain(|trouble| trouble.what != NO_SERVER);
     }
     super::each_remedy_once(found)
+}
+
+/// Reports a slave whose identity is revoked. It can never serve again, so its other problems do not matter.
+fn revoked(look: &DiagnosisContext<'_>, id: SlaveId, view: &NodeView) -> Option<HealthProblem> {
+    let ring = look.ring.as_ref()?;
+    let by = &ring.view.revoked.get(&look.inventory.slaves.get(&id)?.node_uuid)?.by;
+    let (severity, advice) = if removed_by(look.inventory, look.observed, ring, id).is_some() {
+        (Severity::Notice, fetch_command(look.cluster))
+    } else if view.exists {
+        (Severity::Outage, format!("destroy slave --id {id}"))
+    } else {
+        (Severity::Notice, format!("unregister slave --id {id}"))
+    };
+    let what = format!("was revoked by {by}, and can never connect again");
+    Some(HealthProblem::new(severity, format!("slave {id}"), what).advise(advice))
 }
 
 const NO_SERVER: &str = "not connected to any server";
@@ -121,8 +140,7 @@ pub(super) fn strangers(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let unknown = unknown_slaves(look.inventory, look.observed, look.cluster);
     let told = unknown.into_iter().map(|slave| {
         let what = format!("a slave at {} is connected, but not in this inventory", slave.address);
-        let advice = format!("to disconnect it: tls revoke -n {} --slave {}", slave.cluster, slave.node_uuid);
-        HealthProblem::new(Severity::Notice, "", what).advise(advice)
+        HealthProblem::new(Severity::Notice, "", what).advise(fetch_command(look.cluster))
     });
     told.collect()
 }

@@ -143,14 +143,14 @@ fn a_group_that_clusters_are_attached_to_is_not_removed_and_keeps_the_limit_of_f
         edit::unregister_config(&inventory, &prod).map(|e| e.inventory),
         "DKC-E0402 configuration group prod is in use used by cluster c0",
     );
-    let limit = "value_max_bytes=2097152";
+    let limit = "value_max_bytes=524288";
     modify(&inventory, "prod", limit, &[]).unwrap();
     let founded = edit::record_founded(&inventory, &"c0".parse().unwrap()).inventory;
-    refused(modify(&founded, "prod", limit, &[]), "DKC-E0407 value_max_bytes of c0 can no longer change");
-    let large = register(&founded, "large", limit).unwrap();
+    refused(modify(&founded, "prod", limit, &[]), "DKC-E0407 value_max_bytes of c0 can no longer be lowered");
+    let small = register(&founded, "small", limit).unwrap();
     refused(
-        cluster(&large, Change::Set("large"), ""),
-        "DKC-E0407 value_max_bytes of c0 can no longer change",
+        cluster(&small, Change::Set("small"), ""),
+        "DKC-E0407 value_max_bytes of c0 can no longer be lowered",
     );
     let detached = cluster(&inventory, Change::Reset, "").unwrap();
     let gone = edit::unregister_config(&detached, &prod).unwrap().inventory;

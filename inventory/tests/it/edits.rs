@@ -431,11 +431,12 @@ fn a_founded_ring_keeps_its_shape_and_takes_parameters() {
          cause: it was set when the cluster first started; ring split and grow add tablets",
     );
     check(
-        edit::modify_cluster(&founded, &set("value_max_bytes", 2 << 20)),
-        "Refused DKC-E0407: value_max_bytes of c0 can no longer change\n  cause: replicas with different limits \
-         would diverge; create a new cluster with the limit you want, and move the data with `data export` and `data import`",
+        edit::modify_cluster(&founded, &set("value_max_bytes", 1 << 19)),
+        "Refused DKC-E0407: value_max_bytes of c0 can no longer be lowered\n  \
+         cause: larger values may already be stored",
     );
-    edit::modify_cluster(&three_servers(), &set("value_max_bytes", 2 << 20)).unwrap();
+    edit::modify_cluster(&three_servers(), &set("value_max_bytes", 1 << 19)).unwrap();
+    edit::modify_cluster(&founded, &set("value_max_bytes", 2 << 20)).unwrap();
     edit::modify_cluster(&founded, &set("value_max_bytes", 1 << 20)).unwrap();
     let faster = edit::modify_cluster(&founded, &set("heartbeat_ms", 50)).unwrap().inventory;
     assert_eq!(faster.parameters_of(&faster.clusters[&request.name]).unwrap().heartbeat_ms, 50);

@@ -160,7 +160,10 @@ fn a_slave_that_is_connected_and_in_no_inventory_is_shown_and_revoked_by_its_ide
     connect(&mut stage, None);
     let shown = unknown(&stage);
     assert_eq!((shown.len(), shown[0].node_uuid, shown[0].address.as_str()), (1, slave(), "10.77.0.30"));
-    let notice = format!("not in this inventory; to disconnect it: tls revoke -n c0 --slave {}", slave());
+    let notice = format!(
+        "not in this inventory; to adopt it: fetch -n c0; to disconnect it: tls revoke -n c0 --slave {}",
+        slave()
+    );
     let rows = certificates::rows(&stage.inventory, &stage.observed, &cluster(), None, 0);
     assert_eq!(rows.last().and_then(|row| row.notice.clone()), Some(notice));
 

@@ -377,3 +377,14 @@ fn a_cluster_that_runs_the_program_has_nothing_to_do_and_one_that_is_stopped_get
     assert!(text.contains("link /var/lib/dkc/c0-2/dkcd") && !text.contains("start"), "{text}");
     assert!(plan.impact.iter().all(|line| line.ends_with("at its next start")), "{:?}", plan.impact);
 }
+
+#[test]
+fn a_server_that_would_restart_below_its_disk_reserve_is_refused() {
+    let (inventory, mut observed) = running();
+    let first = inventory.host_of(&inventory.node_names()[0]).unwrap();
+    crate::lab::facts_mut(&mut observed, first.as_str()).disk_free_bytes = 250 << 20;
+    let said = crate::lab::refused(planned(&inventory, &observed, new_program()));
+    assert!(said.contains("DKC-E0423") && said.contains("has 250 MiB free"), "{said}");
+    crate::lab::facts_mut(&mut observed, first.as_str()).disk_free_bytes = 400 << 20;
+    planned(&inventory, &observed, new_program()).unwrap();
+}

@@ -58,6 +58,7 @@ impl Handler for Slave {
                     ControlReply::refusal("a slave does not change members; ask a server")
                 }
                 ControlRequest::Data { .. }
+                | ControlRequest::Namespaces
                 | ControlRequest::Export { .. }
                 | ControlRequest::Import { .. }
                 | ControlRequest::Cut { .. }

@@ -46,7 +46,7 @@ const PRESSED_BYTES: u64 = 256 << 20;
 /// Tables up to this total size are merged into one level in a single compaction, which takes about a second.
 pub const MERGED_AT_ONCE_BYTES: u64 = 128 << 20;
 /// The most bytes that one compaction writes, because the engine compacts at most fifty tables together.
-const MERGE_BYTES_MAX: u64 = 50 * (64 << 20);
+const MERGE_BYTES_MAX: u64 = dkc_cluster::control::StateSize::COMPACTION_RESERVE_BYTES.1;
 
 /// The outcome of one call of [`Storage::reclaim`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

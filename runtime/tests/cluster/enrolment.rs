@@ -456,9 +456,20 @@ fn whoever_names_a_living_token_and_the_program_gets_it_and_nobody_else_anything
         assert!(fetch(&lab, true, &other).is_empty(), "{other}");
     }
     assert!(fetch(&lab, true, "/").is_empty() && fetch(&lab, true, "/dkc/../etc/passwd").is_empty());
+
+    // A script from before an upgrade names the earlier program, which the host still keeps.
+    let digest = hex::encode(Sha256::digest(b"an earlier program"));
+    let kept = lab.servers[0].directory.with_file_name("bin").join(&digest[..16]);
+    fs::create_dir_all(&kept).expect("a directory");
+    fs::write(kept.join("dkc"), "an earlier program").expect("written");
+    let earlier = format!("/dkc/{}/{digest}", token.id);
+    assert_eq!(fetch(&lab, true, &earlier), b"an earlier program");
+    assert!(fetch(&lab, false, &format!("/dkc/{}/{}", token.id, &digest[..16])).is_empty());
+
     let revoke = ControlRequest::RevokeToken { id: token.id, by: "ann@admin1".into() };
     assert_eq!(lab.servers[0].ask(&revoke), ControlReply::Ok);
     assert!(fetch(&lab, true, &path).is_empty(), "a dead token opens nothing");
+    assert!(fetch(&lab, true, &earlier).is_empty());
 }
 
 #[test]

@@ -102,6 +102,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     let all = judged.len();
     show(session, judged);
     if removed.is_empty() {
+        session.ui.note_change(false);
         session.ui.say("backup prune: nothing to remove");
         return Ok(());
     }

@@ -53,14 +53,10 @@ pub async fn print(session: &Session, server: &mut Server, key: &str) -> Result<
         return Err(CommandError::bug(format!("unexpected answer to attributes: {answers:?}")));
     };
     let kind = String::from_utf8_lossy(kind).into_owned();
-    let length = match kind.as_str() {
-        "none" => return Err(fault(key, Fault::NoSuchKey)),
-        "list" => Some("LLEN"),
-        "hash" => Some("HLEN"),
-        "set" => Some("SCARD"),
-        "zset" => Some("ZCARD"),
-        _ => None,
-    };
+    if kind == "none" {
+        return Err(fault(key, Fault::NoSuchKey));
+    }
+    let length = super::collections::length_command(&kind);
     let (mut record, mut elements) = (None, None);
     match length {
         None => record = server.record(key).await?,

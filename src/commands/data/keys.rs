@@ -105,6 +105,7 @@ pub async fn list(
             None => break,
         }
     }
+    server.has_missed = listing.rows.is_empty();
     let is_cut = listing.rows.len() > limit as usize;
     listing.rows.truncate(limit as usize);
     listing.documents.truncate(limit as usize);

@@ -250,7 +250,7 @@ async fn elements_of(server: &mut Server, name: &str, width: Width) -> Result<u6
         );
         return Err(CommandError::new(&codes::DATA_REFUSED, what)
             .now("nothing changed")
-            .next(format!("data queue dump {name}")));
+            .next(format!("data queue dump {}", super::server::word(name))));
     }
     Ok(length / width as u64)
 }

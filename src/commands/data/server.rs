@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, VERSION_WORD};
-use dkc_inventory::model::{Inventory, node_dir};
+use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::Target;
 use dkc_kv::{Command, Fault, Key, Read, Record, Reply, Value};
 
@@ -32,6 +32,8 @@ pub struct Server {
     cluster: ClusterName,
     pub namespace: Namespace,
     pub value_max_bytes: usize,
+    /// Set by a command that looked for keys and found none.
+    pub has_missed: bool,
 }
 
 impl Server {
@@ -47,7 +49,7 @@ impl Server {
         let (mut failures, mut is_stopped) = (Vec::new(), true);
         for node in &nodes {
             let Some(address) = inventory.host_of(node) else { continue };
-            let opened = open(session, &inventory, &address, &node.to_string(), node).await;
+            let opened = open(session, &inventory, node).await;
             match opened {
                 Ok(client) => {
                     operation::pin_learned(session)?;
@@ -59,6 +61,7 @@ impl Server {
                         cluster,
                         namespace,
                         value_max_bytes: parameters.value_max_bytes as usize,
+                        has_missed: false,
                     });
                 }
                 Err(error) => {
@@ -68,6 +71,18 @@ impl Server {
             }
         }
         Err(no_server(&cluster, failures, is_stopped))
+    }
+
+    /// Adds this cluster and namespace to the `data` commands in an error's advice, so that they work as printed.
+    pub fn with_scope(&self, mut error: CommandError) -> CommandError {
+        let mut scope = format!("data -n {} ", self.cluster);
+        if self.namespace != Namespace::default() {
+            scope += &format!("--namespace {} ", word(self.namespace.as_str()));
+        }
+        if let Some(command) = error.next.as_ref().and_then(|advice| advice.strip_prefix("data ")) {
+            error.next = Some(format!("{scope}{command}"));
+        }
+        error
     }
 
     pub fn key(&self, key: &str) -> Key {
@@ -83,11 +98,16 @@ impl Server {
 
     /// Reads the record of a string key. Fails if the key holds another type.
     pub async fn record(&mut self, key: &str) -> Result<Option<Record>, CommandError> {
+        self.string(key).await?.ok_or_else(|| fault(key, Fault::WrongType))
+    }
+
+    /// Like [`Server::record`], but returns `None` if the key holds another type.
+    pub async fn string(&mut self, key: &str) -> Result<Option<Option<Record>>, CommandError> {
         let get = Command::Read(Read::Get { key: self.key(key) });
         match self.ask(DataRequest::Command(get)).await? {
-            Reply::Record(record) => Ok(Some(record)),
-            Reply::NotFound => Ok(None),
-            Reply::WrongType => Err(fault(key, Fault::WrongType)),
+            Reply::Record(record) => Ok(Some(Some(record))),
+            Reply::NotFound => Ok(Some(None)),
+            Reply::WrongType => Ok(None),
             other => Err(CommandError::bug(format!("unexpected reply to a get: {other:?}"))),
         }
     }
@@ -177,18 +197,22 @@ fn no_server(cluster: &ClusterName, failures: Vec<String>, is_stopped: bool) -> 
     error.now("nothing changed").next(format!("status cluster -n {cluster}"))
 }
 
-async fn open(
+/// Connects to a server's daemon.
+pub async fn open(
     session: &Session,
     inventory: &Inventory,
-    address: &dkc_base::ids::HostAddress,
-    _name: &str,
-    node: &dkc_inventory::model::NodeName,
+    node: &NodeName,
 ) -> Result<ControlClient, WorldError> {
-    let (host, root) = observe::root_of(&session.world, inventory, address).await?;
-    let mut client = host.control(&node_dir(&root, node)).await?;
+    let (host, dir) = observe::home_of(&session.world, inventory, node).await?;
+    let mut client = host.control(&dir).await?;
     // A forwarded socket opens even if no daemon listens behind it. Only a reply proves that one does.
     client.ask(&ControlRequest::STATUS, session.timeout()).await?;
     Ok(client)
+}
+
+/// Quotes a name so that it can be typed as one word of a command.
+pub fn word(name: &str) -> String {
+    shlex::try_quote(name).map_or_else(|_| quoted(name.as_bytes()), Into::into)
 }
 
 /// Returns the Redis error message without its prefix, such as `ERR`.
@@ -203,7 +227,7 @@ pub fn fault(key: &str, why: Fault) -> CommandError {
     let refused = |what: String| CommandError::new(&codes::DATA_REFUSED, what).now("nothing changed");
     match why {
         Fault::WrongType => {
-            refused(format!("{shown} holds another type of value")).next(format!("data attr {key}"))
+            refused(format!("{shown} holds another type of value")).next(format!("data attr {}", word(key)))
         }
         Fault::CrossSlot => refused(format!("{shown} and the other key are in different slots"))
             .next("give both names the same {tag}, such as {a}old and {a}new"),

@@ -246,21 +246,19 @@ pub async fn print_tree(
     let mut tree = Tree::default();
     tree.collect(server, root).await?;
     let is_missing = tree.branches.len() == 1 && tree.branches[0].value == Value::Nil;
+    server.has_missed = is_missing;
     let mut listing = Listing::new(&["depth", "key", "value"]);
     for branch in tree.branches {
+        let is_collection = branch.value == Value::Fault(Fault::WrongType);
         let value = match (branch.value, opener.as_mut()) {
             (Value::Text(bytes), Some(opener)) => Some(opener.open(bytes.into())?),
             (Value::Text(bytes), None) => Some(bytes.to_vec()),
-            _ if branch.is_again => None,
-            (Value::Fault(Fault::WrongType), _) => {
-                line(session, &branch.key, branch.depth, "not a string (data attr)");
-                continue;
-            }
             _ => None,
         };
         let told = match (&value, branch.is_again) {
             (_, true) => "see above".to_owned(),
             (Some(value), _) => shown(value, style),
+            (None, _) if is_collection => "not a string (data attr)".to_owned(),
             (None, _) => "value is not found".to_owned(),
         };
         match session.settings.output {

@@ -95,7 +95,9 @@ fn parse_parameter(word: &str) -> Result<(String, Setting), CommandError> {
     })?;
     let small = key.to_lowercase();
     let key = Parameter::named(&small).map_or(key, |parameter| parameter.name);
-    if let (None, Some(instead)) = (Parameter::named(key), crate::legacy_words::advice(&[small])) {
+    if let (None, Some(instead)) =
+        (Parameter::named(key), crate::legacy_words::advice_for(&[small], crate::complete::inventory()))
+    {
         return Err(CommandError::new(&codes::USAGE, format!("'{key}' is no parameter here")).next(instead));
     }
     let Ok(value) = value.parse();

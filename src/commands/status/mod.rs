@@ -107,6 +107,17 @@ struct Reports {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let StatusScope { clusters, slaves, joined, hosts, .. } = wanted(&session.inventory()?, &args)?;
+    let is_unfiltered = args.selectors.is_empty() && args.of.name.is_none();
+    if clusters.is_empty()
+        && slaves.is_empty()
+        && joined.is_empty()
+        && hosts.is_empty()
+        && (is_unfiltered || args.quiet)
+    {
+        let noun = if is_unfiltered { args.noun.map_or("cluster", Noun::word) } else { "such node" };
+        return Err(session.nothing_to_check("status", noun));
+    }
     if args.drift {
         return drift::run(session, &args).await;
     }
@@ -332,7 +343,11 @@ fn show(session: &Session, args: &Args, reports: &Reports, observed: &ObservedSt
         let is_alone = |slave: &&SlaveReport| reports.clusters.iter().all(|c| c.name != slave.cluster);
         let of_clusters = reports.clusters.iter().map(|cluster| draw::answer(cluster, &reports.slaves));
         let of_slaves = reports.slaves.iter().filter(is_alone).map(draw::answer_of_slave);
-        of_clusters.chain(of_slaves).for_each(|answer| session.ui.data_line(&answer));
+        // A pipe gets only the table, so that its first line is the header.
+        let is_read = session.ui.columns().is_some() || session.ui.is_remote();
+        for answer in of_clusters.chain(of_slaves) {
+            if is_read { session.ui.data_line(&answer) } else { session.ui.say(&answer) }
+        }
     }
     let columns = session.ui.columns().filter(|_| !args.long);
     let is_brief = columns.is_some() && session.settings.output.is_none();

@@ -9,15 +9,18 @@ use std::time::Duration;
 use dkc_base::ids::{HostAddress, NodeId, NodeUuid};
 use dkc_cluster::config::layout;
 use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus};
+use dkc_inventory::divergence::Author;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ServiceManager;
 use dkc_inventory::plan::{HostAction, Plan, Step};
+use dkc_inventory::render;
 use dkc_inventory::ring_facts::leaderless;
 
 use super::super::journal::JournalError;
 use super::service;
 use crate::authority::AuthorityError;
 use crate::interrupt::Interrupt;
+use crate::store::{holder, now_text};
 use crate::with_root;
 use crate::world::files::{ExpectedContent, NewFile, Upload};
 use crate::world::program::Program;
@@ -268,6 +271,7 @@ const RECEIPT: &str = r#"set -eu
 [ -e "$1/.dkc-root" ] || exit 0
 umask 022
 [ -d "$1/receipts" ] || mkdir -p "$1/receipts" 2>/dev/null || exit 0
+[ -z "$4" ] || { rm -f "$1/receipts/$4"; printf '%s\n' "$5" > "$1/receipts/$4"; } 2>/dev/null || true
 { echo "$3" > "$1/receipts/$2" && { sync "$1/receipts/$2" "$1/receipts" || sync; }; } 2>/dev/null || true
 ls -t "$1/receipts" | tail -n +301 | while read -r old; do rm -f "$1/receipts/$old"; done"#;
 
@@ -348,14 +352,24 @@ impl HostStep<'_> {
         }
     }
 
-    /// Leaves a receipt for this step on the host.
-    pub async fn leave_receipt(&self, plan_digest: &str) -> Result<(), StepError> {
+    /// Leaves a receipt for this step on the host. For a configuration file, it also records the author, so that
+    /// other operators can tell the change from an edit by hand.
+    pub async fn leave_receipt(&self, plan_digest: &str, inventory: String) -> Result<(), StepError> {
         if matches!(self.action, HostAction::RemoveRoot { .. }) {
             return Ok(());
         }
         let name = format!("{}-{}", self.plan.operation, self.step.number);
         let text = format!("{plan_digest} {}", self.step.action.words());
-        self.must("leave receipt", RECEIPT, &[self.action.root(), &name, &text]).await
+        let (author_file, author) = match (self.action, &self.step.node) {
+            (HostAction::WriteFile { text, .. }, Some(node)) => {
+                let author =
+                    Author { digest: render::digest(text), inventory, who: holder(), time: now_text() };
+                // The leading dot keeps the file from being pruned with the old receipts.
+                (format!(".author-{node}"), serde_json::to_string(&author).unwrap_or_default())
+            }
+            _ => Default::default(),
+        };
+        self.must("leave receipt", RECEIPT, &[self.action.root(), &name, &text, &author_file, &author]).await
     }
 
     async fn must(&self, what: &'static str, text: &str, arguments: &[&str]) -> Result<(), StepError> {

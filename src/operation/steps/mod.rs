@@ -160,7 +160,7 @@ impl Execution<'_> {
             on_words: &on_words,
         };
         doing.run().await?;
-        doing.leave_receipt(plan_digest).await
+        doing.leave_receipt(plan_digest, self.world.inventory_id()).await
     }
 
     fn steps_on<'a>(&'a self, host: &'a HostAddress) -> impl Iterator<Item = &'a Step> {

@@ -2,6 +2,7 @@
 //! the running programs or read their data.
 
 use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_cluster::control::{RoleStatus, StateSize};
 use dkc_cluster::versions::ProgramVersions;
 
 use super::{NodeUpgrade, UpgradeRequest, UpgradeTarget, of_node};
@@ -10,6 +11,7 @@ use crate::model::{Inventory, NodeName, Server};
 use crate::observed::ObservedState;
 use crate::plan::Refusal;
 use crate::plan::cluster_state::{members_up, tolerated};
+use crate::plan::value_limit::switch_refusal;
 use crate::ring_facts::RingFacts;
 
 pub(super) fn of(
@@ -23,6 +25,12 @@ pub(super) fn of(
     let mut refusals: Vec<Refusal> = turns.iter().filter(not_installed).map(refusal).collect();
     refusals.extend(turns.iter().filter_map(untold));
     refusals.extend(turns.iter().filter_map(unreadable));
+    refusals.extend(turns.iter().filter_map(|turn| short_of_reserve(request, turn)));
+    let server = turns.iter().find(|turn| turn.place.node.is_server());
+    let switch = |turn: &NodeUpgrade<'_>| {
+        switch_refusal(inventory, observed, &request.cluster, turn.goal.versions.as_ref())
+    };
+    refusals.extend(server.and_then(switch));
     refusals.extend(speechless(observed, request, inventory, turns));
     refusals.extend(quorum(inventory, observed, request, turns));
     refusals.extend(unhealthy(inventory, observed, request, turns));
@@ -48,6 +56,19 @@ fn unreadable(turn: &NodeUpgrade<'_>) -> Option<Refusal> {
     let disk = turn.view().status.as_ref()?.program.as_ref()?.disk?;
     let why = turn.goal.versions.as_ref()?.cannot_read(&disk)?;
     Some(of_node(turn, |host, node| refuse_disk_format(&host, &node, &why)))
+}
+
+/// Refuses a server that would restart into refusing writes. The releases that do not report their disk reserve
+/// have a smaller one.
+fn short_of_reserve(request: &UpgradeRequest, turn: &NodeUpgrade<'_>) -> Option<Refusal> {
+    let UpgradeTarget::Program { program, .. } = &request.to else { return None };
+    let RoleStatus::Server(said) = turn.view().status?.role else { return None };
+    let facts = turn.place.facts;
+    let stored_bytes = said.state.disk_bytes.max(said.tablets.iter().map(|tablet| tablet.bytes).sum());
+    let program_bytes = if program.is_on(facts) { 0 } else { program.for_host(facts).bytes };
+    let needed_bytes = StateSize::reserve_for(stored_bytes) + program_bytes;
+    (said.state.reserve_bytes == 0 && facts.disk_free_bytes < needed_bytes)
+        .then(|| Refusal::disk_space(&turn.place.host, &facts.root, facts.disk_free_bytes, needed_bytes))
 }
 
 /// Refuses incompatible wire versions. During a rolling upgrade, each target program must communicate with

@@ -228,7 +228,7 @@ parameters! {
     request_deadline_ms: u64 = 10_000, "ms", number(100, 600_000), Dynamic,
         "How long a slave retries before it reports an error to the application.";
     value_max_bytes: u64 = VALUE_MAX_BYTES_DEFAULT as u64, "bytes", number(KIB, VALUE_MAX_BYTES_LIMIT as u64), RestartNeeded,
-        "Size of the largest value. It cannot be changed after the cluster's first start.";
+        "Size of the largest value. After the cluster's first start, it can be raised but not lowered.";
     connections_max: u32 = 4096, "connections", number(16, 1_000_000), Dynamic,
         "Maximum number of open connections of a node. Slaves never use up the connections between servers. \
          A slave at the limit admits up to a quarter more from local users who have few connections.";

@@ -522,3 +522,15 @@ fn servers_whose_timeouts_would_break_each_others_leases_are_not_put_side_by_sid
     check((50, 225), true);
     check((50, 224), false);
 }
+
+#[test]
+fn a_join_of_the_second_release_can_read_the_parameters_unless_a_newer_one_is_set() {
+    let file = |parameters: &Parameters| {
+        let parameters: serde_yaml::Value = serde_yaml::from_str(&parameters.for_joining_slave()).unwrap();
+        serde_yaml::to_string(&std::collections::BTreeMap::from([("parameters", parameters)])).unwrap()
+    };
+    let mut parameters = Parameters { connections_max: 100, ..Parameters::default() };
+    assert!(Vocabulary::SECOND.reads(&file(&parameters)));
+    parameters.quotas = "cache:1GiB:lru".into();
+    assert_eq!(serde_yaml::from_str::<Parameters>(&parameters.for_joining_slave()).unwrap(), parameters);
+}

@@ -10,7 +10,7 @@
 use serde::{Deserialize, Serialize};
 use serde_yaml::Value;
 
-use super::{NodeConfig, Parameters, Protocol, Role};
+use super::{NodeConfig, Parameter, Parameters, Protocol, Role};
 
 /// The set of configuration fields that a program can read. The number rises with each release that adds
 /// fields.
@@ -133,6 +133,23 @@ impl Vocabulary {
             && pairs.into_iter().flatten().all(|pair| {
                 self.unknown_fields(pair).is_empty() && (self > Vocabulary::FIRST || is_resp(pair))
             })
+    }
+}
+
+impl Parameters {
+    /// Renders the parameters for a slave that joins with a token. Its release is unknown, and it refuses a
+    /// parameter that it does not know. Parameters that are newer than `join` itself are therefore left out while
+    /// they have their default value.
+    pub fn for_joining_slave(&self) -> String {
+        let mut all = serde_yaml::to_value(self).expect("parameters are numbers and words");
+        let is_set =
+            |name: &str| Parameter::named(name).is_some_and(|row| row.value_in(self) != row.default_value());
+        if let Value::Mapping(all) = &mut all {
+            all.retain(|name, _| {
+                name.as_str().is_some_and(|it| Vocabulary::SECOND.has_parameter(it) || is_set(it))
+            });
+        }
+        serde_yaml::to_string(&all).expect("parameters are numbers and words")
     }
 }
 

@@ -200,6 +200,8 @@ pub enum ControlRequest {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_brief: bool,
     },
+    /// Lists the namespaces that have, or once had, keys in this server's replicas.
+    Namespaces,
     /// Describes this node's executable, which machines with a token may download from the node port.
     Program,
     /// Changes the membership. While an operation holds the lock, only its own changes are accepted.
@@ -299,6 +301,8 @@ pub enum ControlReply {
     FailedEntry(FailedEntry),
     /// The reply to [`ReplicaRequest::Compare`].
     Compared(Comparison),
+    /// The reply to `Namespaces`.
+    Namespaces(Vec<Namespace>),
     /// The reply to `Program`.
     Program(ProgramView),
     /// The node was registered as a member, now or by an earlier attempt.
@@ -571,6 +575,19 @@ pub struct StateSize {
     /// it.
     #[serde(default)]
     pub reserve_bytes: u64,
+}
+
+impl StateSize {
+    /// The free space that a server needs for its log and its metadata.
+    pub const BASE_RESERVE_BYTES: u64 = 192 << 20;
+    /// The least and the most free space that a server needs for compactions, in addition to the base reserve.
+    pub const COMPACTION_RESERVE_BYTES: (u64, u64) = (64 << 20, 50 * (64 << 20));
+
+    /// Returns the reserve that a server of this release keeps if its state files have this size.
+    pub fn reserve_for(disk_bytes: u64) -> u64 {
+        let (least, most) = StateSize::COMPACTION_RESERVE_BYTES;
+        StateSize::BASE_RESERVE_BYTES + disk_bytes.clamp(least, most)
+    }
 }
 
 /// An extra command that [`DataRequest::Run`] accepts. It returns the version of a key of any type.

@@ -410,6 +410,11 @@ impl Machine {
         self.read_state().tablet()?.usage(namespace, quota)
     }
 
+    /// Returns the namespaces of the tablet, see [`Tablet::namespaces`].
+    pub fn namespaces(&self) -> Vec<Namespace> {
+        self.read_state().tablet().map(|tablet| tablet.namespaces().cloned().collect()).unwrap_or_default()
+    }
+
     /// Selects keys to evict, see [`Tablet::victims`]. This call blocks.
     pub fn victims(
         &self,

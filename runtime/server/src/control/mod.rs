@@ -82,6 +82,7 @@ impl Handler for ServerControl {
                 }
                 ControlRequest::RollCall { nodes } => roll_call::call(self.server.transport(), &nodes).await,
                 ControlRequest::Replica { tablet, request } => self.replica(tablet, request).await,
+                ControlRequest::Namespaces => ControlReply::Namespaces(self.server.namespaces()),
                 ControlRequest::Program => match self.server.program().view().await {
                     Ok(view) => ControlReply::Program(view),
                     Err(error) => {

@@ -24,7 +24,7 @@ use memory::MemorySplit;
 /// applied rows to its files, and for one compaction.
 const RESERVE_BYTES: u64 = 128 * 1024 * 1024;
 /// The free space at which the server accepts entries again. It is above `RESERVE_BYTES` to avoid flapping.
-const ENOUGH_BYTES: u64 = RESERVE_BYTES + 64 * 1024 * 1024;
+const ENOUGH_BYTES: u64 = dkc_cluster::control::StateSize::BASE_RESERVE_BYTES;
 
 /// The extra free space that is needed to leave the `is_full` state, also to avoid flapping.
 const FULL_MARGIN_BYTES: u64 = 16 * 1024 * 1024;

@@ -108,7 +108,7 @@ impl Enroller {
         let nodes = state.ring().map(|ring| ring.nodes.as_slice()).unwrap_or_default();
         let servers = nodes.iter().filter(|node| node.stays()).cloned().collect();
         let cluster = self.local.config().cluster.clone();
-        let parameters = self.local.parameters().to_yaml();
+        let parameters = self.local.parameters().for_joining_slave();
         Ok(Enrolment { cluster, node: newcomer.node, slave, namespaces, chain, servers, parameters })
     }
 }

@@ -1,12 +1,17 @@
 //! Offers this server's executable for download to machines that have a join token but no dkc yet.
 //!
+//! A `userdata` script names one program by its digest, and lives on in launch templates after an upgrade. The
+//! server therefore also offers the earlier programs that its host still keeps.
+//!
 //! *Invariant:* a download requires a valid token id and the executable's digest. Neither can be guessed, so
 //! a peer that was not given them cannot make a server send megabytes.
 
 use std::fs::File;
 use std::io::Read;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use dkc_cluster::config::layout;
 use dkc_cluster::control::ProgramView;
 use dkc_cluster::token::TokenId;
 use dkc_net::Download;
@@ -17,18 +22,22 @@ use crate::state::meta_group::MetaGroup;
 
 /// The path of the running executable. It stays valid after the file has been replaced on disk.
 const OWN_PROGRAM: &str = "/proc/self/exe";
+/// The number of digits of a program's digest that name its directory.
+const DIRECTORY_DIGITS: usize = 16;
 /// The buffer size for hashing the executable.
 const READ_BYTES: usize = 256 * 1024;
 
 pub struct OwnProgram {
     meta: Arc<MetaGroup>,
+    /// The directory in which the host keeps its programs.
+    kept: PathBuf,
     /// The digest, size and architecture, computed on first use.
     view: OnceCell<ProgramView>,
 }
 
 impl OwnProgram {
-    pub fn new(meta: Arc<MetaGroup>) -> OwnProgram {
-        OwnProgram { meta, view: OnceCell::new() }
+    pub fn new(meta: Arc<MetaGroup>, node_directory: &Path) -> OwnProgram {
+        OwnProgram { meta, kept: node_directory.join("..").join(layout::BIN_DIR), view: OnceCell::new() }
     }
 
     pub async fn view(&self) -> std::io::Result<ProgramView> {
@@ -49,11 +58,18 @@ impl OwnProgram {
         }
         let view =
             self.view().await.inspect_err(|error| tracing::warn!(%error, "own program not read")).ok()?;
-        if view.digest != digest {
-            return None;
-        }
+        let file = if view.digest == digest { File::open(OWN_PROGRAM).ok()? } else { self.earlier(digest)? };
         tracing::info!(%token, "program fetched");
-        Some(Download { file: File::open(OWN_PROGRAM).ok()?, bytes: view.bytes })
+        Some(Download { bytes: file.metadata().ok()?.len(), file })
+    }
+
+    /// Opens a kept program. Its directory is named after the start of its digest, and the script checks the
+    /// rest.
+    fn earlier(&self, digest: &str) -> Option<File> {
+        let is_digest =
+            digest.len() == 2 * Sha256::output_size() && digest.bytes().all(|it| it.is_ascii_hexdigit());
+        let name = digest.get(..DIRECTORY_DIGITS).filter(|_| is_digest)?;
+        File::open(self.kept.join(name).join(layout::PROGRAM)).ok()
     }
 }
 

@@ -158,7 +158,7 @@ impl Server {
         let cuts = ConsistentSnapshots::new(local.clone(), ring.clone(), replicas.clone(), transport.clone());
         let loads = Arc::new(ServerLoads::new(local.id(), transport.clone(), liveness.clone()));
         let gossip = Arc::new(Gossip::new(local.id(), liveness.clone(), loads.clone(), transport.clone()));
-        let program = Arc::new(OwnProgram::new(meta.clone()));
+        let program = Arc::new(OwnProgram::new(meta.clone(), &directory));
         let server = Server {
             local,
             certificates,

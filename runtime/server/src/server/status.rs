@@ -1,9 +1,9 @@
 //! Builds this server's status report from its own state and its view of the cluster, without asking other
 //! nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_base::ids::{NodeId, NodeUuid, TabletId};
+use dkc_base::ids::{Namespace, NodeId, NodeUuid, TabletId};
 use dkc_cluster::control::{
     MemberView, NodeStatus, QuotaStatus, RequestCounters, RoleStatus, RollCallAnswer, ServerStatus,
     StateSize, TabletStatus, TokensView,
@@ -120,6 +120,13 @@ impl Server {
             quotas: self.quotas(),
             replica_problems: self.replica_checks.problems(),
         }
+    }
+
+    /// Returns the namespaces of all replicas, in sorted order. A namespace may have become empty.
+    pub fn namespaces(&self) -> Vec<Namespace> {
+        let tablets = self.replicas.tablets();
+        let all: BTreeSet<Namespace> = tablets.iter().flat_map(|group| group.machine.namespaces()).collect();
+        all.into_iter().collect()
     }
 
     pub(super) fn quotas(&self) -> Vec<QuotaStatus> {

@@ -1,0 +1,205 @@
+//! Detects the ways in which a cluster has moved on without this inventory, usually because another operator
+//! changed it.
+//!
+//! The ring is the authority on members, replicas and revoked slaves. A node's configuration file is the
+//! authority on parameters and pairs if dkc wrote it from another inventory. A file that was edited by hand
+//! has no author, so it is drift and not divergence.
+//!
+//! *Invariant:* a slave's file speaks only for that slave's pairs. Application hosts are trusted less than
+//! servers, and a parameter such as `before_start_command` would run on every server.
+//!
+//! *Invariant:* `status` reports these differences, plans refuse to undo them, and `fetch` adopts them. All
+//! three use this module.
+
+use dkc_base::ids::{ClusterName, MemberNo, SlaveId};
+use dkc_cluster::config::{NodeConfig, PARAMETERS, Pair, layout};
+use dkc_cluster::ring::Node;
+use serde::{Deserialize, Serialize};
+
+use crate::model::{Inventory, NodeName, Server};
+use crate::observed::{NodeView, ObservedState};
+use crate::render;
+use crate::ring_facts::RingFacts;
+
+/// The record of who wrote a node's configuration file. The shell leaves it on the node's host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Author {
+    /// The SHA-256 of the file. The record is void once the file has another digest.
+    pub digest: String,
+    /// An opaque id of the inventory from which the file was written.
+    pub inventory: String,
+    /// The operator, such as `ann@admin1`.
+    pub who: String,
+    /// The time of the write, in RFC 3339 format and in UTC.
+    pub time: String,
+}
+
+/// One difference between a cluster and the inventory.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Divergence<'a> {
+    /// The ring has a member that the inventory lacks.
+    ServerAdded(&'a Node),
+    /// The ring has removed a member that the inventory still lists.
+    ServerRemoved(MemberNo),
+    /// The ring keeps another number of replicas.
+    Replicas { in_ring: u32, in_inventory: u32 },
+    /// A slave was revoked and removed from its host.
+    SlaveRemoved { id: SlaveId, by: &'a str },
+    /// Another operator gave a node other parameters, pairs or server addresses.
+    Settings(Box<ForeignSettings<'a>>),
+}
+
+/// A configuration that was written from another inventory, beside the one that this inventory would write.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct ForeignSettings<'a> {
+    pub node: NodeName,
+    pub author: &'a Author,
+    pub written: NodeConfig,
+    pub wanted: NodeConfig,
+}
+
+impl<'a> ForeignSettings<'a> {
+    fn of(inventory: &Inventory, node: &NodeName, view: &'a NodeView) -> Option<ForeignSettings<'a>> {
+        let author = foreign_author(inventory, node, view)?;
+        let written = NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok()?;
+        let wanted = render::as_read(&render::node_config(inventory, node)?, view);
+        let is_same_node = written.node_uuid == wanted.node_uuid;
+        let settings = ForeignSettings { node: node.clone(), author, written, wanted };
+        (is_same_node && !settings.changes().is_empty()).then_some(settings)
+    }
+
+    /// Describes each setting that differs, such as `log_level=debug`.
+    pub fn changes(&self) -> Vec<String> {
+        let ForeignSettings { written, wanted, node, .. } = self;
+        if !node.is_server() {
+            let pair = |pair: &Pair| format!("{} for {}", pair.listen, pair.namespace);
+            let pairs = written.pairs().iter().map(pair).collect::<Vec<_>>().join(" and ");
+            let words = format!("the pairs of {} ({pairs})", node.spoken());
+            return Vec::from_iter((written.pairs() != wanted.pairs()).then_some(words));
+        }
+        let parameters = PARAMETERS.iter().filter_map(|row| {
+            let value = row.value_in(&written.parameters);
+            (value != row.value_in(&wanted.parameters)).then(|| format!("{}={}", row.name, row.spell(&value)))
+        });
+        let is_moved = written.moved.iter().any(|(uuid, address)| wanted.moved.get(uuid) != Some(address));
+        parameters.chain(is_moved.then(|| "the addresses of servers".to_owned())).collect()
+    }
+}
+
+impl Divergence<'_> {
+    /// Describes the difference, such as `No.3 joined at 10.0.0.14:8020`.
+    pub fn words(&self) -> String {
+        match self {
+            Divergence::ServerAdded(node) => format!("No.{} joined at {}", node.number, node.address),
+            Divergence::ServerRemoved(number) => format!("No.{number} was removed"),
+            Divergence::Replicas { in_ring, in_inventory } => {
+                format!("the number of replicas is {in_ring}, not {in_inventory}")
+            }
+            Divergence::SlaveRemoved { id, by } => format!("{by} removed slave {id}"),
+            Divergence::Settings(settings) => {
+                format!("{} set {}", settings.author.who, settings.changes().join(", "))
+            }
+        }
+    }
+}
+
+/// Returns the author of a node's configuration file, if another operator wrote it and this inventory has not
+/// adopted it.
+pub(crate) fn foreign_author<'a>(
+    inventory: &Inventory,
+    node: &NodeName,
+    view: &'a NodeView,
+) -> Option<&'a Author> {
+    view.other_author.as_ref().filter(|author| inventory.deployed_of(node) != Some(&author.digest))
+}
+
+/// Returns the members of the ring that the inventory does not list.
+pub(crate) fn unlisted_members<'a>(
+    inventory: &Inventory,
+    cluster: &ClusterName,
+    ring: &RingFacts<'a>,
+) -> Vec<&'a Node> {
+    let Some(cluster) = inventory.clusters.get(cluster) else { return Vec::new() };
+    // A server that this inventory has removed can still be in the ring map of a server that lags behind.
+    let known: std::collections::BTreeSet<_> =
+        cluster.servers.iter().chain(&cluster.removed).map(|server| server.node_uuid).collect();
+    ring.view.ring.nodes.iter().filter(|node| !known.contains(&node.uuid)).collect()
+}
+
+/// Returns whether the cluster has removed this server, according to the ring or to the server's directory.
+pub(crate) fn has_left(
+    observed: &ObservedState,
+    cluster: &ClusterName,
+    ring: Option<&RingFacts<'_>>,
+    server: &Server,
+) -> bool {
+    let node = NodeName::Server(cluster.clone(), server.number);
+    let view = observed.facts(&server.address.host).and_then(|facts| facts.nodes.get(&node));
+    ring.is_some_and(|ring| ring.view.removed.contains_key(&server.node_uuid))
+        || view.is_some_and(|view| view.is_removed && view.marker == Some(server.node_uuid))
+}
+
+/// Returns all differences, with changes of settings last and ordered by time. Members are not compared while
+/// a membership operation runs, because even its own operator records them only at the end.
+pub(crate) fn divergences<'a>(
+    inventory: &Inventory,
+    observed: &'a ObservedState,
+    name: &ClusterName,
+) -> Vec<Divergence<'a>> {
+    let Some(cluster) = inventory.clusters.get(name) else { return Vec::new() };
+    let ring = RingFacts::of(inventory, observed, name);
+    let mut found = Vec::new();
+    if ring.as_ref().is_none_or(|ring| ring.view.operation.is_none()) {
+        let added = ring.iter().flat_map(|ring| unlisted_members(inventory, name, ring));
+        found.extend(added.map(Divergence::ServerAdded));
+        let removed = cluster.servers.iter().filter(|server| has_left(observed, name, ring.as_ref(), server));
+        found.extend(removed.map(|server| Divergence::ServerRemoved(server.number)));
+    }
+    if let Some(ring) = &ring {
+        let in_ring = ring.view.ring.replicas;
+        if in_ring != cluster.replicas {
+            found.push(Divergence::Replicas { in_ring, in_inventory: cluster.replicas });
+        }
+        for id in inventory.slaves_of(name) {
+            let by = removed_by(inventory, observed, ring, id);
+            found.extend(by.map(|by| Divergence::SlaveRemoved { id, by }));
+        }
+    }
+    let view = |node: &NodeName| observed.facts(&inventory.host_of(node)?)?.nodes.get(node);
+    // A server that missed a rollout still has older settings, which must not replace the newer ones.
+    let newest =
+        inventory.servers_of(name).iter().filter_map(|it| view(it)?.config_written_at.as_ref()).max();
+    let settings = |node: &NodeName| ForeignSettings::of(inventory, node, view(node)?);
+    let mut settings: Vec<_> = inventory.nodes_of(name).iter().filter_map(settings).collect();
+    settings.retain(|it| !it.node.is_server() || newest.is_none_or(|newest| it.author.time >= *newest));
+    settings.sort_by_key(|settings| &settings.author.time);
+    found.extend(settings.into_iter().map(|settings| Divergence::Settings(Box::new(settings))));
+    found
+}
+
+/// Returns the operator who revoked a slave, if the inventory records it as deployed and its directory is
+/// gone.
+pub(crate) fn removed_by<'a>(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    ring: &RingFacts<'a>,
+    id: SlaveId,
+) -> Option<&'a str> {
+    let (slave, node) = (inventory.slaves.get(&id)?, inventory.slave_node(id)?);
+    let revoked = ring.view.revoked.get(&slave.node_uuid)?;
+    let view = observed.facts(&inventory.host_of(&node)?)?.nodes.get(&node);
+    let is_there = view.is_some_and(|view| view.is_closed || view.marker == Some(slave.node_uuid));
+    (slave.deployed.is_some() && !is_there).then_some(&revoked.by)
+}
+
+/// Describes differences in one line. A change that many nodes share appears once.
+pub(crate) fn summary(found: &[Divergence<'_>]) -> String {
+    let mut seen = std::collections::BTreeSet::new();
+    let words = found.iter().map(Divergence::words).filter(|words| seen.insert(words.clone()));
+    words.collect::<Vec<_>>().join("; ")
+}
+
+/// Returns the command that adopts all differences of a cluster.
+pub(crate) fn fetch_command(cluster: &ClusterName) -> String {
+    format!("fetch -n {cluster}")
+}

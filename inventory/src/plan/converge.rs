@@ -1,0 +1,303 @@
+//! Plans `apply FILE` for a running cluster: one plan that makes it match its description.
+//!
+//! The plan joins up to four stages, in this order:
+//!
+//! 1. Roll out parameters and pairs to the nodes that stay.
+//! 2. Install and start new slaves.
+//! 3. Remove and revoke the slaves that are no longer listed.
+//! 4. Add and remove servers, in one merge.
+//!
+//! The members change last, so the health checks of the other stages run on the ring that was observed, and
+//! `ring abortmerge` undoes only the change of members.
+//!
+//! *Invariant:* every stage is derived from the observed state, so the same command continues an interrupted
+//! run.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, SlaveId};
+use dkc_cluster::config::layout;
+
+use super::apply::{ApplyRequest, apply_to};
+use super::authority::{Authorities, AuthorityView};
+use super::cluster_state::is_up;
+use super::deploy::{host_refusals, node_refusal, node_steps, ownership_refusal, program_steps, user_steps};
+use super::header::endpoints;
+use super::start::{is_kept, port_refusals, start_action};
+use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
+use super::{
+    ClusterAction, Danger, DeployRequest, HostAction, Lock, MembersRequest, MembershipChange, Operation,
+    Plan, PlanRefusals, Program, RecordedFact, Refusal, Selection, change_members,
+};
+use crate::generation::Generation;
+use crate::model::{Inventory, NodeName, Server};
+use crate::observed::{HostView, ObservedState};
+use crate::render;
+use crate::ring_facts::RingFacts;
+
+/// The most servers that a revocation step lists. It needs only one that answers.
+const REVOKE_ENDPOINTS_MAX: usize = 8;
+
+/// The arguments of `apply FILE`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConvergeRequest {
+    /// The operation's id and command line.
+    pub operation: Operation,
+    /// The ring's lock, which is acquired only if the members change.
+    pub lock: Lock,
+    /// The cluster. The inventory passed to the planner is the result of [`crate::edit::match_spec`].
+    pub cluster: ClusterName,
+    /// The addresses of the servers that the description lists. All other members leave.
+    pub servers: Vec<NodeAddress>,
+    /// The slaves to remove.
+    pub retired: Vec<SlaveId>,
+    /// The generation on disk, which does not include the description yet.
+    pub base: Generation,
+    /// The program to install for new nodes.
+    pub program: Program,
+    /// The cluster's authority, as in [`DeployRequest::authorities`].
+    pub authorities: BTreeMap<ClusterName, AuthorityView>,
+    /// Leave out installed nodes whose hosts do not answer (`--allow-silent`).
+    pub allow_silent: bool,
+    /// Change members although a remaining one is down (`--allow-no-tolerance`).
+    pub allow_no_tolerance: bool,
+}
+
+/// Plans all changes. The plan is empty if the cluster already matches the description.
+pub fn converge(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &ConvergeRequest,
+) -> Result<Plan, PlanRefusals> {
+    let name = &request.cluster;
+    let Some(ring) = RingFacts::of(inventory, observed, name) else {
+        return Err(Refusal::no_ring(inventory, observed, name).into());
+    };
+    let (come, leave) = member_changes(inventory, &ring, request);
+    let mut stages = Stages {
+        request,
+        observed: Cow::Borrowed(observed),
+        plan: Plan::new(inventory, &request.operation, Danger::Reversible),
+    };
+    // The first stages see only the servers that the ring already has.
+    let mut present = inventory.clone();
+    if let Some(cluster) = present.clusters.get_mut(name) {
+        // The others count as removed, because seed lists name removed servers too and must not change.
+        let absent = cluster.servers.extract_if(.., |server| ring.view.ring.node(server.node_id).is_none());
+        cluster.removed.extend(absent);
+    }
+    let is_going = |node: &NodeName| match node {
+        NodeName::Server(_, number) => leave.contains(number),
+        NodeName::Slave(_, id) => request.retired.contains(id),
+    };
+    let staying = present.nodes_of(name).into_iter().filter(|node| !is_going(node));
+    let (new, installed): (Vec<_>, Vec<_>) =
+        staying.partition(|node| is_new_slave(inventory, observed, node));
+    stages.reconfigure(&present, &installed)?;
+    stages.add_slaves(&present, &new)?;
+    stages.remove_slaves(&present)?;
+    if !come.is_empty() || !leave.is_empty() {
+        stages.change_members(inventory, come, leave)?;
+    } else if let Some(running) = &ring.view.operation {
+        stages.plan.impact.push(format!("{} still holds the ring's lock: {}", running.holder, running.what));
+    }
+
+    let mut plan = stages.plan;
+    plan.base = request.base;
+    plan.ring_version = Some(ring.view.ring.version);
+    let is_recorded = !plan.leaves.is_empty() || !plan.recorded(RecordedFact::Deployed).is_empty();
+    plan.target = inventory.generation.next_if(is_recorded);
+    let stopped = installed.iter().filter(|node| observed.node(node).is_some_and(|view| !view.is_running()));
+    plan.impact.extend(stopped.map(|node| format!("{node} is not running, and apply does not start it")));
+    let is_revoked =
+        |node: &&NodeName| inventory.uuid_of(node).is_some_and(|it| ring.view.revoked.contains_key(&it));
+    let revoked = installed.iter().filter(is_revoked);
+    plan.impact.extend(
+        revoked.map(|node| format!("{node} is revoked: destroy and unregister it, then apply again")),
+    );
+    plan.undo = "apply the previous description".into();
+    Ok(plan)
+}
+
+/// Returns the members that join and those that leave. A listed member that an operator has taken out of
+/// service stays out.
+fn member_changes(
+    inventory: &Inventory,
+    ring: &RingFacts<'_>,
+    request: &ConvergeRequest,
+) -> (Vec<MemberNo>, Vec<MemberNo>) {
+    let running = ring.view.operation.as_ref().map(|running| MembershipChange::parse(&running.what));
+    let joins = |server: &&Server| {
+        ring.view.ring.node(server.node_id).is_none()
+            || running.as_ref().is_some_and(|change| change.come.contains(&server.address))
+    };
+    let servers = inventory.clusters.get(&request.cluster).into_iter().flat_map(|cluster| &cluster.servers);
+    let (listed, others): (Vec<&Server>, Vec<&Server>) =
+        servers.partition(|server| request.servers.contains(&server.address));
+    let number = |server: &Server| server.number;
+    (listed.into_iter().filter(joins).map(number).collect(), others.into_iter().map(number).collect())
+}
+
+/// Returns whether the node is a slave whose installation has not been completed, or whose directory is gone.
+fn is_new_slave(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> bool {
+    let facts = inventory.host_of(node).and_then(|host| observed.facts(&host));
+    let view = facts.map(|facts| facts.node(node));
+    let is_unrecorded =
+        inventory.deployed_of(node).is_none() && !view.as_ref().is_some_and(|it| it.is_running());
+    !node.is_server() && (is_unrecorded || view.is_some_and(|view| !view.exists))
+}
+
+/// Builds the plan stage by stage.
+struct Stages<'a> {
+    request: &'a ConvergeRequest,
+    /// The observed state, with the configuration files that the earlier stages will have written.
+    observed: Cow<'a, ObservedState>,
+    plan: Plan,
+}
+
+impl Stages<'_> {
+    fn reconfigure(&mut self, inventory: &Inventory, nodes: &[NodeName]) -> Result<(), PlanRefusals> {
+        let request = ApplyRequest {
+            operation: self.request.operation.clone(),
+            clusters: vec![self.request.cluster.clone()],
+            authorities: self.request.authorities.clone(),
+            allow_silent: self.request.allow_silent,
+            allow_no_quorum: false,
+        };
+        let stage = apply_to(inventory, &self.observed, &request, nodes)?;
+        self.append(stage);
+        Ok(())
+    }
+
+    fn add_slaves(&mut self, inventory: &Inventory, nodes: &[NodeName]) -> Result<(), PlanRefusals> {
+        let deploy = DeployRequest {
+            operation: self.request.operation.clone(),
+            selection: Selection::default(),
+            program: self.request.program.clone(),
+            authorities: self.request.authorities.clone(),
+            config_only: false,
+            past: Vec::new(),
+        };
+        let mut refusals = Vec::new();
+        let places = places(inventory, &self.observed, nodes, &mut refusals);
+        let authorities = Authorities::of(inventory, &deploy.authorities, &places);
+        refusals.extend(host_refusals(inventory, &deploy.program, &places));
+        refusals.extend(places.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
+        refusals.extend(places.iter().flat_map(|place| port_refusals(inventory, place)));
+        refusals.extend(authorities.refusals(&places));
+        PlanRefusals::unless_empty(refusals)?;
+
+        let mut stage = Plan::new(inventory, &deploy.operation, Danger::Reversible);
+        let mut steps = Steps::default();
+        program_steps(&mut steps, &deploy, &places);
+        user_steps(&mut steps, inventory, &places);
+        for place in &places {
+            node_steps(&mut steps, inventory, &deploy, &authorities, place);
+            // This step records the slave as deployed, even if an interrupted run has written all its files.
+            if !steps.is_written(&place.node) {
+                steps.node(Phase::InstallNodes, place, HostAction::CheckConfiguration { dir: place.dir() });
+            }
+            if !is_kept(place) {
+                steps.node(Phase::Start, place, start_action(place));
+            }
+            steps.node(Phase::Ready, place, HostAction::WaitReady { dir: place.dir() });
+            stage.impact.push(format!("adds {} on {}", place.node.spoken(), place.host));
+        }
+        stage.steps = steps.numbered();
+        self.append(stage);
+        Ok(())
+    }
+
+    fn remove_slaves(&mut self, inventory: &Inventory) -> Result<(), PlanRefusals> {
+        let ConvergeRequest { cluster, retired, lock, .. } = self.request;
+        let nodes: Vec<NodeName> = retired.iter().filter_map(|id| inventory.slave_node(*id)).collect();
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        let mut stage = Plan::new(inventory, &self.request.operation, Danger::Disruptive);
+        let (mut steps, mut refusals) = (Steps::default(), Vec::new());
+        for place in places(inventory, &self.observed, &nodes, &mut refusals) {
+            refusals.extend(removal_steps(&mut steps, inventory, &place));
+        }
+        // The host of a slave that is removed may be gone for good, and the revocation does not need it.
+        let silent = leave_out_silent(&mut refusals).len();
+        PlanRefusals::unless_empty(refusals)?;
+        let mut endpoints = endpoints(inventory, &self.observed, cluster);
+        endpoints.truncate(REVOKE_ENDPOINTS_MAX);
+        for (id, node) in retired.iter().zip(&nodes) {
+            let (Some(uuid), Some(host)) = (inventory.uuid_of(node), inventory.host_of(node)) else {
+                continue;
+            };
+            let revoke = ClusterAction::RevokeSlave { uuid, id: *id, by: lock.holder.clone() };
+            steps.ring(Phase::Finish, endpoints.clone(), revoke);
+            stage.impact.push(format!("removes slave {id} on {host}; its applications lose their listeners"));
+        }
+        if silent > 0 {
+            stage.impact.push("slaves on hosts that do not answer are only revoked; their files stay".into());
+        }
+        stage.steps = steps.numbered();
+        stage.leaves = nodes;
+        self.append(stage);
+        Ok(())
+    }
+
+    fn change_members(
+        &mut self,
+        inventory: &Inventory,
+        come: Vec<MemberNo>,
+        leave: Vec<MemberNo>,
+    ) -> Result<(), PlanRefusals> {
+        let mut inventory = inventory.clone();
+        inventory.slaves.retain(|id, _| !self.request.retired.contains(id));
+        let request = MembersRequest {
+            operation: self.request.operation.clone(),
+            lock: self.request.lock.clone(),
+            cluster: self.request.cluster.clone(),
+            come,
+            leave,
+            is_detached: false,
+            base: self.request.base,
+            program: self.request.program.clone(),
+            authorities: self.request.authorities.clone(),
+            allow_no_tolerance: self.request.allow_no_tolerance,
+        };
+        let (stage, _) = change_members(&inventory, &self.observed, &request)?;
+        self.append(stage);
+        Ok(())
+    }
+
+    /// Adds a stage's steps after all earlier ones.
+    fn append(&mut self, stage: Plan) {
+        let phases = self.plan.phases();
+        for mut step in stage.steps {
+            if let (Some(HostAction::WriteFile { text, .. }), Some(node)) =
+                (step.action.on_host(), &step.node)
+                && let Some(HostView::Facts(facts)) = self.observed.to_mut().hosts.get_mut(&step.host)
+            {
+                let view = facts.nodes.entry(node.clone()).or_default();
+                view.files.insert(layout::CONFIG.into(), render::digest(text));
+                (view.config_text, view.other_author) = (Some(text.clone()), None);
+            }
+            (step.number, step.phase) = (self.plan.steps.len() as u32 + 1, step.phase + phases);
+            self.plan.steps.push(step);
+        }
+        self.plan.danger = self.plan.danger.max(stage.danger);
+        self.plan.confirm = self.plan.confirm.take().or(stage.confirm);
+        self.plan.impact.extend(stage.impact);
+        self.plan.leaves.extend(stage.leaves);
+    }
+}
+
+/// Adds the steps that stop a slave and delete its directory, or refuses a directory that is not the slave's.
+fn removal_steps(steps: &mut Steps, inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Refusal> {
+    let (view, uuid) = (place.facts.node(&place.node), inventory.uuid_of(&place.node)?);
+    let manager = place.facts.service;
+    if view.marker == Some(uuid) {
+        if is_up(&view) {
+            steps.node(Phase::StopSlaves, place, HostAction::StopNode { dir: place.dir(), manager });
+        }
+        steps.node(Phase::RemoveSlaves, place, HostAction::RemoveNode { dir: place.dir(), uuid, manager });
+    }
+    ownership_refusal(&place.host, &place.dir(), &view, uuid)
+}

@@ -1,0 +1,157 @@
+//! Defines the description of a cluster that people write and `apply FILE` reads.
+//!
+//! A description holds only wishes: hosts, servers, parameters, quotas, slaves and pairs. It has no ids, no
+//! secrets and no record of what is deployed, so it can be kept in a repository. [`crate::edit::match_spec`]
+//! brings it into the inventory, and [`crate::plan::converge()`] brings the cluster in line with it.
+//!
+//! *Invariant:* applying the description that [`describe`] prints changes nothing.
+
+mod describe;
+mod pair;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use describe::describe;
+use dkc_base::ids::{ClusterName, HostAddress, NodeAddress};
+use dkc_cluster::config::{Parameters, Setting};
+pub use pair::PairSpec;
+use serde::{Deserialize, Deserializer};
+
+use crate::error_ids;
+use crate::model::Overrides;
+use crate::problem::{Problem, ProblemKind};
+use crate::yaml::{Source, YamlError};
+
+/// The largest description, in bytes. One with a thousand servers and a thousand slaves has about 300 KiB.
+pub const SPEC_MAX_BYTES: usize = 4 << 20;
+/// The parameter that holds all quotas in one string.
+const QUOTAS: &str = "quotas";
+
+/// The description of one cluster.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a description with the fields cluster and servers")]
+#[non_exhaustive]
+pub struct ClusterSpec {
+    /// The cluster's name.
+    #[serde(alias = "name")]
+    pub cluster: ClusterName,
+    /// The number of replicas. `None` keeps the number of a running cluster, and is 3 for a new one.
+    pub replicas: Option<u32>,
+    /// The initial number of tablets. It is used only at the launch.
+    pub tablets: Option<u16>,
+    /// The settings of hosts. A host that needs none can be left out.
+    #[serde(default, deserialize_with = "or_empty")]
+    pub hosts: BTreeMap<HostAddress, Option<HostSpec>>,
+    /// The addresses of all servers.
+    pub servers: Vec<NodeAddress>,
+    /// The parameters that differ from their defaults. After [`parse`], they include the quotas.
+    #[serde(default, deserialize_with = "or_empty")]
+    pub parameters: Overrides,
+    #[serde(default, deserialize_with = "or_empty")]
+    quotas: BTreeMap<String, QuotaSpec>,
+    /// All slaves, except those that join with a token.
+    #[serde(default, deserialize_with = "or_empty")]
+    pub slaves: Vec<SlaveSpec>,
+}
+
+/// A host's settings, with the meanings that [`crate::model::Host`] gives them. A setting that is left out
+/// keeps the inventory's value, so that each operator can have their own login.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a host's settings, such as {user: admin, zone: a}")]
+pub struct HostSpec {
+    pub(crate) user: Option<String>,
+    pub(crate) port: Option<u16>,
+    pub(crate) zone: Option<String>,
+    pub(crate) data_dir: Option<String>,
+    #[serde(default, deserialize_with = "one_or_many")]
+    pub(crate) host_key: Vec<String>,
+    pub(crate) accept_new: Option<bool>,
+    pub(crate) sudo_password: Option<bool>,
+    pub(crate) local: Option<bool>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a quota, such as {size: 2GiB, policy: lru}")]
+struct QuotaSpec {
+    size: Setting,
+    policy: String,
+}
+
+/// Slaves with the same pairs, one on each of the hosts.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a slave with the fields host and pairs")]
+pub struct SlaveSpec {
+    #[serde(rename = "host", alias = "hosts", deserialize_with = "one_or_many")]
+    pub(crate) hosts: Vec<HostAddress>,
+    pub(crate) pairs: Vec<PairSpec>,
+}
+
+impl ClusterSpec {
+    /// Returns the hosts of all servers and slaves.
+    pub fn node_hosts(&self) -> BTreeSet<HostAddress> {
+        let of_slaves = self.slaves.iter().flat_map(|slave| &slave.hosts);
+        self.servers.iter().map(|server| &server.host).chain(of_slaves).cloned().collect()
+    }
+}
+
+/// Parses and validates a description. `file` is used only in error messages.
+pub fn parse(text: &str, file: &str) -> Result<ClusterSpec, Problem> {
+    parse_source(&Source { text, file }).map_err(|error| Problem {
+        code: error_ids::SPEC_INVALID,
+        kind: ProblemKind::Usage,
+        what: format!("{}:{}:{}: invalid description", error.file, error.line, error.column),
+        cause: vec![error.message],
+        advice: vec!["correct that line     (help apply has an example)".into()],
+    })
+}
+
+fn parse_source(at: &Source<'_>) -> Result<ClusterSpec, YamlError> {
+    let value = at.value()?;
+    if value.get("generation").is_some() {
+        let message = "this is an inventory; show cluster NAME --spec prints the description of a cluster";
+        return Err(at.error(at.find(&["generation"]), message.into()));
+    }
+    let mut spec: ClusterSpec = at.typed(value, false)?;
+    let refuse = |near: &[&str], message: String| Err(at.error(at.find(near), message));
+    let mut seen = BTreeSet::new();
+    if let Some(twice) = spec.servers.iter().find(|address| !seen.insert(*address)) {
+        return refuse(&["servers"], format!("the server {twice} is listed twice"));
+    }
+    if spec.servers.is_empty() {
+        return refuse(&["servers"], "a cluster needs a server; destroy cluster removes a cluster".into());
+    }
+    if spec.slaves.iter().any(|slave| slave.pairs.is_empty() || slave.hosts.is_empty()) {
+        return refuse(&["slaves"], "a slave needs a host and at least one pair".into());
+    }
+    if !spec.quotas.is_empty() {
+        let entry = |(name, quota): (&String, &QuotaSpec)| format!("{name}:{}:{}", quota.size, quota.policy);
+        let all = spec.quotas.iter().map(entry).collect::<Vec<_>>().join(",");
+        if spec.parameters.insert(QUOTAS.into(), Setting::Text(all)).is_some() {
+            return refuse(&[QUOTAS], "quotas are also set under parameters; keep one of the two".into());
+        }
+    }
+    if let Err(message) =
+        Parameters::with_overrides(&spec.parameters).and(Parameters::check_new(&spec.parameters))
+    {
+        let named = spec.parameters.keys().filter(|name| message.contains(*name));
+        let near = named.min_by_key(|name| message.find(*name)).map_or(QUOTAS, String::as_str);
+        return refuse(&[near], message);
+    }
+    Parameters::normalize(&mut spec.parameters);
+    Ok(spec)
+}
+
+/// Reads a section that has a heading but no entries as an empty one.
+fn or_empty<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or_default())
+}
+
+fn one_or_many<'de, D: Deserializer<'de>, T: serde::de::DeserializeOwned>(
+    from: D,
+) -> Result<Vec<T>, D::Error> {
+    let items = match serde_yaml::Value::deserialize(from)? {
+        serde_yaml::Value::Sequence(items) => items,
+        one => vec![one],
+    };
+    items.into_iter().map(|item| serde_yaml::from_value(item).map_err(serde::de::Error::custom)).collect()
+}

@@ -1,0 +1,77 @@
+//! Defines a pair in a cluster's description. It differs from [`Pair`] in having defaults, and in saying only
+//! whether there is a password.
+
+use dkc_base::ids::Namespace;
+use dkc_base::units::Unit;
+use dkc_cluster::config::{Pair, PairCache, Protocol, Setting, Upstream, UpstreamAccess};
+use serde::{Deserialize, Deserializer};
+
+use crate::edit::EditError;
+
+/// One listener of a slave.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a pair, such as {protocol: redis, listen: 6379}")]
+pub struct PairSpec {
+    /// A port on 127.0.0.1, an address with a port, or the path of a Unix socket.
+    listen: Option<Setting>,
+    protocol: Option<Protocol>,
+    #[serde(default, deserialize_with = "namespace")]
+    namespace: Namespace,
+    #[serde(default)]
+    one_slot: bool,
+    #[serde(default)]
+    pub(crate) password: bool,
+    upstream: Option<Upstream>,
+    upstream_access: Option<Box<UpstreamAccess>>,
+    #[serde(default, deserialize_with = "time_ms")]
+    staleness_max_ms: Option<u32>,
+    cache: Option<PairCache>,
+}
+
+impl PairSpec {
+    /// Returns the pair with its defaults filled in, and without a password.
+    pub(crate) fn pair(&self) -> Result<Pair, EditError> {
+        let protocol = self.protocol.unwrap_or(Protocol::Memcache);
+        let listen = match &self.listen {
+            None => protocol.default_listen().into(),
+            Some(Setting::Text(text)) if text.parse::<u16>().is_err() => text.clone(),
+            Some(port) => format!("127.0.0.1:{port}"),
+        };
+        let mut namespace = self.namespace.clone();
+        if self.one_slot && namespace.tag().is_none() {
+            namespace = format!("{{{namespace}}}").parse().map_err(|error: dkc_base::ids::BadWord| {
+                EditError::BadValue { what: format!("namespace {}", self.namespace), rule: error.to_string() }
+            })?;
+        }
+        let mut pair = Pair::new(listen, protocol, namespace);
+        pair.upstream.clone_from(&self.upstream);
+        pair.upstream_access.clone_from(&self.upstream_access);
+        pair.staleness_max_ms = self.staleness_max_ms;
+        pair.cache.clone_from(&self.cache);
+        Ok(pair)
+    }
+}
+
+/// Reads a namespace. YAML takes `{app}` without quotes for a map with one empty field, so that is accepted
+/// too.
+fn namespace<'de, D: Deserializer<'de>>(from: D) -> Result<Namespace, D::Error> {
+    use serde_yaml::Value;
+    let value = Value::deserialize(from)?;
+    let tag = value.as_mapping().filter(|fields| fields.len() == 1).and_then(|fields| fields.iter().next());
+    let name = match (tag, &value) {
+        (Some((Value::String(tag), Value::Null)), _) => format!("{{{tag}}}"),
+        (_, Value::String(name)) => name.clone(),
+        (_, Value::Number(number)) => number.to_string(),
+        _ => return Err(serde::de::Error::custom("a namespace is a name, such as app")),
+    };
+    name.parse().map_err(serde::de::Error::custom)
+}
+
+fn time_ms<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u32>, D::Error> {
+    let ms = match Setting::deserialize(from)? {
+        Setting::Number(ms) => ms,
+        Setting::Text(text) => Unit::Milliseconds.parse(&text).map_err(serde::de::Error::custom)?,
+    };
+    // An excessive time saturates, and the pair's validation then names the allowed range.
+    Ok(Some(ms.try_into().unwrap_or(u32::MAX)))
+}

@@ -1,0 +1,37 @@
+//! Detects the problems of a cluster whose inventory is out of date. The ring says who the members are, so a
+//! member that this inventory lacks still counts.
+
+use dkc_cluster::ring::Node;
+
+use super::{DiagnosisContext, HealthProblem, Severity};
+use crate::divergence::{self, divergences, fetch_command, unlisted_members};
+
+pub(super) fn out_of_date(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
+    let fetch = || fetch_command(look.cluster);
+    let mut found = Vec::new();
+    if let Some(ring) = &look.ring {
+        let is_hindered = |node: &&Node| !ring.takes_writes(node.node_id) && !ring.holds_nothing(node.number);
+        for node in unlisted_members(look.inventory, look.cluster, ring).into_iter().filter(is_hindered) {
+            let state = if ring.is_up(node.node_id) { "cannot accept writes" } else { "is down" };
+            let what = format!("{state} at {}, and is not in this inventory", node.address);
+            let problem = HealthProblem::new(Severity::Weak, format!("No.{}", node.number), what);
+            found.push(problem.since(ring.silent_ms(node.node_id).map(|ms| ms / 1_000)).advise(fetch()));
+        }
+    }
+    let differences = divergences(look.inventory, look.observed, look.cluster);
+    if !differences.is_empty() {
+        let what = format!("differs from this inventory: {}", divergence::summary(&differences));
+        found.push(HealthProblem::new(Severity::Notice, "", what).advise(fetch()));
+    }
+    found
+}
+
+/// Reports an inventory that lists only servers which the cluster has removed. Nothing else can be known
+/// about such a cluster.
+pub(super) fn all_replaced(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+    let servers = &look.inventory.clusters.get(look.cluster)?.servers;
+    let what = "has removed all servers that this inventory lists";
+    let advice = format!("{} HOST     (the host of a current server)", fetch_command(look.cluster));
+    (!servers.is_empty() && servers.iter().all(|server| look.has_left(server)))
+        .then(|| HealthProblem::new(Severity::Outage, "", what).advise(advice))
+}

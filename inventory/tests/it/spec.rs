@@ -1,0 +1,182 @@
+//! Descriptions of clusters: how they are read and printed, and the plans that `apply FILE` makes of them.
+
+use dkc_base::ids::SlaveId;
+use dkc_cluster::config::PasswordHash;
+use dkc_cluster::meta::OperationId;
+use dkc_inventory::edit::{self, SpecEdit};
+use dkc_inventory::model::Inventory;
+use dkc_inventory::observed::HostView;
+use dkc_inventory::plan::{self, ConvergeRequest, Danger, HostAction, Lock, Plan, PlanRefusals};
+use dkc_inventory::render;
+use dkc_inventory::spec::{self, ClusterSpec};
+use proptest::prelude::*;
+use uuid::Uuid;
+
+use crate::change_members::Stage;
+use crate::lab::{self, operation, refused};
+
+const EXAMPLE: &str = include_str!("../../example/cluster.yaml");
+
+fn parse(text: &str) -> ClusterSpec {
+    spec::parse(text, "cluster.yaml").unwrap_or_else(|problem| panic!("{problem:?}\n{text}"))
+}
+
+fn matched(inventory: &Inventory, text: &str) -> SpecEdit {
+    let mut next = 1000 + 100 * u128::from(inventory.generation.number());
+    let mut fresh = || {
+        next += 1;
+        Uuid::from_u128(next)
+    };
+    edit::match_spec(inventory, &parse(text), &mut fresh, &mut |_, listen| {
+        PasswordHash::of(listen.as_bytes())
+    })
+    .unwrap_or_else(|error| panic!("{error}\n{text}"))
+}
+
+fn described(inventory: &Inventory) -> String {
+    spec::describe(inventory, &"c0".parse().unwrap()).unwrap().file_text()
+}
+
+#[test]
+fn the_example_is_registered_whole_and_its_description_changes_nothing() {
+    let inventory = matched(&Inventory::empty(), EXAMPLE).outcome.inventory;
+    assert_eq!((inventory.hosts.len(), inventory.slaves.len()), (5, 2));
+    assert!(!matched(&inventory, EXAMPLE).outcome.is_changed);
+    let text = described(&inventory);
+    assert!(text.contains("memory_bytes: 4GiB") && text.contains("password: true"), "{text}");
+    assert!(!text.contains("sha256") && !text.contains("uuid"), "{text}");
+    assert!(!matched(&inventory, &text).outcome.is_changed, "{text}");
+    assert_eq!(described(&matched(&Inventory::empty(), &text).outcome.inventory), text);
+}
+
+#[test]
+fn other_spellings_mean_the_same() {
+    let plain = "cluster: c0\nservers: [a:8020]\nparameters: {quotas: 'x:1GiB:lru'}\nslaves:\n- host: b\n  \
+                 pairs: [{protocol: redis, listen: '127.0.0.1:6380', namespace: '{app}'}, {}]\n";
+    let inventory =
+        edit::record_founded(&matched(&Inventory::empty(), plain).outcome.inventory, &parse(plain).cluster);
+    for text in [
+        "name: c0\nhosts:\n  a:\nservers: [A]\nparameters:\nquotas: {x: {size: 1024 MiB, policy: allkeys-lru}}\n\
+         slaves: [{hosts: [b], pairs: [{}, {protocol: redis, listen: 6380, namespace: {app}}]}]",
+        r#"{"cluster": "c0", "servers": ["a"], "quotas": {"x": {"size": 1073741824, "policy": "LRU"}}, "slaves":
+           [{"host": "b", "pairs": [{"protocol": "redis", "listen": "6380", "namespace": "app", "one_slot": true}, {}]}]}"#,
+    ] {
+        let edit = matched(&inventory.inventory, text);
+        assert!(!edit.outcome.is_changed && edit.retired.is_empty(), "{text}");
+    }
+}
+
+#[test]
+fn a_mistake_is_named_with_its_line() {
+    for (rest, line, cause) in [
+        ("servers: [a]\nserver: [b]", 3, "unknown field `server`"),
+        ("servers: []", 2, "a cluster needs a server"),
+        ("servers: [a, 'a:8020']", 2, "a:8020 is listed twice"),
+        ("servers: [a]\nparameters:\n  log_level: info\n  memory_bytes: 2s", 5, "memory_bytes"),
+        ("servers: [a]\nquotas:\n  x: {size: 1GiB, policy: drop}", 3, "lru, ttl or refuse"),
+        ("servers: [a]\nquotas:\n  x: 1GiB", 4, "{size: 2GiB, policy: lru}"),
+        ("servers: [a]\nslaves:\n- {host: b, pairs: []}", 3, "at least one pair"),
+        ("servers: [a]\ngeneration: 4", 3, "this is an inventory"),
+        ("servers:\n\t- a", 3, "a tab"),
+        (&format!("servers: {}", "[".repeat(200_000)), 2, "nested more than 64 deep"),
+    ] {
+        let problem = spec::parse(&format!("cluster: c0\n{rest}\n"), "f").unwrap_err();
+        assert!(
+            problem.what.starts_with(&format!("f:{line}:")) && problem.cause[0].contains(cause),
+            "{problem:?}"
+        );
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(50), ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_damaged_description_is_refused_or_gives_a_valid_inventory(
+        at in 0..EXAMPLE.len(), cut in 0..12usize, put in "[ -~\n]{0,6}",
+    ) {
+        let text = format!("{}{put}{}", &EXAMPLE[..at], &EXAMPLE[EXAMPLE.len().min(at + cut)..]);
+        if let Ok(spec) = spec::parse(&text, "f")
+            && let Ok(edit) = edit::match_spec(&Inventory::empty(), &spec, &mut lab::counter(), &mut |_, _| PasswordHash::of(b""))
+        {
+            prop_assert_eq!(dkc_inventory::yaml::fault_of(&edit.outcome.inventory), None);
+        }
+    }
+}
+
+fn converge(stage: &mut Stage, text: &str) -> Result<Plan, PlanRefusals> {
+    let (spec, edit) = (parse(text), matched(&stage.inventory, text));
+    for host in spec.node_hosts() {
+        stage.observed.hosts.entry(host).or_insert_with(|| HostView::Facts(Box::new(lab::bare_host())));
+    }
+    let request = ConvergeRequest {
+        operation: operation("apply cluster.yaml"),
+        lock: Lock { id: OperationId(Uuid::from_u128(7)), holder: "ann@admin1".into() },
+        cluster: spec.cluster,
+        servers: spec.servers,
+        retired: edit.retired,
+        base: stage.inventory.generation,
+        program: lab::deploy_request().program,
+        authorities: lab::authorities(),
+        allow_silent: false,
+        allow_no_tolerance: false,
+    };
+    plan::converge(&edit.outcome.inventory, &stage.observed, &request)
+}
+
+#[test]
+fn a_cluster_that_matches_has_an_empty_plan() {
+    let mut stage = Stage::three();
+    let text = described(&stage.inventory);
+    let plan = converge(&mut stage, &text).unwrap();
+    assert!(plan.is_empty() && plan.leaves.is_empty(), "{}", plan.text());
+}
+
+#[test]
+fn one_plan_reconfigures_moves_a_slave_and_replaces_a_server() {
+    let mut stage = Stage::three();
+    let text = "cluster: c0\nservers: [10.77.0.11, 10.77.0.12, 10.77.0.15]\nparameters: {log_level: warn}\n\
+                slaves: [{host: 10.77.0.16, pairs: [{}]}]";
+    let plan = converge(&mut stage, text).unwrap();
+    let whole = plan.text();
+    let places =
+        ["log_level: warn", "start c0-slave1", "stop c0-slave0", "SERVICEIN No.3", "SERVICEOUT No.2"]
+            .map(|words| whole.find(words).unwrap_or_else(|| panic!("no {words} in\n{whole}")));
+    assert!(places.is_sorted(), "{whole}");
+    assert_eq!(plan.leaves.iter().map(ToString::to_string).collect::<Vec<_>>(), ["c0-slave0", "c0-2"]);
+    assert!(plan.steps.iter().map(|step| step.number).eq(1..=plan.steps.len() as u32));
+    // The new slave's file is written twice, and the second write must expect the first.
+    let writes = plan.steps.iter().filter_map(|step| match step.action.on_host()? {
+        HostAction::WriteFile { path, text, replaces, .. } if path.contains("c0-slave1") => {
+            Some((text, replaces))
+        }
+        _ => None,
+    });
+    let [(first, None), (second, Some(replaced))] = writes.collect::<Vec<_>>()[..] else { panic!("{whole}") };
+    assert_eq!(*replaced, render::digest(first));
+    assert!(second.contains("10.77.0.15") && !second.contains("10.77.0.13"), "{second}");
+}
+
+#[test]
+fn the_safety_rules_of_the_single_commands_hold() {
+    let mut stage = Stage::three();
+    let text = described(&stage.inventory);
+    let two =
+        converge(&mut stage, &text.replace("10.77.0.13:8020", "#").replace("- \"#\"", "").replace("- #", ""))
+            .unwrap();
+    assert_eq!((two.danger, two.confirm.is_some()), (Danger::LosesData, true), "{}", two.text());
+    let slave_host = stage.inventory.slaves[&SlaveId(0)].host.clone().unwrap();
+    lab::silence(&mut stage.observed, slave_host.as_str());
+    assert!(refused(converge(&mut stage, &text)).contains("--allow-silent"));
+    // A slave whose host is gone can still be removed.
+    let without = converge(&mut stage, text.split("slaves:").next().unwrap()).unwrap();
+    assert_eq!((without.steps.len(), without.leaves.len()), (1, 1), "{}", without.text());
+}
+
+#[test]
+fn a_slave_on_localhost_is_refused_for_a_cluster_elsewhere() {
+    let spec = parse("cluster: c0\nservers: [a]\nslaves: [{host: localhost, pairs: [{}]}]");
+    let edit =
+        edit::match_spec(&Inventory::empty(), &spec, &mut lab::counter(), &mut |_, _| PasswordHash::of(b""));
+    assert!(edit.unwrap_err().to_string().contains("another machine for each operator"));
+}

@@ -1,0 +1,173 @@
+//! `apply FILE` makes a cluster match its description.
+//!
+//! The command first adopts the cluster's present state, as `fetch` does. The plan is therefore the same from an
+//! up-to-date, a stale or an empty inventory. Nothing but new host keys is saved before the plan is confirmed.
+
+use std::io::Read as _;
+use std::path::Path;
+
+use dkc_base::ids::{ClusterName, SlaveId};
+use dkc_cluster::config::PasswordHash;
+use dkc_inventory::edit::{self, EditOutcome};
+use dkc_inventory::model::Inventory;
+use dkc_inventory::plan::{self, ConvergeRequest};
+use dkc_inventory::ring_facts::RingFacts;
+use dkc_inventory::spec::{self, ClusterSpec, SPEC_MAX_BYTES};
+use uuid::Uuid;
+
+use crate::commands::discovery::{Discovery, Search, discover, usual_login};
+use crate::commands::register::NewPassword;
+use crate::commands::{change_members, deploy, launch, status};
+use crate::error::{CommandError, codes};
+use crate::observe::Scope;
+use crate::operation::{self, InventoryChanges};
+use crate::saved_text;
+use crate::session::Session;
+use crate::ui::{Format, Listing};
+
+/// The safety rules that the operator has waived.
+pub struct Options {
+    pub allow_silent: bool,
+    pub allow_no_tolerance: bool,
+}
+
+/// The password that was generated for a pair.
+#[derive(serde::Serialize)]
+struct PairPassword {
+    id: SlaveId,
+    listen: String,
+    password: String,
+}
+
+pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result<(), CommandError> {
+    let spec = read(path)?;
+    let (saved, adopted) = adopt(session, &spec).await?;
+    let (mut passwords, mut failure) = (Vec::new(), None);
+    let mut new_password = |id, listen: &str| {
+        let made = NewPassword::wanted(true).map_err(|error| failure = Some(error));
+        let password = made.ok().flatten().map(|NewPassword(text)| text).unwrap_or_default();
+        let hash = PasswordHash::of(password.as_bytes());
+        passwords.push(PairPassword { id, listen: listen.to_owned(), password });
+        hash
+    };
+    let matched = edit::match_spec(&adopted, &spec, &mut Uuid::new_v4, &mut new_password)?;
+    failure.map_or(Ok(()), Err)?;
+    let mut edited = matched.outcome;
+    edited.inventory.generation = saved.generation;
+    edited.is_changed = edited.inventory != saved;
+    edited.before = saved;
+    let result = if edited.inventory.clusters.get(&spec.cluster).is_some_and(|cluster| cluster.founded) {
+        converge(session, &spec, edited, matched.retired, options).await
+    } else {
+        launch::carry_out(session, "apply", &spec.cluster, edited, None).await
+    };
+    // Even a plan that failed may have saved the passwords, and they cannot be shown later.
+    print_saved(session, passwords);
+    result
+}
+
+fn read(path: &Path) -> Result<ClusterSpec, CommandError> {
+    let name = path.display().to_string();
+    let invalid = |cause: String| {
+        CommandError::new(&codes::SPEC_INVALID, format!("{name}: invalid description")).cause(cause)
+    };
+    let mut bytes = Vec::new();
+    let limit = SPEC_MAX_BYTES as u64 + 1;
+    let read = match name.as_str() {
+        "-" => std::io::stdin().lock().take(limit).read_to_end(&mut bytes),
+        _ => std::fs::File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes)),
+    };
+    read.map_err(|error| {
+        CommandError::new(&codes::FILE_UNREADABLE, format!("cannot read {name}"))
+            .cause(error.to_string())
+            .next("name the file that describes the cluster; for changed parameters: apply config")
+    })?;
+    if bytes.len() > SPEC_MAX_BYTES {
+        return Err(invalid(format!("the file is larger than {} MiB", SPEC_MAX_BYTES >> 20)));
+    }
+    let text =
+        String::from_utf8(saved_text::plain(bytes)).map_err(|_| invalid("it is not UTF-8 text".into()))?;
+    Ok(spec::parse(&text, &name)?)
+}
+
+/// Returns the inventory on disk, and a copy that has the description's hosts and the cluster's present state.
+async fn adopt(session: &mut Session, spec: &ClusterSpec) -> Result<(Inventory, Inventory), CommandError> {
+    let (name, read) = (&spec.cluster, session.inventory()?);
+    let inventory = edit::spec_hosts(&read, spec)?.inventory;
+    let named: std::collections::BTreeSet<_> = spec.servers.iter().map(|it| it.host.clone()).collect();
+    let mut also = spec.node_hosts();
+    also.extend(super::hosts(&inventory, std::slice::from_ref(name)));
+    let follow = Some(usual_login(&inventory, named.iter()));
+    let search = Search { inventory, named, also, cluster: Some(name), follow };
+    let Discovery { saved, fetch } = discover(session, search).await?;
+    plan::check_unchanged(&read, &saved).map_err(operation::refused("apply"))?;
+
+    let mut inventory = edit::spec_hosts(&saved, spec)?.inventory;
+    for (address, login) in &fetch.hosts {
+        inventory.hosts.entry(address.clone()).and_modify(|host| host.host_key.clone_from(&login.host_key));
+    }
+    let mut inventory = edit::fetch(&inventory, &fetch)?.inventory;
+    // `fetch` takes any server that has ever run for a sign of a ring. This inventory knows better if its own
+    // launch was interrupted before the ring was created.
+    let is_launching = saved.clusters.get(name).is_some_and(|cluster| !cluster.founded);
+    if is_launching && RingFacts::of(&inventory, &fetch.observed, name).is_none() {
+        inventory.clusters.entry(name.clone()).and_modify(|cluster| cluster.founded = false);
+    }
+    Ok((saved, inventory))
+}
+
+async fn converge(
+    session: &mut Session,
+    spec: &ClusterSpec,
+    edited: EditOutcome,
+    retired: Vec<SlaveId>,
+    Options { allow_silent, allow_no_tolerance }: Options,
+) -> Result<(), CommandError> {
+    let name: &ClusterName = &spec.cluster;
+    let hosts = super::hosts(&edited.inventory, std::slice::from_ref(name));
+    let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
+    let (edited, observed) = operation::observe_planned(session, "apply", edited, scope).await?;
+    let request = ConvergeRequest {
+        operation: operation::begin(session),
+        lock: change_members::new_lock(),
+        cluster: name.clone(),
+        servers: spec.servers.clone(),
+        retired,
+        base: edited.before.generation,
+        program: deploy::own_program()?,
+        authorities: deploy::authorities_of(session, &edited.inventory, [name].into_iter())?,
+        allow_silent,
+        allow_no_tolerance,
+    };
+    let mut plan =
+        plan::converge(&edited.inventory, &observed, &request).map_err(operation::refused("apply"))?;
+    plan.impact.extend(edited.lines.iter().cloned());
+    // An empty plan does not print its impact.
+    let notes = if plan.is_empty() { plan.impact.clone() } else { Vec::new() };
+    let is_carried_out = !plan.is_empty() && !session.settings.dry_run;
+    let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
+    operation::carry_out(session, plan, record).await?;
+    notes.iter().for_each(|note| session.ui.say(note));
+    if is_carried_out {
+        let verdict = status::verdict(session, name).await?;
+        session.ui.say(&verdict);
+    }
+    Ok(())
+}
+
+/// Prints the new passwords whose digests are in the inventory on disk.
+fn print_saved(session: &Session, passwords: Vec<PairPassword>) {
+    let Ok(inventory) = session.inventory() else { return };
+    let mut listing = Listing::new(&["slave", "listen", "password"]);
+    for new in passwords {
+        let hash = Some(PasswordHash::of(new.password.as_bytes()));
+        let pairs = inventory.slaves.get(&new.id).map(|slave| &slave.pairs[..]).unwrap_or_default();
+        if pairs.iter().any(|pair| pair.password_sha256 == hash) {
+            listing.push(vec![new.id.to_string(), new.listen.clone(), new.password.clone()], new);
+        }
+    }
+    if !listing.rows.is_empty() {
+        session.ui.say("keep these new passwords, because dkc cannot show them again:");
+        session.show(Format::Table, &listing);
+    }
+}

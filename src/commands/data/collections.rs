@@ -1,0 +1,149 @@
+//! Prints a list, hash, set, sorted set or stream, up to a limit of elements.
+
+use dkc_kv::{Fault, Value};
+use serde_json::json;
+
+use super::server::{Server, fault};
+use super::values::{Style, document, shown};
+use super::{answer, quoted, words};
+use crate::error::{CommandError, codes};
+use crate::session::Session;
+use crate::ui::{Format, Listing, in_one_line, numbers};
+
+/// The most elements that `data print` shows. One reply must hold them.
+pub const ELEMENTS_MAX: i64 = 100_000;
+
+/// One element. Which parts it has depends on the type.
+struct Element {
+    /// A hash field, a member of a sorted set, or the id of a stream entry.
+    name: Option<Vec<u8>>,
+    /// The value or score. A stream entry has its fields and values in turn.
+    parts: Vec<Vec<u8>>,
+}
+
+/// Returns the command that counts the elements of a type, or `None` for a string.
+pub fn length_command(kind: &str) -> Option<&'static str> {
+    match kind {
+        "list" => Some("LLEN"),
+        "hash" => Some("HLEN"),
+        "set" => Some("SCARD"),
+        "zset" => Some("ZCARD"),
+        "stream" => Some("XLEN"),
+        _ => None,
+    }
+}
+
+/// Runs `data print` for a key that is not a string.
+pub async fn print(
+    session: &Session,
+    server: &mut Server,
+    key: &str,
+    limit: u32,
+    style: Style,
+) -> Result<(), CommandError> {
+    let kind = match server.run(words(&["TYPE", key])).await? {
+        Value::Word(kind) => String::from_utf8_lossy(&kind).into_owned(),
+        other => return Err(CommandError::bug(format!("unexpected answer to TYPE: {other:?}"))),
+    };
+    // The key may have been removed or replaced since the caller read it.
+    let counting = length_command(&kind).ok_or_else(|| fault(key, Fault::NoSuchKey))?;
+    if style.raw {
+        let what = format!("{} is a {kind}, and --raw prints only strings", quoted(key.as_bytes()));
+        return Err(CommandError::new(&codes::DATA_REFUSED, what).next("omit --raw, or add -o json"));
+    }
+    let length = answer(key, server.run(words(&[counting, key])).await?)?;
+    let elements = read(server, key, &kind, limit).await?;
+    if session.settings.output.is_some() {
+        let value: Vec<_> = elements.iter().map(|element| element_document(&kind, element)).collect();
+        let mut listing = Listing::new(&["key", "name", "value"]);
+        listing.rows.extend(elements.iter().map(|Element { name, parts }| {
+            let parts: Vec<String> = parts.iter().map(|part| in_one_line(part)).collect();
+            vec![
+                in_one_line(key.as_bytes()),
+                name.as_deref().map(in_one_line).unwrap_or_default(),
+                parts.join(" "),
+            ]
+        }));
+        let whole = json!({ "key": key, "type": kind, "length": length, "value": value });
+        listing.documents.push(serde_yaml::to_value(whole).unwrap_or_default().into());
+        session.show(Format::Table, &listing);
+    } else {
+        let mut text =
+            format!("{} => {kind} of {}\n", quoted(key.as_bytes()), numbers::count(length, "element"));
+        elements.iter().for_each(|element| text += &format!("  {}\n", element_line(&kind, element, style)));
+        session.ui.data(&text);
+    }
+    if (elements.len() as i64) < length {
+        let which = if matches!(kind.as_str(), "hash" | "set") { "a random" } else { "the first" };
+        let count = elements.len();
+        session.ui.say(&format!("this is {which} {count} of {length}: --limit shows more, data export all"));
+    }
+    Ok(())
+}
+
+async fn read(server: &mut Server, key: &str, kind: &str, limit: u32) -> Result<Vec<Element>, CommandError> {
+    let (count, last) = (limit.to_string(), limit.saturating_sub(1).to_string());
+    // Hashes and sets have no order. These commands return all elements if there are few enough.
+    let command: &[&str] = match kind {
+        "list" => &["LRANGE", key, "0", &last],
+        "hash" => &["HRANDFIELD", key, &count, "WITHVALUES"],
+        "set" => &["SRANDMEMBER", key, &count],
+        "zset" => &["ZRANGE", key, "0", &last, "WITHSCORES"],
+        _ => &["XRANGE", key, "-", "+", "COUNT", &count],
+    };
+    let reply = server.run(words(command)).await?;
+    let named = |mut parts: Vec<Vec<u8>>| Element { name: Some(parts.remove(0)), parts };
+    let mut elements: Vec<Element> = match (kind, reply) {
+        ("stream", Value::Array(entries)) => {
+            entries.into_iter().map(flat).filter(|parts| !parts.is_empty()).map(named).collect()
+        }
+        ("hash" | "zset", reply) => flat(reply).chunks(2).map(|pair| named(pair.to_vec())).collect(),
+        (_, reply) => {
+            flat(reply).into_iter().map(|value| Element { name: None, parts: vec![value] }).collect()
+        }
+    };
+    if matches!(kind, "hash" | "set") {
+        elements.sort_by(|a, b| (&a.name, &a.parts).cmp(&(&b.name, &b.parts)));
+    }
+    Ok(elements)
+}
+
+/// Returns the strings and scores of a reply, in order.
+fn flat(value: Value) -> Vec<Vec<u8>> {
+    match value {
+        Value::Text(text) => vec![text.to_vec()],
+        Value::Double(score) => vec![dkc_kv::decimal::score_text(score.0).into_bytes()],
+        Value::Array(all) | Value::Set(all) | Value::Map(all) | Value::Pairs(all) => {
+            all.into_iter().flat_map(flat).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn element_line(kind: &str, Element { name, parts }: &Element, style: Style) -> String {
+    let text = |bytes: &Vec<u8>| String::from_utf8_lossy(bytes).into_owned();
+    match (kind, name, &parts[..]) {
+        ("zset", Some(member), [score]) => format!("{} => {}", quoted(member), text(score)),
+        ("stream", Some(id), fields) => {
+            let fields = fields.chunks_exact(2).map(|it| format!(" {}={}", quoted(&it[0]), quoted(&it[1])));
+            format!("{} =>{}", text(id), fields.collect::<String>())
+        }
+        (_, Some(field), [value]) => format!("{} => {}", quoted(field), shown(value, style)),
+        (_, _, parts) => parts.iter().map(|value| shown(value, style)).collect(),
+    }
+}
+
+/// Scores stay strings, because JSON has no infinity.
+fn element_document(kind: &str, Element { name, parts }: &Element) -> serde_json::Value {
+    let (name, first) = (name.as_deref().map(document), parts.first().map(|part| document(part)));
+    match kind {
+        "hash" => json!({ "field": name, "value": first }),
+        "zset" => json!({ "member": name, "score": first }),
+        "stream" => {
+            let field =
+                |pair: &[Vec<u8>]| json!({ "field": document(&pair[0]), "value": document(&pair[1]) });
+            json!({ "id": name, "fields": parts.chunks_exact(2).map(field).collect::<Vec<_>>() })
+        }
+        _ => first.unwrap_or_default(),
+    }
+}

@@ -1,0 +1,139 @@
+//! Lists a cluster's namespaces, and points an operator who found nothing to the namespaces that pairs use.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dkc_base::ids::{ClusterName, Namespace, SlaveId};
+use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
+use dkc_inventory::model::Inventory;
+use dkc_kv::Reply;
+use dkc_kv::quota::Quota;
+use serde::Serialize;
+
+use super::server::{Server, open};
+use crate::error::CommandError;
+use crate::operation;
+use crate::session::Session;
+use crate::ui::{Listing, numbers};
+
+/// The most namespaces that a note names.
+const NAMED_MAX: usize = 5;
+
+#[derive(Serialize)]
+struct NamespaceRow {
+    namespace: Namespace,
+    keys: u64,
+    /// The size of one copy of the keys and values.
+    bytes: u64,
+    quota: Option<Quota>,
+    pairs: Vec<PairRow>,
+}
+
+#[derive(Serialize)]
+struct PairRow {
+    id: SlaveId,
+    listen: String,
+}
+
+/// Returns the registered pairs of each namespace.
+fn pairs(inventory: &Inventory, cluster: &ClusterName) -> BTreeMap<Namespace, Vec<PairRow>> {
+    let mut all: BTreeMap<Namespace, Vec<PairRow>> = BTreeMap::new();
+    for (id, slave) in inventory.slaves.iter().filter(|(_, slave)| slave.cluster == *cluster) {
+        for pair in &slave.pairs {
+            all.entry(pair.namespace.clone())
+                .or_default()
+                .push(PairRow { id: *id, listen: pair.listen.clone() });
+        }
+    }
+    all
+}
+
+/// Lists every namespace that has keys, a quota or a pair.
+pub async fn listing(session: &Session, cluster: &ClusterName) -> Result<Listing, CommandError> {
+    let mut server = Server::find(session, cluster.clone(), Namespace::default()).await?;
+    let inventory = session.inventory()?;
+    let parameters = inventory.clusters.get(cluster).and_then(|entry| inventory.parameters_of(entry).ok());
+    let quotas = parameters.and_then(|parameters| parameters.quotas().ok()).unwrap_or_default();
+    let mut pairs = pairs(&inventory, cluster);
+    let mut names = stored(session, &inventory, cluster).await?;
+    names.extend(quotas.keys().chain(pairs.keys()).cloned());
+    let mut listing = Listing::new(&["namespace", "keys", "size", "quota", "pairs"]);
+    for namespace in names.into_iter().filter(|namespace| !namespace.is_settings()) {
+        let Reply::Count { records, bytes } =
+            server.ask(DataRequest::Count { namespace: namespace.clone() }).await?
+        else {
+            return Err(CommandError::bug("unexpected reply to a count"));
+        };
+        let (quota, pairs) = (quotas.get(&namespace).copied(), pairs.remove(&namespace).unwrap_or_default());
+        if records > 0 || quota.is_some() || !pairs.is_empty() {
+            let row = NamespaceRow { namespace, keys: records, bytes, quota, pairs };
+            listing.push(cells(&row), row);
+        }
+    }
+    Ok(listing)
+}
+
+fn cells(row: &NamespaceRow) -> Vec<String> {
+    let quota = row.quota.map(|quota| format!("{} ({})", numbers::bytes(quota.bytes_max), quota.policy));
+    // Many slaves usually have the same pair, so each listen address appears once.
+    let mut slaves: BTreeMap<&str, Vec<SlaveId>> = BTreeMap::new();
+    row.pairs.iter().for_each(|pair| slaves.entry(&pair.listen).or_default().push(pair.id));
+    let pairs = slaves.into_iter().map(|(listen, ids)| match ids[..] {
+        [id] => format!("{listen} (slave {id})"),
+        _ => format!("{listen} ({} slaves)", ids.len()),
+    });
+    let pairs = pairs.collect::<Vec<_>>().join(", ");
+    vec![
+        row.namespace.to_string(),
+        row.keys.to_string(),
+        numbers::bytes(row.bytes),
+        quota.unwrap_or_default(),
+        pairs,
+    ]
+}
+
+/// Asks every server for its namespaces, because a one-slot namespace exists only in one tablet.
+async fn stored(
+    session: &Session,
+    inventory: &Inventory,
+    cluster: &ClusterName,
+) -> Result<BTreeSet<Namespace>, CommandError> {
+    let servers = inventory.servers_of(cluster);
+    operation::meet(session, inventory, &servers).await;
+    let mut names = BTreeSet::new();
+    let mut silent = 0;
+    for some in servers.chunks(crate::observe::WIDTH) {
+        let ask = async |node| {
+            open(session, inventory, node).await?.ask(&ControlRequest::Namespaces, session.timeout()).await
+        };
+        let (answers, failures) = operation::ask_each(session, some, ask).await?;
+        silent += failures.len();
+        for (_, answer) in answers {
+            match answer {
+                ControlReply::Namespaces(theirs) => names.extend(theirs),
+                _ => silent += 1,
+            }
+        }
+    }
+    if silent > 0 {
+        session.ui.warn(&format!(
+            "{silent} of {} servers are down or run an earlier release, so a namespace without a pair or a quota \
+             may be missing",
+            servers.len()
+        ));
+    }
+    Ok(names)
+}
+
+/// Says which namespace a command searched in vain, and which other namespaces have pairs.
+pub fn note_miss(session: &Session, cluster: &ClusterName, searched: &Namespace) {
+    let served = session.inventory().map(|inventory| pairs(&inventory, cluster)).unwrap_or_default();
+    let twin = served.keys().find(|other| other.as_str() == format!("{{{searched}}}"));
+    let others: Vec<&str> = served.keys().filter(|other| *other != searched).map(Namespace::as_str).collect();
+    let more = match twin {
+        Some(twin) => format!("; its one-slot pairs use another one: --namespace '{twin}'"),
+        None if others.is_empty() => String::new(),
+        None if others.len() <= NAMED_MAX => format!("; pairs also use {} (--namespace)", others.join(", ")),
+        None => format!("; to see the others: list namespace -n {cluster}"),
+    };
+    session.ui.say(&format!("note: searched the namespace {searched}{more}"));
+}

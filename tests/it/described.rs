@@ -1,0 +1,256 @@
+//! `apply FILE` on loopback: random descriptions under load, interrupted runs, inventories that know nothing,
+//! and the Ansible playbook.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Write as _};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::cuts::cut_after_one_more_step;
+use crate::here::{Here, talk};
+use crate::support::program::preinstall;
+use crate::support::shared::free_port;
+
+/// A description, as the ports that it uses.
+#[derive(Debug, Clone, PartialEq)]
+struct Wish {
+    servers: Vec<u16>,
+    /// The memcached ports of each slave.
+    slaves: Vec<Vec<u16>>,
+    parameters: Value,
+}
+
+impl Wish {
+    fn of(servers: usize, port: u16) -> Wish {
+        let parameters =
+            json!({ "heartbeat_ms": 250, "election_timeout_min_ms": 900, "election_timeout_max_ms": 1500 });
+        Wish { servers: (0..servers).map(|_| free_port()).collect(), slaves: vec![vec![port]], parameters }
+    }
+
+    fn text(&self, here: &Here) -> Value {
+        let pairs = |ports: &Vec<u16>| ports.iter().map(|port| json!({ "listen": port })).collect::<Vec<_>>();
+        json!({
+            "cluster": "c0",
+            "replicas": self.servers.len().min(3),
+            "tablets": 2,
+            "hosts": { "127.0.0.1": { "local": true, "data_dir": here.data(), "zone": "a" } },
+            "servers": self.servers.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>(),
+            "parameters": self.parameters,
+            "slaves": self.slaves.iter().map(|it| json!({ "host": "127.0.0.1", "pairs": pairs(it) })).collect::<Vec<_>>(),
+        })
+    }
+
+    /// Changes one thing. The first slave keeps its first pair, which carries the load.
+    fn change(&mut self, kind: u64, pick: usize) {
+        match kind {
+            0 if self.servers.len() == 3 => self.servers.push(free_port()),
+            0 => drop(self.servers.remove(pick % 4)),
+            1 => self.servers[pick % 3] = free_port(),
+            2 if self.slaves.len() == 1 => self.slaves.push(vec![free_port()]),
+            2 => drop(self.slaves.pop()),
+            3 if self.slaves[0].len() == 1 => self.slaves[0].push(free_port()),
+            3 => drop(self.slaves[0].pop()),
+            _ => self.parameters["connections_max"] = json!(100 + pick % 1000),
+        }
+    }
+}
+
+fn save(here: &Here, description: &Value) -> PathBuf {
+    let path = here.stage.state().join("cluster.yaml");
+    std::fs::write(&path, serde_yaml::to_string(description).expect("YAML")).expect("written");
+    path
+}
+
+fn empty_machine() -> Here {
+    let here = Here::bare(0);
+    preinstall(Path::new(&here.data()));
+    here
+}
+
+/// Runs a command with `-o json`, and returns whether it says that it changed anything.
+#[track_caller]
+fn changes(here: &Here, line: &str) -> bool {
+    let output = here.run(&format!("{line} -o json"));
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{line}\n{said}");
+    let result: Value = serde_json::from_str(said.lines().last().expect("a line")).expect("JSON");
+    result["changed"].as_bool().expect("a flag")
+}
+
+/// Compares the description with what the daemons themselves report.
+#[track_caller]
+fn assert_matches(here: &Here, wish: &Wish) {
+    let status = here.run("status --long -o json").stdout;
+    let status: Vec<Value> = serde_json::from_slice(&status).expect("JSON");
+    assert!(status.iter().all(|entry| entry["status"] == "running"), "{status:#?}");
+    let servers = status[0]["server"].as_array().expect("servers");
+    let ports: BTreeSet<u64> = servers.iter().filter_map(|server| server["port"].as_u64()).collect();
+    assert_eq!(ports, wish.servers.iter().map(|port| u64::from(*port)).collect());
+    assert_eq!(status.len() - 1, wish.slaves.len());
+    for node in servers.iter().chain(&status[1..]) {
+        for (name, value) in wish.parameters.as_object().expect("parameters") {
+            assert_eq!(node["long"]["config_in_use"]["parameters"][name], *value, "{name}");
+        }
+    }
+    for port in wish.slaves.iter().flatten() {
+        assert!(talk(*port, "get none\r\nquit\r\n").starts_with("END"), "{port}");
+    }
+    here.ok("status --drift --exit-code");
+}
+
+/// Writes numbered keys until `is_done`, and returns the numbers that were acknowledged.
+fn write_until(port: u16, is_done: &AtomicBool) -> Vec<u64> {
+    let (mut acknowledged, mut connection) = (Vec::new(), None);
+    for number in (0..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+        std::thread::sleep(Duration::from_millis(20));
+        let open =
+            connection.take().or_else(|| TcpStream::connect(("127.0.0.1", port)).ok().map(BufReader::new));
+        let Some(mut open) = open else { continue };
+        let mut reply = String::new();
+        let sent =
+            write!(open.get_mut(), "set w{number} 0 0 1\r\nx\r\n").and_then(|()| open.read_line(&mut reply));
+        acknowledged.extend((reply == "STORED\r\n").then_some(number));
+        connection = sent.is_ok_and(|bytes| bytes > 0).then_some(open);
+    }
+    acknowledged
+}
+
+/// Ends the writer also when an assertion fails.
+struct Stop<'a>(&'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// `SEED` and `DESCRIPTIONS` select another or a longer series.
+#[test]
+fn a_cluster_under_load_matches_each_of_a_series_of_random_descriptions() {
+    let number = |name: &str, usual: u64| std::env::var(name).map_or(usual, |text| text.parse().expect(name));
+    let mut state = number("SEED", 1);
+    let mut random = move || {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        state >> 33
+    };
+    let (here, port, is_done) = (empty_machine(), free_port(), AtomicBool::new(false));
+    let mut wish = Wish::of(3, port);
+    let apply = format!("apply {} --yes", save(&here, &wish.text(&here)).display());
+    assert!(changes(&here, &apply));
+    let acknowledged = std::thread::scope(|scope| {
+        let (writer, stop) = (scope.spawn(|| write_until(port, &is_done)), Stop(&is_done));
+        for round in 0..number("DESCRIPTIONS", 4) {
+            // Every kind of change has its turn, and the others join it at random.
+            let kinds: Vec<u64> = (0..5).filter(|kind| *kind == round % 5 || random() % 2 == 0).collect();
+            kinds.iter().for_each(|kind| wish.change(*kind, random() as usize));
+            println!("description {round}: changes {kinds:?}");
+            save(&here, &wish.text(&here));
+            if round % 2 == 1 {
+                // The shell is killed, and the same command continues.
+                cut_after_one_more_step(&here, &apply).expect("a step");
+            }
+            here.ok(&apply);
+            assert_matches(&here, &wish);
+            assert!(!changes(&here, &apply), "a second run changes nothing");
+        }
+
+        // A larger value needs a restart of every node.
+        wish.parameters["value_max_bytes"] = json!(4 << 20);
+        save(&here, &wish.text(&here));
+        let large = format!("set large 0 0 {}\r\n{}\r\nquit\r\n", 3 << 20, "x".repeat(3 << 20));
+        assert!(talk(port, &large).starts_with("SERVER_ERROR"));
+        here.ok(&apply);
+        assert_eq!(talk(port, &large), "STORED\r\n");
+        assert_matches(&here, &wish);
+        drop(stop);
+        writer.join().expect("the writer")
+    });
+    assert!(acknowledged.len() >= 100, "only {} writes were acknowledged", acknowledged.len());
+    for some in acknowledged.chunks(100) {
+        let keys: String = some.iter().map(|number| format!(" w{number}")).collect();
+        assert_eq!(
+            talk(port, &format!("get{keys}\r\nquit\r\n")).matches("VALUE").count(),
+            some.len(),
+            "{keys}"
+        );
+    }
+    here.ok("check cluster -n c0 --data");
+}
+
+#[test]
+fn a_job_with_only_the_file_and_the_playbook_change_what_differs_and_say_so() {
+    let here = empty_machine();
+    let mut wish = Wish::of(1, free_port());
+    let file = save(&here, &wish.text(&here));
+    let apply = format!("apply {}", file.display());
+    here.exits(&format!("{apply} --dry-run --exit-code"), 10);
+    here.exits(&apply, 5);
+    assert!(here.ok("list cluster").is_empty(), "nothing is saved before the confirmation");
+    cut_after_one_more_step(&here, &format!("{apply} --yes")).expect("a step");
+    here.ok(&format!("{apply} --yes"));
+    assert_matches(&here, &wish);
+
+    // A job in a fresh checkout has no inventory.
+    let job = here.stage.state().join("job");
+    std::fs::create_dir(&job).expect("made");
+    std::fs::write(job.join(".supervised"), "").expect("written");
+    let job = format!("--inventory {}", job.display());
+    assert!(!changes(&here, &format!("{job} {apply} --yes")));
+    wish.parameters["connections_max"] = json!(123);
+    save(&here, &wish.text(&here));
+    assert!(changes(&here, &format!("{job} {apply} --yes")));
+    assert!(!changes(&here, &format!("{apply} --yes")), "the first inventory adopts the job's change");
+    assert_matches(&here, &wish);
+    let printed = here.run("show cluster c0 --spec").stdout;
+    std::fs::write(&file, [b"\xef\xbb\xbf", &printed[..]].concat()).expect("written");
+    assert!(!changes(&here, &format!("{apply} --yes")));
+
+    // A new password is printed once. A new namespace needs the authority, which the job does not have.
+    let mut description = wish.text(&here);
+    let pair = json!({ "protocol": "redis", "listen": free_port(), "namespace": "app", "password": true });
+    description["slaves"][0]["pairs"].as_array_mut().expect("pairs").push(pair);
+    save(&here, &description);
+    assert!(here.exits(&format!("{job} {apply} --yes"), 4).contains("DKC-E0450"));
+    assert!(here.run(&format!("{apply} --dry-run -o table")).status.success());
+    let passwords: Value =
+        serde_json::from_slice(&here.run(&format!("{apply} --yes -o json")).stdout).expect("JSON");
+    assert!(passwords[0]["password"].as_str().is_some_and(|text| text.len() >= 32), "{passwords}");
+    assert!(here.run(&format!("{apply} --yes")).stdout.is_empty(), "the pair keeps its password");
+
+    description["parameters"]["connections_max"] = json!(124);
+    save(&here, &description);
+    let changed: Vec<bool> = [true, false, false].map(|check| playbook_changes(&here, &file, check)).into();
+    assert_eq!(changed, [true, true, false], "check mode, the change, and a second run");
+
+    for (line, want) in [
+        ("register host 10.0.0.9", true),
+        ("register host 10.0.0.9", false),
+        ("unregister host 10.0.0.9 --dry-run", false),
+        ("start cluster --yes", false),
+        ("lock break", false),
+        ("data set k v", true),
+    ] {
+        assert_eq!(changes(&here, line), want, "{line}");
+    }
+}
+
+fn playbook_changes(here: &Here, file: &Path, is_check: bool) -> bool {
+    let programs = Path::new(env!("CARGO_BIN_EXE_dkc")).parent().expect("a directory");
+    let output = Command::new("ansible-playbook")
+        .args(["packaging/ansible/cluster.yml", "-e", &format!("description={}", file.display())])
+        .args(is_check.then_some("--check"))
+        .env("PATH", format!("{}:/usr/bin:/bin", programs.display()))
+        .env("DKC_INVENTORY", here.stage.inventory())
+        .env("ANSIBLE_HOME", here.stage.state().join("ansible"))
+        .env("LC_ALL", "C.UTF-8")
+        .output()
+        .expect("ansible-playbook runs; tests/install installs it");
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
+    said.contains("changed=1")
+}
