@@ -70,8 +70,8 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
 /// The cluster name in [`ELSEWHERE`].
 const EXAMPLE_CLUSTER: &str = " c0";
 
-/// Like [`advice`], but names the operator's cluster. With several clusters it leaves a placeholder, because a
-/// guess could be the wrong one. A command that creates a cluster keeps the example name.
+/// Like [`advice`], but names the operator's cluster. With several clusters it leaves a placeholder, because
+/// a guess could be the wrong one. A command that creates a cluster keeps the example name.
 pub fn advice_for(words: &[String], inventory: Option<Inventory>) -> Option<String> {
     let advice = advice(words)?;
     let names: Vec<String> =

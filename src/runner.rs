@@ -110,8 +110,8 @@ pub async fn run_command(session: &mut Session, command: Command, line: String) 
     exit
 }
 
-/// Tells a script that asked for JSON whether the command changed anything. Like an error, this is the last line
-/// of standard error, because standard output belongs to the command's own data.
+/// Tells a script that asked for JSON whether the command changed anything. Like an error, this is the last
+/// line of standard error, because standard output belongs to the command's own data.
 fn report_change(session: &Session) {
     // A command that cannot tell, such as `exec`, counts as a change.
     let is_change = session.ui.take_change().unwrap_or(true);

@@ -167,11 +167,17 @@ pub(crate) fn divergences<'a>(
     }
     let view = |node: &NodeName| observed.facts(&inventory.host_of(node)?)?.nodes.get(node);
     // A server that missed a rollout still has older settings, which must not replace the newer ones.
-    let newest =
-        inventory.servers_of(name).iter().filter_map(|it| view(it)?.config_written_at.as_ref()).max();
+    let servers = inventory.servers_of(name);
+    let newest = servers.iter().filter_map(view).max_by_key(|view| &view.config_written_at);
+    let time = newest.and_then(|view| view.config_written_at.as_ref());
+    let newest = newest.and_then(|view| NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok());
+    let is_superseded = |it: &ForeignSettings<'_>| {
+        let is_older = it.node.is_server() && time.is_some_and(|time| it.author.time < *time);
+        is_older && newest.as_ref().is_some_and(|newest| newest.parameters != it.written.parameters)
+    };
     let settings = |node: &NodeName| ForeignSettings::of(inventory, node, view(node)?);
     let mut settings: Vec<_> = inventory.nodes_of(name).iter().filter_map(settings).collect();
-    settings.retain(|it| !it.node.is_server() || newest.is_none_or(|newest| it.author.time >= *newest));
+    settings.retain(|it| !is_superseded(it));
     settings.sort_by_key(|settings| &settings.author.time);
     found.extend(settings.into_iter().map(|settings| Divergence::Settings(Box::new(settings))));
     found

@@ -132,8 +132,8 @@ impl Source<'_> {
         serde_yaml::from_str(self.text).map_err(|error| self.yaml_error(&error))
     }
 
-    /// Converts the result of [`Source::value`] to its type. Unless the value was edited or has merge keys, the
-    /// text is parsed again, because only then do errors have a position.
+    /// Converts the result of [`Source::value`] to its type. Unless the value was edited or has merge keys,
+    /// the text is parsed again, because only then do errors have a position.
     pub fn typed<T: DeserializeOwned>(
         &self,
         mut value: serde_yaml::Value,

@@ -1,5 +1,5 @@
-//! Refuses YAML that would take far more time or memory than its size suggests. The parser's time is quadratic
-//! in the depth of brackets, and every alias copies the value that it names.
+//! Refuses YAML that would take far more time or memory than its size suggests. The parser's time is
+//! quadratic in the depth of brackets, and every alias copies the value that it names.
 
 use std::cell::Cell;
 use std::fmt;

@@ -1,5 +1,5 @@
-//! `apply FILE` makes a cluster match its description. `apply config` rolls out changed parameters, one node at
-//! a time, with a health check and a canary write after each node.
+//! `apply FILE` makes a cluster match its description. `apply config` rolls out changed parameters, one node
+//! at a time, with a health check and a canary write after each node.
 
 mod file;
 
@@ -20,13 +20,14 @@ use crate::session::Session;
 
 /// Make a cluster match a file, or apply changed parameters to running nodes
 ///
-/// FILE describes a cluster in YAML: its hosts, servers, parameters, quotas, slaves and pairs. apply compares it
-/// with the cluster, and shows one plan that launches, reconfigures, grows or shrinks as needed. Servers and
-/// slaves that the file does not list are removed. A second run changes nothing. If the plan is interrupted,
-/// run resume or the same command again. To get the file of an existing cluster, run show cluster NAME --spec.
+/// FILE describes a cluster in YAML: its hosts, servers, parameters, quotas, slaves and pairs. apply compares
+/// it with the cluster, and shows one plan that launches, reconfigures, grows or shrinks as needed. Servers
+/// and slaves that the file does not list are removed. A second run changes nothing. If the plan is
+/// interrupted, run resume or the same command again. To get the file of an existing cluster, run show
+/// cluster NAME --spec.
 ///
-/// A small file is: {cluster: c0, servers: [10.0.0.10, 10.0.0.11, 10.0.0.12], slaves: [{host: 10.0.0.20, pairs:
-/// [{protocol: redis, one_slot: true}]}]}
+/// A small file is: {cluster: c0, servers: [10.0.0.10, 10.0.0.11, 10.0.0.12], slaves: [{host: 10.0.0.20,
+/// pairs: [{protocol: redis, one_slot: true}]}]}
 ///
 /// Nodes reload the parameters that can change at run time. For the others they restart, one node at a time.
 /// After each node, the cluster must be healthy and accept a test write in every tablet. Otherwise the

@@ -1,5 +1,5 @@
-//! Finds the nodes of clusters by querying hosts, and then the hosts of the servers and slaves that these know.
-//! `fetch` and `apply FILE` use it to bring the inventory up to date.
+//! Finds the nodes of clusters by querying hosts, and then the hosts of the servers and slaves that these
+//! know. `fetch` and `apply FILE` use it to bring the inventory up to date.
 //!
 //! *Invariant:* a host that is queried only because of a slave can contribute nothing but slaves of known
 //! clusters. Otherwise an application host could pose as a server, and would be sent a server's certificate.

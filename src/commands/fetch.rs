@@ -23,11 +23,11 @@ use crate::ui::{Format, Listing, numbers};
 ///
 /// With hosts, fetch reads the configuration of every node on them, and the ring from running servers. From
 /// these it registers clusters, with their identity, members and parameters, and slaves. The hosts of other
-/// members are registered and listed, and --follow reads them too. A cluster with a registered name but another
-/// identity is refused.
+/// members are registered and listed, and --follow reads them too. A cluster with a registered name but
+/// another identity is refused.
 ///
-/// fetch changes nothing on the hosts. It cannot recover the key of a certificate authority (kept in authority/
-/// next to the inventory), the names of configuration groups, or host groups.
+/// fetch changes nothing on the hosts. It cannot recover the key of a certificate authority (kept in
+/// authority/ next to the inventory), the names of configuration groups, or host groups.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  fetch -n c0 --dry-run\n  fetch -n c0\n  fetch 10.0.0.10 10.0.0.11 10.0.0.12\n  fetch --follow --accept-new 10.0.0.10\n  fetch --dry-run 10.0.0.10"

@@ -174,8 +174,9 @@ async fn revocation(
 /// Revokes a slave that is about to be unregistered. Otherwise anyone with a copy of its directory could keep
 /// using the cluster unnoticed.
 ///
-/// A serving slave is revoked only after a confirmation. In a script without `--yes` it keeps serving, as it did
-/// in the releases that had no revocation. If the revocation fails, this only warns and prints the command to run later.
+/// A serving slave is revoked only after a confirmation. In a script without `--yes` it keeps serving, as it
+/// did in the releases that had no revocation. If the revocation fails, this only warns and prints the
+/// command to run later.
 pub async fn cut_off(session: &mut Session, slave: SlaveId) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let Some(known) = inventory.slaves.get(&slave) else { return Ok(()) };

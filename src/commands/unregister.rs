@@ -38,8 +38,8 @@ pub enum Args {
     },
     /// Unregister a slave, and revoke its identity in the cluster
     ///
-    /// The revocation is permanent. For a slave that still serves, dkc asks first. In a script, such a slave is
-    /// revoked only with --yes, and otherwise keeps serving.
+    /// The revocation is permanent. For a slave that still serves, dkc asks first. In a script, such a slave
+    /// is revoked only with --yes, and otherwise keeps serving.
     #[command(alias = "memcache")]
     Slave {
         /// Slave id

@@ -75,8 +75,8 @@ pub async fn observe_planned(
     Ok((EditOutcome { before: now, inventory, ..edited }, observed))
 }
 
-/// Refuses new hosts that need a host key or another login. The planners would advise `trust update` or `modify
-/// host`, which work only for registered hosts.
+/// Refuses new hosts that need a host key or another login. The planners would advise `trust update` or
+/// `modify host`, which work only for registered hosts.
 fn refuse_unknown_logins(
     verb: &str,
     saved: &Inventory,

@@ -56,8 +56,8 @@ impl Store {
         &self.dir
     }
 
-    /// Returns an id that tells this inventory from its copies. It is derived from the operator, the machine and
-    /// the path, because a stored id would be copied too.
+    /// Returns an id that tells this inventory from its copies. It is derived from the operator, the machine
+    /// and the path, because a stored id would be copied too.
     pub(crate) fn id(&self) -> String {
         let path = std::path::absolute(&self.dir).unwrap_or_else(|_| self.dir.clone());
         let path = path.canonicalize().unwrap_or(path);

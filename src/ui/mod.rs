@@ -95,7 +95,8 @@ impl Ui {
         self.inner.is_paging.store(is_paging, Ordering::Relaxed);
     }
 
-    /// Records whether a part of the running command changed anything. One change decides for the whole command.
+    /// Records whether a part of the running command changed anything. One change decides for the whole
+    /// command.
     pub(crate) fn note_change(&self, is_changed: bool) {
         let mut change = self.inner.change.lock();
         *change = Some(is_changed || *change == Some(true));

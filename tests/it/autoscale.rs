@@ -33,7 +33,7 @@ fn a_cluster_grows_onto_a_spare_and_shrinks_back_and_each_step_is_in_the_audit()
     assert!(said.contains("shrink: by No.1: 1 server would be enough"), "{said}");
     assert!(here.ok("data print -n c0 k").contains("\"v\""));
     let shown: serde_json::Value =
-        serde_json::from_str(&here.ok(&format!("{shrink} -o json"))).expect("one array");
+        serde_json::from_slice(&here.run(&format!("{shrink} -o json")).stdout).expect("one array");
     assert_eq!((shown[0]["decision"].as_str(), shown[0]["servers"].as_u64()), (Some("wait"), Some(1)));
 
     let audit = here.ok("audit list -o json");

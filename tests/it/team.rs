@@ -1,4 +1,4 @@
-//! Two operators with separate inventories, and a monitoring job with a stale copy, on real hosts. Each of them
+//! Two operators with separate inventories, and a monitoring job with a stale copy, on real hosts. Each
 //! sees the truth after the others' changes, and the advice works as printed.
 
 use std::time::Duration;

@@ -298,7 +298,8 @@ fn check_same(
 }
 
 /// Changes a cluster's parameters or configuration group. After bootstrap, the replicas and the tablets
-/// cannot change, and `value_max_bytes` can only rise. Nodes receive the change with the next `deploy` or `apply config`.
+/// cannot change, and `value_max_bytes` can only rise. Nodes receive the change with the next `deploy` or
+/// `apply config`.
 pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<EditOutcome, EditError> {
     let mut after = inventory.clone();
     let Some(cluster) = after.clusters.get_mut(&request.name) else {

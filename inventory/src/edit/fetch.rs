@@ -312,7 +312,7 @@ fn merge_cluster(
 /// unchanged.
 fn complete(present: &mut Cluster, name: &ClusterName, fetched: Cluster, lines: &mut Vec<String>) {
     let removed: Vec<NodeUuid> = present.removed.iter().map(|server| server.node_uuid).collect();
-    // An entry that never joined gives way to the member that another operator has added with its number.
+    // An entry that never joined is replaced by the member that another operator has added with its number.
     present.servers.retain(|own| {
         let is_rival = |other: &Server| {
             other.node_uuid != own.node_uuid && (other.number == own.number || other.node_id == own.node_id)

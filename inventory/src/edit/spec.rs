@@ -125,8 +125,8 @@ pub fn match_spec(
     Ok(SpecEdit { outcome: EditOutcome::from(inventory, after, edited.lines), retired })
 }
 
-/// Refuses a new slave on `localhost` for a cluster elsewhere. The name means another machine to each operator,
-/// so their runs would remove each other's slaves.
+/// Refuses a new slave on `localhost` for a cluster elsewhere. The name means another machine to each
+/// operator, so their runs would remove each other's slaves.
 fn check_local_slaves(inventory: &Inventory, spec: &ClusterSpec) -> Result<(), EditError> {
     let here = this_machine();
     let is_listed = spec.slaves.iter().any(|slave| slave.hosts.contains(&here));

@@ -115,8 +115,8 @@ impl<'a> Authorities<'a> {
     }
 }
 
-/// Refuses an authority that another operator has replaced with `tls rotate --ca`. The cluster would not accept a
-/// node that got its certificate from it.
+/// Refuses an authority that another operator has replaced with `tls rotate --ca`. The cluster would not
+/// accept a node that got its certificate from it.
 pub(super) fn replaced_authorities(
     inventory: &Inventory,
     observed: &ObservedState,

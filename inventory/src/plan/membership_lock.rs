@@ -144,7 +144,7 @@ mod tests {
         check("shrink c0 by No.2 No.3", "shrink -n c0 --no 2 --no 3");
         check("detach No.2 of c0", "detach -n c0 --no 2");
         check("replace No.2 of c0 by h5:8020", "replace -n c0 --no 2 --address h5:8020");
-        check("replace No.1 No.2 of c0 by h5:8020 h6:8020", "the same plan apply");
+        check("replace No.1 No.2 of c0 by h5:8020 h6:8020", "the same apply or plan apply");
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Decides whether the servers of a running cluster may get another `value_max_bytes`.
 //!
-//! The limit decides which writes of a log entry are refused, so all replicas must apply an entry with the same
-//! limit. Each entry carries its leader's limit for that reason. Earlier releases neither write nor read it, and
-//! a server that is down may still have to apply their entries.
+//! The limit decides which writes of a log entry are refused, so all replicas must apply an entry with the
+//! same limit. Each entry carries its leader's limit for that reason. Earlier releases neither write nor read
+//! it, and a server that is down may still have to apply their entries.
 
 use dkc_base::ids::ClusterName;
 use dkc_base::units::Unit;
@@ -52,8 +52,8 @@ pub(super) fn value_limit_refusal(
     Some(Refusal::new(error_ids::FIXED, what).because("replicas could diverge").advise([advice.into()]))
 }
 
-/// Refuses to switch servers to a release that ignores the limit in log entries while their limits differ from
-/// the one that they would get.
+/// Refuses to switch servers to a release that ignores the limit in log entries while their limits differ
+/// from the one that they would get.
 pub(super) fn switch_refusal(
     inventory: &Inventory,
     observed: &ObservedState,

@@ -1,5 +1,5 @@
-//! An inventory that lacks another operator's changes: what `status` says, what plans refuse, and what `fetch`
-//! adopts.
+//! An inventory that lacks another operator's changes: what `status` says, what plans refuse, and what
+//! `fetch` adopts.
 
 use dkc_base::ids::{ClusterName, MemberNo, SlaveId};
 use dkc_cluster::config::{Role, Setting};
@@ -57,7 +57,7 @@ fn a_member_that_the_inventory_lacks_counts_and_is_adopted() {
     stage.register(theirs.unwrap().inventory.server(&c0(), MemberNo(3)).unwrap().clone());
     let report = ClusterReport::of(&stage.inventory, &stage.observed, &c0()).unwrap();
     assert_eq!((report.status, report.server.len()), (State::Degraded, 4));
-    assert!(deploy_refusal(&stage).contains("DKC-E0610"), "{}", deploy_refusal(&stage));
+    assert!(deploy_refusal(&stage).contains("No.3 joined"), "{}", deploy_refusal(&stage));
     let want = " differs from this inventory: No.3 joined at 10.77.0.15:8020 → fetch -n c0";
     assert!(problems(&stage).contains(&want.to_owned()), "{:?}", problems(&stage));
     assert_eq!(fetched(&stage).servers_of(&c0()).len(), 4);

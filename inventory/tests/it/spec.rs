@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use crate::change_members::Stage;
-use crate::lab::{self, operation, refused};
+use crate::lab::{self, operation};
 
 const EXAMPLE: &str = include_str!("../../example/cluster.yaml");
 
@@ -167,7 +167,7 @@ fn the_safety_rules_of_the_single_commands_hold() {
     assert_eq!((two.danger, two.confirm.is_some()), (Danger::LosesData, true), "{}", two.text());
     let slave_host = stage.inventory.slaves[&SlaveId(0)].host.clone().unwrap();
     lab::silence(&mut stage.observed, slave_host.as_str());
-    assert!(refused(converge(&mut stage, &text)).contains("--allow-silent"));
+    assert!(converge(&mut stage, &text).unwrap_err().instead[0].contains("--allow-silent"));
     // A slave whose host is gone can still be removed.
     let without = converge(&mut stage, text.split("slaves:").next().unwrap()).unwrap();
     assert_eq!((without.steps.len(), without.leaves.len()), (1, 1), "{}", without.text());

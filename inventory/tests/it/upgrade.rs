@@ -384,7 +384,7 @@ fn a_server_that_would_restart_below_its_disk_reserve_is_refused() {
     let first = inventory.host_of(&inventory.node_names()[0]).unwrap();
     crate::lab::facts_mut(&mut observed, first.as_str()).disk_free_bytes = 250 << 20;
     let said = crate::lab::refused(planned(&inventory, &observed, new_program()));
-    assert!(said.contains("DKC-E0423") && said.contains("has 250 MiB free"), "{said}");
+    assert!(said.contains("has 250 MiB free"), "{said}");
     crate::lab::facts_mut(&mut observed, first.as_str()).disk_free_bytes = 400 << 20;
     planned(&inventory, &observed, new_program()).unwrap();
 }

@@ -1,7 +1,8 @@
 //! `apply FILE` makes a cluster match its description.
 //!
-//! The command first adopts the cluster's present state, as `fetch` does. The plan is therefore the same from an
-//! up-to-date, a stale or an empty inventory. Nothing but new host keys is saved before the plan is confirmed.
+//! The command first adopts the cluster's present state, as `fetch` does. The plan is therefore the same from
+//! an up-to-date, a stale or an empty inventory. Nothing but new host keys is saved before the plan is
+//! confirmed.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -90,7 +91,8 @@ fn read(path: &Path) -> Result<ClusterSpec, CommandError> {
     Ok(spec::parse(&text, &name)?)
 }
 
-/// Returns the inventory on disk, and a copy that has the description's hosts and the cluster's present state.
+/// Returns the inventory on disk, and a copy that has the description's hosts and the cluster's present
+/// state.
 async fn adopt(session: &mut Session, spec: &ClusterSpec) -> Result<(Inventory, Inventory), CommandError> {
     let (name, read) = (&spec.cluster, session.inventory()?);
     let inventory = edit::spec_hosts(&read, spec)?.inventory;

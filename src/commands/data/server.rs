@@ -73,7 +73,8 @@ impl Server {
         Err(no_server(&cluster, failures, is_stopped))
     }
 
-    /// Adds this cluster and namespace to the `data` commands in an error's advice, so that they work as printed.
+    /// Adds this cluster and namespace to the `data` commands in an error's advice, so that they work as
+    /// printed.
     pub fn with_scope(&self, mut error: CommandError) -> CommandError {
         let mut scope = format!("data -n {} ", self.cluster);
         if self.namespace != Namespace::default() {

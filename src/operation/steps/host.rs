@@ -352,8 +352,8 @@ impl HostStep<'_> {
         }
     }
 
-    /// Leaves a receipt for this step on the host. For a configuration file, it also records the author, so that
-    /// other operators can tell the change from an edit by hand.
+    /// Leaves a receipt for this step on the host. For a configuration file, it also records the author, so
+    /// that other operators can tell the change from an edit by hand.
     pub async fn leave_receipt(&self, plan_digest: &str, inventory: String) -> Result<(), StepError> {
         if matches!(self.action, HostAction::RemoveRoot { .. }) {
             return Ok(());

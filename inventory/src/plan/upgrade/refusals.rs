@@ -58,8 +58,8 @@ fn unreadable(turn: &NodeUpgrade<'_>) -> Option<Refusal> {
     Some(of_node(turn, |host, node| refuse_disk_format(&host, &node, &why)))
 }
 
-/// Refuses a server that would restart into refusing writes. The releases that do not report their disk reserve
-/// have a smaller one.
+/// Refuses a server that would restart into refusing writes. The releases that do not report their disk
+/// reserve have a smaller one.
 fn short_of_reserve(request: &UpgradeRequest, turn: &NodeUpgrade<'_>) -> Option<Refusal> {
     let UpgradeTarget::Program { program, .. } = &request.to else { return None };
     let RoleStatus::Server(said) = turn.view().status?.role else { return None };

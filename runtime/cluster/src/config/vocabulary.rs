@@ -138,8 +138,8 @@ impl Vocabulary {
 
 impl Parameters {
     /// Renders the parameters for a slave that joins with a token. Its release is unknown, and it refuses a
-    /// parameter that it does not know. Parameters that are newer than `join` itself are therefore left out while
-    /// they have their default value.
+    /// parameter that it does not know. Parameters that are newer than `join` itself are therefore left out
+    /// while they have their default value.
     pub fn for_joining_slave(&self) -> String {
         let mut all = serde_yaml::to_value(self).expect("parameters are numbers and words");
         let is_set =

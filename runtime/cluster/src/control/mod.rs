@@ -580,7 +580,8 @@ pub struct StateSize {
 impl StateSize {
     /// The free space that a server needs for its log and its metadata.
     pub const BASE_RESERVE_BYTES: u64 = 192 << 20;
-    /// The least and the most free space that a server needs for compactions, in addition to the base reserve.
+    /// The least and the most free space that a server needs for compactions, in addition to the base
+    /// reserve.
     pub const COMPACTION_RESERVE_BYTES: (u64, u64) = (64 << 20, 50 * (64 << 20));
 
     /// Returns the reserve that a server of this release keeps if its state files have this size.

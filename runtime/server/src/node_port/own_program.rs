@@ -1,7 +1,7 @@
 //! Offers this server's executable for download to machines that have a join token but no dkc yet.
 //!
-//! A `userdata` script names one program by its digest, and lives on in launch templates after an upgrade. The
-//! server therefore also offers the earlier programs that its host still keeps.
+//! A `userdata` script names one program by its digest, and lives on in launch templates after an upgrade.
+//! The server therefore also offers the earlier programs that its host still keeps.
 //!
 //! *Invariant:* a download requires a valid token id and the executable's digest. Neither can be guessed, so
 //! a peer that was not given them cannot make a server send megabytes.
