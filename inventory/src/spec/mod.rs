@@ -4,7 +4,7 @@
 //! secrets and no record of what is deployed, so it can be kept in a repository. [`crate::edit::match_spec`]
 //! brings it into the inventory, and [`crate::plan::converge()`] brings the cluster in line with it.
 //!
-//! *Invariant:* applying the description that [`describe`] prints changes nothing.
+//! *Invariant:* applying the description that [`describe()`] prints changes nothing.
 
 mod describe;
 mod pair;
