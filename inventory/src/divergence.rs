@@ -14,25 +14,11 @@
 use dkc_base::ids::{ClusterName, MemberNo, SlaveId};
 use dkc_cluster::config::{NodeConfig, PARAMETERS, Pair, layout};
 use dkc_cluster::ring::Node;
-use serde::{Deserialize, Serialize};
 
 use crate::model::{Inventory, NodeName, Server};
-use crate::observed::{NodeView, ObservedState};
+use crate::observed::{Author, NodeView, ObservedState};
 use crate::render;
 use crate::ring_facts::RingFacts;
-
-/// The record of who wrote a node's configuration file. The shell leaves it on the node's host.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Author {
-    /// The SHA-256 of the file. The record is void once the file has another digest.
-    pub digest: String,
-    /// An opaque id of the inventory from which the file was written.
-    pub inventory: String,
-    /// The operator, such as `ann@admin1`.
-    pub who: String,
-    /// The time of the write, in RFC 3339 format and in UTC.
-    pub time: String,
-}
 
 /// One difference between a cluster and the inventory.
 #[derive(Debug, Clone, PartialEq)]

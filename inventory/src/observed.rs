@@ -9,7 +9,6 @@ use dkc_cluster::control::{MetaView, NodeStatus, TokensView};
 use dkc_cluster::versions::ProgramVersions;
 use serde::{Deserialize, Serialize};
 
-use crate::divergence::Author;
 use crate::model::NodeName;
 
 /// The answers of all queried hosts. Any fact may be out of date when it is used, so plan steps check again.
@@ -240,6 +239,19 @@ pub struct CertificateView {
     /// The addresses at which applications may reach a slave over TLS.
     #[serde(default)]
     pub addresses: BTreeSet<HostAddress>,
+}
+
+/// The record of who wrote a node's configuration file. The shell leaves it on the node's host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Author {
+    /// The SHA-256 of the file. The record is void once the file has another digest.
+    pub digest: String,
+    /// An opaque id of the inventory from which the file was written.
+    pub inventory: String,
+    /// The operator, such as `ann@admin1`.
+    pub who: String,
+    /// The time of the write, in RFC 3339 format and in UTC.
+    pub time: String,
 }
 
 /// The observed state of a node's directory.

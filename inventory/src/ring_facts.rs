@@ -11,10 +11,10 @@ use dkc_cluster::ring::{
 };
 use serde::Serialize;
 
-use crate::edit::plural;
 use crate::liveness::ClusterLiveness;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
+use crate::plural::plural;
 
 /// The combined answers of a cluster's reachable servers. The newest view of the ring wins.
 #[derive(Debug, Clone)]

@@ -10,7 +10,6 @@ use super::remove_members;
 use crate::divergence::{self, Divergence, ForeignSettings, divergences, foreign_author};
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
-use crate::plan::MembershipChange;
 use crate::render;
 use crate::ring_facts::RingFacts;
 
@@ -88,7 +87,9 @@ fn set_parameter(inventory: &mut Inventory, name: &ClusterName, row: &Parameter,
 /// Returns the addresses of the servers that a running membership operation adds.
 pub(super) fn joining(ring: Option<&MetaView>) -> Vec<NodeAddress> {
     let running = ring.and_then(|ring| ring.operation.as_ref());
-    running.map(|running| MembershipChange::parse(&running.what).come).unwrap_or_default()
+    // The lock's text ends with these addresses (`MembershipChange::words` in `plan/membership_lock.rs`).
+    let words = running.into_iter().flat_map(|running| running.what.split(' ').skip_while(|it| *it != "by"));
+    words.filter(|word| word.contains(':')).filter_map(|word| word.parse().ok()).collect()
 }
 
 /// Records the digests of the files that the inventory now accounts for, so that a later change of this

@@ -4,6 +4,7 @@ use dkc_base::ids::{ClusterName, ConfigName, HostAddress, MemberNo, NodeAddress,
 
 use crate::error_ids;
 use crate::names::suggestion;
+pub(crate) use crate::plural::plural;
 use crate::problem::{Problem, ProblemKind};
 
 fn unknown_pair(id: SlaveId, listen: Option<&str>, known: &[String]) -> String {
@@ -156,11 +157,6 @@ pub enum EditError {
     /// DKC-E0213: a local host was given login settings.
     #[error("--local excludes an SSH port, user or key")]
     LocalWithLogin,
-}
-
-/// Returns `noun` in the form that agrees with `count`, such as `server` or `servers`.
-pub(crate) fn plural<N: PartialEq + From<u8>>(count: N, noun: &str) -> String {
-    if count == N::from(1) { noun.to_owned() } else { format!("{noun}s") }
 }
 
 /// Returns the count followed by the noun, such as `1 record` or `2 records`.

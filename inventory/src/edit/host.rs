@@ -178,14 +178,14 @@ pub fn modify_host(inventory: &Inventory, request: &ModifyHost) -> Result<EditOu
 }
 
 /// Returns a message for each changed setting that does not reach the nodes that are already on the host.
-pub(super) fn kept_settings(address: &HostAddress, before: &Host, after: &Host) -> Vec<String> {
+pub(crate) fn kept_settings(address: &HostAddress, before: &Host, after: &Host) -> Vec<String> {
     let directory = (before.data_dir != after.data_dir).then_some("installed nodes keep their directory");
     let zone = (before.zone != after.zone).then_some("servers that have joined keep their zone");
     let kept = directory.into_iter().chain(zone);
     kept.map(|what| format!("host {address}: {what} until they are replaced")).collect()
 }
 
-pub(super) fn apply(host: &mut Host, request: &ModifyHost) {
+pub(crate) fn apply(host: &mut Host, request: &ModifyHost) {
     request.user.apply(&mut host.user, DEFAULT_USER.into());
     request.port.apply(&mut host.port, DEFAULT_SSH_PORT);
     request.group.apply(&mut host.group, Vec::new());

@@ -18,7 +18,6 @@ mod record;
 mod recover;
 mod server;
 mod slave;
-mod spec;
 mod unknown;
 mod validation;
 
@@ -33,13 +32,13 @@ pub use config::{ModifyConfig, RegisterConfig, modify_config, register_config, u
 pub use error::EditError;
 pub(crate) use error::{counted, plural};
 pub use fetch::{DEPLOYED_UNSEEN, Fetch, fetch};
-pub(crate) use host::check_host;
 pub use host::{
     ModifyHost, RegisterHosts, modify_host, register_hosts, set_jump_pins, set_pins, unregister_hosts,
 };
+pub(crate) use host::{apply as apply_to_host, check_host, kept_settings};
 pub use launch::{LaunchCluster, launch_cluster, spare_hosts};
 pub use pair::{ModifyPair, RegisterPair, UnregisterPair, modify_pair, register_pair, unregister_pair};
-pub(crate) use pair::{PROTECTED, check_free, check_own, near_words, upstream_word};
+pub(crate) use pair::{PROTECTED, check_free, check_own, is_same_listener, near_words, upstream_word};
 pub(crate) use parameters::check_parameters;
 pub use record::{forget_deployed, keep_recorded, record_deployed, record_founded};
 pub use recover::{RecoverCluster, recover_cluster};
@@ -47,7 +46,6 @@ pub use server::{add_members, remove_members};
 pub use slave::{
     ModifySlave, RegisterSlave, UnregisterSlave, modify_slave, register_slave, unregister_slave,
 };
-pub use spec::{SpecEdit, match_spec, spec_hosts};
 pub(crate) use unknown::{unknown_cluster, unknown_config, unknown_host, unknown_slave};
 use uuid::Uuid;
 pub(crate) use validation::{check_data_dir, check_group, check_listen, check_pin, check_user};
@@ -73,7 +71,7 @@ pub struct EditOutcome {
 
 impl EditOutcome {
     /// Increments the generation if something changed. Every edit returns through this function.
-    fn from(before: &Inventory, mut after: Inventory, lines: Vec<String>) -> EditOutcome {
+    pub(crate) fn from(before: &Inventory, mut after: Inventory, lines: Vec<String>) -> EditOutcome {
         let is_changed = *before != after;
         if is_changed {
             after.generation = before.generation.next();

@@ -238,7 +238,7 @@ fn find(slave: &Slave, id: SlaveId, listen: Option<&str>) -> Result<usize, EditE
     })
 }
 
-pub(super) fn is_same_listener(a: &str, b: &str) -> bool {
+pub(crate) fn is_same_listener(a: &str, b: &str) -> bool {
     match (a.parse::<SocketAddr>(), b.parse::<SocketAddr>()) {
         (Ok(a), Ok(b)) => a == b,
         _ => a == b,

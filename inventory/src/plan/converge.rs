@@ -46,7 +46,7 @@ pub struct ConvergeRequest {
     pub operation: Operation,
     /// The ring's lock, which is acquired only if the members change.
     pub lock: Lock,
-    /// The cluster. The inventory passed to the planner is the result of [`crate::edit::match_spec`].
+    /// The cluster. The inventory passed to the planner is the result of [`crate::spec::match_spec`].
     pub cluster: ClusterName,
     /// The addresses of the servers that the description lists. All other members leave.
     pub servers: Vec<NodeAddress>,

@@ -1,12 +1,13 @@
 //! Defines the description of a cluster that people write and `apply FILE` reads.
 //!
 //! A description holds only wishes: hosts, servers, parameters, quotas, slaves and pairs. It has no ids, no
-//! secrets and no record of what is deployed, so it can be kept in a repository. [`crate::edit::match_spec`]
+//! secrets and no record of what is deployed, so it can be kept in a repository. [`match_spec`]
 //! brings it into the inventory, and [`crate::plan::converge()`] brings the cluster in line with it.
 //!
 //! *Invariant:* applying the description that [`describe()`] prints changes nothing.
 
 mod describe;
+mod edit;
 mod pair;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use describe::describe;
 use dkc_base::ids::{ClusterName, HostAddress, NodeAddress};
 use dkc_cluster::config::{Parameters, Setting};
+pub use edit::{SpecEdit, match_spec, spec_hosts};
 pub use pair::PairSpec;
 use serde::{Deserialize, Deserializer};
 

@@ -4,9 +4,9 @@
 use dkc_base::ids::{ClusterName, MemberNo, SlaveId};
 use dkc_cluster::config::{Role, Setting};
 use dkc_cluster::meta::MetaCommand;
-use dkc_inventory::divergence::Author;
 use dkc_inventory::edit::{self, Fetch};
 use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::observed::Author;
 use dkc_inventory::observed::NodeView;
 use dkc_inventory::status::{ClusterReport, State};
 use dkc_inventory::{plan, render, troubles};

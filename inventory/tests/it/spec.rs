@@ -3,12 +3,12 @@
 use dkc_base::ids::SlaveId;
 use dkc_cluster::config::PasswordHash;
 use dkc_cluster::meta::OperationId;
-use dkc_inventory::edit::{self, SpecEdit};
+use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::HostView;
 use dkc_inventory::plan::{self, ConvergeRequest, Danger, HostAction, Lock, Plan, PlanRefusals};
 use dkc_inventory::render;
-use dkc_inventory::spec::{self, ClusterSpec};
+use dkc_inventory::spec::{self, ClusterSpec, SpecEdit};
 use proptest::prelude::*;
 use uuid::Uuid;
 
@@ -27,7 +27,7 @@ fn matched(inventory: &Inventory, text: &str) -> SpecEdit {
         next += 1;
         Uuid::from_u128(next)
     };
-    edit::match_spec(inventory, &parse(text), &mut fresh, &mut |_, listen| {
+    spec::match_spec(inventory, &parse(text), &mut fresh, &mut |_, listen| {
         PasswordHash::of(listen.as_bytes())
     })
     .unwrap_or_else(|error| panic!("{error}\n{text}"))
@@ -97,7 +97,7 @@ proptest! {
     ) {
         let text = format!("{}{put}{}", &EXAMPLE[..at], &EXAMPLE[EXAMPLE.len().min(at + cut)..]);
         if let Ok(spec) = spec::parse(&text, "f")
-            && let Ok(edit) = edit::match_spec(&Inventory::empty(), &spec, &mut lab::counter(), &mut |_, _| PasswordHash::of(b""))
+            && let Ok(edit) = spec::match_spec(&Inventory::empty(), &spec, &mut lab::counter(), &mut |_, _| PasswordHash::of(b""))
         {
             prop_assert_eq!(dkc_inventory::yaml::fault_of(&edit.outcome.inventory), None);
         }
@@ -177,6 +177,6 @@ fn the_safety_rules_of_the_single_commands_hold() {
 fn a_slave_on_localhost_is_refused_for_a_cluster_elsewhere() {
     let spec = parse("cluster: c0\nservers: [a]\nslaves: [{host: localhost, pairs: [{}]}]");
     let edit =
-        edit::match_spec(&Inventory::empty(), &spec, &mut lab::counter(), &mut |_, _| PasswordHash::of(b""));
+        spec::match_spec(&Inventory::empty(), &spec, &mut lab::counter(), &mut |_, _| PasswordHash::of(b""));
     assert!(edit.unwrap_err().to_string().contains("another machine for each operator"));
 }

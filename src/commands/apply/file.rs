@@ -51,7 +51,7 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
         passwords.push(PairPassword { id, listen: listen.to_owned(), password });
         hash
     };
-    let matched = edit::match_spec(&adopted, &spec, &mut Uuid::new_v4, &mut new_password)?;
+    let matched = spec::match_spec(&adopted, &spec, &mut Uuid::new_v4, &mut new_password)?;
     failure.map_or(Ok(()), Err)?;
     let mut edited = matched.outcome;
     edited.inventory.generation = saved.generation;
@@ -95,7 +95,7 @@ fn read(path: &Path) -> Result<ClusterSpec, CommandError> {
 /// state.
 async fn adopt(session: &mut Session, spec: &ClusterSpec) -> Result<(Inventory, Inventory), CommandError> {
     let (name, read) = (&spec.cluster, session.inventory()?);
-    let inventory = edit::spec_hosts(&read, spec)?.inventory;
+    let inventory = spec::spec_hosts(&read, spec)?.inventory;
     let named: std::collections::BTreeSet<_> = spec.servers.iter().map(|it| it.host.clone()).collect();
     let mut also = spec.node_hosts();
     also.extend(super::hosts(&inventory, std::slice::from_ref(name)));
@@ -104,7 +104,7 @@ async fn adopt(session: &mut Session, spec: &ClusterSpec) -> Result<(Inventory, 
     let Discovery { saved, fetch } = discover(session, search).await?;
     plan::check_unchanged(&read, &saved).map_err(operation::refused("apply"))?;
 
-    let mut inventory = edit::spec_hosts(&saved, spec)?.inventory;
+    let mut inventory = spec::spec_hosts(&saved, spec)?.inventory;
     for (address, login) in &fetch.hosts {
         inventory.hosts.entry(address.clone()).and_modify(|host| host.host_key.clone_from(&login.host_key));
     }

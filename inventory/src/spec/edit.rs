@@ -9,14 +9,13 @@ use dkc_base::ids::{HostAddress, NodeUuid, SlaveId};
 use dkc_cluster::config::{Pair, Parameters, PasswordHash, Setting};
 use dkc_cluster::meta::ENROLLED_ID_FIRST;
 
-use super::host::{apply, check_host, kept_settings};
-use super::pair::is_same_listener;
-use super::{
+use super::{ClusterSpec, HostSpec, PairSpec};
+use crate::edit::{
     Change, EditError, EditOutcome, ModifyCluster, ModifyHost, RegisterCluster, UnregisterSlave, UuidSource,
-    add_members, check_free, check_listen, check_own, modify_cluster, register_cluster, unregister_slave,
+    add_members, apply_to_host, check_free, check_host, check_listen, check_own, is_same_listener,
+    kept_settings, modify_cluster, register_cluster, unregister_slave,
 };
 use crate::model::{Host, Inventory, Slave, THIS_MACHINE, this_machine};
-use crate::spec::{ClusterSpec, HostSpec, PairSpec};
 
 /// The result of [`match_spec`].
 #[derive(Debug, Clone, PartialEq)]
@@ -42,7 +41,7 @@ pub fn spec_hosts(inventory: &Inventory, spec: &ClusterSpec) -> Result<EditOutco
     for (address, settings) in &spec.hosts {
         let (Some(settings), Some(host)) = (settings, after.hosts.get_mut(address)) else { continue };
         let before = host.clone();
-        apply(host, &host_change(address, &before, settings)?);
+        apply_to_host(host, &host_change(address, &before, settings)?);
         check_host(host)?;
         if inventory.hosts.contains_key(address) && *host != before && !inventory.nodes_on(address).is_empty()
         {
