@@ -71,7 +71,7 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
 const EXAMPLE_CLUSTER: &str = " c0";
 
 /// Like [`advice`], but names the operator's cluster. With several clusters it leaves a placeholder, because
-/// a guess could be the wrong one. A command that creates a cluster keeps the example name.
+/// a guess could be the wrong one. A command that creates a cluster also gets the placeholder.
 pub fn advice_for(words: &[String], inventory: Option<Inventory>) -> Option<String> {
     let advice = advice(words)?;
     let names: Vec<String> =

@@ -35,7 +35,8 @@ pub(crate) enum Divergence<'a> {
     Settings(Box<ForeignSettings<'a>>),
 }
 
-/// A configuration that was written from another inventory, beside the one that this inventory would write.
+/// Two configurations of one node. Another inventory deployed `written`, and this inventory would deploy
+/// `wanted`.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ForeignSettings<'a> {
     pub node: NodeName,

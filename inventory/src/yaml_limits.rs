@@ -34,7 +34,8 @@ pub(crate) fn violation(text: &str) -> Option<((usize, usize), String)> {
 fn too_deep(text: &str) -> Option<(usize, usize)> {
     let (mut depth, mut quote) = (0usize, None);
     for (index, line) in text.lines().enumerate() {
-        // `last` is the previous character, and `mark` is the previous one that is not white space.
+        // `last` is the previous character, and `mark` is the last character other than white space.
+        // A quote starts a string only after a mark such as `[` or `:`, so the one in `it's` does not.
         let (mut last, mut mark, mut is_escaped) = (' ', ',', false);
         for (column, character) in line.chars().enumerate() {
             match (quote, character) {

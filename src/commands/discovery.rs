@@ -126,7 +126,8 @@ impl Search<'_> {
     }
 }
 
-/// Returns the login to try on a discovered host: that of the first of these hosts.
+/// Returns the SSH settings to try on a discovered host. They are copied from the first registered remote
+/// host in `hosts`. If there is no such host, the defaults are used.
 pub fn usual_login<'a>(inventory: &Inventory, mut hosts: impl Iterator<Item = &'a HostAddress>) -> Host {
     let like = hosts.find_map(|host| inventory.hosts.get(host).filter(|host| !host.local));
     let like = like.cloned().unwrap_or_else(Host::with_defaults);

@@ -82,7 +82,7 @@ fn changes(here: &Here, line: &str) -> bool {
     result["changed"].as_bool().expect("a flag")
 }
 
-/// Compares the description with what the daemons themselves report.
+/// Asserts that the running cluster matches the description.
 #[track_caller]
 fn assert_matches(here: &Here, wish: &Wish) {
     let status = here.run("status --long -o json").stdout;

@@ -1,5 +1,5 @@
 //! Adopts the changes that other operators have made to a registered cluster. This is the part of `fetch`
-//! that replaces entries, and it replaces only those that [`crate::divergence`] reports.
+//! that overwrites inventory entries. It overwrites an entry only if [`crate::divergence`] reports it.
 
 use dkc_base::ids::{ClusterName, NodeAddress, NodeUuid};
 use dkc_cluster::config::{PARAMETERS, Parameter, Setting, layout};

@@ -50,7 +50,7 @@ pub fn apply(
     apply_to(inventory, observed, request, &nodes)
 }
 
-/// Like [`apply`], but for only some nodes of the request's clusters.
+/// Plans the same steps as [`apply`], restricted to `nodes`.
 pub(super) fn apply_to(
     inventory: &Inventory,
     observed: &ObservedState,

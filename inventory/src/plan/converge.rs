@@ -36,7 +36,7 @@ use crate::observed::{HostView, ObservedState};
 use crate::render;
 use crate::ring_facts::RingFacts;
 
-/// The most servers that a revocation step lists. It needs only one that answers.
+/// The maximum number of servers that a revocation step may contact. One reachable server is enough.
 const REVOKE_ENDPOINTS_MAX: usize = 8;
 
 /// The arguments of `apply FILE`.
@@ -120,8 +120,8 @@ pub fn converge(
     Ok(plan)
 }
 
-/// Returns the members that join and those that leave. A listed member that an operator has taken out of
-/// service stays out.
+/// Returns the servers to add to the ring and the servers to remove from it. A server that an operator has
+/// taken out of service stays out of service, even if the description lists it.
 fn member_changes(
     inventory: &Inventory,
     ring: &RingFacts<'_>,

@@ -52,8 +52,8 @@ pub(super) fn value_limit_refusal(
     Some(Refusal::new(error_ids::FIXED, what).because("replicas could diverge").advise([advice.into()]))
 }
 
-/// Refuses to switch servers to a release that ignores the limit in log entries while their limits differ
-/// from the one that they would get.
+/// Refuses to switch to an earlier release while a server's `value_max_bytes` differs from the inventory's.
+/// Earlier releases ignore the limit in log entries, so replicas with different limits could diverge.
 pub(super) fn switch_refusal(
     inventory: &Inventory,
     observed: &ObservedState,

@@ -1,7 +1,7 @@
 //! Defines the description of a cluster that people write and `apply FILE` reads.
 //!
-//! A description holds only wishes: hosts, servers, parameters, quotas, slaves and pairs. It has no ids, no
-//! secrets and no record of what is deployed, so it can be kept in a repository. [`match_spec`]
+//! A description lists the desired hosts, servers, parameters, quotas, slaves and pairs. It contains no
+//! ids, secrets or deployment state, so it can be kept in version control. [`match_spec`]
 //! brings it into the inventory, and [`crate::plan::converge()`] brings the cluster in line with it.
 //!
 //! *Invariant:* applying the description that [`describe()`] prints changes nothing.
@@ -24,7 +24,7 @@ use crate::model::Overrides;
 use crate::problem::{Problem, ProblemKind};
 use crate::yaml::{Source, YamlError};
 
-/// The largest description, in bytes. One with a thousand servers and a thousand slaves has about 300 KiB.
+/// The largest description, in bytes.
 pub const SPEC_MAX_BYTES: usize = 4 << 20;
 /// The parameter that holds all quotas in one string.
 const QUOTAS: &str = "quotas";
@@ -51,7 +51,7 @@ pub struct ClusterSpec {
     pub parameters: Overrides,
     #[serde(default, deserialize_with = "or_empty")]
     quotas: BTreeMap<String, QuotaSpec>,
-    /// All slaves, except those that join with a token.
+    /// The slaves to deploy over SSH. Slaves that join with a token are not listed.
     #[serde(default, deserialize_with = "or_empty")]
     pub slaves: Vec<SlaveSpec>,
 }

@@ -125,7 +125,7 @@ fn a_revoked_slave_is_named_as_such_and_forgotten_once_it_is_gone() {
 fn the_largest_value_is_not_raised_beside_an_unknown_release_and_never_lowered() {
     let mut stage = Stage::three();
     let base = stage.inventory.clone();
-    // These servers do not report their program, as those of the first release.
+    // Like servers of the first release, these servers do not report their program version.
     stage.inventory = with_parameters(&base, &[("value_max_bytes", 2 << 20)]);
     assert!(
         deploy_refusal(&stage).contains("cannot be raised while c0-0 is down or runs an earlier release")
