@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -38,6 +38,44 @@ pub struct Job {
 pub struct Jobs(Mutex<BTreeMap<u32, Arc<Job>>>);
 
 impl Job {
+    fn start(
+        outer: &Session,
+        id: u32,
+        words: Vec<String>,
+        remote: Arc<Remote>,
+        file: Option<String>,
+    ) -> Result<Arc<Job>, String> {
+        let line = shlex::try_join(words.iter().map(String::as_str)).map_err(|error| error.to_string())?;
+        let job =
+            Arc::new(Job { id, line, remote, file, interrupt: Interrupt::default(), exit: OnceLock::new() });
+        let mut session = session_of(&job, outer);
+        session.only_command = Some(words);
+        let (runtime, running) = (tokio::runtime::Handle::current(), job.clone());
+        let run = move || {
+            let run = std::panic::AssertUnwindSafe(|| runtime.block_on((session.command_loop)(&mut session)));
+            running.exit.set(std::panic::catch_unwind(run).unwrap_or(Exit::Bug))
+        };
+        std::thread::Builder::new().stack_size(STACK_BYTES).spawn(run).map_err(|error| error.to_string())?;
+        Ok(job)
+    }
+
+    /// Runs a read-only command that is not listed among the jobs. Returns its standard output, or its
+    /// messages if it fails.
+    pub async fn output_of(outer: &Session, words: Vec<String>, limit: Duration) -> Result<Vec<u8>, String> {
+        // Treating the output as a secret keeps it apart from the messages.
+        let job = Job::start(outer, 0, words, Remote::new(true), None)?;
+        let began = Instant::now();
+        while job.is_open() {
+            if began.elapsed() > limit {
+                job.interrupt.press();
+                return Err(format!("{} did not finish within {} s", job.line, limit.as_secs()));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let output = job.take_secret().filter(|_| job.exit.get() == Some(&Exit::Done));
+        output.ok_or_else(|| job.remote.transcript().text.clone())
+    }
+
     pub fn summary(&self) -> Value {
         let transcript = self.remote.transcript();
         let state = match self.exit.get() {
@@ -68,22 +106,8 @@ impl Jobs {
         if jobs.values().filter(|job| job.is_open()).count() >= OPEN_MAX {
             return Err(format!("{OPEN_MAX} operations are open: answer or stop some of them first"));
         }
-        let job = Arc::new(Job {
-            id: jobs.last_key_value().map_or(1, |(id, _)| id + 1),
-            line: shlex::try_join(words.iter().map(String::as_str)).map_err(|error| error.to_string())?,
-            remote: Remote::new(file.is_some()),
-            file,
-            interrupt: Interrupt::default(),
-            exit: OnceLock::new(),
-        });
-        let mut session = session_of(&job, outer);
-        session.only_command = Some(words);
-        let (runtime, running) = (tokio::runtime::Handle::current(), job.clone());
-        let run = move || {
-            let run = std::panic::AssertUnwindSafe(|| runtime.block_on((session.command_loop)(&mut session)));
-            running.exit.set(std::panic::catch_unwind(run).unwrap_or(Exit::Bug))
-        };
-        std::thread::Builder::new().stack_size(STACK_BYTES).spawn(run).map_err(|error| error.to_string())?;
+        let id = jobs.last_key_value().map_or(1, |(id, _)| id + 1);
+        let job = Job::start(outer, id, words, Remote::new(file.is_some()), file)?;
         if jobs.len() >= KEPT_MAX {
             jobs.extract_if(.., |_, job| !job.is_open()).next();
         }

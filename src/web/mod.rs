@@ -11,6 +11,7 @@ mod forms;
 mod http;
 mod jobs;
 mod launcher;
+mod listings;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +43,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const STEPS: u64 = 180;
 
 const SCRIPT: &str = "text/javascript";
-const FILES: [(&str, &str, &str); 11] = [
+const FILES: [(&str, &str, &str); 15] = [
     ("", "text/html", include_str!("page/index.html")),
     ("style.css", "text/css", include_str!("page/style.css")),
     ("forms.json", "application/json", forms::FORMS),
@@ -54,6 +55,10 @@ const FILES: [(&str, &str, &str); 11] = [
     ("ring.js", SCRIPT, include_str!("page/ring.js")),
     ("past.js", SCRIPT, include_str!("page/past.js")),
     ("operations.js", SCRIPT, include_str!("page/operations.js")),
+    ("activity.js", SCRIPT, include_str!("page/activity.js")),
+    ("choices.js", SCRIPT, include_str!("page/choices.js")),
+    ("commands.js", SCRIPT, include_str!("page/commands.js")),
+    ("fields.js", SCRIPT, include_str!("page/fields.js")),
 ];
 
 pub struct Site<'s> {
@@ -130,6 +135,7 @@ impl<'s> Site<'s> {
         match (method, &path.split('/').collect::<Vec<_>>()[..]) {
             ("GET", ["inventory"]) => Ok(Response::json(self.names(&self.inventory()?))),
             ("GET", ["cluster", name, rest @ ..]) => self.cluster(name, rest).await,
+            ("POST", ["list"]) => listings::list(self.session, request.json()?).await,
             ("POST", ["job"]) => self.begin(request.json()?),
             (_, ["job", id, rest @ ..]) => {
                 of_job(&*id.parse().ok().and_then(|id| self.jobs.get(id)).ok_or_else(missing)?, request, rest)

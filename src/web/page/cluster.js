@@ -1,6 +1,8 @@
 // Clusters as they are now: all of them at one look, and one with its ring and nodes.
 
+import { activityCards } from "./activity.js";
 import { follow } from "./api.js";
+import { adviceLinks, formAddress } from "./commands.js";
 import { card, colour, dot, html, link, show, table } from "./dom.js";
 import { ringView } from "./ring.js";
 import { bytes, count, duration, language, latency, say } from "./words.js";
@@ -21,6 +23,7 @@ export const tabs = (name) =>
     [900, 10800, 86400].map((seconds) =>
       link(`#/past/${name}/${seconds}`, say("last {}", duration(seconds))),
     ),
+    link(`#/form/logs/${name}`, say("Logs")),
     link(`#/operations/${name}`, say("Operations")),
   );
 
@@ -34,7 +37,7 @@ const troubleLine = ({ severity, subject, what, since_s, advice }) =>
     subject && html("b", {}, `${subject}: `),
     what,
     since_s !== undefined && ` (${duration(since_s)})`,
-    advice && html("code", {}, advice),
+    advice && [html("code", {}, advice), adviceLinks(advice)],
   );
 
 /** @type {(merge: Merge) => HTMLElement} */
@@ -63,13 +66,15 @@ const health = ({ verdict, tolerates, troubles, merge }) => [
 const summary = (name, cluster) => {
   const title = [link(`#/cluster/${name}`, name), " ", badge(cluster?.state ?? "asking")];
   if (!cluster) return card(title);
-  /** @type {(nodes: { state: string }[]) => string} */
-  const running = (nodes) => `${nodes.filter((node) => node.state === "running").length} / ${nodes.length}`;
+  /** @type {(nodes: { state: string }[], ...states: string[]) => string} */
+  const share = (nodes, ...states) =>
+    `${nodes.filter((node) => states.includes(node.state)).length} / ${nodes.length}`;
   /** @type {(rate: "reads_per_s" | "writes_per_s") => string} */
   const sum = (rate) => count(cluster.servers.reduce((all, server) => all + (server[rate] ?? 0), 0));
   const figures = [
-    ["Servers", running(cluster.servers)],
-    ["Slaves", running(cluster.slaves)],
+    ["Servers", share(cluster.servers, "running")],
+    // A slave is degraded as soon as one server is down, but it keeps serving.
+    ["Slaves", share(cluster.slaves, "running", "degraded")],
     ["Reads/s", sum("reads_per_s")],
     ["Writes/s", sum("writes_per_s")],
     ["Data", bytes(cluster.tablets.reduce((all, tablet) => all + tablet.bytes, 0))],
@@ -133,11 +138,11 @@ const head = (names) => names.split(",").map((name) => say(name));
 const named = ({ number }) => [dot(colour(number)), `No.${number}`];
 
 /** @type {(cluster: Cluster) => Content} */
-const nodes = ({ servers, slaves }) => [
+const nodes = ({ name, servers, slaves }) => [
   card(
     say("Servers"),
     table(
-      head("Server,State,Address,Leads / holds,Reads/s,Writes/s,p99,Memory,Disk free"),
+      head("Server,State,Address,Leads / holds,Reads/s,Writes/s,p99,Memory,Disk free,"),
       servers.map((it) => [
         named(it),
         badge((it.state === "running" && it.severity) || it.state),
@@ -148,13 +153,14 @@ const nodes = ({ servers, slaves }) => [
         latency(it.p99_us),
         bytes(it.memory_bytes),
         bytes(it.disk_free_bytes),
+        link(formAddress("logs", { "--name": name, "--no": `${it.number}` }), say("Logs")),
       ]),
     ),
   ),
   card(
     say("Slaves"),
     table(
-      head("Slave,State,Address,Pairs,Clients,Operations/s,p99"),
+      head("Slave,State,Address,Pairs,Clients,Operations/s,p99,"),
       slaves.map((it) => [
         it.id,
         badge(it.state),
@@ -163,6 +169,8 @@ const nodes = ({ servers, slaves }) => [
         count(it.clients),
         count(it.operations_per_s),
         latency(it.p99_us),
+        // dkc has no login on the host of a slave that joined with a token.
+        it.pairs && link(formAddress("logs", { "--name": name, "--id": `${it.id}` }), say("Logs")),
       ]),
     ),
   ),
@@ -181,10 +189,12 @@ const nodes = ({ servers, slaves }) => [
 /** @type {(name: string, signal: AbortSignal) => HTMLElement} */
 export const clusterView = (name, signal) => {
   const [top, side, ring] = [html("div", {}, summary(name)), html("div"), ringView()];
+  const activity = html("div");
   follow(`cluster/${name}`, PAUSE_MS, signal, (/** @type {Cluster} */ cluster) => {
     show(top, summary(name, cluster));
     show(side, nodes(cluster));
+    show(activity, cluster.activity && activityCards(cluster.activity));
     ring.draw(cluster);
   });
-  return html("div", {}, tabs(name), top, html("div", { class: "beside" }, ring.element, side));
+  return html("div", {}, tabs(name), top, html("div", { class: "beside" }, ring.element, side), activity);
 };

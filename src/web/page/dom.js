@@ -74,7 +74,10 @@ export const table = (head, rows) =>
           html(
             "tr",
             {},
-            row.map((cell) => html("td", {}, cell)),
+            // On a narrow screen, the style sheet prints the label above the cell.
+            row.map((cell, at) =>
+              html("td", { "data-label": html("th", {}, head[at]).textContent ?? "" }, cell),
+            ),
           ),
         ),
       ),

@@ -2,7 +2,7 @@
 
 import { ask, follow, notice, reason } from "./api.js";
 import { clusterView, overview } from "./cluster.js";
-import { html, link, show } from "./dom.js";
+import { card, html, link, show } from "./dom.js";
 import { formView, jobView, operationsView } from "./operations.js";
 import { pastView } from "./past.js";
 import { language, say } from "./words.js";
@@ -34,9 +34,17 @@ const drawMenu = ({ jobs, is_terminal_asking }) => {
   notice(nav, is_terminal_asking ? "dkc web asks for a password or a host key at its terminal." : undefined);
 };
 
-/** @type {(signal: AbortSignal) => Promise<HTMLElement> | HTMLElement} */
-const build = (signal) => {
-  const [, kind, first, second] = location.hash.split("/").map(decodeURIComponent);
+/** @type {(signal: AbortSignal) => Promise<HTMLElement>} */
+const build = async (signal) => {
+  const [path, query] = location.hash.split("?");
+  const [, kind, first, second] = path.split("/").map(decodeURIComponent);
+  if (["cluster", "past", "operations"].includes(kind) && first !== undefined) {
+    /** @type {Inventory} */
+    const { clusters } = await ask("inventory");
+    if (!clusters.includes(first)) {
+      return card(say("There is no cluster named {}.", first), link("#/", say("Show all clusters")));
+    }
+  }
   switch (kind) {
     case "cluster":
       return clusterView(first, signal);
@@ -45,7 +53,7 @@ const build = (signal) => {
     case "operations":
       return operationsView(first, signal);
     case "form":
-      return formView(first, second);
+      return formView(first, second, Object.fromEntries(new URLSearchParams(query)));
     case "job":
       return jobView(Number(first), signal);
     default:
@@ -63,13 +71,13 @@ const route = async () => {
     if (secret) await ask("enter", secret).catch(() => {});
   }
   follow("inventory", 1000, signal, drawMenu);
-  const built = await Promise.resolve(signal)
-    .then(build)
-    .catch((error) => html("p", {}, say(reason(error))));
+  const built = await build(signal).catch((error) => html("p", {}, say(reason(error))));
   if (signal.aborted) return;
   main.replaceChildren(built);
   scrollTo(0, 0);
-  /** @type {HTMLElement} */ (main.querySelector("input:invalid") ?? main).focus({ preventScroll: true });
+  /** @type {HTMLElement} */ (main.querySelector(":is(input, select):invalid") ?? main).focus({
+    preventScroll: true,
+  });
 };
 
 const theme = localStorage.getItem("Colours") ?? "automatic";

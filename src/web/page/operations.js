@@ -2,15 +2,17 @@
 
 import { ask, follow, reason } from "./api.js";
 import { badge, tabs } from "./cluster.js";
+import { adviceLinks, formAddress, formOf, forms } from "./commands.js";
 import { card, html, link, show, table } from "./dom.js";
+import { fieldsView } from "./fields.js";
 import { say } from "./words.js";
 
-/** @type {() => Promise<Form[]>} */
-const allForms = () => ask("forms.json");
+/** Matches the lines of a command's output that advise another command. */
+const ADVICE = /^  try: +(.+)|: run (.+) to apply the change$/gm;
 
-/** @type {(cluster: string | undefined, signal: AbortSignal) => Promise<HTMLElement>} */
-export const operationsView = async (cluster, signal) => {
-  const [forms, begun] = [await allForms(), html("div")];
+/** @type {(cluster: string | undefined, signal: AbortSignal) => HTMLElement} */
+export const operationsView = (cluster, signal) => {
+  const begun = html("div");
   follow("inventory", 1000, signal, (/** @type {Inventory} */ { jobs }) =>
     show(
       begun,
@@ -45,28 +47,6 @@ export const operationsView = async (cluster, signal) => {
   );
 };
 
-/** @type {(field: Field, at: number, inventory: Inventory, text?: string) => HTMLElement} */
-const fieldView = ({ option, label, kind, required, example, from }, at, inventory, text) => {
-  const common = { name: at, required, placeholder: example, spellcheck: "false", autocapitalize: "off" };
-  const title = [say(label), required && " *", " ", html("small", {}, option)];
-  if (kind === "flag") {
-    return html("label", {}, html("input", { ...common, type: "checkbox", checked: Boolean(text) }), title);
-  }
-  if (kind === "lines") return html("label", {}, title, html("textarea", { ...common, rows: 4 }, text));
-  return html(
-    "label",
-    {},
-    title,
-    html("input", { ...common, value: text, list: from && `list${at}` }),
-    from &&
-      html(
-        "datalist",
-        { id: `list${at}` },
-        inventory[from].map((value) => html("option", { value })),
-      ),
-  );
-};
-
 /**
  * Is sent once at a time, and shows why that failed.
  * @type {(content: Content, send: (typed: FormData) => Promise<unknown>) => HTMLElement}
@@ -84,30 +64,37 @@ const sending = (content, send) => {
   return form;
 };
 
-/** @type {(command: string, cluster?: string) => Promise<HTMLElement>} */
-export const formView = async (command, cluster) => {
-  /** @type {[Form[], Inventory]} */
-  const [forms, inventory] = await Promise.all([allForms(), ask("inventory")]);
+/** @type {(command: string, cluster: string | undefined, given: Values) => Promise<HTMLElement>} */
+export const formView = async (command, cluster, given) => {
   const form = forms.find((form) => form.command === command);
   if (!form) throw new Error("There is no such cluster or operation.");
-  const fields = form.fields.map((field, at) =>
-    fieldView(
-      field,
-      at,
-      inventory,
-      history.state?.[field.option] ?? (field.from === "clusters" ? cluster : undefined),
-    ),
-  );
+  const ofCluster = form.fields.find((field) => field.from === "clusters");
+  const values = ofCluster && cluster ? { [ofCluster.option]: cluster, ...given } : given;
+  const { element, read } = fieldsView(form.fields, values, await ask("inventory"));
   return card(
     say(form.title),
-    sending([fields, html("button", {}, say("Continue"))], async (typed) => {
-      const values = Object.fromEntries(
-        form.fields.map((field, at) => [field.option, typed.get(`${at}`) ?? ""]),
-      );
-      // For the way back after a refusal.
-      history.replaceState(values, "");
-      location.hash = `#/job/${await ask("job", [command, values])}`;
+    sending([element, html("button", {}, say("Continue"))], async () => {
+      const typed = read();
+      // The browser's Back button then returns to the filled form.
+      history.replaceState(null, "", formAddress(command, typed));
+      location.hash = `#/job/${await ask("job", [command, typed])}`;
     }),
+  );
+};
+
+/**
+ * Returns the links below a finished job: back to its form unless it succeeded, and to the advised forms.
+ * @type {(job: Job, text: string) => Content}
+ */
+const nextSteps = ({ state, line }, text) => {
+  if (["at work", "waits for you"].includes(state)) return;
+  const own = state !== "done" && formOf(line);
+  const advice = new Set([...text.matchAll(ADVICE)].map(([, tried, run]) => tried ?? run));
+  return html(
+    "nav",
+    {},
+    own && link(formAddress(own.form.command, own.values), say("Back to the form")),
+    [...advice].map(adviceLinks),
   );
 };
 
@@ -161,6 +148,7 @@ export const jobView = (id, signal) => {
         Object.entries(progress).map(([host, bar]) =>
           html("label", {}, `${host}: ${bar.text}`, html("progress", { value: bar.done, max: bar.total })),
         ),
+      nextSteps(job, text),
     );
     const offer = [job.state, job.file, question?.number].join();
     if (offer !== offered) below.replaceChildren(choices(job, question));

@@ -28,14 +28,17 @@ const FIGURES = [
 /** @type {(amounts: number[]) => number} */
 const highest = (amounts) => amounts.reduce((most, amount) => Math.max(most, amount), 0);
 
+/** @type {(node: string) => boolean} */
+const isServer = (node) => /-\d+$/.test(node);
+
 /**
  * A server has the colour that it has in the ring; slaves are grey.
  * @type {(node: string) => string}
  */
-const colourOf = (node) => (/-\d+$/.test(node) ? colour(Number(node.split("-").pop())) : "#8a94a3");
+const colourOf = (node) => (isServer(node) ? colour(Number(node.split("-").pop())) : "#8a94a3");
 
-/** @type {(past: Past, title: string, scale: string[], content: Content) => HTMLElement} */
-const chart = ({ heat: { length }, from_s, step_s, events }, title, scale, content) => {
+/** @type {(past: Past, title: string, scale: string[], content: Content, legend?: Content) => HTMLElement} */
+const chart = ({ heat: { length }, from_s, step_s, events }, title, scale, content, legend) => {
   const marks = new Set(events.map(({ at_s }) => `M${((at_s - from_s) / step_s).toFixed(1)},100v6`));
   return card(
     title,
@@ -61,6 +64,7 @@ const chart = ({ heat: { length }, from_s, step_s, events }, title, scale, conte
         [0, 0.5, 1].map((share) => html("small", {}, clock(from_s + share * length * step_s))),
       ),
     ),
+    legend,
   );
 };
 
@@ -82,6 +86,24 @@ const curves = (past, [title, value, unit]) => {
   );
 };
 
+/**
+ * Returns for each step whether a server's history is missing. Steps before a server's first sample do not
+ * count, because the server may have joined later.
+ * @type {(past: Past) => boolean[]}
+ */
+const incompleteSteps = ({ heat, nodes, missing }) => {
+  const servers = nodes
+    .filter(({ node }) => isServer(node))
+    .map(({ samples }) => ({ samples, first: samples.findIndex(Boolean) }));
+  const isServerSilent = missing.some((why) => isServer(why.split(": ")[0]));
+  return heat.map(
+    (_, step) =>
+      isServerSilent ||
+      servers.every(({ samples }) => !samples[step]) ||
+      servers.some(({ samples, first }) => step > first && !samples[step]),
+  );
+};
+
 /** @type {(past: Past) => HTMLElement} */
 const heatMap = (past) => {
   const [most, height, shades] = [
@@ -89,10 +111,13 @@ const heatMap = (past) => {
     100 / past.heat[0].length,
     Array(SHADES).fill(""),
   ];
+  const isIncomplete = incompleteSteps(past);
+  let unknown = "";
   past.heat.forEach((ranges, step) =>
     ranges.forEach((operations, range) => {
       const cell = `M${step},${range * height}h1v${height}h-1z`;
       if (operations) shades[Math.ceil(Math.sqrt(operations / most) * SHADES) - 1] += cell;
+      else if (isIncomplete[step]) unknown += cell;
     }),
   );
   const { hottest } = past;
@@ -103,7 +128,11 @@ const heatMap = (past) => {
     past,
     title,
     [0, SLOTS / 2, SLOTS - 1].map(String),
-    shades.map((d, shade) => svg("path", { class: "heat", d, opacity: (shade + 1) / SHADES })),
+    [
+      svg("path", { class: "no-data", d: unknown }),
+      shades.map((d, shade) => svg("path", { class: "heat", d, opacity: (shade + 1) / SHADES })),
+    ],
+    unknown && html("small", {}, say("Grey: the load is unknown, because a server's history is missing.")),
   );
 };
 

@@ -1,4 +1,5 @@
-// What the shell sends: ../clusters.rs, ../jobs.rs, ../mod.rs, ui/remote.rs and the inventory's live/past.rs.
+// What the shell sends: ../clusters.rs, ../jobs.rs, ../listings.rs, ../mod.rs, ui/remote.rs and the
+// inventory's live/history.rs. The types of forms follow at the end.
 
 type Amount = number | null | undefined;
 type Content = Node | string | number | false | null | undefined | Content[];
@@ -51,6 +52,26 @@ interface Merge {
   bytes: number;
   seconds_left?: number;
 }
+interface Activity {
+  slow_commands: {
+    slave: number;
+    at_ms: number;
+    took_us: number;
+    command: string;
+    key: string;
+    namespace: string;
+    client: string;
+  }[];
+  hot_keys: { key: string; namespace: string; requests_per_s: number }[];
+  big_keys: { key: string; namespace: string; bytes: number }[];
+  busy_clients: {
+    slave: number;
+    client: string;
+    name: string;
+    requests_per_s: number;
+    bytes_per_s: number;
+  }[];
+}
 interface Cluster {
   name: string;
   state: string;
@@ -61,6 +82,7 @@ interface Cluster {
   servers: Server[];
   slaves: Slave[];
   tablets: Tablet[];
+  activity?: Activity | null;
 }
 
 interface Sample {
@@ -110,13 +132,56 @@ interface Inventory {
   jobs: Job[];
   is_terminal_asking: boolean;
 }
+
+interface SlaveRow {
+  id: number;
+  cluster: string;
+  host: string | null;
+}
+interface PairRow {
+  listen: string;
+  protocol: string;
+  "name space": string;
+}
+interface BackupRow {
+  backup: string;
+  cluster: string;
+  time: string;
+  description: string;
+}
+interface TokenRow {
+  id: string;
+  label: string;
+  state: string;
+}
+
+/** The text of each field of a form, by option. */
+type Values = Record<string, string>;
+interface Choice {
+  value: string;
+  text: string;
+}
+interface Source {
+  dependsOn?: string;
+  load: (argument: string) => Promise<Choice[]>;
+}
+interface Chooser {
+  element: HTMLElement;
+  offer: (choices: Choice[], chosen: string) => void;
+}
+interface FieldView {
+  element: HTMLElement;
+  refresh?: () => void;
+}
 interface Field {
   option: string;
   label: string;
   kind?: string;
   required?: boolean;
   example?: string;
-  from?: "clusters" | "hosts" | "groups" | "parameters";
+  /** Names a list of the inventory (see fields.js) or one of the sources in choices.js. */
+  from?: string;
+  choices?: string[];
 }
 interface Form {
   group: string;

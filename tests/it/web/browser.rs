@@ -50,9 +50,26 @@ impl Playground {
     }
 
     fn submit(&self, title: &str, fields: &[(&str, &str)]) -> &Browser {
+        self.submit_with_choices(title, fields, &[])
+    }
+
+    /// Types `fields`, then picks `choices` by their values from menus and checkboxes.
+    fn submit_with_choices(
+        &self,
+        title: &str,
+        fields: &[(&str, &str)],
+        choices: &[(&str, &str)],
+    ) -> &Browser {
         self.view("operations/c0").click(title);
         for (label, text) in fields {
-            self.page.fill(label, text);
+            // Leaving a field reloads the choices that depend on it.
+            self.page.fill(label, &format!("{text}{TAB}"));
+        }
+        for (label, value) in choices {
+            let xpath = format!("(//label|//div/fieldset)[starts-with(., '{label}')]//*[@value='{value}']");
+            let found = self.page.call("/element", json!({ "using": "xpath", "value": xpath }));
+            let element = found.as_object().unwrap().values().next().unwrap().as_str().unwrap();
+            self.page.call(&format!("/element/{element}/click"), json!({}));
         }
         self.page.click("Continue")
     }
@@ -147,7 +164,7 @@ impl Playground {
         assert_eq!(self.page.evaluate(inline), true);
         let listed = self.dkc("token list -n c0 -o jsonl");
         let id = listed.split_once(r#""id":""#).and_then(|(_, rest)| rest.split('"').next()).expect(&listed);
-        self.submit("Revoke a token", &[("Id", id)]).click("Apply");
+        self.submit_with_choices("Revoke a token", &[], &[("Token", id)]).click("Apply");
         self.ends("done");
         assert!(self.dkc("token list -n c0").contains("revoked by"));
     }
@@ -162,28 +179,80 @@ impl Playground {
         self.ends("done");
         assert!(self.dkc("show cluster -n c0 -o yaml").contains("config: g"));
         for title in ["Detach", "Shrink"] {
-            self.submit(title, &[("Numbers", "3")]).shows("impact:").click("Cancel");
+            self.submit_with_choices(title, &[], &[("Servers", "3")]).shows("impact:").click("Cancel");
             self.ends("not confirmed");
         }
         let place = ("Place", &*format!("{}/backups", self.directory));
         self.submit("Create a backup", &[("New name", "b1"), place]).click("Apply");
         self.ends("done");
-        self.submit(
+        self.submit_with_choices("Verify a backup", &[place], &[("Backup", "b1")]);
+        self.ends("done").shows("records");
+        self.submit_with_choices(
             "Restore",
-            &[
-                ("New or", "copy"),
-                ("Backup", "b1"),
-                ("New servers", &format!("127.0.0.1:{}", free_port())),
-                place,
-            ],
+            &[("New or", "copy"), ("New servers", &format!("127.0.0.1:{}", free_port())), place],
+            &[("Backup", "b1")],
         )
         .click("Apply");
         self.ends("done");
         assert!(self.dkc("data keys -n copy").contains("bench:"));
         for (word, state) in [("yes", "not confirmed"), ("b1", "done")] {
-            self.submit("Delete a backup", &[("Backup", "b1"), place]).fill("Type b1", word).click("Apply");
+            self.submit_with_choices("Delete a backup", &[place], &[("Backup", "b1")])
+                .fill("Type b1", word)
+                .click("Apply");
             self.ends(state);
         }
+    }
+
+    fn adds_and_removes_a_pair(&self) {
+        let listen = format!("127.0.0.1:{}", free_port());
+        let (fields, choices) = ([("Listen", &*listen)], [("Slave", "0"), ("Protocol", "redis")]);
+        self.submit_with_choices("Add a pair with a password", &fields, &choices);
+        self.ends("done").shows("Save password.txt").shows("Open the form: Deploy");
+        self.submit_with_choices("Remove a pair", &[], &[("Slave", "0"), ("Pair", &listen)]);
+        self.ends("done");
+        assert!(!self.dkc("show pair").contains(&listen));
+    }
+
+    fn returns_to_a_failed_form(&self) {
+        self.submit_with_choices("Rescue a damaged server", &[("Port", "1999")], &[("Server", "2")]);
+        self.ends("failed").shows("Open the form: Replace").click("Back to the form").shows("No.2");
+        let values = "[...new FormData(document.querySelector('form')).values()]";
+        assert_eq!(self.page.evaluate(values), json!(["c0", "2", "1999"]));
+        // A field accepts text if its choices cannot be listed.
+        self.view("form/token revoke/typo").shows("typo is not registered").has(".field input");
+        self.view("cluster/typo").shows("There is no cluster named typo.");
+    }
+
+    fn links_advice_only_to_forms_that_express_it(&self) {
+        let found = self.page.evaluate(include_str!("advice.js"));
+        let links = json!([
+            ["#/form/replace?--name=c0&--no=2"],
+            ["#/form/upgrade?--name=c0", "#/form/deploy?--name=c0&--config-only=on"],
+            ["#/form/restart cluster?--name=c0&--no=2"],
+            ["#/form/restart cluster --rolling?--name=c0"],
+            ["#/form/modify config?--name=c0&=round_trip_ms=40"],
+            [],
+            [],
+        ]);
+        assert_eq!(found["links"], links);
+        assert_eq!(
+            found["quoted"],
+            json!({ "--cluster": "c0", "--name": "-b", "--description": "it's \"new\"" })
+        );
+    }
+
+    fn shows_logs_and_activity(&self) {
+        self.view("cluster/c0").has("td a");
+        self.page.evaluate("document.querySelector('td a').click()");
+        self.page.click("Continue");
+        assert!(!self.ends("done").shows("[c0-0]").text().contains("[c0-1]"));
+        let cards = json!([
+            "23 ms|LRANGE|<img src=x>|app|10.0.0.5:41234|0",
+            "<img src=x>|app|1.2k",
+            "None",
+            "10.0.0.5:41234|–|0|900|2 KiB",
+        ]);
+        assert_eq!(self.page.evaluate(include_str!("activity.js")), cards);
     }
 
     fn shows_a_killed_server_and_the_past(&self) {
@@ -200,7 +269,16 @@ impl Playground {
         eprintln!("a killed server was seen after {:?}", killed.elapsed());
         self.view("").shows("start cluster -n c0 --no 1");
         self.picture("clusters");
-        self.dkc("start cluster -n c0");
+        self.view("cluster/c0").has("td [data-state=degraded]").shows("not connected to server 1");
+        assert_eq!(self.page.evaluate("document.querySelectorAll('dd')[1].innerText"), "1 / 1");
+        // No cell of the heat map is white. It has 16 minutes and 64 ranges of slots.
+        self.view("past/c0/900").shows("Grey: the load is unknown");
+        let cells =
+            "[...document.querySelectorAll('.heat, .no-data')].map(it => it.getAttribute('d')).join('')";
+        assert_eq!(self.page.evaluate(cells).as_str().unwrap().matches('M').count(), 16 * 64);
+        self.view("cluster/c0").click("Open the form: Start").click("Continue");
+        self.page.shows("start cluster --name c0 --no 1").click("Apply");
+        self.ends("done");
         if std::env::var_os("PICTURES").is_some() {
             for keys in [2000, 3, 2000, 1] {
                 self.dkc(&format!("bench -n c0 --seconds 2 --reads 80 --keys {keys}"));
@@ -232,6 +310,9 @@ impl Playground {
                 true,
                 "{view}"
             );
+            let cut_off =
+                "[...document.querySelectorAll('.scrolls')].some(it => it.scrollWidth > it.clientWidth)";
+            assert_eq!(self.page.evaluate(cut_off), false, "{view}");
         }
         self.picture("narrow");
     }
@@ -259,6 +340,10 @@ fn an_operator_watches_and_changes_a_playground() {
     it.destroys_a_cluster();
     it.keeps_secrets_and_markup_off_the_page();
     it.changes_groups_and_backups();
+    it.adds_and_removes_a_pair();
+    it.returns_to_a_failed_form();
+    it.links_advice_only_to_forms_that_express_it();
+    it.shows_logs_and_activity();
     it.shows_a_killed_server_and_the_past();
     it.fits_a_telephone_far_away();
     it.draws_a_large_ring_with_few_elements();
