@@ -69,7 +69,9 @@ impl Bench {
         let mut application = Application::connect(&self.listen);
         for n in 0..20 {
             let (sent, want) = match protocol {
-                Protocol::Redis => (format!("SET warm{n} 1\r\n"), "+OK\r\n"),
+                // A tablet that starts with a string switches to the current format of collections in a
+                // background entry, which the tests would count. One that starts with a collection does not.
+                Protocol::Redis => (format!("HMSET warm{n} f v\r\n"), "+OK\r\n"),
                 _ => (format!("set warm{n} 0 0 1\r\n1\r\n"), "STORED\r\n"),
             };
             wait_for("a leader", || application.line(&sent) == want);

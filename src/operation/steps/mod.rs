@@ -343,8 +343,11 @@ mod tests {
         let here = LocalFixture::new();
         here.check(here.make(), (3, &[])).await;
         here.check(here.make(), (3, &[])).await;
-        let receipts = std::fs::read_dir(format!("{}/receipts", here.root)).unwrap().count();
-        assert_eq!(receipts, 6);
+        let files = std::fs::read_dir(format!("{}/receipts", here.root)).unwrap();
+        let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+        let (hidden, receipts): (Vec<_>, Vec<_>) = names.partition(|name| name.starts_with('.'));
+        assert_eq!(receipts.len(), 6);
+        assert_eq!(hidden, [".author-c0-0"]);
         let gone = vec![here.remove(here.uuid), HostAction::RemoveRoot { root: here.root.clone() }];
         here.check(gone, (2, &[])).await;
         assert!(!Path::new(&here.root).exists());
