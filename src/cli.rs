@@ -95,6 +95,7 @@ pub enum Command {
     #[command(visible_alias = "dashboard")]
     Web(web::Args),
     Metrics(metrics::Args),
+    Prometheus(prometheus::Args),
     Ring(ring::Args),
     Data(data::Args),
     #[command(subcommand)]

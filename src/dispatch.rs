@@ -33,6 +33,7 @@ impl Command {
             | Command::Adopt(_)
             | Command::Fetch(_)
             | Command::Authority(_)
+            | Command::Prometheus(_)
             | Command::Trust(trust::Args::Update { .. })
             | Command::Plan(plan::Args::Discard { .. })
             | Command::Lock(lock::Args::Break) => Effect::Local,
@@ -164,6 +165,7 @@ impl Command {
             | Command::Trust(trust::Args::Show { .. })
             | Command::Tls(_)
             | Command::Authority(_)
+            | Command::Prometheus(_)
             | Command::Token(_)
             | Command::Userdata(_)
             | Command::Join(_)
@@ -215,6 +217,7 @@ pub async fn dispatch(session: &mut Session, command: Command) -> Result<(), Com
         Command::Status(args) => status::run(session, args).await,
         Command::Web(args) => web::run(session, args).await,
         Command::Top(args) => top::run(session, args).await,
+        Command::Prometheus(args) => prometheus::run(session, args).await,
         Command::Metrics(args) => metrics::run(session, args).await,
         Command::Ring(args) => ring::run(session, args).await,
         Command::Data(args) => data::run(session, args).await,
@@ -267,7 +270,7 @@ mod tests {
         backup schedule --every daily; backup schedule remove -n c0; restore -n c0 --backup b; recover -n c0; push h f d
         tls rotate; tls revoke --slave 0; authority export --to f; authority import --from f; token issue
         token revoke 0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a01; join --token f; adopt slave --id 0; fetch h; fetch; resume; playground down
-        playground list; repair skip --tablet 0 --entry 1; repair rebuild --tablet 0 --no 1";
+        playground list; repair skip --tablet 0 --entry 1; repair rebuild --tablet 0 --no 1; prometheus --to d";
     /// Commands that act at once and therefore refuse `--dry-run`.
     const REFUSE: &str = "
         data; data set k v; data rm k; data rename k l; data incr k; data decr k; data touch k; data export --to f

@@ -3,13 +3,15 @@
 //! *Invariant:* `diff config`, `apply config` and `deploy` all use this module, so the differences that dkc
 //! shows are the differences that it acts on.
 
-use dkc_cluster::config::{ConfigChange, NodeConfig, Pair, Parameter, layout};
+use dkc_cluster::config::{ConfigChange, NodeConfig, Parameter, layout};
 use dkc_cluster::control::RoleStatus;
+use dkc_cluster::wire::WIRE_VERSION_REPLICAS;
 use serde::Serialize;
 
 use crate::divergence::foreign_author;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, NodeView, ObservedState};
+use crate::pair_changes::pair_changes;
 use crate::render;
 
 /// The action that brings a node to its wanted configuration.
@@ -65,21 +67,42 @@ pub fn in_use(view: &NodeView) -> Option<NodeConfig> {
 /// those that need a restart. Returns `None` whenever [`in_use`] does.
 pub fn change_in_use(view: &NodeView, wanted: &NodeConfig) -> Option<ConfigChange> {
     let change = in_use(view)?.change_to(&render::as_read(wanted, view));
-    let reloads_pairs = match &view.status.as_ref()?.role {
-        RoleStatus::Slave(slave) => slave.reloads_pairs,
-        RoleStatus::Server(_) => true,
-    };
-    Some(if reloads_pairs { change } else { change.with_fixed_pairs() })
+    let status = view.status.as_ref()?;
+    Some(match &status.role {
+        RoleStatus::Slave(slave) if !slave.reloads_pairs => change.with_fixed_pairs(),
+        RoleStatus::Server(_) if !can_change_replicas(view) => change.with_fixed_replicas(),
+        _ => change,
+    })
 }
 
-/// Returns a warning that names the listeners that a slave closes when it reloads. Applications must
-/// reconnect if their pair is changed or removed.
+/// Returns whether the server runs a program that supports a change of the number of replicas.
+pub(crate) fn can_change_replicas(view: &NodeView) -> bool {
+    let program = view.status.as_ref().and_then(|status| status.program.as_ref());
+    program.is_some_and(|program| program.versions.wire.newest >= WIRE_VERSION_REPLICAS.into())
+}
+
+/// Returns a warning that says which listeners a slave closes when it reloads, and why. Applications must
+/// reconnect if their pair is changed or removed, or if their password is dropped.
 pub fn closed_by_reload(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<String> {
     let (in_use, wanted) = (in_use(view)?, render::node_config(inventory, node)?);
-    let is_closed = |pair: &&Pair| !wanted.pairs().contains(pair);
-    let closed: Vec<&str> =
-        in_use.pairs().iter().filter(is_closed).map(|pair| pair.listen.as_str()).collect();
-    (!closed.is_empty()).then(|| format!("connections to {} of {node} are closed", closed.join(", ")))
+    let (mut closed, mut dropped) = (Vec::new(), Vec::new());
+    for pair in in_use.pairs() {
+        match wanted.pairs().iter().find(|wanted| pair.stays_open_as(wanted)) {
+            None => closed.push(pair.listen.as_str()),
+            Some(kept) if pair.passwords().any(|before| kept.passwords().all(|after| after != before)) => {
+                dropped.push(pair.listen.as_str());
+            }
+            Some(_) => {}
+        }
+    }
+    let warning = |(listeners, which): (Vec<&str>, &str)| {
+        (!listeners.is_empty())
+            .then(|| format!("connections to {} of {node}{which} are closed", listeners.join(", ")))
+    };
+    let warnings =
+        [(closed, ""), (dropped, " that use the dropped password")].into_iter().filter_map(warning);
+    let warnings = warnings.reduce(|first, second| format!("{first}; {second}"))?;
+    Some(format!("{warnings}: {}", pair_changes(in_use.pairs(), wanted.pairs()).join(", ")))
 }
 
 /// A row of `diff config`.
@@ -161,6 +184,7 @@ fn changed(
     let wanted = render::node_config(inventory, node);
     let value = |config: &Option<NodeConfig>, name: &str| match (config, Parameter::named(name)) {
         (Some(config), Some(parameter)) => parameter.value_in(&config.parameters).to_string(),
+        (Some(config), None) if name == "replicas" => config.replicas().unwrap_or_default().to_string(),
         _ => String::new(),
     };
     let row = |name: &&'static str, takes: &'static str| DiffRow {

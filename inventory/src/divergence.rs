@@ -1,9 +1,9 @@
 //! Detects the ways in which a cluster has moved on without this inventory, usually because another operator
 //! changed it.
 //!
-//! The ring is the authority on members, replicas and revoked slaves. A node's configuration file is the
-//! authority on parameters and pairs if dkc wrote it from another inventory. A file that was edited by hand
-//! has no author, so it is drift and not divergence.
+//! The ring is the authority on members and revoked slaves. A node's configuration file is the authority on
+//! parameters, pairs and the wanted number of replicas, if dkc wrote it from another inventory. A file that
+//! was edited by hand has no author, so it is drift and not divergence.
 //!
 //! *Invariant:* a slave's file speaks only for that slave's pairs. Application hosts are trusted less than
 //! servers, and a parameter such as `before_start_command` would run on every server.
@@ -12,13 +12,14 @@
 //! three use this module.
 
 use dkc_base::ids::{ClusterName, MemberNo, SlaveId};
-use dkc_cluster::config::{NodeConfig, PARAMETERS, Pair, layout};
+use dkc_cluster::config::{NodeConfig, PARAMETERS, layout};
 use dkc_cluster::ring::Node;
 
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::{Author, NodeView, ObservedState};
+use crate::pair_changes::pair_changes;
 use crate::render;
-use crate::ring_facts::RingFacts;
+use crate::ring_facts::{RingFacts, is_replica_change};
 
 /// One difference between a cluster and the inventory.
 #[derive(Debug, Clone, PartialEq)]
@@ -27,11 +28,9 @@ pub(crate) enum Divergence<'a> {
     ServerAdded(&'a Node),
     /// The ring has removed a member that the inventory still lists.
     ServerRemoved(MemberNo),
-    /// The ring keeps another number of replicas.
-    Replicas { in_ring: u32, in_inventory: u32 },
     /// A slave was revoked and removed from its host.
     SlaveRemoved { id: SlaveId, by: &'a str },
-    /// Another operator gave a node other parameters, pairs or server addresses.
+    /// Another operator gave a node other parameters, pairs, replicas or server addresses.
     Settings(Box<ForeignSettings<'a>>),
 }
 
@@ -55,13 +54,18 @@ impl<'a> ForeignSettings<'a> {
         (is_same_node && !settings.changes().is_empty()).then_some(settings)
     }
 
+    /// Returns the other operator's number of replicas, if it differs.
+    pub fn other_replicas(&self) -> Option<u32> {
+        self.written.replicas().filter(|count| Some(*count) != self.wanted.replicas())
+    }
+
     /// Describes each setting that differs, such as `log_level=debug`.
     pub fn changes(&self) -> Vec<String> {
         let ForeignSettings { written, wanted, node, .. } = self;
         if !node.is_server() {
-            let pair = |pair: &Pair| format!("{} for {}", pair.listen, pair.namespace);
-            let pairs = written.pairs().iter().map(pair).collect::<Vec<_>>().join(" and ");
-            let words = format!("the pairs of {} ({pairs})", node.spoken());
+            let changes = pair_changes(wanted.pairs(), written.pairs());
+            let changes = if changes.is_empty() { "in another order".into() } else { changes.join(", ") };
+            let words = format!("the pairs of {} ({changes})", node.spoken());
             return Vec::from_iter((written.pairs() != wanted.pairs()).then_some(words));
         }
         let parameters = PARAMETERS.iter().filter_map(|row| {
@@ -69,7 +73,8 @@ impl<'a> ForeignSettings<'a> {
             (value != row.value_in(&wanted.parameters)).then(|| format!("{}={}", row.name, row.spell(&value)))
         });
         let is_moved = written.moved.iter().any(|(uuid, address)| wanted.moved.get(uuid) != Some(address));
-        parameters.chain(is_moved.then(|| "the addresses of servers".to_owned())).collect()
+        let replicas = self.other_replicas().map(|count| format!("replicas={count}"));
+        parameters.chain(replicas).chain(is_moved.then(|| "the addresses of servers".to_owned())).collect()
     }
 }
 
@@ -79,9 +84,6 @@ impl Divergence<'_> {
         match self {
             Divergence::ServerAdded(node) => format!("No.{} joined at {}", node.number, node.address),
             Divergence::ServerRemoved(number) => format!("No.{number} was removed"),
-            Divergence::Replicas { in_ring, in_inventory } => {
-                format!("the number of replicas is {in_ring}, not {in_inventory}")
-            }
             Divergence::SlaveRemoved { id, by } => format!("{by} removed slave {id}"),
             Divergence::Settings(settings) => {
                 format!("{} set {}", settings.author.who, settings.changes().join(", "))
@@ -136,17 +138,14 @@ pub(crate) fn divergences<'a>(
     let Some(cluster) = inventory.clusters.get(name) else { return Vec::new() };
     let ring = RingFacts::of(inventory, observed, name);
     let mut found = Vec::new();
-    if ring.as_ref().is_none_or(|ring| ring.view.operation.is_none()) {
+    let running = ring.as_ref().and_then(|ring| ring.view.operation.as_ref());
+    if running.is_none_or(|running| is_replica_change(&running.what)) {
         let added = ring.iter().flat_map(|ring| unlisted_members(inventory, name, ring));
         found.extend(added.map(Divergence::ServerAdded));
         let removed = cluster.servers.iter().filter(|server| has_left(observed, name, ring.as_ref(), server));
         found.extend(removed.map(|server| Divergence::ServerRemoved(server.number)));
     }
     if let Some(ring) = &ring {
-        let in_ring = ring.view.ring.replicas;
-        if in_ring != cluster.replicas {
-            found.push(Divergence::Replicas { in_ring, in_inventory: cluster.replicas });
-        }
         for id in inventory.slaves_of(name) {
             let by = removed_by(inventory, observed, ring, id);
             found.extend(by.map(|by| Divergence::SlaveRemoved { id, by }));
@@ -160,7 +159,10 @@ pub(crate) fn divergences<'a>(
     let newest = newest.and_then(|view| NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok());
     let is_superseded = |it: &ForeignSettings<'_>| {
         let is_older = it.node.is_server() && time.is_some_and(|time| it.author.time < *time);
-        is_older && newest.as_ref().is_some_and(|newest| newest.parameters != it.written.parameters)
+        let differs = |newest: &NodeConfig| {
+            newest.parameters != it.written.parameters || newest.replicas() != it.written.replicas()
+        };
+        is_older && newest.as_ref().is_some_and(differs)
     };
     let settings = |node: &NodeName| ForeignSettings::of(inventory, node, view(node)?);
     let mut settings: Vec<_> = inventory.nodes_of(name).iter().filter_map(settings).collect();

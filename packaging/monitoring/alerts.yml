@@ -1,5 +1,5 @@
-# Alert rules for Prometheus. Nodes tell their metrics at 127.0.0.1:PORT/metrics once metrics_port (servers) or
-# slave_metrics_port (slaves) is set; give the scrape jobs the names dkc-server and dkc-slave.
+# Alert rules for Prometheus. They expect the labels that `dkc prometheus` writes into the scrape configuration:
+# job is dkc-server or dkc-slave, and cluster is the cluster's name. One copy serves all clusters.
 groups:
   - name: dkc
     rules:
@@ -20,13 +20,62 @@ groups:
           summary: "slave {{ $labels.instance }} does not answer"
           description: "The applications on its host have no service. See: dkc status slave"
       - alert: DkcNoLeader
-        expr: min by (group) (dkc_raft_leader) == 0
+        expr: max by (cluster, group) (dkc_raft_leader) == 0 or min by (cluster) (dkc_tablets_without_leader) > 0
         for: 15s
         labels:
           severity: critical
         annotations:
-          summary: "Raft group {{ $labels.group }} has no leader"
+          summary: "a Raft group of {{ $labels.cluster }} has no leader"
           description: "Its keys can be neither read nor written. See: dkc status cluster --long"
+      - alert: DkcReplicasMissing
+        expr: min by (cluster) (dkc_tablets_missing_replicas) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} tablets of {{ $labels.cluster }} have too few running replicas"
+          description: "The cluster tolerates fewer failures than it should. See: dkc status cluster"
+      - alert: DkcDiskFilling
+        expr: dkc_disk_free_bytes < 0.25 * dkc_disk_size_bytes
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the disk of {{ $labels.instance }} is more than 75 % full"
+          description: "Free some space, or add servers with: dkc grow"
+      - alert: DkcDiskNearlyFull
+        expr: dkc_disk_free_bytes < 2 * dkc_disk_reserve_bytes
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free disk space"
+          description: "It refuses new data when only its reserve is left. See: dkc status cluster"
+      - alert: DkcCertificateExpiring
+        expr: dkc_certificate_expiry_timestamp_seconds{certificate="node"} - time() < 14 * 86400
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: "the certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "Its automatic renewal is failing. See: dkc tls show"
+      - alert: DkcAuthorityExpiring
+        expr: min by (cluster, certificate) (dkc_certificate_expiry_timestamp_seconds{certificate!="node"}) - time() < 90 * 86400
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the {{ $labels.certificate }} certificate of {{ $labels.cluster }} expires in {{ $value | humanizeDuration }}"
+          description: "It is not renewed automatically. See: dkc check"
+      # A cluster that has never been backed up does not raise this alert. Remove "> 0" to include it.
+      - alert: DkcBackupOld
+        expr: time() - (max by (cluster) (dkc_backup_timestamp_seconds) > 0) > 26 * 3600
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the last backup of {{ $labels.cluster }} is {{ $value | humanizeDuration }} old"
+          description: "Check the job that takes the backups. See: dkc backup list"
       - alert: DkcLogCannotWrite
         expr: dkc_log_trouble == 1
         for: 10s
@@ -51,15 +100,15 @@ groups:
           summary: "the replicas of a tablet on {{ $labels.instance }} hold different data"
           description: "Clients may read wrong values. For the odd replica and the repair command, see: dkc status"
       - alert: DkcWritesSlow
-        expr: histogram_quantile(0.99, sum by (le) (rate(dkc_write_seconds_bucket[5m]))) > 0.5
+        expr: histogram_quantile(0.99, sum by (cluster, le) (rate(dkc_write_seconds_bucket[5m]))) > 0.5
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "one write in a hundred takes longer than half a second"
+          summary: "one write in a hundred in {{ $labels.cluster }} takes longer than half a second"
           description: "See: dkc top; a disk whose fdatasync is slow is the usual cause"
       - alert: DkcDiskSlow
-        expr: dkc_disk_sync_seconds > 0.1 and dkc_disk_sync_seconds > 5 * scalar(quantile(0.5, dkc_disk_sync_seconds))
+        expr: dkc_disk_sync_seconds > 0.1 and dkc_disk_sync_seconds > on (cluster) group_left () 5 * quantile by (cluster) (0.5, dkc_disk_sync_seconds)
         for: 2m
         labels:
           severity: warning

@@ -11,6 +11,7 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, ApplyRequest};
 use dkc_inventory::show;
 
+use super::change_members::new_lock;
 use super::deploy::authorities_of;
 use crate::arguments::{ConfigTarget, OfConfig};
 use crate::error::{CommandError, codes};
@@ -31,7 +32,7 @@ use crate::session::Session;
 ///
 /// Nodes reload the parameters that can change at run time. For the others they restart, one node at a time.
 /// After each node, the cluster must be healthy and accept a test write in every tablet. Otherwise the
-/// operation stops: fix the cause, then resume.
+/// operation stops: fix the cause, then resume. A changed number of replicas is carried out last, in a merge.
 #[derive(Debug, clap::Args)]
 #[command(
     subcommand_negates_reqs = true,
@@ -93,7 +94,8 @@ async fn run_config(session: &mut Session, args: ConfigArgs) -> Result<(), Comma
     let operation = operation::begin(session);
     let authorities = authorities_of(session, &inventory, clusters.iter())?;
     let request = ApplyRequest { operation, clusters, authorities, allow_silent, allow_no_quorum };
-    let plan = plan::apply(&inventory, &observed, &request).map_err(operation::refused("apply config"))?;
+    let plan = plan::apply_with_replicas(&inventory, &observed, &request, &new_lock())
+        .map_err(operation::refused("apply config"))?;
     let record = InventoryChanges::of_plan(&plan);
     operation::carry_out(session, plan, record).await
 }

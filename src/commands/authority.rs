@@ -260,7 +260,12 @@ async fn asked(
     Ok(Trust { asked, trusting: trusting.len(), other })
 }
 
-async fn anchors(world: &World, inventory: &Inventory, node: &NodeName) -> Result<String, WorldError> {
+/// Reads the certificates of the authorities that a node trusts. The text is empty if it is not installed.
+pub(super) async fn anchors(
+    world: &World,
+    inventory: &Inventory,
+    node: &NodeName,
+) -> Result<String, WorldError> {
     let (host, dir) = observe::home_of(world, inventory, node).await?;
     let script = Script {
         what: "the trust anchors",

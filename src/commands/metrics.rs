@@ -13,10 +13,9 @@ use crate::{observe, operation};
 
 /// Show the metrics of servers or slaves in Prometheus' text format
 ///
-/// Nodes are queried through their control socket, so no open port is needed. For Prometheus, set
-/// metrics_port (servers) or slave_metrics_port (slaves), and the node serves /metrics on 127.0.0.1. A
-/// dashboard and alert rules are in packaging/monitoring, which the package installs in
-/// /usr/share/doc/dkc/examples.
+/// Nodes are queried through their control socket, so no open port is needed. To let Prometheus scrape them,
+/// run the command prometheus. A dashboard and alert rules are in packaging/monitoring, which the package
+/// installs in /usr/share/doc/dkc/examples.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  metrics -n c0 --no 1\n  metrics --id 0\n  metrics -n c0 -o json")]
 pub struct Args {

@@ -38,6 +38,7 @@ pub mod metrics;
 pub mod modify;
 pub mod plan;
 pub mod playground;
+pub mod prometheus;
 pub mod pull;
 pub mod push;
 pub mod quit;

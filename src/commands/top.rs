@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::ClusterName;
+use dkc_cluster::control::Activity;
 use dkc_inventory::live::{ClusterMonitor, ClusterSample, Dashboard};
 use dkc_inventory::plan::Target;
 use serde::Serialize;
@@ -18,11 +19,15 @@ use crate::ui::{Format, Listing, past};
 
 const DAY: Duration = Duration::from_hours(24);
 
-/// Watch a cluster: operations, latencies, ring, merges and events
+/// Watch a cluster: load, slow commands, hot keys, merges and events
 ///
 /// On a terminal, top fills the screen: Tab selects the list (servers, tablets, slaves, events), Enter opens
 /// a row, d shows the last day, and ? lists the keys. Without a terminal it prints one line for each refresh
 /// and for each event.
+///
+/// The first screen names the slowest command of the last minute, and the hottest key, the biggest key and
+/// the busiest client of the last 10 to 20 seconds. Press a for up to ten of each. Without a terminal, these
+/// lists are printed only with -o json or -o yaml.
 ///
 /// Rates and latencies cover the time since the last refresh. Write latency is measured at the tablet's
 /// leader, from proposal to reply. A slave's latency is the one that applications see.
@@ -51,7 +56,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     servers.nodes(&session.inventory()?).map_err(operation::refused("top"))?;
     let mut live = ClusterMonitor::default();
     // Observe once before taking over the screen, because this may prompt for a password or a host key.
-    live.take(place.look(session).await?);
+    take(&mut live, place.look(session).await?);
     let count = args.count.unwrap_or(u64::MAX);
     let is_screen = session.ui.is_full_screen() && session.settings.output.is_none();
     let interrupt = session.interrupt.clone();
@@ -71,18 +76,24 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 impl WatchedCluster {
-    async fn look(&self, session: &mut Session) -> Result<ClusterSample, CommandError> {
+    async fn look(&self, session: &mut Session) -> Result<(ClusterSample, Activity), CommandError> {
         let inventory = session.inventory()?;
         let hosts = inventory.nodes_of(&self.name).into_iter().filter_map(|node| inventory.host_of(&node));
         let down_limit = Some(DOWN_TIMEOUT.min(session.timeout()));
         let scope = Scope { down_limit, may_call_roll: true, ..Scope::of(hosts, session.timeout()) };
         let (inventory, observed) = operation::observe_scope(session, scope).await?;
         let at_ms = self.began.elapsed().as_millis() as u64;
-        ClusterSample::of(&inventory, &observed, &self.name, at_ms).ok_or_else(|| {
+        let sample = ClusterSample::of(&inventory, &observed, &self.name, at_ms).ok_or_else(|| {
             let words = format!("top: cluster {} is not registered any more", self.name);
             CommandError::new(&codes::UNKNOWN_CLUSTER, words)
-        })
+        })?;
+        Ok((sample, operation::activity(&session.world, &inventory, &observed, &self.name).await))
     }
+}
+
+fn take(live: &mut ClusterMonitor, (sample, activity): (ClusterSample, Activity)) {
+    live.take(sample);
+    live.activity = activity;
 }
 
 /// Runs the full-screen view until the operator quits or `count` refreshes are done.
@@ -119,7 +130,7 @@ async fn watch(
         };
         drop(look);
         match looked {
-            Some(looked) => live.take(looked),
+            Some(looked) => take(&mut live, looked),
             None => {
                 let inventory = session.inventory()?;
                 let nodes = inventory.nodes_of(&place.name);
@@ -152,10 +163,10 @@ async fn list(
     for look in 0..count {
         if look > 0 {
             tokio::time::sleep(interval).await;
-            live.take(place.look(session).await?);
+            take(&mut live, place.look(session).await?);
         }
         if let Some(picture) = &live.picture {
-            show(session, picture);
+            show(session, picture, &live.activity);
         }
         let new = live.events.iter().filter(|event| Some(event.at_ms) == live.now_ms());
         new.for_each(|event| session.ui.say(&event.words));
@@ -182,9 +193,10 @@ struct RefreshOutput {
     /// The most severe current problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     trouble: Option<String>,
+    activity: Activity,
 }
 
-fn show(session: &Session, picture: &Dashboard) {
+fn show(session: &Session, picture: &Dashboard, activity: &Activity) {
     let rates = picture.rates.as_ref();
     let quantile = |per_mille| rates.and_then(|rates| rates.write_latency.per_mille_us(per_mille));
     let shown = RefreshOutput {
@@ -197,6 +209,7 @@ fn show(session: &Session, picture: &Dashboard) {
         write_p99_us: quantile(990),
         what: picture.words.clone(),
         trouble: picture.trouble.clone(),
+        activity: activity.clone(),
     };
     let what = [Some(&shown.what), shown.trouble.as_ref()].into_iter().flatten();
     let what: String = what.filter(|words| !words.is_empty()).map(|words| format!("; {words}")).collect();

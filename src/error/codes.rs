@@ -107,6 +107,9 @@ codes! {
     FILE_UNREADABLE = 108, Failed,
         "dkc could not read a file named on the command line.",
         "指定されたファイルを読み込めませんでした。";
+    FILE_UNWRITABLE = 113, Failed,
+        "dkc could not write a file in the directory named on the command line.",
+        "指定されたディレクトリにファイルを書き込めませんでした。";
     OTHER_PROGRAM = 109, Refused,
         "The crash report comes from another build, so this dkc cannot resolve its addresses. Run `symbolize` with the dkc that deployed the node; the directory name below bin/ is its digest.",
         "クラッシュ報告は別のビルドのものなので、ここでは解決できません。そのノードをデプロイした dkc で `symbolize` を実行してください。";

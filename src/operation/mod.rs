@@ -9,6 +9,7 @@
 //!
 //! *Invariant:* the operator always learns which steps were completed and how to continue.
 
+mod activity;
 mod carry_out;
 mod confirm;
 mod each_host;
@@ -22,6 +23,7 @@ mod steps;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{Operation, PlanRefusals};
 
+pub use activity::activity;
 pub use carry_out::{carry_out, resume};
 pub use each_host::{HostResults, on_each_host};
 pub use journal::{JournalContent, past};

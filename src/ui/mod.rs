@@ -6,6 +6,7 @@
 //!
 //! *Invariant:* a closed standard output is not an error. The output is dropped and the command continues.
 
+pub mod activity;
 mod ask;
 mod host_replies;
 mod listing;

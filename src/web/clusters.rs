@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::observe::{DOWN_TIMEOUT, Scope, observe};
+use crate::operation;
 use crate::session::Session;
 
 /// How long a result is reused before the hosts are queried again.
@@ -108,8 +109,9 @@ impl Watch {
             .chain(joined_slaves(inventory, &observed, name).iter().map(joined))
             .collect();
         let tablets: Value = picture.tablets.iter().map(tablet).collect();
+        let activity = operation::activity(&session.world, inventory, &observed, name).await;
         Some(json!({
-            "name": name, "state": picture.state, "verdict": verdict, "tolerates": tolerates,
+            "activity": activity, "name": name, "state": picture.state, "verdict": verdict, "tolerates": tolerates,
             "troubles": troubles, "merge": picture.merge,
             "servers": servers, "slaves": slaves, "tablets": tablets,
         }))

@@ -23,7 +23,13 @@ pub fn decode(line: &str) -> Result<ControlReply, String> {
     if line.is_empty() {
         return Err("connection closed".into());
     }
-    ControlReply::from_json(line).map_err(|error| format!("invalid reply: {error}"))
+    ControlReply::from_json(line).map_err(|error| {
+        // Valid JSON that this shell cannot interpret comes from a later release.
+        let is_json = serde_json::from_str::<serde::de::IgnoredAny>(line).is_ok();
+        let advice =
+            if is_json { "; the node may run a later release, so upgrade dkc on this machine" } else { "" };
+        format!("invalid reply: {error}{advice}")
+    })
 }
 
 /// Sends a line and waits for the reply.
@@ -51,5 +57,18 @@ fn why_not(error: &std::io::Error) -> String {
     match error.kind() {
         BrokenPipe | ConnectionReset => "nothing listens on its control socket".to_owned(),
         _ => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_of_a_later_release_advises_an_upgrade() {
+        let later =
+            r#"{"exported":{"records":[{"key":{"text":"k"},"type":"graph","value":[]}],"next":null}}"#;
+        assert!(decode(later).unwrap_err().ends_with("upgrade dkc on this machine"));
+        assert!(!decode("{]").unwrap_err().contains("upgrade"));
     }
 }

@@ -85,6 +85,8 @@ def about_the_server() -> None:
         assert (info["arch_bits"], info["cluster_enabled"]) == (64, 0)
     client.set("sized", "x" * 1000)
     assert 1000 < client.memory_usage("sized") < 1200
+    client.config_set("latency-monitor-threshold", 0)
+    client.execute_command("latency", "reset")
     assert client.execute_command("latency", "latest") == [] and client.wait(0, 0) == 0
     for words in ("move", "sized", 1), ("swapdb", 0, 1):
         assert "different servers" in refusal(lambda: client.execute_command(*words))

@@ -20,6 +20,7 @@ use crate::support::shared::free_port;
 #[derive(Debug, Clone, PartialEq)]
 struct Wish {
     servers: Vec<u16>,
+    replicas: usize,
     /// The memcached ports of each slave.
     slaves: Vec<Vec<u16>>,
     parameters: Value,
@@ -29,14 +30,15 @@ impl Wish {
     fn of(servers: usize, port: u16) -> Wish {
         let parameters =
             json!({ "heartbeat_ms": 250, "election_timeout_min_ms": 900, "election_timeout_max_ms": 1500 });
-        Wish { servers: (0..servers).map(|_| free_port()).collect(), slaves: vec![vec![port]], parameters }
+        let (replicas, servers) = (servers.min(3), (0..servers).map(|_| free_port()).collect());
+        Wish { servers, replicas, slaves: vec![vec![port]], parameters }
     }
 
     fn text(&self, here: &Here) -> Value {
         let pairs = |ports: &Vec<u16>| ports.iter().map(|port| json!({ "listen": port })).collect::<Vec<_>>();
         json!({
             "cluster": "c0",
-            "replicas": self.servers.len().min(3),
+            "replicas": self.replicas,
             "tablets": 2,
             "hosts": { "127.0.0.1": { "local": true, "data_dir": here.data(), "zone": "a" } },
             "servers": self.servers.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>(),
@@ -100,6 +102,13 @@ fn assert_matches(here: &Here, wish: &Wish) {
     for port in wish.slaves.iter().flatten() {
         assert!(talk(*port, "get none\r\nquit\r\n").starts_with("END"), "{port}");
     }
+    let ring = &here.ask(servers[0]["No."].as_u64().expect("a number") as usize, r#"{"do":"ring"}"#)["ring"];
+    let voters = |tablet: &Value| tablet["voters"].as_array().map(Vec::len);
+    let tablets = ring["tablets"].as_array().expect("tablets");
+    assert!(
+        tablets.iter().all(|tablet| voters(tablet) == Some(wish.replicas.min(wish.servers.len()))),
+        "{ring}"
+    );
     here.ok("status --drift --exit-code");
 }
 
@@ -159,6 +168,23 @@ fn a_cluster_under_load_matches_each_of_a_series_of_random_descriptions() {
             assert!(!changes(&here, &apply), "a second run changes nothing");
         }
 
+        // The number of replicas goes down by a command. It then goes up by a description that adds a server.
+        wish.replicas = 1;
+        here.ok("modify cluster -n c0 --replicas 1");
+        assert!(here.ok("status").contains("keeps 3 replicas, but this inventory asks for 1"));
+        let refusal = here.exits("apply config -c c0 --yes", 5);
+        let word = refusal
+            .split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '@')
+            .find(|it| it.starts_with("c0@g"));
+        here.ok(&format!("apply config -c c0 --yes --confirm {}", word.expect(&refusal)));
+        assert_matches(&here, &wish);
+        wish.servers.push(free_port());
+        wish.replicas = 4;
+        save(&here, &wish.text(&here));
+        here.ok(&apply);
+        assert_matches(&here, &wish);
+        assert!(!changes(&here, &apply), "a second run changes nothing");
+
         // A larger value needs a restart of every node.
         wish.parameters["value_max_bytes"] = json!(4 << 20);
         save(&here, &wish.text(&here));
@@ -204,6 +230,8 @@ fn a_job_with_only_the_file_and_the_playbook_change_what_differs_and_say_so() {
     wish.parameters["connections_max"] = json!(123);
     save(&here, &wish.text(&here));
     assert!(changes(&here, &format!("{job} {apply} --yes")));
+    let said = here.ok(&format!("{apply} --dry-run"));
+    assert!(said.contains("before this command: ") && said.contains("set connections_max=123"), "{said}");
     assert!(!changes(&here, &format!("{apply} --yes")), "the first inventory adopts the job's change");
     assert_matches(&here, &wish);
     let printed = here.run("show cluster c0 --spec").stdout;

@@ -5,6 +5,7 @@
 //! A lab is expensive, so checks that need the same hosts are functions that one test calls in turn. Each
 //! test may run in its own process, so tests share state only through files (`support::shared`).
 
+mod activity;
 mod addresses;
 mod applications;
 mod apply;
@@ -53,6 +54,7 @@ mod other_hosts;
 mod package;
 mod power;
 mod procedures;
+mod prometheus;
 mod promises;
 mod prompt;
 mod put_back;
@@ -66,6 +68,7 @@ mod replace;
 mod report;
 mod rescue;
 mod ring;
+mod rotation;
 mod screens;
 mod shell;
 mod shrink;

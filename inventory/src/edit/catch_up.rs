@@ -34,9 +34,6 @@ pub(super) fn catch_up(
                     ..remove_members(inventory, name, &[*number]).inventory
                 };
             }
-            Divergence::Replicas { in_ring, .. } => {
-                inventory.clusters.get_mut(name).into_iter().for_each(|cluster| cluster.replicas = *in_ring);
-            }
             Divergence::SlaveRemoved { id, .. } => drop(inventory.slaves.remove(id)),
             Divergence::Settings(settings) => adopt_settings(inventory, name, settings),
         }
@@ -57,6 +54,7 @@ fn adopt_settings(inventory: &mut Inventory, name: &ClusterName, settings: &Fore
         }
     }
     let Some(cluster) = inventory.clusters.get_mut(name) else { return };
+    cluster.replicas = settings.other_replicas().unwrap_or(cluster.replicas);
     for server in cluster.servers.iter_mut().chain(&mut cluster.removed) {
         if let Some(address) = written.moved.get(&server.node_uuid) {
             (server.address, server.has_moved) = (address.clone(), true);

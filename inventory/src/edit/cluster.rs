@@ -49,7 +49,7 @@ pub struct RegisterCluster {
 pub struct ModifyCluster {
     /// The cluster to modify.
     pub name: ClusterName,
-    /// The new number of replicas. A change is refused after bootstrap.
+    /// The new number of replicas.
     pub replicas: Option<u32>,
     /// The new initial number of tablets. A change is refused after bootstrap.
     pub tablets: Option<u16>,
@@ -297,27 +297,20 @@ fn check_same(
     }
 }
 
-/// Changes a cluster's parameters or configuration group. After bootstrap, the replicas and the tablets
-/// cannot change, and `value_max_bytes` can only rise. Nodes receive the change with the next `deploy` or
-/// `apply config`.
+/// Changes a cluster's parameters or configuration group. After bootstrap, the tablets cannot change, and
+/// `value_max_bytes` can only rise. Nodes receive the change with the next `deploy` or `apply config`. Only
+/// the latter changes the number of replicas.
 pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<EditOutcome, EditError> {
     let mut after = inventory.clone();
     let Some(cluster) = after.clusters.get_mut(&request.name) else {
         return Err(unknown_cluster(inventory, &request.name));
     };
-    let was_shape = (cluster.replicas, cluster.tablets);
+    if cluster.founded && request.tablets.is_some_and(|tablets| tablets != cluster.tablets) {
+        let why = "it was set when the cluster first started; ring split and grow add tablets";
+        return Err(EditError::Fixed { what: "the number of tablets", cluster: request.name.clone(), why });
+    }
     cluster.replicas = request.replicas.unwrap_or(cluster.replicas);
     cluster.tablets = request.tablets.unwrap_or(cluster.tablets);
-    if cluster.founded && was_shape != (cluster.replicas, cluster.tablets) {
-        let what =
-            if was_shape.1 != cluster.tablets { "the number of tablets" } else { "the number of replicas" };
-        let why = if was_shape.1 != cluster.tablets {
-            "it was set when the cluster first started; ring split and grow add tablets"
-        } else {
-            "it was fixed when the cluster first started"
-        };
-        return Err(EditError::Fixed { what, cluster: request.name.clone(), why });
-    }
     check_shape(cluster.replicas, cluster.tablets)?;
     request.config.apply_optional(&mut cluster.config);
     change(&mut cluster.parameters, &request.set, &request.unset)?;

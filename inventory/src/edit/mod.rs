@@ -37,8 +37,13 @@ pub use host::{
 };
 pub(crate) use host::{apply as apply_to_host, check_host, kept_settings};
 pub use launch::{LaunchCluster, launch_cluster, spare_hosts};
-pub use pair::{ModifyPair, RegisterPair, UnregisterPair, modify_pair, register_pair, unregister_pair};
-pub(crate) use pair::{PROTECTED, check_free, check_own, is_same_listener, near_words, upstream_word};
+pub use pair::{
+    ModifyPair, OldPassword, RegisterPair, UnregisterPair, modify_pair, modify_pair_with, register_pair,
+    unregister_pair,
+};
+pub(crate) use pair::{
+    PROTECTED, ROTATING, check_free, check_own, is_same_listener, near_words, upstream_word,
+};
 pub(crate) use parameters::check_parameters;
 pub use record::{forget_deployed, keep_recorded, record_deployed, record_founded};
 pub use recover::{RecoverCluster, recover_cluster};

@@ -87,7 +87,8 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
     pair.password_sha256 = request.password;
     if let Some(present) = slave.pairs.iter().find(|p| is_same_listener(&p.listen, &pair.listen)) {
         if pair.password_sha256.is_some() && present.password_sha256.is_some() {
-            pair.password_sha256 = present.password_sha256;
+            (pair.password_sha256, pair.old_password_sha256) =
+                (present.password_sha256, present.old_password_sha256);
         }
         return same_or_different(inventory, request.id, present, &pair);
     }
@@ -180,13 +181,56 @@ pub(crate) fn near_words(pair: &Pair) -> Vec<String> {
     any.into_iter().chain(cache).collect()
 }
 
+/// The label shown for a pair that is in the middle of a rotation.
+pub(crate) const ROTATING: &str = "also accepts its old password";
+
+/// The treatment of a pair's previous password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OldPassword {
+    /// The pair keeps an old password that it has, unless its password changes.
+    Unchanged,
+    /// The pair goes on accepting its present password beside the new one.
+    Keep,
+    /// The pair stops accepting its old password.
+    Drop,
+}
+
 /// Changes the pair that has the given listen address.
 pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<EditOutcome, EditError> {
+    modify_pair_with(inventory, request, OldPassword::Unchanged)
+}
+
+/// Returns the old password that a pair accepts after `request`.
+fn old_password(
+    pair: &Pair,
+    request: &ModifyPair,
+    old: OldPassword,
+) -> Result<Option<PasswordHash>, EditError> {
+    let refuse =
+        |rule: &str| Err(EditError::BadValue { what: "--keep-old-password".into(), rule: rule.into() });
+    match old {
+        OldPassword::Keep if pair.password_sha256.is_none() => refuse("the pair has no password to keep"),
+        OldPassword::Keep if pair.old_password_sha256.is_some() => {
+            refuse("the pair already has an old password; drop it first with --reset old-password")
+        }
+        OldPassword::Keep => Ok(pair.password_sha256),
+        OldPassword::Unchanged if request.password == Change::Keep => Ok(pair.old_password_sha256),
+        OldPassword::Unchanged | OldPassword::Drop => Ok(None),
+    }
+}
+
+/// Like [`modify_pair`], with a step of a password rotation.
+pub fn modify_pair_with(
+    inventory: &Inventory,
+    request: &ModifyPair,
+    old: OldPassword,
+) -> Result<EditOutcome, EditError> {
     let present = slave(inventory, request.id)?;
     let index = find(present, request.id, request.listen.as_deref())?;
     let mut after = inventory.clone();
     let mut pair = present.pairs[index].clone();
     pair.listen = request.new_listen.clone().unwrap_or(pair.listen);
+    pair.old_password_sha256 = old_password(&pair, request, old)?;
     request.password.apply_optional(&mut pair.password_sha256);
     check_listen(&pair)?;
     pair.protocol = request.protocol.unwrap_or(pair.protocol);
@@ -209,7 +253,12 @@ pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<EditOu
     changed.pairs[index] = pair;
     check_own(changed, request.id)?;
     check_free(&after, request.id, &listen)?;
-    Ok(EditOutcome::from(inventory, after, deploy_note(present, request.id)))
+    let mut lines = deploy_note(present, request.id);
+    if old == OldPassword::Keep {
+        let (id, next) = (request.id, "once all applications use the new password");
+        lines.push(format!("{next}: modify pair --id {id} --listen {listen} --reset old-password"));
+    }
+    Ok(EditOutcome::from(inventory, after, lines))
 }
 
 /// Removes a pair. The slave keeps listening on it until the next deploy.

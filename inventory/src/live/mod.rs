@@ -12,6 +12,7 @@ mod sample;
 use std::collections::VecDeque;
 
 pub use dashboard::{Dashboard, Rates, ServerLine, SlaveLine, TabletLine};
+use dkc_cluster::control::Activity;
 pub use events::Event;
 pub use history::{ClusterHistory, NodeHistory};
 pub use sample::ClusterSample;
@@ -29,6 +30,8 @@ pub struct ClusterMonitor {
     pub picture: Option<Dashboard>,
     /// The history recorded by the nodes, once it has been requested.
     pub past: Option<ClusterHistory>,
+    /// The slow commands, hot keys, big keys and busy clients of all slaves, at the latest sample.
+    pub activity: Activity,
     /// The total operations per second of all servers, oldest first.
     pub operations: VecDeque<u64>,
     /// The 99th percentile of write latency in microseconds, oldest first.

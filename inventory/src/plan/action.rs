@@ -354,6 +354,13 @@ pub enum ClusterAction {
         /// The leaving members.
         leave: Vec<NodeId>,
     },
+    /// Waits until a merge has given every tablet the new number of replicas.
+    MergeReplicas {
+        /// The operation that holds the ring's lock.
+        operation: OperationId,
+        /// The number that the operation has set.
+        replicas: u32,
+    },
     /// Revokes a slave's earlier certificates after it has lost access to namespaces. This covers every copy
     /// and renewal of them. The slave keeps its identity.
     TakeBack {
@@ -610,6 +617,11 @@ impl HostAction {
 }
 
 impl ClusterAction {
+    /// Returns whether the action waits for a merge.
+    pub(super) fn is_merge(&self) -> bool {
+        matches!(self, ClusterAction::Merge { .. } | ClusterAction::MergeReplicas { .. })
+    }
+
     fn words(&self, endpoints: &[Endpoint]) -> String {
         let first = endpoints.first().map_or("no server", |endpoint| last(&endpoint.dir));
         match self {
@@ -669,6 +681,7 @@ impl ClusterAction {
             }
             ClusterAction::Canary => format!("write and read back a key of every tablet through {first}"),
             ClusterAction::Merge { .. } => "merge: move data to its new replicas".into(),
+            ClusterAction::MergeReplicas { .. } => "merge: add or remove replicas".into(),
             ClusterAction::WaitHealthy { failures: 0 } => "wait until every replica is complete".into(),
             ClusterAction::WaitHealthy { failures } => {
                 format!("wait until every replica is complete and {} tolerated", are(*failures))

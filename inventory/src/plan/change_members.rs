@@ -207,7 +207,7 @@ impl<'a> Membership<'a> {
         // New members and the slaves get their files from this inventory. Members that it lacks do no harm,
         // because the placement is computed from the ring.
         let mut undone = divergences(self.inventory, self.observed, &cluster());
-        undone.retain(|found| matches!(found, Divergence::Settings(_) | Divergence::Replicas { .. }));
+        undone.retain(|found| matches!(found, Divergence::Settings(_)));
         let limit = || value_limit_refusal(self.inventory, self.observed, &cluster());
         refusals.extend(Refusal::out_of_date(&cluster(), &undone).or_else(limit));
         if !self.coming.is_empty() {

@@ -1,14 +1,15 @@
 //! Plans `apply FILE` for a running cluster: one plan that makes it match its description.
 //!
-//! The plan joins up to four stages, in this order:
+//! The plan joins up to five stages, in this order:
 //!
 //! 1. Roll out parameters and pairs to the nodes that stay.
 //! 2. Install and start new slaves.
 //! 3. Remove and revoke the slaves that are no longer listed.
 //! 4. Add and remove servers, in one merge.
+//! 5. Change the number of replicas, in another merge.
 //!
-//! The members change last, so the health checks of the other stages run on the ring that was observed, and
-//! `ring abortmerge` undoes only the change of members.
+//! The ring changes last, so the health checks of the other stages run on the ring that was observed, and
+//! `ring abortmerge` undoes only the running merge.
 //!
 //! *Invariant:* every stage is derived from the observed state, so the same command continues an interrupted
 //! run.
@@ -24,6 +25,7 @@ use super::authority::{Authorities, AuthorityView};
 use super::cluster_state::is_up;
 use super::deploy::{host_refusals, node_refusal, node_steps, ownership_refusal, program_steps, user_steps};
 use super::header::endpoints;
+use super::replica_count::ReplicaChange;
 use super::start::{is_kept, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
 use super::{
@@ -97,14 +99,30 @@ pub fn converge(
     stages.reconfigure(&present, &installed)?;
     stages.add_slaves(&present, &new)?;
     stages.remove_slaves(&present)?;
-    if !come.is_empty() || !leave.is_empty() {
-        stages.change_members(inventory, come, leave)?;
-    } else if let Some(running) = &ring.view.operation {
-        stages.plan.impact.push(format!("{} still holds the ring's lock: {}", running.holder, running.what));
+    let members = (!come.is_empty() || !leave.is_empty()).then_some((&come[..], &leave[..]));
+    if members.is_some() {
+        stages.change_members(inventory, come.clone(), leave.clone())?;
     }
-
     let mut plan = stages.plan;
     plan.base = request.base;
+    // Both merges use one operation id, because the shell sends heartbeats for only one.
+    let continued = plan.steps.iter().find_map(|step| match step.action.on_cluster() {
+        Some(ClusterAction::BeginOperation { id, .. }) => Some(*id),
+        _ => None,
+    });
+    let lock = Lock { id: continued.unwrap_or(request.lock.id), ..request.lock.clone() };
+    let replicas = ReplicaChange {
+        operation: &request.operation,
+        base: request.base,
+        lock: &lock,
+        cluster: name,
+        members,
+    };
+    if let Some(stage) = replicas.plan(inventory, observed)? {
+        plan.append(stage);
+    } else if let Some(running) = ring.view.operation.as_ref().filter(|_| members.is_none()) {
+        plan.impact.push(format!("{} still holds the ring's lock: {}", running.holder, running.what));
+    }
     plan.ring_version = Some(ring.view.ring.version);
     let is_recorded = !plan.leaves.is_empty() || !plan.recorded(RecordedFact::Deployed).is_empty();
     plan.target = inventory.generation.next_if(is_recorded);
@@ -269,8 +287,7 @@ impl Stages<'_> {
 
     /// Adds a stage's steps after all earlier ones.
     fn append(&mut self, stage: Plan) {
-        let phases = self.plan.phases();
-        for mut step in stage.steps {
+        for step in &stage.steps {
             if let (Some(HostAction::WriteFile { text, .. }), Some(node)) =
                 (step.action.on_host(), &step.node)
                 && let Some(HostView::Facts(facts)) = self.observed.to_mut().hosts.get_mut(&step.host)
@@ -279,13 +296,8 @@ impl Stages<'_> {
                 view.files.insert(layout::CONFIG.into(), render::digest(text));
                 (view.config_text, view.other_author) = (Some(text.clone()), None);
             }
-            (step.number, step.phase) = (self.plan.steps.len() as u32 + 1, step.phase + phases);
-            self.plan.steps.push(step);
         }
-        self.plan.danger = self.plan.danger.max(stage.danger);
-        self.plan.confirm = self.plan.confirm.take().or(stage.confirm);
-        self.plan.impact.extend(stage.impact);
-        self.plan.leaves.extend(stage.leaves);
+        self.plan.append(stage);
     }
 }
 

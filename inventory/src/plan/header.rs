@@ -19,6 +19,25 @@ pub struct Operation {
 }
 
 impl Plan {
+    /// Adds the steps of another plan after all own steps, with its danger and impact.
+    pub(super) fn append(&mut self, stage: Plan) {
+        let phases = self.phases();
+        for mut step in stage.steps {
+            (step.number, step.phase) = (self.steps.len() as u32 + 1, step.phase + phases);
+            self.steps.push(step);
+        }
+        self.danger = self.danger.max(stage.danger);
+        self.confirm = self.confirm.take().or(stage.confirm);
+        self.impact.extend(stage.impact);
+        self.leaves.extend(stage.leaves);
+    }
+
+    /// Marks a plan that removes replicas, and requires a confirmation word such as `c0@g42`.
+    pub(super) fn confirm_loss(&mut self, cluster: &ClusterName) {
+        self.danger = Danger::LosesData;
+        self.confirm = Some(format!("{cluster}@g{}", self.base));
+    }
+
     /// Creates a plan without steps for the inventory's current generation.
     pub(super) fn new(inventory: &Inventory, operation: &Operation, danger: Danger) -> Plan {
         Plan {

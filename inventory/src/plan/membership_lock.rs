@@ -5,7 +5,7 @@
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
 use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation};
 
-use crate::ring_facts::RingFacts;
+use crate::ring_facts::{RingFacts, is_replica_change};
 
 /// A membership change, as described by the text that the ring's lock stores.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl MembershipChange {
     }
 
     /// Returns the command that makes this change. Running it continues an interrupted operation.
-    pub(super) fn command(&self, cluster: &ClusterName) -> String {
+    fn command(&self, cluster: &ClusterName) -> String {
         let numbers: String = self.leave.iter().map(|number| format!(" --no {number}")).collect();
         let addresses: Vec<String> = self.come.iter().map(ToString::to_string).collect();
         match (self.come.as_slice(), self.leave.as_slice()) {
@@ -58,6 +58,15 @@ impl MembershipChange {
             ([address], [_]) => format!("replace -n {cluster}{numbers} --address {address}"),
             _ => "the same apply or plan apply".into(),
         }
+    }
+}
+
+/// Returns the command that starts or continues the operation with this text.
+pub(super) fn command_for(what: &str, cluster: &ClusterName) -> String {
+    if is_replica_change(what) {
+        format!("apply config -c {cluster}")
+    } else {
+        MembershipChange::parse(what).command(cluster)
     }
 }
 
@@ -114,7 +123,7 @@ pub(super) fn left_words(what: &str, holder: &str, silent_ms: u64) -> String {
 
 /// Returns two lines of advice: how to continue an abandoned operation, and how to abort it.
 pub(super) fn ways(what: &str, cluster: &ClusterName) -> [String; 2] {
-    let command = MembershipChange::parse(what).command(cluster);
+    let command = command_for(what, cluster);
     [format!("{command} continues it"), format!("ring abortmerge -n {cluster} undoes it")]
 }
 

@@ -27,8 +27,12 @@ impl Plan {
         done
     }
 
-    fn is_left(&self, done: &BTreeSet<u32>, wanted: fn(&Action) -> bool) -> bool {
-        self.steps.iter().any(|step| wanted(&step.action) && !done.contains(&step.number))
+    /// Returns whether the first wanted step after step `number` is still to be done.
+    fn is_next_left(&self, number: u32, done: &BTreeSet<u32>, wanted: fn(&ClusterAction) -> bool) -> bool {
+        let mut later = self.steps.iter().filter(|step| step.number > number);
+        later
+            .find(|step| step.action.on_cluster().is_some_and(wanted))
+            .is_some_and(|step| !done.contains(&step.number))
     }
 
     /// Returns the start steps of nodes that never became ready. Their processes may have exited since.
@@ -49,20 +53,19 @@ impl Plan {
 
     /// Returns the ring steps to repeat, because another operator may have ended or aborted the operation.
     /// The lock is acquired again unless the plan released it. The membership changes are submitted again
-    /// unless the merge completed.
+    /// unless their merge completed. A plan can have two operations, one after the other.
     fn ring_changes_to_repeat(&self, done: &BTreeSet<u32>) -> impl Iterator<Item = u32> {
-        let holds_lock = self
-            .is_left(done, |action| matches!(action.on_cluster(), Some(ClusterAction::EndOperation { .. })));
-        let must_merge =
-            self.is_left(done, |action| matches!(action.on_cluster(), Some(ClusterAction::Merge { .. })));
-        let is_repeated = move |action: &Action| match action.on_cluster() {
-            Some(ClusterAction::BeginOperation { .. }) => holds_lock,
+        let is_repeated = move |number: u32, action: &Action| match action.on_cluster() {
+            Some(ClusterAction::BeginOperation { .. }) => {
+                self.is_next_left(number, done, |action| matches!(action, ClusterAction::EndOperation { .. }))
+            }
             Some(ClusterAction::ChangeMembers { change, .. }) => {
-                must_merge && !matches!(change, MemberChange::RegisterNode { .. })
+                !matches!(change, MemberChange::RegisterNode { .. } | MemberChange::RemoveNode { .. })
+                    && self.is_next_left(number, done, ClusterAction::is_merge)
             }
             _ => false,
         };
-        self.steps.iter().filter(move |step| is_repeated(&step.action)).map(|step| step.number)
+        self.steps.iter().filter(move |step| is_repeated(step.number, &step.action)).map(|step| step.number)
     }
 }
 
@@ -105,6 +108,32 @@ mod tests {
     fn check(actions: Vec<Action>, done: u32, want: &[u32]) {
         let still = plan(actions).still_done((1..=done).collect());
         assert_eq!(Vec::from_iter(still), want);
+    }
+
+    #[test]
+    fn a_finished_operation_is_not_repeated_for_the_one_after_it() {
+        let id = OperationId(uuid::Uuid::nil());
+        let ring = |action| Action::Cluster { endpoints: Vec::new(), action };
+        let operation = |change, merge| {
+            let (cluster, holder, what) = ("c0".parse().unwrap(), String::new(), String::new());
+            let change = ClusterAction::ChangeMembers { operation: Some(id), change, about: String::new() };
+            [
+                ClusterAction::BeginOperation { cluster, id, holder, what },
+                change,
+                merge,
+                ClusterAction::EndOperation { id },
+            ]
+        };
+        let shrink = operation(
+            MemberChange::ServiceOut { node: NodeId(3) },
+            ClusterAction::Merge { operation: id, come: Vec::new(), leave: vec![NodeId(3)] },
+        );
+        let replicas = operation(
+            MemberChange::SetReplicas { replicas: 1 },
+            ClusterAction::MergeReplicas { operation: id, replicas: 1 },
+        );
+        let plan = plan(shrink.into_iter().chain(replicas).map(ring).collect());
+        assert_eq!(plan.still_done((1..=6).collect()), (1..=4).collect());
     }
 
     #[test]

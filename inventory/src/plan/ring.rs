@@ -12,13 +12,12 @@ use super::change_members::is_pending;
 use super::cluster_state::{failures, tolerated};
 use super::header::endpoints;
 use super::membership_abort::AbortedJoins;
+use super::membership_lock::command_for;
 use super::membership_resume::gone;
 use super::ring_changes::RingChangeBuilder;
 use super::steps::{Phase, Steps};
 use super::take_over::{self, Continuation};
-use super::{
-    ClusterAction, Danger, Lock, MembershipChange, Operation, Plan, PlanRefusals, Refusal, Target, splitting,
-};
+use super::{ClusterAction, Danger, Lock, Operation, Plan, PlanRefusals, Refusal, Target, splitting};
 use crate::error_ids;
 use crate::generation::Generation;
 use crate::model::Inventory;
@@ -131,7 +130,7 @@ pub fn ring(
     }
     plan.undo = match running.filter(|_| is_abort) {
         // Aborting an operation also withdraws its pending members, so a merge would have nothing to do.
-        Some(running) => MembershipChange::parse(&running.what).command(name),
+        Some(running) => command_for(&running.what, name),
         None => undo(request),
     };
     Ok(plan)
@@ -209,7 +208,9 @@ fn abort(facts: &RingFacts<'_>, changes: &mut RingChangeBuilder<'_>) {
         .iter()
         .filter(|node| node.action != MemberAction::None)
         .partition(|node| node.action == MemberAction::Add);
-    let is_merging = view.merge.is_some() || leave.iter().any(|node| is_pending(node));
+    let is_merging = view.merge.is_some()
+        || leave.iter().any(|node| is_pending(node))
+        || MetaState::from(view).has_pending_replicas();
     // If no operation is running, submit the abort anyway. The meta group's refusal then explains why there
     // is nothing to abort.
     if is_merging || (changes.operation.is_none() && come.is_empty()) {

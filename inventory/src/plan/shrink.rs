@@ -7,7 +7,7 @@ use dkc_cluster::ring::ServiceState;
 use super::change_members::Membership;
 use super::cluster_state::is_up;
 use super::steps::{ObservedNode, Phase, Steps};
-use super::{Danger, HostAction, Plan};
+use super::{HostAction, Plan};
 use crate::edit::plural;
 use crate::model::Server;
 use crate::observed::HostView;
@@ -63,8 +63,7 @@ impl<'a> Membership<'a> {
         let ring = &self.facts.view.ring;
         let after = self.in_service_after();
         if self.moves() && !self.leaving.is_empty() && after < self.facts.copies_wanted() {
-            plan.danger = Danger::LosesData;
-            plan.confirm = Some(format!("{}@g{}", self.request.cluster, plan.base));
+            plan.confirm_loss(&self.request.cluster);
             plan.impact.push(format!(
                 "{after} {} for {} replicas: every tablet loses a replica",
                 plural(after, "server"),

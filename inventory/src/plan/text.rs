@@ -94,7 +94,7 @@ impl Plan {
     /// Returns whether the plan changes members by moving their replicas, as `grow`, `shrink` and `detach`
     /// do.
     fn is_merge(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step.action.on_cluster(), Some(ClusterAction::Merge { .. })))
+        self.steps.iter().any(|step| step.action.on_cluster().is_some_and(ClusterAction::is_merge))
     }
 
     /// Returns the plan's full text, which lists every step with its number.

@@ -7,7 +7,9 @@ use dkc_cluster::config::Pair;
 
 use super::{ShowOutput, field};
 use crate::document::Document;
-use crate::edit::{EditError, PROTECTED, near_words, unknown_cluster, unknown_slave, upstream_word};
+use crate::edit::{
+    EditError, PROTECTED, ROTATING, near_words, unknown_cluster, unknown_slave, upstream_word,
+};
 use crate::model::{Inventory, Slave, this_machine};
 
 /// Selects the slaves that match all fields that are set.
@@ -92,6 +94,9 @@ pub fn show_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<ShowOutp
         }
         if pair.password_sha256.is_some() {
             fields.push(field("password", true));
+        }
+        if pair.old_password_sha256.is_some() {
+            fields.push(field("old password", true));
         }
         let mut row = vec![
             id.to_string(),
@@ -185,5 +190,6 @@ fn pair_word(pair: &Pair) -> String {
 fn options(pair: &Pair) -> Vec<String> {
     let protected = pair.password_sha256.map(|_| PROTECTED.to_owned());
     let upstream = pair.upstream.iter().map(|upstream| format!("upstream {}", upstream_word(upstream)));
-    protected.into_iter().chain(upstream).chain(near_words(pair)).collect()
+    let rotating = pair.old_password_sha256.map(|_| ROTATING.to_owned());
+    protected.into_iter().chain(rotating).chain(upstream).chain(near_words(pair)).collect()
 }

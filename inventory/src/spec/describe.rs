@@ -68,7 +68,9 @@ fn pair(pair: &Pair) -> Document {
         "password_sha256" => ("password".to_owned(), true.into()),
         _ => (name, value),
     };
-    Document::Map(fields(pair).into_iter().map(shown).collect())
+    // An old password is temporary, so it does not belong in a description.
+    let pair = Pair { old_password_sha256: None, ..pair.clone() };
+    Document::Map(fields(&pair).into_iter().map(shown).collect())
 }
 
 /// Returns the parameters that the cluster or its group sets, with units.

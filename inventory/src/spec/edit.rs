@@ -203,7 +203,9 @@ fn match_slaves(
             deployed: None,
         });
         for (pair, _) in pairs.iter_mut().zip(specs).filter(|(_, spec)| spec.password) {
-            let present = listener(&slave.pairs, pair).and_then(|present| present.password_sha256);
+            let present = listener(&slave.pairs, pair);
+            pair.old_password_sha256 = present.and_then(|present| present.old_password_sha256);
+            let present = present.and_then(|present| present.password_sha256);
             pair.password_sha256 = Some(present.unwrap_or_else(|| new_password(id, &pair.listen)));
         }
         // The order of pairs has no meaning, so another order is no change.

@@ -22,8 +22,19 @@ pub(super) fn out_of_date(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     if !differences.is_empty() {
         let what = format!("differs from this inventory: {}", divergence::summary(&differences));
         found.push(HealthProblem::new(Severity::Notice, "", what).advise(fetch()));
+    } else {
+        found.extend(unapplied_replicas(look));
     }
     found
+}
+
+/// Reports a number of replicas that is in the inventory but not yet in the ring.
+fn unapplied_replicas(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+    let (view, wanted) = (look.ring.as_ref()?.view, look.inventory.clusters.get(look.cluster)?.replicas);
+    let what = format!("keeps {} replicas, but this inventory asks for {wanted}", view.ring.replicas);
+    (view.ring.replicas != wanted && view.operation.is_none()).then(|| {
+        HealthProblem::new(Severity::Notice, "", what).advise(format!("apply config -c {}", look.cluster))
+    })
 }
 
 /// Reports an inventory that lists only servers which the cluster has removed. Nothing else can be known

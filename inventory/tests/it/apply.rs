@@ -152,7 +152,12 @@ fn other_pairs_take_a_reload_and_before_it_the_certificate_that_names_them() {
     ];
     let reloaded = "reload the configuration of c0-slave0";
     let taken = "reload, no restart: pairs on c0-slave0";
-    let closed = "connections to 127.0.0.1:11211 of c0-slave0 are closed";
+    let added = &moved.slaves[&new.id].pairs[0];
+    let closed = format!(
+        "connections to 127.0.0.1:11211 of c0-slave0 are closed: 127.0.0.1:11211 is removed, {} is added for {}",
+        added.listen, added.namespace
+    );
+    let closed = closed.as_str();
     for (changed, impact) in [(&more, &[taken][..]), (&moved, &[taken, closed])] {
         let deploy = plan::deploy(changed, &observed, &lab::deploy_request()).unwrap();
         let apply_config = planned(changed, &observed).unwrap();

@@ -99,12 +99,28 @@ fn a_slaves_file_speaks_only_for_its_pairs() {
 }
 
 #[test]
-fn replicas_that_were_edited_by_hand_are_reported_and_never_deployed() {
+fn replicas_that_were_edited_by_hand_are_reported_until_they_are_applied() {
     let mut stage = Stage::three();
     stage.inventory.clusters.get_mut(&c0()).unwrap().replicas = 5;
-    assert!(problems(&stage).join("\n").contains("the number of replicas is 3, not 5"));
-    assert!(deploy_refusal(&stage).contains("the number of replicas is 3, not 5"));
-    assert_eq!(fetched(&stage).clusters[&c0()].replicas, 3);
+    let want = " keeps 3 replicas, but this inventory asks for 5 → apply config -c c0";
+    assert!(problems(&stage).contains(&want.to_owned()), "{:?}", problems(&stage));
+    assert_eq!(fetched(&stage).clusters[&c0()].replicas, 5, "fetch keeps a change that is not applied yet");
+}
+
+#[test]
+fn a_colleagues_number_of_replicas_is_named_kept_and_adopted() {
+    let mut stage = Stage::three();
+    let mut theirs = stage.inventory.clone();
+    theirs.clusters.get_mut(&c0()).unwrap().replicas = 5;
+    theirs.servers_of(&c0()).iter().for_each(|node| write_from(&mut stage, &theirs, node));
+    stage.change(dkc_cluster::meta::MemberChange::SetReplicas { replicas: 5 });
+    let said = problems(&stage).join("\n");
+    assert!(
+        said.contains("ann@admin1 set replicas=5 → fetch -n c0") && !said.contains("apply config"),
+        "{said}"
+    );
+    assert!(deploy_refusal(&stage).contains("ann@admin1 set replicas=5"));
+    assert_eq!(fetched(&stage).clusters[&c0()].replicas, 5);
 }
 
 #[test]

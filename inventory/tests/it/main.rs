@@ -23,6 +23,7 @@ mod properties;
 mod recover;
 mod refusals;
 mod render;
+mod replica_count;
 mod revive;
 mod spec;
 mod symbolic;

@@ -78,6 +78,9 @@ parameters:
   split_after_ms: 60000
   metrics_port: 0
   slave_metrics_port: 0
+  metrics_address: 127.0.0.1
+  metrics_protection: \"on\"
+  metrics_token_sha256: \"none\"
   before_start_units: \"none\"
   before_start_pid_file: \"none\"
   before_start_pid_file_pause_s: 0

@@ -78,6 +78,14 @@ metrics! {
     GROUPS_HIBERNATING = "dkc_groups_hibernating", Gauge, "Raft groups without running timers, because they are idle.";
     REPLICAS_STOPPED = "dkc_replicas_stopped", Gauge, "Replicas on this server that have stopped at a log entry that they cannot apply.";
     TABLETS_DIFFERING = "dkc_tablets_differing", Gauge, "Tablets on this server whose replicas differed when they were last compared.";
+    DISK_FREE = "dkc_disk_free_bytes", Gauge, "Free space on the file system of the data directory.";
+    DISK_SIZE = "dkc_disk_size_bytes", Gauge, "Size of the file system of the data directory.";
+    DISK_RESERVE = "dkc_disk_reserve_bytes", Gauge, "Free space below which the server accepts no more data.";
+    TABLETS_MISSING_REPLICAS = "dkc_tablets_missing_replicas", Gauge, "Tablets of the cluster with fewer running replicas than they should have, as this server sees it.";
+    TABLETS_WITHOUT_LEADER = "dkc_tablets_without_leader", Gauge, "Tablets of the cluster that have no leader or no quorum, as this server sees it.";
+    FAILURES_TOLERATED = "dkc_failures_tolerated", Gauge, "Further servers that the cluster can lose and still accept writes, as this server sees it.";
+    BACKUP_TIME = "dkc_backup_timestamp_seconds", Gauge, "Time of the last complete backup that this server knows of, or 0. Use the maximum over all servers.";
+    CERTIFICATE_EXPIRY = "dkc_certificate_expiry_timestamp_seconds", Gauge, "Time at which a certificate expires: that of the node, of a server's issuer, or of the authority. Slaves report it too.";
     COMPARISONS = "dkc_replica_comparisons_total", Counter, "Comparisons of a tablet's replicas that this server has completed as the leader.";
 }
 
@@ -89,6 +97,8 @@ metrics! {
     SLAVE_MEMORY_FREE = "dkc_slave_memory_free_bytes", Gauge, "Memory of slave_memory_bytes that is still available to connections.";
     SLAVE_SERVER_UP = "dkc_slave_server_up", Gauge, "1 while connected to the server.";
     SLAVE_RELAYED = "dkc_slave_relayed_total", Counter, "Requests relayed through another server, because the slave cannot reach this server directly.";
+    SLAVE_OLD_PASSWORD = "dkc_slave_old_password_connections", Gauge, "Open connections that logged in with the old password of a pair.";
+    SLAVE_OLD_LOGINS = "dkc_slave_old_password_logins_total", Counter, "Logins with the old password of a pair. It also reveals clients with short connections.";
     SLAVE_BATCH_LATENCY = "dkc_slave_batch_seconds", Histogram, "Latency of a batch of application requests, from its last byte to its last reply.";
 }
 

@@ -32,6 +32,7 @@ mod tag {
     pub const READ_OPERATIONS: u8 = 4;
     pub const CHANNELS: u8 = 5;
     pub const EVICTED: u8 = 6;
+    pub const EXPIRING: u8 = 7;
     pub const STORE: u8 = 16;
     pub const DELETE: u8 = 17;
     pub const INCREMENT: u8 = 18;
@@ -156,6 +157,10 @@ fn encode_read(read: &Read, out: &mut BytesMut) {
         }
         Read::Evicted { namespace } => {
             out.put_u8(tag::EVICTED);
+            put_namespace(namespace, out);
+        }
+        Read::Expiring { namespace } => {
+            out.put_u8(tag::EXPIRING);
             put_namespace(namespace, out);
         }
         Read::Channels(inquiry) => {
@@ -437,6 +442,7 @@ impl Reader<'_> {
                 limit: self.u32()?,
             }),
             tag::COUNT => Command::Read(Read::Count { namespace: self.namespace()? }),
+            tag::EXPIRING => Command::Read(Read::Expiring { namespace: self.namespace()? }),
             tag::EVICTED => Command::Read(Read::Evicted { namespace: self.namespace()? }),
             tag::CHANNELS => Command::Read(Read::Channels(unpack(&self.bytes()?, "inquiry")?)),
             tag::EFFECTS => return Err(self.bad("effects are made by leaders")),
@@ -604,6 +610,7 @@ mod tests {
             "02 07 64656661756c74 00000001 61 00000009",
         );
         check_command(Command::Read(Read::Count { namespace: namespace.clone() }), "03 07 64656661756c74");
+        check_command(Command::Read(Read::Expiring { namespace: namespace.clone() }), "07 07 64656661756c74");
         let modes = [
             (StoreMode::Set, "01"),
             (StoreMode::Add, "02"),

@@ -47,6 +47,7 @@ pub mod channels;
 pub mod codec;
 pub mod decimal;
 pub mod events;
+pub mod expiry_counts;
 pub mod geo;
 pub mod glob;
 pub mod hyperloglog;
@@ -176,6 +177,12 @@ pub enum Read {
     /// Counts the keys that the tablet has evicted. The number is returned as `records` in [`Reply::Count`].
     Evicted {
         /// The namespace whose evictions are counted.
+        namespace: Namespace,
+    },
+    /// Counts the keys that have an expiry time, and those that have expired. The reply is an
+    /// [`expiry_counts::ExpiryCounts`]. Servers before wire version 13 refuse this read.
+    Expiring {
+        /// The namespace to count.
         namespace: Namespace,
     },
 }
@@ -312,7 +319,7 @@ impl Read {
             Read::Get { key } => Some(key),
             Read::Operations(operations) => Some(&operations.key),
             Read::Channels(inquiry) => Some(&inquiry.key),
-            Read::Scan { .. } | Read::Count { .. } | Read::Evicted { .. } => None,
+            Read::Scan { .. } | Read::Count { .. } | Read::Evicted { .. } | Read::Expiring { .. } => None,
         }
     }
 }
@@ -324,7 +331,10 @@ impl Command {
             Command::Read(Read::Get { key }) => &key.namespace,
             Command::Read(Read::Operations(operations)) => &operations.key.namespace,
             Command::Read(
-                Read::Scan { namespace, .. } | Read::Count { namespace } | Read::Evicted { namespace },
+                Read::Scan { namespace, .. }
+                | Read::Count { namespace }
+                | Read::Evicted { namespace }
+                | Read::Expiring { namespace },
             ) => namespace,
             Command::Read(Read::Channels(inquiry)) => &inquiry.key.namespace,
             Command::Write(write) => write.namespace(),

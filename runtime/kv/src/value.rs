@@ -136,7 +136,7 @@ pub enum Fault {
     /// A key of `LCS` does not hold a string.
     #[error("ERR The specified keys must contain string values")]
     NotStrings = 17,
-    /// `OBJECT FREQ` is not supported, because accesses are not counted.
+    /// A tablet cannot answer `OBJECT FREQ`. Outside transactions and scripts, the slave answers instead.
     #[error(
         "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between \
          policies at runtime LRU and LFU data will take some time to adjust."

@@ -45,6 +45,7 @@
 pub mod config;
 pub mod control;
 pub mod directory_lock;
+pub mod directory_metrics;
 pub mod history;
 pub mod logging;
 pub mod metrics_port;

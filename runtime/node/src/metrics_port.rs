@@ -1,44 +1,81 @@
-//! Serves a node's metrics to Prometheus over HTTP, on 127.0.0.1 only. Each connection carries one request,
-//! and the only path is `/metrics`.
+//! Serves a node's metrics to Prometheus. Each connection carries one request, and the only path is
+//! `/metrics`. On loopback the port speaks plain HTTP. On other addresses it needs TLS and a bearer token,
+//! unless `metrics_protection` is off.
 //!
 //! *Invariant:* the port serves only metrics, which contain no keys or values. Its memory use is bounded for
 //! any input.
 
-use std::net::Ipv4Addr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_cluster::config::{NodeConfig, Parameters};
+use dkc_cluster::config::{NodeConfig, Parameters, PasswordHash};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_net::http::{HeadError, RequestHead};
+use dkc_net::{Handshakes, Tls};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
 
 use crate::control::Handler;
 
-/// The limit on concurrent requests. Further connections wait to be accepted.
-const CONNECTIONS_MAX: usize = 4;
+/// The limit on open connections that have not sent a valid request. A further connection closes the oldest
+/// one from the address that has the most, so idle connections cannot lock Prometheus out.
+const WAITING_MAX: usize = 32;
+/// The limit on responses that are being built or sent.
+const RESPONSES_MAX: usize = 4;
 /// A longer request head is refused.
 const HEAD_MAX_BYTES: usize = 8 * 1024;
 /// The timeout for reading a request and writing its response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a failed bind or accept.
 const PAUSE: Duration = Duration::from_secs(10);
+const UNAUTHORIZED: &str = "401 Unauthorized";
 
-/// Serves metrics on the configured port, and moves to the new port when a reload changes it. `port_of`
-/// selects the role's port parameter.
+/// The settings of an open metrics port.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Settings {
+    address: SocketAddr,
+    token: Option<PasswordHash>,
+}
+
+/// The parts of a node that answer a request.
+struct Responder {
+    handler: Arc<dyn Handler>,
+    tls: Option<Arc<Tls>>,
+    responses: Semaphore,
+}
+
+/// Like [`serve_with`], but without a certificate. The port stays closed if it would need TLS.
 pub async fn serve(
-    mut config: watch::Receiver<Arc<NodeConfig>>,
+    config: watch::Receiver<Arc<NodeConfig>>,
     port_of: fn(&Parameters) -> u16,
     handler: Arc<dyn Handler>,
 ) {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    serve_with(config, port_of, handler, None).await;
+}
+
+/// Serves metrics as configured, and follows the changes of a reload. `port_of` selects the role's port
+/// parameter.
+pub async fn serve_with(
+    mut config: watch::Receiver<Arc<NodeConfig>>,
+    port_of: fn(&Parameters) -> u16,
+    handler: Arc<dyn Handler>,
+    tls: Option<Arc<Tls>>,
+) {
+    let has_tls = tls.is_some();
+    let responder = Arc::new(Responder { handler, tls, responses: Semaphore::new(RESPONSES_MAX) });
+    let settings_in = |config: &NodeConfig| {
+        let (access, port) = (config.parameters.metrics_access().ok()?, port_of(&config.parameters));
+        let is_open = port != 0 && (has_tls || access.token.is_none());
+        is_open.then_some(Settings { address: (access.address, port).into(), token: access.token })
+    };
     loop {
-        let port = port_of(&config.borrow().parameters);
+        let settings = settings_in(&config.borrow());
         tokio::select! {
-            () = serve_at(port, &permits, &handler) => return,
-            other = config.wait_for(|config| port_of(&config.parameters) != port) => {
+            () = serve_at(settings, &responder) => return,
+            other = config.wait_for(|config| settings_in(config) != settings) => {
                 if other.is_err() {
                     return;
                 }
@@ -47,24 +84,26 @@ pub async fn serve(
     }
 }
 
-/// Serves on `port`, or waits forever if it is 0. Binding is retried, because a busy metrics port must not
-/// stop the node.
-async fn serve_at(port: u16, permits: &Arc<Semaphore>, handler: &Arc<dyn Handler>) {
-    if port == 0 {
-        return std::future::pending().await;
-    }
-    let listener = bind(port).await;
-    tracing::info!(port, "metrics on 127.0.0.1");
+/// Serves with these settings, or waits forever without any. Binding is retried, because a busy metrics port
+/// must not stop the node.
+async fn serve_at(settings: Option<Settings>, responder: &Arc<Responder>) {
+    let Some(Settings { address, token }) = settings else { return std::future::pending().await };
+    let listener = bind(address).await;
+    tracing::info!(%address, is_protected = token.is_some(), "serving metrics");
+    let (waiting, mut connections) = (Handshakes::default(), JoinSet::new());
     loop {
-        let Ok(permit) = permits.clone().acquire_owned().await else { return };
         match listener.accept().await {
-            Ok((stream, _)) => {
-                let handler = handler.clone();
-                dkc_platform::task::spawn(async move {
+            Ok((stream, peer)) => {
+                while connections.try_join_next().is_some() {}
+                let (place, eviction) = waiting.begin_stranger(peer.ip(), WAITING_MAX);
+                let responder = responder.clone();
+                connections.spawn(dkc_platform::task::of_this_node(async move {
                     // Errors are ignored. A client that disconnected or was too slow can retry.
-                    let _ = tokio::time::timeout(TIMEOUT, answer(stream, &*handler)).await;
-                    drop(permit);
-                });
+                    tokio::select! {
+                        _ = tokio::time::timeout(TIMEOUT, responder.serve(stream, token, move || drop(place))) => {}
+                        () = eviction.evicted() => {}
+                    }
+                }));
             }
             Err(error) => {
                 tracing::warn!(%error, "metrics port accept failed");
@@ -74,13 +113,13 @@ async fn serve_at(port: u16, permits: &Arc<Semaphore>, handler: &Arc<dyn Handler
     }
 }
 
-async fn bind(port: u16) -> TcpListener {
+async fn bind(address: SocketAddr) -> TcpListener {
     let mut is_told = false;
     loop {
-        match TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await {
+        match TcpListener::bind(address).await {
             Ok(listener) => return listener,
             Err(error) if !is_told => {
-                tracing::warn!(port, %error, "no metrics over HTTP: cannot listen; trying again");
+                tracing::warn!(%address, %error, "no metrics over HTTP: cannot listen; trying again");
                 is_told = true;
             }
             Err(_) => {}
@@ -89,23 +128,49 @@ async fn bind(port: u16) -> TcpListener {
     }
 }
 
+impl Responder {
+    async fn serve(
+        &self,
+        stream: TcpStream,
+        token: Option<PasswordHash>,
+        on_valid_request: impl FnOnce(),
+    ) -> std::io::Result<()> {
+        match token.and(self.tls.as_ref()) {
+            Some(tls) => answer(tls.acceptor().accept(stream).await?, self, token, on_valid_request).await,
+            None => answer(stream, self, token, on_valid_request).await,
+        }
+    }
+}
+
 async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
-    handler: &dyn Handler,
+    responder: &Responder,
+    token: Option<PasswordHash>,
+    on_valid_request: impl FnOnce(),
 ) -> std::io::Result<()> {
     // A client may close its side of the connection instead of sending the empty line that ends an HTTP
     // request head, so append that line.
     let request = (&mut stream).chain(&b"\r\n\r\n"[..]);
-    let (status, body) = match check_request(RequestHead::read(request, HEAD_MAX_BYTES).await) {
-        Ok(()) => match handler.handle(ControlRequest::Metrics).await {
-            ControlReply::Text(text) => ("200 OK", text),
-            _ => ("500 Internal Server Error", "no metrics\n".into()),
-        },
+    let checked = check_request(RequestHead::read(request, HEAD_MAX_BYTES).await, token);
+    let _turn = match checked {
+        Ok(()) => responder.responses.acquire().await.ok(),
+        Err(_) => None,
+    };
+    let (status, body) = match checked {
+        Ok(()) => {
+            on_valid_request();
+            match responder.handler.handle(ControlRequest::Metrics).await {
+                ControlReply::Text(text) => ("200 OK", text),
+                _ => ("500 Internal Server Error", "no metrics\n".into()),
+            }
+        }
+        Err(UNAUTHORIZED) => (UNAUTHORIZED, "the bearer token is missing or wrong\n".into()),
         Err(status) => (status, "GET /metrics\n".into()),
     };
     let length = body.len();
+    let challenge = if status == UNAUTHORIZED { "WWW-Authenticate: Bearer\r\n" } else { "" };
     let head = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n\
+        "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n{challenge}\
          Content-Length: {length}\r\nConnection: close\r\n\r\n"
     );
     stream.write_all(head.as_bytes()).await?;
@@ -113,11 +178,23 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     stream.shutdown().await
 }
 
-/// Accepts `GET /metrics`. For any other request, the error is the status of the response.
-fn check_request(head: Result<RequestHead, HeadError>) -> Result<(), &'static str> {
+fn has_token(head: &RequestHead, token: PasswordHash) -> bool {
+    let credentials = head.headers.get("authorization").and_then(|value| value.split_once(' '));
+    credentials.is_some_and(|(scheme, text)| {
+        scheme.eq_ignore_ascii_case("bearer") && token.is_of(text.trim().as_bytes())
+    })
+}
+
+/// Accepts `GET /metrics` with the right token, if one is needed. For any other request, the error is the
+/// status of the response.
+fn check_request(
+    head: Result<RequestHead, HeadError>,
+    token: Option<PasswordHash>,
+) -> Result<(), &'static str> {
     match head {
         Err(HeadError::TooLarge) => Err("431 Request Header Fields Too Large"),
         Err(_) => Err("400 Bad Request"),
+        Ok(head) if token.is_some_and(|token| !has_token(&head, token)) => Err(UNAUTHORIZED),
         Ok(head) if head.method != "GET" => Err("405 Method Not Allowed"),
         Ok(head) if head.target.split('?').next() == Some("/metrics") => Ok(()),
         Ok(_) => Err("404 Not Found"),
@@ -139,17 +216,34 @@ mod tests {
     }
 
     async fn check(request: &[u8], want_status: &str, want_body: &str) {
+        check_with(None, request, want_status, want_body).await;
+    }
+
+    async fn check_with(token: Option<PasswordHash>, request: &[u8], want_status: &str, want_body: &str) {
         let (mut client, server) = tokio::io::duplex(HEAD_MAX_BYTES * 4);
         client.write_all(request).await.unwrap();
         // Signal the end of the stream, so that an unterminated request does not block.
         client.shutdown().await.unwrap();
-        answer(server, &Said).await.unwrap();
+        let responder = Responder { handler: Arc::new(Said), tls: None, responses: Semaphore::new(1) };
+        answer(server, &responder, token, || {}).await.unwrap();
         let mut said = String::new();
         client.read_to_string(&mut said).await.unwrap();
         assert!(said.starts_with(&format!("HTTP/1.1 {want_status}\r\n")), "{said}");
         let (head, body) = said.split_once("\r\n\r\n").unwrap();
         assert_eq!(body, want_body);
         assert!(head.contains(&format!("Content-Length: {}\r\n", body.len())), "{head}");
+    }
+
+    #[tokio::test]
+    async fn a_protected_port_needs_the_bearer_token() {
+        let token = Some(PasswordHash::of(b"secret"));
+        let request = |header: &str| format!("GET /metrics HTTP/1.1\r\n{header}\r\n\r\n").into_bytes();
+        check_with(token, &request("authorization: bearer secret"), "200 OK", "dkc_uptime_seconds 7\n").await;
+        for wrong in
+            ["X: y", "Authorization: Bearer secre", "Authorization: Basic secret", "Authorization: secret"]
+        {
+            check_with(token, &request(wrong), UNAUTHORIZED, "the bearer token is missing or wrong\n").await;
+        }
     }
 
     #[tokio::test]

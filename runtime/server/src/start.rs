@@ -175,7 +175,8 @@ async fn start(
     tasks.spawn(of_this_node(note_merges(server.meta().group().clone())));
     tasks.spawn(of_this_node(control::serve(control, history.clone())));
     let in_use = server.local().in_use().subscribe();
-    tasks.spawn(of_this_node(metrics_port::serve(in_use, |parameters| parameters.metrics_port, handler)));
+    let tls = Some(server.certificates().tls().clone());
+    tasks.spawn(of_this_node(metrics_port::serve_with(in_use, |all| all.metrics_port, handler, tls)));
     tracing::info!(node = %server.local().id(), address = %server.local().role().listen, release = env!("CARGO_PKG_VERSION"), "serving");
     Ok(ServerProcess { server, tasks, history, socket })
 }

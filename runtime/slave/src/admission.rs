@@ -14,10 +14,10 @@ use std::future::pending;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use dkc_cluster::config::PasswordHash;
+use dkc_base::ids::Namespace;
 use dkc_net::{Eviction, HandshakeSlot};
 
-use crate::databases::Databases;
+use crate::credentials::{Credentials, Login};
 use crate::statistics::{Traffic, add};
 
 /// The user name that goes with the pair's own password.
@@ -30,14 +30,13 @@ const PART: u32 = 4;
 
 /// The authentication state of one connection.
 pub(crate) struct Admission {
-    password: Option<PasswordHash>,
+    credentials: Arc<Credentials>,
+    login: Arc<Login>,
     traffic: Arc<Traffic>,
     is_admitted: bool,
     /// Counts the connection as unauthenticated until its first successful login.
     _place: Option<HandshakeSlot>,
     wrong: u32,
-    /// The passwords of other pairs that the client has presented. They unlock those pairs' namespaces.
-    shown: Vec<PasswordHash>,
     /// The client's address, for `CLIENT LIST` and `MONITOR`. `None` on a Unix socket.
     pub peer: Option<SocketAddr>,
 }
@@ -57,28 +56,41 @@ impl EvictionSignal {
 
 impl Admission {
     pub fn new(
-        password: Option<PasswordHash>,
+        credentials: &Arc<Credentials>,
         traffic: &Arc<Traffic>,
         peer: Option<SocketAddr>,
         connections_max: u32,
     ) -> (Admission, EvictionSignal) {
         let source = peer.map_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED), |peer| peer.ip());
         let places = (connections_max / PART).max(1) as usize;
-        let (place, eviction) = password.map(|_| traffic.logins.begin_stranger(source, places)).unzip();
+        let (place, eviction) =
+            credentials.has_password().then(|| traffic.logins.begin_stranger(source, places)).unzip();
         let admission = Admission {
-            password,
+            credentials: credentials.clone(),
+            login: Arc::default(),
             traffic: traffic.clone(),
-            is_admitted: password.is_none(),
+            is_admitted: !credentials.has_password(),
             _place: place,
             wrong: 0,
-            shown: Vec::new(),
             peer,
         };
         (admission, EvictionSignal(eviction))
     }
 
     pub fn has_password(&self) -> bool {
-        self.password.is_some()
+        self.credentials.has_password()
+    }
+
+    /// Completes when a password that the connection has presented is dropped. The connection must then
+    /// close.
+    pub fn revoked(&self) -> impl Future<Output = ()> + Send + use<> {
+        let login = self.credentials.has_any_password().then(|| self.login.clone());
+        async move {
+            match login {
+                Some(login) => login.revoked.notified().await,
+                None => pending().await,
+            }
+        }
     }
 
     pub fn is_admitted(&self) -> bool {
@@ -88,12 +100,22 @@ impl Admission {
     /// Admits the connection and returns true if the user and password are right. A failed attempt does not
     /// end an earlier login. On a pair without a password, any password is right for the user `default`.
     pub fn log_in(&mut self, user: &[u8], password: &[u8]) -> bool {
-        let Some(wanted) = &self.password else { return user == USER };
-        self.count_login(wanted.is_of(password) && user == USER)
+        if !self.has_password() {
+            return user == USER;
+        }
+        self.count_login(user == USER && self.credentials.log_in(&self.login, password))
+    }
+
+    /// Records the result of an ACL user's password check, and returns `is_right`.
+    pub fn count_user_login(&mut self, is_right: bool) -> bool {
+        if is_right {
+            self.login.forget_own();
+        }
+        self.count_login(is_right)
     }
 
     /// Records the result of a password check, admits the connection on success, and returns `is_right`.
-    pub fn count_login(&mut self, is_right: bool) -> bool {
+    fn count_login(&mut self, is_right: bool) -> bool {
         add(&self.traffic.counters.auth_cmds, 1);
         if is_right {
             (self.is_admitted, self._place) = (true, None)
@@ -107,28 +129,22 @@ impl Admission {
     /// Records that the client has presented another pair's password, so that it may select the databases
     /// which that password protects. Returns false if there are none, or if the connection has not logged in
     /// to its own pair yet.
-    pub fn unlock(&mut self, user: &[u8], password: &[u8], databases: &Databases) -> bool {
-        let password = PasswordHash::of(password);
-        let is_right = self.is_admitted() && user == USER && databases.have(&password);
+    pub fn unlock(&mut self, user: &[u8], password: &[u8]) -> bool {
+        let is_right = self.is_admitted() && user == USER && self.credentials.unlock(&self.login, password);
         if is_right {
             add(&self.traffic.counters.auth_cmds, 1);
-            if !self.shown.contains(&password) {
-                self.shown.push(password);
-            }
         }
         is_right
     }
 
-    /// Returns whether the connection is admitted and has presented one of these passwords. An empty list
-    /// means that no password is needed.
-    pub fn has_shown(&self, passwords: &[PasswordHash]) -> bool {
-        let is_shown = |wanted: &PasswordHash| self.shown.contains(wanted) || self.password == Some(*wanted);
-        self.is_admitted() && (passwords.is_empty() || passwords.iter().any(is_shown))
+    /// Returns whether the connection is admitted, and has presented the namespace's password if it has one.
+    pub fn may_open(&self, namespace: &Namespace) -> bool {
+        self.is_admitted() && self.credentials.opens(&self.login, namespace)
     }
 
     /// Forgets all presented passwords, so that the client has to log in again.
     pub fn log_out(&mut self) {
-        self.shown.clear();
+        self.login.forget_all();
         self.is_admitted = !self.has_password();
     }
 
@@ -142,15 +158,27 @@ impl Admission {
 mod tests {
     use std::sync::atomic::Ordering;
 
-    use dkc_cluster::config::{Pair, Protocol};
+    use dkc_cluster::config::{Pair, PasswordHash, Protocol};
     use futures::FutureExt;
 
     use super::*;
+    use crate::databases::Databases;
+
+    fn pair(namespace: &str, password: Option<&[u8]>) -> Pair {
+        Pair {
+            password_sha256: password.map(PasswordHash::of),
+            ..Pair::new("127.0.0.1:6379", Protocol::Redis, namespace.parse().unwrap())
+        }
+    }
+
+    fn credentials(password: Option<&[u8]>) -> Arc<Credentials> {
+        Credentials::new(&pair("a", password), Databases::default())
+    }
 
     #[test]
     fn the_right_password_admits_and_ten_wrong_ones_end_it() {
         let traffic = Arc::<Traffic>::default();
-        let (mut admission, _) = Admission::new(Some(PasswordHash::of(b"secret")), &traffic, None, 100);
+        let (mut admission, _) = Admission::new(&credentials(Some(b"secret")), &traffic, None, 100);
         for (user, password) in [("other", "secret"), ("default", "secre"), ("default", "")] {
             assert!(!admission.log_in(user.as_bytes(), password.as_bytes()) && !admission.is_admitted());
         }
@@ -170,10 +198,10 @@ mod tests {
         let traffic = Arc::<Traffic>::default();
         let new = |password, host: u8| {
             let peer = SocketAddr::from(([10, 0, 0, host], 1));
-            let (admission, told) = Admission::new(password, &traffic, Some(peer), 12);
+            let (admission, told) = Admission::new(&credentials(password), &traffic, Some(peer), 12);
             (admission, Box::pin(told.told()))
         };
-        let password = Some(PasswordHash::of(b"secret"));
+        let password = Some(&b"secret"[..]);
         let (mut served, mut told) = new(password, 1);
         assert!(served.log_in(USER, b"secret"));
         let (mut modest, mut greedy, _second) = (new(password, 2), new(password, 1), new(password, 1));
@@ -187,21 +215,34 @@ mod tests {
     #[test]
     fn the_password_of_another_pair_opens_its_namespace_until_the_logout() {
         let traffic = Arc::<Traffic>::default();
-        let pair = |namespace: &str, password: Option<&[u8]>| Pair {
-            password_sha256: password.map(PasswordHash::of),
-            ..Pair::new("127.0.0.1:6379", Protocol::Redis, namespace.parse().unwrap())
-        };
         let pairs = [pair("a", Some(b"own")), pair("a-1", Some(b"other"))];
-        let databases = Databases::of(&pairs[0], &pairs);
-        let (mut admission, _) = Admission::new(pairs[0].password_sha256, &traffic, None, 8);
-        let needed = databases.passwords_of(&pairs[1].namespace);
-        assert!(!admission.unlock(USER, b"other", &databases), "its own password comes first");
-        assert!(admission.log_in(USER, b"own") && !admission.has_shown(needed));
-        assert!(
-            !admission.unlock(b"user", b"other", &databases) && !admission.unlock(USER, b"x", &databases)
-        );
-        assert!(admission.unlock(USER, b"other", &databases) && admission.has_shown(needed));
+        let credentials = Credentials::new(&pairs[0], Databases::of(&pairs[0], &pairs));
+        let (mut admission, _) = Admission::new(&credentials, &traffic, None, 8);
+        let other = &pairs[1].namespace;
+        assert!(!admission.unlock(USER, b"other"), "its own password comes first");
+        assert!(admission.log_in(USER, b"own") && !admission.may_open(other));
+        assert!(!admission.unlock(b"user", b"other") && !admission.unlock(USER, b"x"));
+        assert!(admission.unlock(USER, b"other") && admission.may_open(other));
         admission.log_out();
-        assert!(admission.log_in(USER, b"own") && !admission.has_shown(needed));
+        assert!(admission.log_in(USER, b"own") && !admission.may_open(other));
+    }
+
+    #[test]
+    fn dropping_the_old_password_of_a_database_closes_only_the_connections_that_need_it() {
+        let (traffic, own) = (Arc::<Traffic>::default(), pair("a", None));
+        let databases = |other: Pair| Databases::of(&own, &[other]);
+        let rotating =
+            Pair { old_password_sha256: Some(PasswordHash::of(b"old")), ..pair("a-1", Some(b"new")) };
+        let credentials = Credentials::new(&own, databases(rotating));
+        let connections = [&[][..], &["old"], &["new"], &["old", "new"]].map(|passwords| {
+            let (mut admission, _) = Admission::new(&credentials, &traffic, None, 8);
+            assert!(passwords.iter().all(|password| admission.unlock(USER, password.as_bytes())));
+            admission
+        });
+        let rotated = databases(pair("a-1", Some(b"new")));
+        assert!(credentials.can_become(&rotated));
+        credentials.replace(&own, rotated);
+        let closed = connections.map(|admission| admission.revoked().now_or_never().is_some());
+        assert_eq!(closed, [false, true, false, false]);
     }
 }

@@ -45,17 +45,22 @@ impl Databases {
             // is different, because its directory may be closed to that user.
             let is_port = |other: &Pair| other.password_sha256.is_none() && !other.listen.starts_with('/');
             let is_open = pair.password_sha256.is_none() && pairs().any(is_port);
-            let passwords = pairs().filter(|_| !is_open).filter_map(|other| other.password_sha256);
+            let passwords = pairs().filter(|_| !is_open).flat_map(Pair::passwords);
             Some(Database { passwords: passwords.collect(), namespace })
         };
         Databases((1..DATABASES).filter_map(database).collect())
     }
 
     /// Returns whether the pair's connections may stay open when a reload replaces these databases with
-    /// `others`. That holds if no database was removed or changed, and no added database has a password.
+    /// `others`. That holds if no database was removed, each keeps one of its passwords or its lack of one,
+    /// and no added database has a password.
     pub fn are_all_in(&self, others: &Databases) -> bool {
         let is_new = |database: &&Database| !self.0.iter().any(|it| it.namespace == database.namespace);
-        self.0.iter().all(|database| others.0.contains(database))
+        let stays_as = |database: &Database, other: &Database| {
+            let shares_password = || database.passwords.iter().any(|own| other.passwords.contains(own));
+            database == other || (database.namespace == other.namespace && shares_password())
+        };
+        self.0.iter().all(|database| others.0.iter().any(|other| stays_as(database, other)))
             && others.0.iter().filter(is_new).all(|database| database.passwords.is_empty())
     }
 
@@ -63,6 +68,11 @@ impl Databases {
     pub fn passwords_of(&self, namespace: &Namespace) -> &[PasswordHash] {
         let database = self.0.iter().find(|database| database.namespace == *namespace);
         database.map_or(&[], |database| &database.passwords)
+    }
+
+    /// Returns the namespaces that need a password.
+    pub fn protected(&self) -> impl Iterator<Item = &Namespace> {
+        self.0.iter().filter(|database| !database.passwords.is_empty()).map(|database| &database.namespace)
     }
 
     /// Returns whether the password unlocks any of the databases.

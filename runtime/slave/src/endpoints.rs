@@ -11,6 +11,8 @@ use dkc_router::Router;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
+use crate::activity::PairActivity;
+use crate::credentials::Credentials;
 use crate::databases::Databases;
 use crate::listener::{Listener, Socket};
 use crate::memcache::Memcache;
@@ -40,7 +42,8 @@ pub(super) struct SharedResources {
 /// An open pair.
 pub(super) struct Endpoint {
     pub pair: Pair,
-    pub databases: Databases,
+    pub credentials: Arc<Credentials>,
+    pub activity: Arc<PairActivity>,
     pub socket: Arc<Socket>,
     /// Set to true to make the pair stop accepting and close its connections.
     pub stop: watch::Sender<bool>,
@@ -79,6 +82,7 @@ fn listen<P: Protocol>(
     shared: &SharedResources,
 ) -> (Endpoint, BoxFuture<'static, ()>) {
     let statistics = Arc::<P::Statistics>::default();
+    let (credentials, activity) = (Credentials::new(pair, databases), Arc::<PairActivity>::default());
     let upstream = pair
         .upstream
         .clone()
@@ -87,8 +91,8 @@ fn listen<P: Protocol>(
         listen: pair.listen.clone(),
         router: shared.router.clone(),
         namespace: pair.namespace.clone(),
-        password: pair.password_sha256,
-        databases: databases.clone(),
+        credentials: credentials.clone(),
+        activity: activity.clone(),
         upstream: upstream.clone(),
         near: ReadCache::of(pair, &shared.own),
         value_max_bytes: shared.value_max_bytes,
@@ -109,6 +113,6 @@ fn listen<P: Protocol>(
         sources: shared.sources.clone(),
     };
     let (stop, stopped) = watch::channel(false);
-    let endpoint = Endpoint { pair: pair.clone(), databases, socket, stop, statistics, upstream };
+    let endpoint = Endpoint { pair: pair.clone(), credentials, activity, socket, stop, statistics, upstream };
     (endpoint, Box::pin(listener.run(stopped)))
 }

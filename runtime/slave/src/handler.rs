@@ -40,6 +40,7 @@ impl Handler for Slave {
                     ControlReply::refusal("only the control socket has the history")
                 }
                 ControlRequest::Metrics => ControlReply::Text(self.metrics()),
+                ControlRequest::Activity => ControlReply::Activity(self.pairs.activity(self.id)),
                 ControlRequest::Word { line } => self.word(&line),
                 ControlRequest::Found => {
                     ControlReply::refusal("a slave cannot found a cluster; ask a server")
@@ -64,6 +65,7 @@ impl Handler for Slave {
                 | ControlRequest::Cut { .. }
                 | ControlRequest::CutPage { .. }
                 | ControlRequest::EndCut { .. }
+                | ControlRequest::BackupDone { .. }
                 | ControlRequest::Replica { .. }
                 | ControlRequest::Salvage
                 | ControlRequest::SalvagePage { .. }

@@ -8,12 +8,13 @@ use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::ring::{RingMap, SLOTS, SlotId};
 use dkc_kv::channels::{LeaderQuery, LeaderQueryKind};
 use dkc_kv::codec::unpack;
+use dkc_kv::expiry_counts::ExpiryCounts;
 use dkc_kv::quota::Quota;
 use dkc_kv::{Command, Read, Reply, Value};
 use dkc_resp::Cursor;
 use dkc_router::RouteError;
 
-use crate::protocol::{Protocol, Service};
+use crate::protocol::{Outcome, Protocol, Service};
 use crate::upstream::Upstream;
 
 /// The timeout of cluster queries for statistics. Many clients request statistics when they connect and wait
@@ -81,6 +82,26 @@ impl<P: Protocol> Service<P> {
     /// Like [`Self::count`], but returns `None` if a tablet fails or does not answer in time.
     pub async fn count_soon(&self, namespace: &Namespace) -> Option<(u64, u64)> {
         soon(self.count(namespace)).await?.ok()
+    }
+
+    /// Returns the numbers of expiring and expired keys. Returns `None` if a tablet fails, is too old to
+    /// count them, or does not answer in time. If a tablet is still counting when the time is up, the result
+    /// is too low, and a later call continues the count.
+    pub async fn expiry_counts_soon(&self, namespace: &Namespace) -> Option<ExpiryCounts> {
+        let mut latest = None;
+        let count = async {
+            while latest.is_none_or(|counts: ExpiryCounts| counts.is_partial) {
+                let read = Command::Read(Read::Expiring { namespace: namespace.clone() });
+                let mut outcomes = self.router.execute_everywhere(read).await.ok()?.into_iter();
+                let add = |sum: ExpiryCounts, outcome: Outcome| {
+                    Some(sum.plus(ExpiryCounts::from_reply(&outcome.ok()?)?))
+                };
+                latest = Some(outcomes.try_fold(ExpiryCounts::default(), add)?);
+            }
+            Some(())
+        };
+        soon(count).await;
+        latest
     }
 
     /// Returns the tablet that holds the slot, after waiting for the first ring map.

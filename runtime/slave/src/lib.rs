@@ -50,10 +50,14 @@
 //! 4. `memcache/mod.rs` is the smaller of the two protocols. `resp/mod.rs` has the same structure.
 //! 5. `pairs.rs` shows how listeners are opened, and how a reload replaces them.
 //! 6. `upstream/mod.rs` explains how keys migrate from an existing store.
+//! 7. `activity/mod.rs` finds the slow commands, hot keys and busy clients that `dkc top` shows.
 
+mod activity;
 mod admission;
 mod batch;
+mod command_target;
 mod connection;
+mod credentials;
 mod databases;
 mod endpoints;
 mod handler;
@@ -93,7 +97,7 @@ use dkc_node::config::ActiveConfig;
 use dkc_node::history::History;
 use dkc_node::prometheus::Text;
 use dkc_node::slave_error::SlaveError;
-use dkc_node::{control, metrics_port};
+use dkc_node::{control, directory_metrics, metrics_port};
 use dkc_platform::resident::resident_bytes;
 use dkc_platform::task::of_this_node;
 use dkc_platform::unix_socket;
@@ -155,12 +159,16 @@ impl Slave {
         let mut all = counts(&self.traffic.counters);
         all.extend(self.pairs.counts());
         let mut text = Text::default();
+        let (old_connections, old_logins) = self.pairs.old_password_use();
         let gauges = [
             (&metrics::SLAVE_CONNECTIONS, self.traffic.connections().into()),
             (&metrics::SLAVE_MEMORY, resident_bytes()),
             (&metrics::SLAVE_MEMORY_FREE, self.memory.free_bytes() as u64),
+            (&metrics::SLAVE_OLD_PASSWORD, old_connections),
+            (&metrics::SLAVE_OLD_LOGINS, old_logins),
         ];
         gauges.into_iter().for_each(|(metric, value)| text.sample(metric, "", value));
+        directory_metrics::write_certificates(&mut text, &self.directory, &self.certificates);
         let links = self.router.links();
         let label = |link: &ServerLink| format!("{{server=\"{}\"}}", link.number);
         for link in &links {
@@ -290,10 +298,11 @@ fn serve(slave: &Arc<Slave>) -> tokio::task::JoinSet<()> {
     tasks.spawn(of_this_node(slave.certificates.clone().keep(signer(slave.clone()))));
     tasks.spawn(of_this_node(saved_ring::keep(slave.clone())));
     let in_use = slave.in_use.subscribe();
-    tasks.spawn(of_this_node(metrics_port::serve(
+    tasks.spawn(of_this_node(metrics_port::serve_with(
         in_use,
         |parameters| parameters.slave_metrics_port,
         slave.clone(),
+        Some(slave.certificates.tls().clone()),
     )));
     tasks.spawn(of_this_node(slave.timeouts.clone().run()));
     tasks

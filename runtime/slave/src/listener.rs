@@ -178,7 +178,7 @@ fn place_for<P: Protocol>(
         Source::Port(peer) => Some(peer),
         _ => None,
     };
-    let (admission, told) = Admission::new(service.password, &service.traffic, peer, connections_max);
+    let (admission, told) = Admission::new(&service.credentials, &service.traffic, peer, connections_max);
     Some(((share, admission), told))
 }
 

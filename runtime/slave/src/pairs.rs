@@ -6,14 +6,15 @@
 //! *Invariant:* an unchanged pair keeps its listener and its connections. A changed pair keeps its socket, so
 //! that clients never find the address closed. It loses its connections, because they may have logged in with
 //! a password that is no longer valid. A pair also counts as changed when one of its databases is removed or
-//! gets a password.
+//! gets a password. A step of a password rotation keeps the pair open (see `credentials.rs`).
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dkc_base::ids::SlaveId;
 use dkc_cluster::config::Pair;
-use dkc_cluster::control::UpstreamStatus;
+use dkc_cluster::control::{Activity, UpstreamStatus};
 use futures::future::{BoxFuture, Shared as SharedFuture};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -99,8 +100,8 @@ impl Pairs {
         let mut state = self.state.lock();
         while state.tasks.try_join_next().is_some() {}
         let is_wanted = |endpoint: &Endpoint| {
-            let may_stay = || endpoint.databases.are_all_in(&Databases::of(&endpoint.pair, wanted));
-            wanted.contains(&endpoint.pair) && may_stay()
+            let successor = wanted.iter().find(|pair| endpoint.pair.stays_open_as(pair));
+            successor.is_some_and(|pair| endpoint.credentials.can_become(&Databases::of(pair, wanted)))
         };
         let (mut kept, closed): (Vec<Endpoint>, Vec<Endpoint>) =
             std::mem::take(&mut state.open).into_iter().partition(is_wanted);
@@ -112,8 +113,12 @@ impl Pairs {
         self.shared.own.serve(wanted, in_flight_max);
         self.shared.sources.listen_on(sockets.iter().filter_map(|socket| socket.address()).collect());
         for (pair, socket) in wanted.iter().zip(sockets) {
-            let endpoint = match kept.iter().position(|endpoint| endpoint.pair == *pair) {
-                Some(at) => kept.swap_remove(at),
+            let endpoint = match kept.iter().position(|endpoint| endpoint.pair.listen == pair.listen) {
+                Some(at) => {
+                    let endpoint = kept.swap_remove(at);
+                    endpoint.credentials.replace(pair, Databases::of(pair, wanted));
+                    Endpoint { pair: pair.clone(), ..endpoint }
+                }
                 None => {
                     let (endpoint, run) =
                         endpoints::open(pair, Databases::of(pair, wanted), socket, &self.shared);
@@ -160,6 +165,20 @@ impl Pairs {
             .filter(has_refused)
             .map(|endpoint| endpoint.pair.listen.clone())
             .collect()
+    }
+
+    /// Returns the slow commands, hot keys, big keys and busy clients of all open pairs.
+    pub fn activity(&self, slave: SlaveId) -> Activity {
+        Activity::merged(self.state.lock().open.iter().map(|endpoint| endpoint.activity.report(slave)))
+    }
+
+    /// Returns the open connections that use an old password, and the logins with one so far.
+    pub fn old_password_use(&self) -> (u64, u64) {
+        let open = &self.state.lock().open;
+        let old: Vec<_> = open.iter().filter_map(|endpoint| endpoint.pair.old_password_sha256).collect();
+        let connections =
+            open.iter().map(|endpoint| endpoint.credentials.connections_with(&old) as u64).sum();
+        (connections, open.iter().map(|endpoint| endpoint.credentials.old_logins()).sum())
     }
 
     pub fn upstreams(&self) -> Vec<UpstreamStatus> {

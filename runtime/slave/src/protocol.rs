@@ -11,14 +11,15 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use dkc_base::ids::Namespace;
-use dkc_cluster::config::PasswordHash;
-use dkc_kv::{Command, Expiry, Key, Operations, Reply};
+use dkc_kv::{Command, Reply};
 /// The outcome of one command.
 pub(crate) use dkc_router::Outcome;
 use dkc_router::{RouteError, Router};
 
+use crate::activity::{Meter, PairActivity};
 use crate::admission::Admission;
-use crate::databases::Databases;
+pub(crate) use crate::command_target::{CommandTarget, Fetch};
+use crate::credentials::Credentials;
 use crate::memory::{Memory, MemoryShare};
 use crate::output::Output;
 use crate::read_cache::ReadCache;
@@ -50,6 +51,16 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     fn new(service: Arc<Service<Self>>, admission: Admission) -> Self;
 
     fn admission(&self) -> &Admission;
+
+    fn meter(&mut self) -> &mut Meter;
+
+    /// Returns the command name of the request that [`Self::parse`] has just returned, for statistics. It is
+    /// empty if the request is no valid command.
+    fn name_of(&self, answer: &Self::Answer) -> &'static str;
+
+    /// Like [`Self::name_of`], for a request that runs outside a batch. Returns `None` if the request mostly
+    /// waits for other clients, so that its duration must not count as latency.
+    fn name_of_alone(&self, request: &Self::Alone) -> Option<&'static str>;
 
     /// Parses the next request from the input. Until the connection is admitted, an implementation must
     /// accept only logins and must not wait for a large input.
@@ -220,42 +231,6 @@ impl<M: Iterator<Item = Command>> Iterator for Commands<M> {
     }
 }
 
-/// The facts about a command that the batch keeps after the command has been sent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct CommandTarget {
-    pub key: Option<Key>,
-    pub is_write: bool,
-    /// How to fetch a reply that was too large for the batch. `None` if the reply is always sent.
-    pub fetch: Option<Fetch>,
-    /// For an increment that creates a missing counter: the same increment without the initial value. It is
-    /// the fallback in a namespace that is over its quota, where existing counters can still change.
-    pub update_only: Option<Box<Command>>,
-}
-
-/// The command that gets a large reply once memory is reserved for it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Fetch {
-    /// Repeats a read of the key's record.
-    Record,
-    /// Repeats operations that change nothing.
-    Operations(Box<Operations>),
-    /// Runs a get-and-touch that was postponed because its value is large. It changes the expiry time, so it
-    /// must not be repeated.
-    Touch(Expiry),
-}
-
-impl CommandTarget {
-    /// Returns whether the reply may be dropped and read again.
-    pub fn is_repeatable(&self) -> bool {
-        matches!(self.fetch, Some(Fetch::Record | Fetch::Operations(_)))
-    }
-
-    /// Returns the bytes of the key, or an empty slice for a command without a key.
-    pub fn name(&self) -> &[u8] {
-        self.key.as_ref().map_or(&[], |key| &key.bytes)
-    }
-}
-
 /// The outcomes of some or all commands of one request, in order.
 pub(crate) struct Part<'a> {
     pub touched: &'a [CommandTarget],
@@ -277,10 +252,9 @@ pub(crate) struct Service<P: Protocol> {
     pub router: Router,
     pub listen: String,
     pub namespace: Namespace,
-    /// The digest of the password that applications must present, if the pair has one.
-    pub password: Option<PasswordHash>,
-    /// The passwords that protect the other databases of this pair.
-    pub databases: Databases,
+    /// The passwords of the pair and of its other databases.
+    pub credentials: Arc<Credentials>,
+    pub activity: Arc<PairActivity>,
     /// The store from which applications are migrating, if any.
     pub upstream: Option<Arc<Upstream>>,
     /// The pair's access to the read cache and to follower reads.

@@ -485,16 +485,24 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         let new_expiry = header.expires_at_ms.into_iter().chain(fields_due_ms).min();
         if old_expiry != new_expiry {
             if let Some(at_ms) = old_expiry {
-                self.changes.insert(expiry_row(at_ms, &key_row.row), None);
+                self.remove_expiry_row(&key_row, at_ms);
             }
             if let Some(at_ms) = new_expiry {
-                self.changes.insert(expiry_row(at_ms, &key_row.row), Some(Bytes::new()));
+                let row = expiry_row(at_ms, &key_row.row);
+                self.tablet.census.note_added(key_row.key.namespace.as_str(), &row, at_ms);
+                self.changes.insert(row, Some(Bytes::new()));
                 let bound = &mut self.tablet.expiry_not_before_ms;
                 *bound = Some(bound.map_or(at_ms, |earliest| earliest.min(at_ms)));
             }
         }
         self.count(&key_row, Some(value_bytes));
         self.changes.insert(key_row.row, Some(encoded));
+    }
+
+    fn remove_expiry_row(&mut self, key_row: &KeyRow, at_ms: u64) {
+        let row = expiry_row(at_ms, &key_row.row);
+        self.tablet.census.note_removed(key_row.key.namespace.as_str(), &row, at_ms);
+        self.changes.insert(row, None);
     }
 
     /// Removes a key. The other rows of a collection or paged string become garbage.
@@ -508,7 +516,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     pub fn remove_row(&mut self, key_row: KeyRow) {
         let Some(present) = &key_row.present else { return };
         if let Some(at_ms) = present.due_ms() {
-            self.changes.insert(expiry_row(at_ms, &key_row.row), None);
+            self.remove_expiry_row(&key_row, at_ms);
         }
         self.count(&key_row, None);
         self.changes.insert(key_row.row, None);
@@ -544,6 +552,9 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             let bytes = key_bytes + present.value_bytes();
             namespace.take(bytes);
             counted.iter_mut().for_each(|count| count.take(bytes));
+            if !present.is_live {
+                self.tablet.census.note_expired(key_row.key.namespace.as_str());
+            }
         }
         if let Some(value_bytes) = new_value_bytes {
             namespace.records += 1;

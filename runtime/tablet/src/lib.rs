@@ -59,6 +59,7 @@ mod budget;
 mod cursors;
 pub mod evaluation;
 pub mod eviction;
+mod expiry_census;
 mod head;
 mod operations;
 mod overlay;
@@ -210,6 +211,7 @@ pub struct Tablet {
     /// Whether rows of deleted collections may be left. The next empty batch corrects a stale `true`.
     has_garbage: bool,
     removal: removal::Progress,
+    census: expiry_census::ExpiryCensus,
     /// The newest storage feature that this tablet has used. A release must support it to read the rows.
     feature: Feature,
     cursors: cursors::Cursors,
@@ -247,6 +249,7 @@ impl Tablet {
             expiry_not_before_ms: None,
             has_garbage: false,
             removal: Default::default(),
+            census: Default::default(),
             feature: Feature::Basic,
             cursors: Default::default(),
             absent_watches: Default::default(),

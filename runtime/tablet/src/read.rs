@@ -30,6 +30,7 @@ pub fn read<R: Rows>(tablet: &Tablet, rows: &R, read: &Read) -> Result<Reply, R:
             records: tablet.namespaces.get(namespace).map_or(0, |state| state.evicted),
             bytes: 0,
         }),
+        Read::Expiring { namespace } => Ok(tablet.census.read(rows, namespace)?.to_reply()),
         Read::Count { namespace } => {
             Ok(match (crate::recount::ahead(tablet, rows, namespace)?, tablet.namespaces.get(namespace)) {
                 (Some(exact), _) => Reply::Count { records: exact.records, bytes: exact.bytes },

@@ -120,6 +120,7 @@ fn remove_one<R: Rows>(
         abandon_elements(context, &data_row, &value)?;
         let (namespace, key) = split_data_row(&data_row)?;
         let record_bytes = (key.len() + value_bytes) as u64;
+        context.tablet.census.note_removed(namespace, &expiry_row, split_expiry_row(&expiry_row)?.0);
         // A linear search avoids allocating the name. A tablet has few namespaces, and this path is not hot.
         let recount = &mut context.tablet.recount;
         let found = context.tablet.namespaces.iter_mut().find(|(name, _)| name.as_str() == namespace);
@@ -128,6 +129,7 @@ fn remove_one<R: Rows>(
         {
             state.take(record_bytes);
             state.is_changed = true;
+            context.tablet.census.note_expired(namespace);
             let counted = recount.as_mut().and_then(|recount| recount.of(&data_row, name));
             counted.into_iter().for_each(|count| count.take(record_bytes));
         }
@@ -211,7 +213,12 @@ pub fn sweep<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error>
             abandon_elements(context, &row, &head)?;
         }
         if let Some(at_ms) = expires_at_ms {
-            context.changes.insert(expiry_row(at_ms, &row), None);
+            let index_row = expiry_row(at_ms, &row);
+            // The scan does not see that this batch may already have removed the record as expired.
+            if context.changes.get(&index_row).is_none() {
+                context.tablet.census.note_removed(split_data_row(&row)?.0, &index_row, at_ms);
+            }
+            context.changes.insert(index_row, None);
         }
         context.changes.insert(row, None);
     }

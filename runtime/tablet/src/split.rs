@@ -139,6 +139,7 @@ impl Tablet {
         self.is_split = true;
         // The cached expiry and garbage rows may now belong to the child.
         self.removal = Default::default();
+        self.census.restart();
         self.state.epoch = self.state.epoch.max(split.epoch);
         changes.insert(RANGE_ROW.to_vec(), Some(Range { slots: lower, since_epoch }.encode()));
         changes.insert(STATE_ROW.to_vec(), Some(self.state.encode()));

@@ -4,8 +4,8 @@
 //! `KEEP=node-9 cargo test -p dkcd --test cluster -- --ignored
 //! keeps_a_directory` made `tests/formats/node-9`: a server's data after writes, a split, a token (from
 //! `node-4` on), a stale record (5), a script with a stream (6), a user and a field that expires (7), a page
-//! of enrolled slaves (8), a planned merge (9), collections as trees (10), stopped by `kill -9`. A release
-//! that changes a format keeps one more, and leaves these as they are.
+//! of enrolled slaves (8), a planned merge (9), collections as trees (10), a changed number of replicas
+//! (11), stopped by `kill -9`. A release that changes a format keeps one more, and leaves these as they are.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -200,6 +200,7 @@ fn keeps_a_directory_of_the_present_format() {
         server.status().tablets.iter().any(|tablet| tablet.tablet == child && tablet.records > 0)
     });
     plan_a_merge(&mut lab);
+    assert_eq!(lab.servers[0].change(MemberChange::SetReplicas { replicas: 5 }), ControlReply::Ok);
     lab.kill_all();
     let to = kept(&name);
     assert!(!to.exists(), "{} is there: what is landed stays as it is", to.display());
@@ -218,6 +219,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         ("node-8", DiskFormats { state: 6, log: 1, meta: 5 }, vec![TOKEN, "test", "test"]),
         ("node-9", DiskFormats { state: 6, log: 1, meta: 6 }, vec![TOKEN, "test", "test"]),
         ("node-10", DiskFormats { state: 7, log: 1, meta: 6 }, vec![TOKEN, "test", "test"]),
+        ("node-11", DiskFormats { state: 7, log: 1, meta: 7 }, vec![TOKEN, "test", "test"]),
     ];
     for (name, formats, labels) in landed {
         let mut lab = server_of(&kept(name));
@@ -233,6 +235,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         let state = if formats.state >= 5 { 7 } else { formats.state };
         wait_for("the collections are converted", || formats_of(server).state >= state);
         assert_eq!(formats_of(server), DiskFormats { state, ..formats }, "{name}");
+        assert_eq!(server.meta().ring.replicas == 5, formats.meta >= 7, "{name}");
         let (known, enrolled) = tokens(server);
         assert_eq!(known, labels, "{name}");
         assert_eq!(enrolled, if formats.meta >= 5 { 1030 } else { 0 }, "{name}");

@@ -42,7 +42,7 @@ struct PairPassword {
 
 pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result<(), CommandError> {
     let spec = read(path)?;
-    let (saved, adopted) = adopt(session, &spec).await?;
+    let Adopted { saved, inventory: adopted, lines } = adopt(session, &spec).await?;
     let (mut passwords, mut failure) = (Vec::new(), None);
     let mut new_password = |id, listen: &str| {
         let made = NewPassword::wanted(true).map_err(|error| failure = Some(error));
@@ -57,6 +57,7 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
     edited.inventory.generation = saved.generation;
     edited.is_changed = edited.inventory != saved;
     edited.before = saved;
+    edited.lines.splice(0..0, lines);
     let result = if edited.inventory.clusters.get(&spec.cluster).is_some_and(|cluster| cluster.founded) {
         converge(session, &spec, edited, matched.retired, options).await
     } else {
@@ -91,9 +92,17 @@ fn read(path: &Path) -> Result<ClusterSpec, CommandError> {
     Ok(spec::parse(&text, &name)?)
 }
 
-/// Returns the inventory on disk, and a copy that has the description's hosts and the cluster's present
-/// state.
-async fn adopt(session: &mut Session, spec: &ClusterSpec) -> Result<(Inventory, Inventory), CommandError> {
+/// The starting point of the comparison with a description.
+struct Adopted {
+    /// The inventory on disk.
+    saved: Inventory,
+    /// A copy that has the description's hosts and the cluster's present state.
+    inventory: Inventory,
+    /// What other operators have changed. The plan shows it, because the description may revert it.
+    lines: Vec<String>,
+}
+
+async fn adopt(session: &mut Session, spec: &ClusterSpec) -> Result<Adopted, CommandError> {
     let (name, read) = (&spec.cluster, session.inventory()?);
     let inventory = spec::spec_hosts(&read, spec)?.inventory;
     let named: std::collections::BTreeSet<_> = spec.servers.iter().map(|it| it.host.clone()).collect();
@@ -108,14 +117,21 @@ async fn adopt(session: &mut Session, spec: &ClusterSpec) -> Result<(Inventory, 
     for (address, login) in &fetch.hosts {
         inventory.hosts.entry(address.clone()).and_modify(|host| host.host_key.clone_from(&login.host_key));
     }
-    let mut inventory = edit::fetch(&inventory, &fetch)?.inventory;
+    let EditOutcome { mut inventory, mut lines, .. } = edit::fetch(&inventory, &fetch)?;
+    if !saved.clusters.get(name).is_some_and(|cluster| cluster.founded) {
+        lines.clear();
+    }
+    lines.iter_mut().for_each(|line| line.insert_str(0, "before this command: "));
     // `fetch` takes any server that has ever run for a sign of a ring. This inventory knows better if its own
     // launch was interrupted before the ring was created.
     let is_launching = saved.clusters.get(name).is_some_and(|cluster| !cluster.founded);
-    if is_launching && RingFacts::of(&inventory, &fetch.observed, name).is_none() {
-        inventory.clusters.entry(name.clone()).and_modify(|cluster| cluster.founded = false);
-    }
-    Ok((saved, inventory))
+    let in_ring = RingFacts::of(&inventory, &fetch.observed, name).map(|facts| facts.view.ring.replicas);
+    inventory.clusters.entry(name.clone()).and_modify(|cluster| {
+        cluster.founded &= !is_launching || in_ring.is_some();
+        // A description without `replicas` keeps the ring's number, whatever this inventory has asked for.
+        cluster.replicas = in_ring.unwrap_or(cluster.replicas);
+    });
+    Ok(Adopted { saved, inventory, lines })
 }
 
 async fn converge(

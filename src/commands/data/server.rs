@@ -177,6 +177,11 @@ impl Server {
                 Err(CommandError::new(&codes::DATA_REFUSED, message).now("nothing changed"))
             }
             Ok(reply) => Ok(reply),
+            Err(error) if matches!(request, ControlRequest::Export { .. } | ControlRequest::Namespaces) => {
+                Err(CommandError::new(&codes::OUTCOME_UNKNOWN, error.to_string())
+                    .now("nothing changed")
+                    .next(status))
+            }
             // The request was sent, so it may have been executed.
             Err(error) => Err(CommandError::new(&codes::OUTCOME_UNKNOWN, error.to_string())
                 .now("unknown: the change may have been applied")

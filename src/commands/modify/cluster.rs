@@ -11,7 +11,7 @@ use crate::session::Session;
 pub struct Args {
     #[command(flatten)]
     pub of: OfCluster,
-    /// Number of replicas; only before the first start
+    /// Number of replicas; on a running cluster, apply config then adds or removes them
     #[arg(long, value_name = "COUNT")]
     pub replicas: Option<u32>,
     /// Number of tablets; only before the first start

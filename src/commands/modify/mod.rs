@@ -23,7 +23,7 @@ use crate::session::Session;
 pub enum Args {
     /// Change how to reach hosts
     Host(host::Args),
-    /// Change a cluster's configuration group or parameters and, before its first start, its replicas and
+    /// Change a cluster's configuration group, parameters or replicas and, before its first start, its
     /// tablets
     #[command(alias = "css")]
     Cluster(cluster::Args),

@@ -2,7 +2,7 @@
 
 use dkc_base::ids::{Namespace, NodeAddress, SlaveId};
 use dkc_cluster::config::{Protocol, UpstreamWrites};
-use dkc_inventory::edit::{self, ModifyPair};
+use dkc_inventory::edit::{self, ModifyPair, OldPassword};
 
 use super::change;
 use crate::commands::register::{
@@ -13,7 +13,7 @@ use crate::session::Session;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  modify pair --id 0 --new-listen 127.0.0.1:11212\n  modify pair --id 0 --password\n  modify pair --id 0 --upstream 10.0.0.9:11211\n  modify pair --id 0 --upstream-writes both\n  modify pair --id 0 --reset upstream\n  modify pair --id 0 --read leader --cache-bytes 0"
+    after_help = "EXAMPLES\n  modify pair --id 0 --new-listen 127.0.0.1:11212\n  modify pair --id 0 --password\n  modify pair --id 0 --password --keep-old-password\n  modify pair --id 0 --reset old-password\n  modify pair --id 0 --upstream 10.0.0.9:11211\n  modify pair --id 0 --upstream-writes both\n  modify pair --id 0 --reset upstream\n  modify pair --id 0 --read leader --cache-bytes 0"
 )]
 pub struct Args {
     /// Slave id
@@ -28,6 +28,10 @@ pub struct Args {
     /// Make a new password and print it once; the old one works until the next deploy
     #[arg(long)]
     pub password: bool,
+    /// With --password, keep accepting the old password until --reset old-password, so that no connection is
+    /// closed
+    #[arg(long, requires = "password", conflicts_with = "reset")]
+    pub keep_old_password: bool,
     /// Protocol for applications
     #[arg(long, value_name = "PROTOCOL", value_parser = protocol())]
     pub protocol: Option<Protocol>,
@@ -55,6 +59,8 @@ pub enum Field {
     Upstream,
     /// No password and no TLS: the pair listens on loopback
     Password,
+    /// Only the current password is accepted: a rotation is over
+    OldPassword,
 }
 
 pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
@@ -72,5 +78,10 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         cache: args.near.cache(),
         password: change(password.as_ref().map(NewPassword::hash), args.reset.contains(&Field::Password)),
     };
-    edit_pair(session, password, |inventory| edit::modify_pair(inventory, &request))
+    let old = match (args.keep_old_password, args.reset.contains(&Field::OldPassword)) {
+        (true, _) => OldPassword::Keep,
+        (false, true) => OldPassword::Drop,
+        (false, false) => OldPassword::Unchanged,
+    };
+    edit_pair(session, password, |inventory| edit::modify_pair_with(inventory, &request, old))
 }

@@ -258,8 +258,16 @@ pub struct NewPassword(pub String);
 
 impl NewPassword {
     pub fn wanted(is_wanted: bool) -> Result<Option<NewPassword>, CommandError> {
-        let new = || dkc_net::tls::new_secret().map(|secret| NewPassword(password_text(&secret)));
-        is_wanted.then(new).transpose().map_err(CommandError::bug)
+        if !is_wanted {
+            return Ok(None);
+        }
+        loop {
+            let password = password_text(&dkc_net::tls::new_secret().map_err(CommandError::bug)?);
+            // Command-line tools would take a leading dash for an option.
+            if !password.starts_with('-') {
+                return Ok(Some(NewPassword(password)));
+            }
+        }
     }
 
     pub fn hash(&self) -> PasswordHash {

@@ -216,6 +216,7 @@ fn change_mappings(value: &mut serde_yaml::Value, change: fn(&mut serde_yaml::Ma
 /// Expands the configuration text that a node sends into fields, and removes password hashes.
 fn spread_configuration(fields: &mut serde_yaml::Mapping) {
     fields.remove("password_sha256");
+    fields.remove("old_password_sha256");
     if let Some(text) = fields.get_mut("config_in_use")
         && let Some(read) = text.as_str().and_then(|text| serde_yaml::from_str(text).ok())
     {

@@ -18,7 +18,7 @@ use dkc_kv::Reply;
 use dkc_kv::quota::Policy;
 
 use super::StepError;
-use super::servers::Servers;
+use super::servers::{ANSWER_LIMIT, Servers};
 use crate::archive::{
     ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, ChunkOptions, Manifest, RecordCounts,
     Selection, TabletWriter, UnfinishedBackup,
@@ -43,6 +43,8 @@ const BATCH_BYTES: usize = 2 * 1024 * 1024;
 /// The number of random bits in a requested snapshot id. The rest of the 64-bit range is left for the
 /// servers, which add to the id.
 const CUT_BITS: u32 = 56;
+/// The number of servers that record the time of a backup, so that it survives the loss of some of them.
+const TOLD_OF_BACKUP: usize = 5;
 
 impl From<ArchiveError> for StepError {
     fn from(error: ArchiveError) -> StepError {
@@ -119,6 +121,7 @@ impl Servers<'_> {
             match self.copy(&unfinished, &mut progress, form).await? {
                 CopyOutcome::Whole => {
                     unfinished.finish(&progress.manifest)?;
+                    self.report_backup(progress.manifest.taken_at_ms).await;
                     return self.end_cut(progress.cut).await;
                 }
                 CopyOutcome::MomentLost => {
@@ -228,6 +231,14 @@ impl Servers<'_> {
                 None => return Ok(CopyOutcome::Whole),
             }
         }
+    }
+
+    /// Tells a few servers that the backup is complete, for their metrics. A failure does not fail the
+    /// backup, and servers of earlier releases do not know the request.
+    async fn report_backup(&self, taken_at_ms: u64) {
+        let request = ControlRequest::BackupDone { taken_at_ms };
+        let told = self.endpoints.iter().take(TOLD_OF_BACKUP);
+        futures::future::join_all(told.map(|endpoint| self.ask(endpoint, &request, ANSWER_LIMIT))).await;
     }
 
     /// Releases the snapshot. A failure does not fail the backup, because servers drop an idle snapshot

@@ -17,14 +17,13 @@ use dkc_inventory::ring_facts::RingFacts;
 use super::StepError;
 use super::backup::BackupStep;
 use super::salvage::SalvageStep;
-use super::servers::Servers;
+use super::servers::{ANSWER_LIMIT, Servers};
 
 /// The timeout for one change, including all retries. It allows for several elections and a host that times
 /// out.
 const CHANGE_LIMIT: Duration = Duration::from_secs(60);
 /// The timeout for the reply to one change. A server waits up to 10 s for the meta group to have a leader.
 const CHANGE_ANSWER_LIMIT: Duration = Duration::from_secs(15);
-pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// A merge or split that makes no progress for this long counts as stuck, usually on a member that is down.
 const MERGE_STILL_LIMIT: Duration = Duration::from_secs(300);
 /// How long a health check waits for leaders to settle and followers to catch up.
@@ -79,7 +78,15 @@ impl Servers<'_> {
                 self.restore_salvaged(directory, operation).await
             }
             ClusterAction::RequireTolerance { failures } => self.require_tolerance(*failures).await,
-            ClusterAction::Merge { operation, come, leave } => self.merge(*operation, come, leave).await,
+            ClusterAction::Merge { operation, come, leave } => {
+                self.merge(*operation, &|view| is_at(view, come, leave)).await
+            }
+            ClusterAction::MergeReplicas { operation, replicas } => {
+                let is_done = |MetaView { merge, ring, .. }: &MetaView| {
+                    merge.is_none() && ring.replicas == *replicas && !ring.needs_other_replicas()
+                };
+                self.merge(*operation, &is_done).await
+            }
             ClusterAction::Canary => self.canary().await,
             ClusterAction::WaitHealthy { failures } => self.wait_healthy(*failures).await,
         }
@@ -177,8 +184,7 @@ impl Servers<'_> {
     async fn merge(
         &self,
         operation: OperationId,
-        come: &[NodeId],
-        leave: &[NodeId],
+        is_done: &(dyn Fn(&MetaView) -> bool + Sync),
     ) -> Result<(), StepError> {
         let mut has_merged = false;
         let mut still = StallDetector::new(MERGE_STILL_LIMIT);
@@ -190,14 +196,12 @@ impl Servers<'_> {
                 continue;
             };
             let view = facts.view;
-            if view.operation.as_ref().is_none_or(|running| running.id != operation)
-                && !is_at(view, come, leave)
-            {
+            if view.operation.as_ref().is_none_or(|running| running.id != operation) && !is_done(view) {
                 return Err(StepError::Illegal(
                     "another operator ended the operation (ring abortmerge?)".into(),
                 ));
             }
-            if is_at(view, come, leave) {
+            if is_done(view) {
                 return Ok(());
             }
             if has_merged && view.merge.is_none() && view.is_automerge_held {

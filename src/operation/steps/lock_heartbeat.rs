@@ -9,8 +9,7 @@ use dkc_cluster::control::ControlRequest;
 use dkc_cluster::meta::{HOLDER_SPEAKS_MS, OperationId};
 use dkc_inventory::plan::{ClusterAction, HolderState};
 
-use super::cluster::ANSWER_LIMIT;
-use super::servers::Servers;
+use super::servers::{ANSWER_LIMIT, Servers};
 use super::{Execution, StepError};
 
 impl Servers<'_> {
@@ -41,18 +40,18 @@ impl Servers<'_> {
 }
 
 impl Execution<'_> {
-    /// Sends heartbeats for the plan's lock, if it has one. The future never completes, so the caller drops
+    /// Sends heartbeats for the plan's locks, if it has any. The future never completes, so the caller drops
     /// it when the plan ends.
     pub(super) async fn hold_lock(&self) {
-        let begins = self.plan.steps.iter().find_map(|step| match &step.action {
+        let begins = self.plan.steps.iter().filter_map(|step| match &step.action {
             dkc_inventory::plan::Action::Cluster {
                 endpoints,
                 action: ClusterAction::BeginOperation { id, .. },
             } => Some((endpoints, *id)),
             _ => None,
         });
-        let Some((endpoints, id)) = begins else { return std::future::pending().await };
-        let servers = Servers {
+        let begins: Vec<_> = begins.collect();
+        let servers = |endpoints| Servers {
             operation: &self.plan.operation,
             endpoints,
             inventory: self.inventory,
@@ -62,7 +61,9 @@ impl Execution<'_> {
         };
         loop {
             tokio::time::sleep(Duration::from_millis(HOLDER_SPEAKS_MS)).await;
-            servers.hold(id).await;
+            let beats =
+                begins.iter().map(|(endpoints, id)| async { servers(endpoints.as_slice()).hold(*id).await });
+            futures::future::join_all(beats).await;
         }
     }
 }

@@ -9,6 +9,9 @@ use dkc_inventory::plan::Endpoint;
 use crate::interrupt::Interrupt;
 use crate::world::{ControlClient, World, WorldError};
 
+/// The timeout for a request that a server answers at once.
+pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+
 /// The servers of a cluster action, with the context that its execution needs.
 pub struct Servers<'a> {
     /// The plan's operation id.

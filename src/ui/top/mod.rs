@@ -79,6 +79,7 @@ fn draw(frame: &mut Frame<'_>, live: &ClusterMonitor, view: &View, has_color: bo
             let lines = live.past.iter().flat_map(super::past::lines).skip(view.row);
             frame.render_widget(ratatui::text::Text::from_iter(lines), frame.area());
         }
+        _ if view.is_activity => overview::draw_activity(frame, live),
         Some(picture) if view.is_open() => detail::draw(frame, picture, view, palette),
         Some(picture) => overview::draw(frame, live, picture, view, palette),
         None => {}
@@ -119,6 +120,7 @@ fn key_of(key: KeyEvent) -> Option<Key> {
         KeyCode::BackTab | KeyCode::Left | KeyCode::Char('h') => Key::PreviousPane,
         KeyCode::Enter => Key::Open,
         KeyCode::Esc | KeyCode::Backspace => Key::Back,
+        KeyCode::Char('a') => Key::Activity,
         KeyCode::Char('d') => Key::Day,
         KeyCode::Char('q') => Key::Quit,
         KeyCode::Char('p') | KeyCode::Char(' ') => Key::Pause,

@@ -2,18 +2,19 @@
 //! list.
 
 use dkc_base::ids::MemberNo;
+use dkc_cluster::control::ACTIVITY_ROWS_MAX;
 use dkc_cluster::ring::SLOTS;
 use dkc_inventory::live::{ClusterMonitor, Dashboard, Event, Rates, TabletLine};
 use dkc_inventory::status::State;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};
-use ratatui::text::{Line, Span};
+use ratatui::text::{Line, Span, Text};
 use ratatui::widgets::{Block, Borders, Clear, LineGauge, Paragraph, Row, Sparkline, Table, TableState};
 
 use super::view::{PANES, Pane, View};
-use crate::ui::in_one_line;
 use crate::ui::numbers::{bytes, duration, interval, latency, memory, rate};
+use crate::ui::{activity, in_one_line};
 
 /// Height of the graphs, including their titles.
 const CURVES_ROWS: u16 = 4;
@@ -23,10 +24,11 @@ const EVENTS_SHOWN: u16 = 4;
 const SERVER_COLORS: [Color; 6] =
     [Color::Cyan, Color::Yellow, Color::Green, Color::Magenta, Color::Blue, Color::Red];
 
-const HELP: [&str; 12] = [
+const HELP: [&str; 13] = [
     "Tab, arrows   next list; choose a row",
     "Enter         open the row",
     "Esc           back",
+    "a             slow commands, hot and big keys, busy clients",
     "d             the last day; arrows scroll",
     "p, Space      pause, go on",
     "+, -          look less often, more often",
@@ -72,11 +74,13 @@ pub fn draw(
 ) {
     let moving = moving_rows(picture);
     let events = if view.pane == Pane::Events { 0 } else { EVENTS_SHOWN };
-    let [head, ring, curves, moves, tabs, list, below, keys] = Layout::vertical([
+    let worst = activity::lines(&live.activity, 1);
+    let [head, ring, curves, moves, causes, tabs, list, below, keys] = Layout::vertical([
         Constraint::Length(2),
         Constraint::Length(2),
         Constraint::Length(CURVES_ROWS),
         Constraint::Length(moving),
+        Constraint::Length(worst.len() as u16),
         Constraint::Length(1),
         Constraint::Min(3),
         Constraint::Length(events),
@@ -87,6 +91,7 @@ pub fn draw(
     frame.render_widget(Paragraph::new(ring_lines(&picture.tablets, ring.width, palette)), ring);
     draw_curves(frame, live, curves, palette);
     draw_moves(frame, picture, moves, palette);
+    frame.render_widget(Text::from_iter(worst), causes);
     frame.render_widget(Paragraph::new(tab_line(live, picture, view)), tabs);
     draw_list(frame, live, picture, view, palette, list);
     let newest = live.events.iter().rev().take(usize::from(events));
@@ -110,7 +115,7 @@ fn heading(picture: &Dashboard, palette: Palette) -> [Line<'static>; 2] {
 
 fn key_line(view: &View) -> String {
     let pace = if view.is_paused { "paused".into() } else { format!("every {}", interval(view.interval)) };
-    format!("q end  Tab list  Enter open  d day  p pause  +/- {pace}  ? help")
+    format!("q end  Tab list  Enter open  a activity  d day  p pause  +/- {pace}  ? help")
 }
 
 fn rates_words(rates: Option<&Rates>) -> String {
@@ -356,6 +361,18 @@ fn event_line(event: &Event, live: &ClusterMonitor, palette: Palette) -> Line<'s
     };
     let style = if event.is_bad { palette.color(Color::Red) } else { Style::new() };
     Line::styled(format!("{ago:>10}  {}", in_one_line(event.words.as_bytes())), style)
+}
+
+/// Fills the screen with all slow commands, hot keys, big keys and busy clients that fit.
+pub fn draw_activity(frame: &mut Frame<'_>, live: &ClusterMonitor) {
+    let [list, keys] = Layout::vertical([Constraint::Min(0), Constraint::Length(1)]).areas(frame.area());
+    let mut choices = (1..=ACTIVITY_ROWS_MAX).rev().map(|rows| activity::lines(&live.activity, rows));
+    let mut lines = choices.find(|lines| lines.len() <= usize::from(list.height)).unwrap_or_default();
+    if lines.is_empty() {
+        lines.push("no registered slave reports recent requests".into());
+    }
+    frame.render_widget(Text::from_iter(lines), list);
+    frame.render_widget(Text::raw("q end  Esc back  p pause"), keys);
 }
 
 pub fn draw_help(frame: &mut Frame<'_>) {

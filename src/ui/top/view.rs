@@ -23,6 +23,7 @@ pub enum Key {
     Faster,
     Help,
     Day,
+    Activity,
     /// The size of the terminal has changed.
     Redraw,
     Quit,
@@ -56,6 +57,8 @@ pub struct View {
     pub is_help: bool,
     /// Whether the last day's history fills the screen. `row` is then the first visible line.
     pub is_past: bool,
+    /// Whether the slow commands, hot keys, big keys and busy clients fill the screen.
+    pub is_activity: bool,
     pub is_paused: bool,
     pub interval: Duration,
 }
@@ -68,6 +71,7 @@ impl View {
             is_open: false,
             is_help: false,
             is_past: false,
+            is_activity: false,
             is_paused: false,
             interval: interval.clamp(INTERVAL_MIN, INTERVAL_MAX),
         }
@@ -91,6 +95,8 @@ impl View {
             Key::Open => self.is_open = self.pane != Pane::Events && self.rows(live) > 0,
             Key::Day => (self.is_past, self.row) = (!self.is_past, 0),
             Key::Back if self.is_past => (self.is_past, self.row) = (false, 0),
+            Key::Activity => self.is_activity = !self.is_activity,
+            Key::Back if self.is_activity => self.is_activity = false,
             Key::Back => self.is_open = false,
             Key::Pause => self.is_paused = !self.is_paused,
             Key::Slower => self.interval = (self.interval * 2).min(INTERVAL_MAX),

@@ -3,10 +3,12 @@
 
 use std::net::SocketAddr;
 
-use super::{Change, MovedAddresses, NodeConfig, PARAMETERS, Pair, Role, ServerEntry, SlaveRole};
+use super::{Change, MovedAddresses, NodeConfig, PARAMETERS, Pair, Role, ServerEntry, ServerRole, SlaveRole};
 
 /// The name under which a [`ConfigChange`] lists a change of a slave's pairs.
 const PAIRS: &str = "pairs";
+/// The name under which it lists a change of the number of replicas.
+const REPLICAS: &str = "replicas";
 
 /// The names of the settings that differ between two configurations, grouped by when they take effect.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,11 +31,17 @@ impl ConfigChange {
     }
 
     /// Adjusts the result for a slave of an earlier release, which needs a restart to change its pairs.
-    pub fn with_fixed_pairs(mut self) -> ConfigChange {
-        if self.reloads_pairs() {
-            self.dynamic.retain(|name| *name != PAIRS);
-            self.restart_needed.push(PAIRS);
-        }
+    pub fn with_fixed_pairs(self) -> ConfigChange {
+        self.with_fixed(PAIRS)
+    }
+
+    /// Adjusts the result for a server of an earlier release, which refuses to reload another `replicas`.
+    pub fn with_fixed_replicas(self) -> ConfigChange {
+        self.with_fixed(REPLICAS)
+    }
+
+    fn with_fixed(mut self, setting: &str) -> ConfigChange {
+        self.restart_needed.extend(self.dynamic.extract_if(.., |name| *name == setting));
         self
     }
 }
@@ -54,7 +62,7 @@ impl NodeConfig {
             ("cluster", self.cluster == wanted.cluster),
             ("cluster_id", self.cluster_id == wanted.cluster_id),
             ("node_uuid", self.node_uuid == wanted.node_uuid),
-            ("role", is_same_but_for_pairs(&self.role, &wanted.role)),
+            ("role", is_same_at_runtime(&self.role, &wanted.role)),
             // A slave needs no restart for a changed list of servers. It uses the list only at start, and
             // afterwards follows the ring map.
             (
@@ -70,6 +78,9 @@ impl NodeConfig {
         change.restart_needed.extend(fixed.iter().filter(|(_, is_same)| !is_same).map(|(name, _)| *name));
         if self.moved != wanted.moved {
             change.dynamic.push("moved");
+        }
+        if self.replicas().zip(wanted.replicas()).is_some_and(|(now, wanted)| now != wanted) {
+            change.dynamic.push(REPLICAS);
         }
         if self.pairs() != wanted.pairs() {
             if can_open(wanted.pairs(), self.pairs()) {
@@ -90,12 +101,16 @@ impl NodeConfig {
     }
 }
 
-fn is_same_but_for_pairs(now: &Role, wanted: &Role) -> bool {
+/// Compares two roles, except for the settings that a running node can reload.
+fn is_same_at_runtime(now: &Role, wanted: &Role) -> bool {
     match (now, wanted) {
         (Role::Slave(now), Role::Slave(wanted)) => {
             SlaveRole { pairs: wanted.pairs.clone(), ..*now } == *wanted
         }
-        (now, wanted) => now == wanted,
+        (Role::Server(now), Role::Server(wanted)) => {
+            ServerRole { replicas: wanted.replicas, ..now.clone() } == *wanted
+        }
+        _ => false,
     }
 }
 

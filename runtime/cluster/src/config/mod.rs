@@ -24,8 +24,8 @@ mod vocabulary;
 pub use change::ConfigChange;
 pub use pair::{Pair, PairCache, Upstream, UpstreamAccess, UpstreamWrites};
 pub use parameters::{
-    Change, LogFormat, PARAMETERS, Parameter, Parameters, RETIRED, Range, ReadPolicy, RetiredParameter,
-    SERVICEOUT_AFTER_MIN_MS, Switch,
+    Change, LogFormat, MetricsAccess, PARAMETERS, Parameter, Parameters, RETIRED, Range, ReadPolicy,
+    RetiredParameter, SERVICEOUT_AFTER_MIN_MS, Switch,
 };
 pub use parse::BadConfig;
 pub use password::{PasswordHash, password_text};
@@ -90,7 +90,8 @@ pub struct ServerRole {
     pub zone: Option<String>,
     /// The initial number of tablets. It is used only at bootstrap.
     pub tablets: u16,
-    /// The replicas per tablet, from 1 to `REPLICAS_MAX`. It is used only at bootstrap.
+    /// The replicas per tablet, from 1 to `REPLICAS_MAX`. The server uses it only at bootstrap. Afterwards it
+    /// tells the shells of other operators which number is wanted.
     pub replicas: u32,
     /// Whether the server is an initial member of the cluster. It is false for later members.
     pub is_founder: bool,
@@ -124,6 +125,14 @@ pub struct ServerEntry {
 }
 
 impl NodeConfig {
+    /// Returns the wanted number of replicas. Only a server's configuration has it.
+    pub fn replicas(&self) -> Option<u32> {
+        match &self.role {
+            Role::Server(server) => Some(server.replicas),
+            Role::Slave(_) => None,
+        }
+    }
+
     /// Returns a slave's listeners. A server has none.
     pub fn pairs(&self) -> &[Pair] {
         match &self.role {
@@ -196,6 +205,9 @@ pub mod layout {
     /// The file that marks a data directory as rolled back. It names the server that remembers a later state
     /// of this one. The daemon does not start while the file exists.
     pub const PUT_BACK: &str = "data/PUT_BACK";
+    /// The file with the time of the last complete backup that this server was told of, in milliseconds since
+    /// the Unix epoch. Only the metrics use it, so it is safe to delete.
+    pub const LAST_BACKUP: &str = "data/last-backup";
     /// The file that marks a node as removed from the cluster. It names the server that reported the removal.
     /// The daemon does not start while the file exists.
     pub const REMOVED: &str = "REMOVED";

@@ -34,6 +34,9 @@ pub struct Pair {
     /// The digest of the password that applications must send. A pair with a password accepts only TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_sha256: Option<PasswordHash>,
+    /// The digest of the previous password, which the pair also accepts during a rotation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_password_sha256: Option<PasswordHash>,
 }
 
 /// The settings of a pair's read cache in the slave.
@@ -84,7 +87,22 @@ impl Pair {
             staleness_max_ms: None,
             cache: None,
             password_sha256: None,
+            old_password_sha256: None,
         }
+    }
+
+    /// Returns the passwords that the pair accepts, the current one first.
+    pub fn passwords(&self) -> impl Iterator<Item = PasswordHash> + use<> {
+        self.password_sha256.into_iter().chain(self.old_password_sha256)
+    }
+
+    /// Returns whether a reload can turn this pair into `wanted` without closing it. That holds if the two
+    /// are equal, or differ only by a step of a rotation, in which one password stays valid.
+    pub fn stays_open_as(&self, wanted: &Pair) -> bool {
+        let Pair { password_sha256, old_password_sha256, .. } = *wanted;
+        let shares_password = self.passwords().any(|own| wanted.passwords().any(|other| own == other));
+        self == wanted
+            || (shares_password && Pair { password_sha256, old_password_sha256, ..self.clone() } == *wanted)
     }
 
     /// Validates the options. Returns the first invalid value and the rule that it violates, if any.
@@ -101,6 +119,9 @@ impl Pair {
         if self.password_sha256.is_some() && self.listen.starts_with('/') {
             let rule = "a Unix socket has none; the mode of its directory says who may connect";
             return Some(("password".into(), rule.into()));
+        }
+        if self.old_password_sha256.is_some() && self.password_sha256.is_none() {
+            return Some(("old password".into(), "the pair also needs a current password".into()));
         }
         if let Some(ms) = self.staleness_max_ms
             && !(STALENESS_MIN_MS..=STALENESS_LIMIT_MS).contains(&ms)

@@ -4,6 +4,7 @@
 //! reload logic are all derived from this table.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use dkc_base::ids::Namespace;
 use dkc_base::units::{Unit, UnitError};
@@ -12,6 +13,7 @@ use dkc_kv::{VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT, quota};
 use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::PasswordHash;
 use super::setting::{Setting, ValueKind, choice};
 
 /// The minimum election timeout, in heartbeats. With fewer, one late packet could replace a leader.
@@ -81,6 +83,15 @@ pub enum Change {
     Dynamic,
     /// The node applies the value at its next start.
     RestartNeeded,
+}
+
+/// The address and the protection of a node's metrics port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MetricsAccess {
+    /// The address on which the port listens.
+    pub address: IpAddr,
+    /// The digest of the bearer token. If there is one, the port accepts only TLS.
+    pub token: Option<PasswordHash>,
 }
 
 /// The value that leaves a text parameter unset.
@@ -276,11 +287,20 @@ parameters! {
     split_after_ms: u64 = 60_000, "ms", number(600, 24 * 3_600_000), Dynamic,
         "How long a tablet's load must stay that high (see split_operations_per_s) before it is split.";
     metrics_port: u16 = 0, "", number(0, 65_535), Dynamic,
-        "Port on 127.0.0.1 where a server serves /metrics for Prometheus. 0 disables it. Only one server on \
-         a host can use the port.";
+        "Port on metrics_address where a server serves /metrics for Prometheus. 0 disables it. Only one \
+         server on a host can use the port.";
     slave_metrics_port: u16 = 0, "", number(0, 65_535), Dynamic,
-        "Port on 127.0.0.1 where a slave serves /metrics for Prometheus. 0 disables it. Only one slave on a \
-         host can use the port.";
+        "Port on metrics_address where a slave serves /metrics for Prometheus. 0 disables it. Only one \
+         slave on a host can use the port.";
+    metrics_address: String = "127.0.0.1".to_owned(), "", Range::Text { max_bytes: 64 }, Dynamic,
+        "IP address on which nodes serve metrics. 0.0.0.0 or :: means all addresses of the host. The \
+         command `prometheus` sets it for a central Prometheus.";
+    metrics_protection: Switch = Switch::On, "", Range::Words(Switch::WORDS), Dynamic,
+        "Whether metrics on an address other than loopback need TLS and a bearer token. With `off`, anyone \
+         who can reach the port can read them over plain HTTP.";
+    metrics_token_sha256: String = NONE.to_owned(), "", Range::Text { max_bytes: 64 }, Dynamic,
+        "SHA-256 of the bearer token for protected metrics, in hex. The command `prometheus` generates the \
+         token and sets this.";
     before_start_units: String = NONE.to_owned(), "", Range::Text { max_bytes: 500 }, Dynamic,
         "systemd units to start before the node, for example `network.target app.service`. They are added \
          to Wants= and After= of its unit. Ignored without systemd.";
@@ -460,6 +480,7 @@ impl Parameters {
         self.check_elections()?;
         self.check_serviceout()?;
         self.check_segments()?;
+        self.metrics_access()?;
         self.quotas().map_err(|why| ("quotas", why))?;
         self.check_before_start()
     }
@@ -467,6 +488,29 @@ impl Parameters {
     /// Returns the quota of each namespace that has one. This cannot fail for validated parameters.
     pub fn quotas(&self) -> Result<BTreeMap<Namespace, Quota>, String> {
         quota::parse(some_text(&self.quotas).unwrap_or_default())
+    }
+
+    /// Returns where metrics are served and who may read them. This cannot fail for validated parameters.
+    /// The error holds the name of the invalid parameter and the reason.
+    pub fn metrics_access(&self) -> Result<MetricsAccess, (&'static str, String)> {
+        let address: IpAddr = self.metrics_address.parse().map_err(|_| {
+            let why =
+                format!("metrics_address is an IP address such as 0.0.0.0, not {}", self.metrics_address);
+            ("metrics_address", why)
+        })?;
+        let token = some_text(&self.metrics_token_sha256).map(|hex| PasswordHash::try_from(hex.to_owned()));
+        let token = token
+            .transpose()
+            .map_err(|why| ("metrics_token_sha256", format!("metrics_token_sha256 is {why}")))?;
+        let is_protected = !address.is_loopback() && self.metrics_protection == Switch::On;
+        if is_protected && token.is_none() {
+            let why = format!(
+                "metrics on {address} need a token: run `prometheus -n CLUSTER --to DIR` to generate one, or \
+                 set metrics_protection=off"
+            );
+            return Err(("metrics_address", why));
+        }
+        Ok(MetricsAccess { address, token: token.filter(|_| is_protected) })
     }
 
     /// Returns `before_start_pid_file`, unless it is `none`.

@@ -71,6 +71,11 @@ const PAIR_SECTIONS: &[(&str, &[&str])] = &[
     ("cache", &["bytes", "ttl_ms"]),
 ];
 
+/// Fields of `upstream_access` that release 0.2.0 added. It added no other field.
+const PAIR_SECTIONS_FOURTH: &[&str] = &["seeds", "sentinel_user", "sentinel_password_file"];
+
+/// The parameters that open the metrics port to the network.
+const METRICS_ACCESS: [&str; 3] = ["metrics_address", "metrics_protection", "metrics_token_sha256"];
 /// A parameter that only the first release has.
 const CACHE_BYTES: &str = "cache_bytes";
 /// The first release's name for the protocol `redis`.
@@ -86,8 +91,10 @@ impl Vocabulary {
     pub const SECOND: Vocabulary = Vocabulary(2);
     /// The vocabulary of the first release that reports its vocabulary.
     pub const THIRD: Vocabulary = Vocabulary(3);
+    /// The vocabulary of release 0.2.0.
+    pub const FOURTH: Vocabulary = Vocabulary(4);
     /// The vocabulary of this program.
-    pub const NEWEST: Vocabulary = Vocabulary(4);
+    pub const NEWEST: Vocabulary = Vocabulary(5);
 
     /// Returns whether this vocabulary includes `word`. `added` lists the words that each release added,
     /// oldest first.
@@ -106,7 +113,8 @@ impl Vocabulary {
             if !self.has(&[PAIR_FIRST, PAIR_SECOND, PAIR_THIRD], &name) {
                 unknown.push(name);
             } else if let Some((_, known)) = PAIR_SECTIONS.iter().find(|(section, _)| *section == name) {
-                let inner = names(&pair[&name]).into_iter().filter(|field| !self.has(&[known], field));
+                let added = [*known, &[], &[], PAIR_SECTIONS_FOURTH];
+                let inner = names(&pair[&name]).into_iter().filter(|field| !self.has(&added, field));
                 unknown.extend(inner.map(|field| format!("{name}.{field}")));
             }
         }
@@ -139,11 +147,14 @@ impl Vocabulary {
 impl Parameters {
     /// Renders the parameters for a slave that joins with a token. Its release is unknown, and it refuses a
     /// parameter that it does not know. Parameters that are newer than `join` itself are therefore left out
-    /// while they have their default value.
+    /// while they have their default value. Its metrics stay on loopback, because nobody could replace their
+    /// token later.
     pub fn for_joining_slave(&self) -> String {
         let mut all = serde_yaml::to_value(self).expect("parameters are numbers and words");
-        let is_set =
-            |name: &str| Parameter::named(name).is_some_and(|row| row.value_in(self) != row.default_value());
+        let is_set = |name: &str| {
+            !METRICS_ACCESS.contains(&name)
+                && Parameter::named(name).is_some_and(|row| row.value_in(self) != row.default_value())
+        };
         if let Value::Mapping(all) = &mut all {
             all.retain(|name, _| {
                 name.as_str().is_some_and(|it| Vocabulary::SECOND.has_parameter(it) || is_set(it))
@@ -266,6 +277,18 @@ mod tests {
         assert_eq!(with_pair("{upstream_access: {later: a}}"), [false, false, true]);
         let mut pair: Value = serde_yaml::from_str("upstream: {address: a, later: b}").unwrap();
         assert_eq!(pair_in_words_of(Vocabulary::THIRD, &mut pair).unwrap_err(), "upstream.later of a pair");
+    }
+
+    #[test]
+    fn the_fourth_vocabulary_has_no_password_rotation_and_no_metrics_address() {
+        let reads_pair =
+            |pair: &str| Vocabulary::FOURTH.reads(&format!("role: {{slave: {{pairs: [{pair}]}}}}"));
+        assert!(reads_pair("{upstream_access: {seeds: []}}") && !reads_pair("{old_password_sha256: a}"));
+        let fourth = slave(redis()).in_words_of(Vocabulary::FOURTH).unwrap();
+        assert!(fourth["parameters"].get("quotas").is_some());
+        assert!(fourth["parameters"].get("metrics_address").is_none());
+        let open = Parameters { metrics_address: "0.0.0.0".into(), ..Parameters::default() };
+        assert!(!open.for_joining_slave().contains("metrics_address"));
     }
 
     #[test]

@@ -21,6 +21,7 @@ use crate::salvage::{SalvagedServer, SlotRange};
 use crate::token::TokenId;
 use crate::versions::{DiskFormats, ProgramVersions};
 
+mod activity;
 mod answer;
 mod blob;
 mod data;
@@ -33,6 +34,7 @@ mod replicas;
 #[cfg(test)]
 mod tests;
 
+pub use activity::{ACTIVITY_ROWS_MAX, Activity, BigKey, BusyClient, HotKey, SlowCommand};
 pub use blob::BadBase64;
 pub use data::DataRequest;
 pub use exported::{ExportedContent, ExportedRecord};
@@ -224,6 +226,13 @@ pub enum ControlRequest {
         /// The action to perform.
         request: ReplicaRequest,
     },
+    /// Returns a slave's slow commands, hot keys, big keys and busy clients.
+    Activity,
+    /// Tells a server that a backup is complete, for the metric of the backup's age. Idempotent.
+    BackupDone {
+        /// The moment that the backup shows, in milliseconds since the Unix epoch.
+        taken_at_ms: u64,
+    },
 }
 
 impl ControlRequest {
@@ -303,6 +312,8 @@ pub enum ControlReply {
     Compared(Comparison),
     /// The reply to `Namespaces`.
     Namespaces(Vec<Namespace>),
+    /// The reply to `Activity`.
+    Activity(Activity),
     /// The reply to `Program`.
     Program(ProgramView),
     /// The node was registered as a member, now or by an earlier attempt.

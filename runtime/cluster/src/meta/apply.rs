@@ -49,6 +49,9 @@ impl MetaState {
             MetaCommand::BeginOperation { id, holder, what } => self.begin_operation(*id, holder, what),
             MetaCommand::EndOperation { id } => self.end_operation(*id),
             MetaCommand::Change { operation, change } => {
+                if matches!(change, MemberChange::SetReplicas { .. }) {
+                    self.note_replica_command();
+                }
                 self.check_operation(*operation)?;
                 self.change(change)
             }
@@ -106,6 +109,7 @@ impl MetaState {
             }
             MemberChange::RemoveNode { node } => self.remove_node(*node),
             MemberChange::SplitTablet { tablet, child } => self.split_tablet(*tablet, *child),
+            MemberChange::SetReplicas { replicas } => self.set_replicas(*replicas),
         }
     }
 

@@ -32,8 +32,8 @@ impl MetaState {
                 node.node_id < self.next_node_id
                     && ring.node(node.node_id).is_none_or(|n| n.uuid == node.uuid)
             };
-            let is_same =
-                (ring.cluster, self.founding_tablets(), ring.replicas) == (cluster, tablets, replicas);
+            let is_same = (ring.cluster, self.founding_tablets()) == (cluster, tablets)
+                && (ring.replicas == replicas || self.replica_change.is_some());
             return if is_same && nodes.iter().all(is_known) {
                 Ok(MetaReply::Done)
             } else {

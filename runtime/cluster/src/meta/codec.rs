@@ -31,8 +31,11 @@ const STATE_WITH_PAGES: u8 = 5;
 /// keeps earlier releases away from a log that they cannot read.
 const STATE_WITH_PLANS: u8 = 6;
 
+/// The state version that also appends the progress of a change of the number of replicas.
+const STATE_WITH_REPLICA_CHANGE: u8 = 7;
+
 /// The newest version of the encoded meta state that this program reads and writes.
-pub const META_STATE_NEWEST: u8 = STATE_WITH_PLANS;
+pub const META_STATE_NEWEST: u8 = STATE_WITH_REPLICA_CHANGE;
 
 /// The key of the row in group 0 that stores the meta state. The row takes about twenty bytes per tablet.
 pub const META_ROW: &[u8] = b"meta";
@@ -94,7 +97,9 @@ impl MetaState {
     /// Returns the lowest format version that can represent this state. Earlier releases can therefore read
     /// the state until a newer feature is used.
     pub fn format_version(&self) -> u8 {
-        if self.has_planned_merge {
+        if self.replica_change.is_some() {
+            STATE_WITH_REPLICA_CHANGE
+        } else if self.has_planned_merge {
             STATE_WITH_PLANS
         } else if self.tokens.pages.last().is_some() {
             STATE_WITH_PAGES
@@ -127,6 +132,9 @@ impl MetaState {
         }
         if version >= STATE_WITH_PAGES {
             bytes = append(&self.tokens.pages.numbers(), bytes);
+        }
+        if let Some(change) = &self.replica_change {
+            bytes = append(change, bytes);
         }
         bytes
     }
@@ -172,6 +180,11 @@ impl MetaState {
         let mut pages: Range<u32> = 0..0;
         if version >= STATE_WITH_PAGES {
             (pages, rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
+        }
+        if version >= STATE_WITH_REPLICA_CHANGE {
+            let change;
+            (change, rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
+            state.replica_change = Some(change);
         }
         if !rest.is_empty() {
             return Err(BadBytes::Damaged { what, why: format!("{} bytes too many", rest.len()) });

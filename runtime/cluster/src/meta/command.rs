@@ -278,8 +278,8 @@ pub enum MemberChange {
     /// Switches to the target placement (COMPMERGE). It is refused until every new replica has caught up, and
     /// cannot be aborted.
     CompleteMerge,
-    /// Cancels the merge and every pending SERVICEOUT, drops the new replicas, and pauses automerge. It is
-    /// refused after COMPMERGE.
+    /// Cancels the merge, every pending SERVICEOUT and a pending change of the number of replicas. It drops
+    /// the new replicas and pauses automerge. It is refused after COMPMERGE.
     AbortMerge,
     /// Pauses automerge until NOSUSPENDMERGE.
     SuspendMerge,
@@ -298,6 +298,12 @@ pub enum MemberChange {
         /// The id of the new tablet for the upper half. It must be the next unused id.
         child: TabletId,
     },
+    /// Sets the number of replicas per tablet, which the next merge carries out. It is refused during a merge
+    /// and while a member is `[Pending]`. Idempotent. All servers must support `WIRE_VERSION_REPLICAS`.
+    SetReplicas {
+        /// The new number, from 1 to `REPLICAS_MAX`.
+        replicas: u32,
+    },
 }
 
 impl MemberChange {
@@ -314,6 +320,7 @@ impl MemberChange {
             MemberChange::NoSuspendMerge => "NOSUSPENDMERGE",
             MemberChange::RemoveNode { .. } => "removing a node",
             MemberChange::SplitTablet { .. } => "splitting a tablet",
+            MemberChange::SetReplicas { .. } => "changing the number of replicas",
         }
     }
 }

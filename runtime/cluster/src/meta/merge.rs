@@ -137,8 +137,9 @@ impl MetaState {
             };
             return illegal("MERGE", merge.describe(), next);
         }
+        let needs_merge = self.needs_merge();
         let ring = self.founded_ring_mut()?;
-        if !ring.nodes.iter().any(|node| node.operate == ActionProgress::Pending) {
+        if !needs_merge {
             return illegal("MERGE", "no member is [Pending]".into(), "SERVICEIN or SERVICEOUT");
         }
         let target = match plan {
@@ -282,6 +283,7 @@ impl MetaState {
             return Ok(MetaReply::Done);
         }
         let Some(merge) = self.merge.take() else { return Ok(MetaReply::Done) };
+        self.settle_replicas();
         let ring = self.founded_ring_mut()?;
         for (place, assigned) in ring.tablets.iter_mut().zip(&merge.target.tablets) {
             place.preferred_leader = assigned.preferred_leader;
@@ -298,18 +300,21 @@ impl MetaState {
 
     /// Cancels the merge and pauses automerge. Joining members return to `[Pending]`. Leaving members return
     /// to `[n/a]` and stay in service, because they still have all their data. Without a merge, this cancels
-    /// a pending SERVICEOUT.
+    /// a pending SERVICEOUT. A pending change of the number of replicas is undone in both cases.
     pub(super) fn abort_merge(&mut self) -> Outcome {
         if let Some(merge) = self.merge.as_ref().filter(|merge| merge.is_completing) {
             return illegal("ABORTMERGE", merge.describe(), "wait until COMPMERGE has ended");
         }
         let ring = self.founded_ring()?;
-        if self.merge.is_none() && !ring.nodes.iter().any(|node| node.action == MemberAction::Delete) {
+        let has_leaving_member = ring.nodes.iter().any(|node| node.action == MemberAction::Delete);
+        if self.merge.is_none() && !has_leaving_member && !self.has_pending_replicas() {
             return self.refuse_without_merge("ABORTMERGE");
         }
         self.merge = None;
         self.is_automerge_held = true;
+        let replicas_before = self.settle_replicas();
         let ring = self.founded_ring_mut()?;
+        ring.replicas = replicas_before.unwrap_or(ring.replicas);
         let mut given_up = Vec::new();
         for place in &mut ring.tablets {
             given_up.extend(std::mem::take(&mut place.learners).into_iter().map(|node| (place.tablet, node)));
@@ -353,6 +358,9 @@ impl MetaState {
         let nodes = &self.founded_ring()?.nodes;
         match nodes.iter().find(|node| node.operate == ActionProgress::Pending) {
             Some(node) => illegal(word, notation(node), "MERGE"),
+            None if self.has_pending_replicas() => {
+                illegal(word, "the number of replicas has changed, but no merge has begun".into(), "MERGE")
+            }
             None => illegal(word, "nothing is merging".into(), "SERVICEIN or SERVICEOUT"),
         }
     }
@@ -409,10 +417,9 @@ impl MetaState {
         if !self.is_automerge || self.is_merge_suspended || self.is_automerge_held {
             return None;
         }
-        let is_pending = self.ring()?.nodes.iter().any(|node| node.operate == ActionProgress::Pending);
         let change = match &self.merge {
             Some(merge) if merge.is_caught_up() && !merge.is_completing => MemberChange::CompleteMerge,
-            None if is_pending && self.splits().is_empty() => MemberChange::Merge,
+            None if self.needs_merge() && self.splits().is_empty() => MemberChange::Merge,
             _ => return None,
         };
         let operation = self.operation.as_ref().map(|operation| operation.id);

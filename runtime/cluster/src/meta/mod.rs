@@ -28,6 +28,7 @@ mod enrolled;
 mod merge;
 mod overdue;
 mod plan;
+mod replicas;
 mod revoke;
 mod service;
 mod split;
@@ -35,6 +36,8 @@ mod split;
 mod tests;
 #[cfg(test)]
 mod tests_plan;
+#[cfg(test)]
+mod tests_replicas;
 #[cfg(test)]
 mod tests_split;
 #[cfg(test)]
@@ -51,6 +54,7 @@ pub use command::{
 pub use enrolled::{ENROLLED_MAX, EnrolledSlave, PAGE_SLAVES};
 pub use merge::{Merge, MergeStep, Move, MoveState};
 pub use plan::MergePlan;
+use replicas::ReplicaChange;
 pub use revoke::REVOKED_MAX;
 pub use split::{Split, Splits, middle_of};
 pub use tokens::{
@@ -98,6 +102,9 @@ pub struct MetaState {
     /// encoded as a field. It raises the state's format version, from which decoding restores it.
     #[serde(skip)]
     has_planned_merge: bool,
+    /// Present once the log may contain a `SetReplicas`. It is appended to the encoded state from then on.
+    #[serde(skip)]
+    replica_change: Option<ReplicaChange>,
 }
 
 impl Default for MetaState {
@@ -117,6 +124,7 @@ impl Default for MetaState {
             splits: Splits::default(),
             tokens: Tokens::default(),
             has_planned_merge: false,
+            replica_change: None,
         }
     }
 }

@@ -147,7 +147,7 @@ impl MetaState {
 
     /// Returns a refusal while a merge is running, as CHMPX does. `word` names the refused command in the
     /// message.
-    fn check_nothing_moves(&self, word: &str) -> Result<(), MetaRefusal> {
+    pub(super) fn check_nothing_moves(&self, word: &str) -> Result<(), MetaRefusal> {
         let Some(merge) = &self.merge else { return Ok(()) };
         let next = if merge.is_completing() {
             "wait until COMPMERGE has ended"

@@ -7,7 +7,8 @@ use dkc_base::ids::{NodeId, NodeUuid};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    LeavingReplica, MembershipOperation, Merge, MetaState, RemovedNode, RevokedSlave, Splits, Tokens,
+    LeavingReplica, MembershipOperation, Merge, MetaState, RemovedNode, ReplicaChange, RevokedSlave, Splits,
+    Tokens,
 };
 use crate::ring::RingMap;
 
@@ -80,6 +81,7 @@ impl From<&MetaView> for MetaState {
             // A view contains no tokens, and membership changes do not need them.
             tokens: Tokens::default(),
             has_planned_merge: false,
+            replica_change: ReplicaChange::pending_in(ring),
         }
     }
 }

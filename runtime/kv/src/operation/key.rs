@@ -95,7 +95,7 @@ pub enum KeyAct {
     IdleTime,
     /// `OBJECT REFCOUNT`, which always returns 1.
     References,
-    /// `OBJECT FREQ`, which returns an error because accesses are not counted.
+    /// `OBJECT FREQ`. A tablet counts no accesses, so it answers `Fault::NoFrequency` for an existing key.
     Frequency,
     /// `DUMP`
     Dump,

@@ -111,6 +111,11 @@ impl Certificates {
         })
     }
 
+    /// Returns the TLS state that holds the current certificate.
+    pub fn tls(&self) -> &Arc<Tls> {
+        &self.tls
+    }
+
     /// Signs a slave's renewal request. The new certificate copies the identity, namespaces and addresses
     /// from the slave's current certificate. Only the public key comes from the request.
     pub fn certify(&self, peer: &Peer, request: &[u8]) -> CertifyOutcome {

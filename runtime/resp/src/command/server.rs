@@ -142,26 +142,24 @@ const CONFIG: &[Subcommand] = &[
 #[rustfmt::skip]
 const LATENCY: &[Subcommand] = &[
     subcommand(
-        row("latency|doctor", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN,
-            |_| Ok(Request::Known(Value::Text(DOCTOR.into())))),
-        &["DOCTOR", "    Tell where latencies are found."],
+        row("latency|doctor", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["DOCTOR", "    Return a summary of the latency spikes."],
     ),
     subcommand(
-        row("latency|histogram", -2, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN,
-            |_| Ok(Request::Known(Value::Map(Vec::new())))),
-        &["HISTOGRAM [<command> ...]", "    Empty."],
+        row("latency|histogram", -2, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["HISTOGRAM [<command> ...]", "    Return the distribution of the latencies of commands."],
     ),
     subcommand(
-        row("latency|history", 3, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, empty),
-        &["HISTORY <event>", "    Empty."],
+        row("latency|history", 3, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["HISTORY <event>", "    Return the times and latencies of the spikes of an event."],
     ),
     subcommand(
-        row("latency|latest", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, empty),
-        &["LATEST", "    Empty."],
+        row("latency|latest", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["LATEST", "    Return the latest spike of each event."],
     ),
     subcommand(
-        row("latency|reset", -2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, zero),
-        &["RESET [<event> ...]", "    Does nothing."],
+        row("latency|reset", -2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["RESET [<event> ...]", "    Forget the spikes of these events, or of all events."],
     ),
     help("latency|help", SLOW),
 ];
@@ -175,25 +173,23 @@ const MEMORY: &[Subcommand] = &[
     help("memory|help", SLOW),
 ];
 
-/// The subcommands of `SLOWLOG`. The slow log is always empty, and `CONFIG GET` reports it as disabled.
 #[rustfmt::skip]
 const SLOWLOG: &[Subcommand] = &[
     subcommand(
-        row("slowlog|get", -2, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN, empty),
+        row("slowlog|get", -2, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
         &["GET [<count>]", "    Return top <count> entries from the slowlog (default: 10, -1 mean all)."],
     ),
     subcommand(
-        row("slowlog|len", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, zero),
+        row("slowlog|len", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
         &["LEN", "    Return the length of the slowlog."],
     ),
     subcommand(
-        row("slowlog|reset", 2, NoData, ServerState, Basic, NO_KEYS, SLOW | ADMIN, okay),
+        row("slowlog|reset", 2, NoData, ServerState, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
         &["RESET", "    Reset the slowlog."],
     ),
     help("slowlog|help", SLOW),
 ];
 
-const DOCTOR: &str = "Latencies are told by `dkc top` and `dkc metrics`.\n";
 const NO_SWAP: &str = "ERR SWAPDB is not supported: databases lie on different servers";
 
 /// Returns the reply to `TIME`.
@@ -203,14 +199,6 @@ pub fn time(now_ms: u64) -> Value {
 
 fn okay(_: &mut Words<'_>) -> Parse {
     Ok(Request::Known(Value::OKAY))
-}
-
-fn zero(_: &mut Words<'_>) -> Parse {
-    Ok(Request::Known(Value::Integer(0)))
-}
-
-fn empty(_: &mut Words<'_>) -> Parse {
-    Ok(Request::Known(Value::Array(Vec::new())))
 }
 
 fn flush(words: &mut Words<'_>) -> Parse {

@@ -10,6 +10,7 @@ use dkc_cluster::member::ControlWord;
 use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, NewToken, OperationId};
 use dkc_cluster::ring::ServiceState;
 use dkc_cluster::token::TokenId;
+use dkc_cluster::wire::WIRE_VERSION_REPLICAS;
 use dkc_raft::ProposeError;
 use tokio::time::Instant;
 
@@ -61,6 +62,14 @@ impl MetaGroup {
                 "node {node} still votes in the meta group, because no other member could replace it; are \
                 enough members up?"
             ));
+        }
+        if matches!(change, MemberChange::SetReplicas { .. })
+            && !self.all_are_known_to_speak(WIRE_VERSION_REPLICAS).await
+        {
+            return ControlReply::refusal(
+                "the number of replicas can change only if all servers run and support that; see `status`, and \
+                 run `upgrade`",
+            );
         }
         self.propose_change(MetaCommand::Change { operation, change }).await
     }

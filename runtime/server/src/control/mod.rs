@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::member::{ControlWord, status_text};
+use dkc_cluster::meta::MemberChange;
 use dkc_node::config;
 use dkc_node::control::{Handler, reloaded};
 use dkc_router::Router;
@@ -82,6 +83,15 @@ impl Handler for ServerControl {
                 }
                 ControlRequest::RollCall { nodes } => roll_call::call(self.server.transport(), &nodes).await,
                 ControlRequest::Replica { tablet, request } => self.replica(tablet, request).await,
+                ControlRequest::Activity => ControlReply::refusal("a server has no clients; ask a slave"),
+                ControlRequest::BackupDone { taken_at_ms } => {
+                    match self.server.record_backup(taken_at_ms).await {
+                        Ok(()) => ControlReply::Ok,
+                        Err(error) => {
+                            ControlReply::refusal(format!("cannot record the time of the backup: {error}"))
+                        }
+                    }
+                }
                 ControlRequest::Namespaces => ControlReply::Namespaces(self.server.namespaces()),
                 ControlRequest::Program => match self.server.program().view().await {
                     Ok(view) => ControlReply::Program(view),
@@ -89,6 +99,11 @@ impl Handler for ServerControl {
                         ControlReply::refusal(format!("cannot read the program of this node: {error}"))
                     }
                 },
+                ControlRequest::Change { change: MemberChange::SetReplicas { replicas }, .. }
+                    if self.server.blocks_replica_change(replicas) =>
+                {
+                    ControlReply::refusal("the number of replicas cannot change while a member is down")
+                }
                 ControlRequest::Change { operation, change } => {
                     self.server.meta().change_members(operation, change).await
                 }

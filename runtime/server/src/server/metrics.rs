@@ -4,6 +4,7 @@ use dkc_base::ids::NodeId;
 use dkc_cluster::control::{PeerHealth, QuotaStatus};
 use dkc_cluster::metrics;
 use dkc_cluster::metrics::Metric;
+use dkc_node::directory_metrics;
 use dkc_node::prometheus::Text;
 use dkc_platform::resident::resident_bytes;
 
@@ -45,10 +46,42 @@ impl Server {
         ];
         figures.into_iter().for_each(|(metric, value)| text.sample(metric, "", value));
         text.seconds(&metrics::STATE_WAITED, state.waited_ms);
+        self.risk_metrics(&mut text);
         self.health_metrics(&mut text);
         self.quota_metrics(&mut text);
         self.group_metrics(&mut text);
         text.end()
+    }
+
+    /// Records the time of a complete backup for the metrics.
+    pub async fn record_backup(&self, taken_at_ms: u64) -> std::io::Result<()> {
+        let directory = self.home.directory.clone();
+        dkc_platform::task::spawn_blocking(move || directory_metrics::record_backup(&directory, taken_at_ms))
+            .await?
+    }
+
+    /// Adds the free disk space, the redundancy, the age of the last backup and the expiry of certificates.
+    fn risk_metrics(&self, text: &mut Text) {
+        let (directory, ring) = (&self.home.directory, self.ring.map());
+        let figures = [
+            (&metrics::DISK_FREE, self.disk.free_bytes().ok()),
+            (&metrics::DISK_SIZE, directory_metrics::disk_size_bytes(directory)),
+            (&metrics::DISK_RESERVE, Some(self.disk.reserve_bytes())),
+            (
+                &metrics::TABLETS_MISSING_REPLICAS,
+                ring.as_deref().map(|ring| self.missing_replicas(ring) as u64),
+            ),
+            (
+                &metrics::TABLETS_WITHOUT_LEADER,
+                ring.as_deref().map(|ring| self.without_leader(ring).len() as u64),
+            ),
+            (&metrics::FAILURES_TOLERATED, ring.as_deref().map(|ring| self.tolerates(ring).into())),
+            (&metrics::BACKUP_TIME, Some(directory_metrics::last_backup_ms(directory) / 1000)),
+        ];
+        for (metric, value) in figures {
+            value.into_iter().for_each(|value| text.sample(metric, "", value));
+        }
+        directory_metrics::write_certificates(text, directory, &self.certificates);
     }
 
     fn quota_metrics(&self, text: &mut Text) {

@@ -8,7 +8,7 @@ use dkc_cluster::control::{
     MemberView, NodeStatus, QuotaStatus, RequestCounters, RoleStatus, RollCallAnswer, ServerStatus,
     StateSize, TabletStatus, TokensView,
 };
-use dkc_cluster::ring::{Node, RingMap, TabletPlace};
+use dkc_cluster::ring::{MemberAction, Node, RingMap, TabletPlace};
 use dkc_cluster::versions::{DiskFormats, LOG_FORMAT};
 use dkc_platform::resident::resident_bytes;
 use dkc_raft::Group;
@@ -179,7 +179,7 @@ impl Server {
         }
     }
 
-    fn without_leader(&self, ring: &RingMap) -> Vec<TabletId> {
+    pub(super) fn without_leader(&self, ring: &RingMap) -> Vec<TabletId> {
         let is_leaderless = |place: &&TabletPlace| {
             let group = self.replicas.get(place.tablet.group());
             !self.has_quorum(&place.voters) || group.is_some_and(|group| group.leader().is_none())
@@ -201,7 +201,30 @@ impl Server {
         self.meta.group().voters().into_iter().collect()
     }
 
-    fn tolerates(&self, ring: &RingMap) -> u32 {
+    /// Returns the number of tablets that lack a running replica. Replicas that a planned change is still
+    /// adding do not count as missing.
+    pub(super) fn missing_replicas(&self, ring: &RingMap) -> usize {
+        let holders = ring.nodes.iter().filter(|node| node.stays() && node.action != MemberAction::Add);
+        let (wanted, is_changing) =
+            (holders.count().min(ring.replicas as usize), self.meta.state().has_pending_replicas());
+        let is_short = |place: &&TabletPlace| {
+            self.up(&place.voters) < if is_changing { wanted.min(place.voters.len()) } else { wanted }
+        };
+        ring.tablets.iter().filter(is_short).count()
+    }
+
+    /// Returns whether a member is down while this number of replicas would lead to a new placement. That
+    /// placement could leave a tablet with replicas only on members that are down.
+    pub fn blocks_replica_change(&self, replicas: u32) -> bool {
+        let state = self.meta.state();
+        let awaits_merge = state.has_pending_replicas() && state.merge().is_none();
+        state.ring().is_some_and(|ring| {
+            (ring.replicas != replicas || awaits_merge)
+                && ring.nodes.iter().any(|node| !self.liveness.is_up(node.node_id))
+        })
+    }
+
+    pub(super) fn tolerates(&self, ring: &RingMap) -> u32 {
         let meta = self.meta_voters();
         let groups = ring.tablets.iter().map(|place| place.voters.as_slice()).chain([meta.as_slice()]);
         failures_to_spare(groups, |node| self.takes_writes(node))

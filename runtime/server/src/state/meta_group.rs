@@ -99,25 +99,40 @@ impl MetaGroup {
         self.transport.all_speak(version)
     }
 
+    /// Like [`Self::all_speak`], but false if the version of any member is unknown.
+    pub async fn all_are_known_to_speak(&self, version: u8) -> bool {
+        let state = self.state();
+        let members = state.ring().into_iter().flat_map(|ring| &ring.nodes).map(|node| node.node_id);
+        let others = members.filter(|node| *node != self.node);
+        let asked: Vec<_> =
+            others.map(|node| self.transport.is_known_to_speak(node, version, NEWCOMER_MAX)).collect();
+        futures::future::join_all(asked).await.into_iter().all(|can| can)
+    }
+
     fn applied_index(&self) -> u64 {
         self.group.machine.applied().map_or(0, |id| id.index)
     }
 
     /// Proposes a meta command, here or through the leader of the meta group, and retries until `timeout`. It
-    /// then fails with `NotLeader`, even if an attempt had an unknown outcome and may have been applied.
+    /// then fails with `Unknown` if an attempt may have been applied, and otherwise with `NotLeader`.
     pub async fn propose(&self, command: &MetaCommand, timeout: Duration) -> Result<MetaReply, ProposeError> {
         let until = Instant::now() + timeout;
-        let mut leader = self.group.leader();
+        let (mut leader, mut may_be_applied) = (self.group.leader(), false);
         loop {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(ProposeError::NotLeader(leader));
+                return Err(if may_be_applied {
+                    ProposeError::Unknown
+                } else {
+                    ProposeError::NotLeader(leader)
+                });
             }
             let result = match leader {
                 Some(leader) if leader != self.node => self.propose_at(leader, command, left).await,
                 Some(_) => self.propose_here(command, left).await,
                 None => Err(ProposeError::NotLeader(None)),
             };
+            may_be_applied |= matches!(result, Err(ProposeError::Unknown));
             match result {
                 Err(ProposeError::NotLeader(Some(other))) if Some(other) != leader => leader = Some(other),
                 Err(ProposeError::NotLeader(_)) | Err(ProposeError::Unknown) => {
@@ -173,10 +188,7 @@ impl MetaGroup {
         if !self.group.is_leader() {
             return None;
         }
-        let others = ring.nodes.iter().map(|node| node.node_id).filter(|node| *node != self.node);
-        let asked =
-            others.map(|node| self.transport.is_known_to_speak(node, WIRE_VERSION_PLANS, NEWCOMER_MAX));
-        let can_all_read = futures::future::join_all(asked).await.into_iter().all(|can| can);
+        let can_all_read = self.all_are_known_to_speak(WIRE_VERSION_PLANS).await;
         can_all_read.then(|| dkc_platform::blocking::in_place(|| MergePlan::of(ring)))
     }
 

@@ -228,11 +228,13 @@ pub async fn split(cluster: &Cluster, record: &Record, until: Instant) {
 }
 
 async fn word(cluster: &Cluster, record: &Record) {
-    let change = match world().draw(6) {
+    let change = match world().draw(7) {
         0 => MemberChange::Merge,
         1 => MemberChange::CompleteMerge,
         2 => MemberChange::AbortMerge,
         3 => MemberChange::SuspendMerge,
+        // Fewer than three replicas would not survive the faults.
+        4 => MemberChange::SetReplicas { replicas: (OUTVOTED_MIN as u64 + world().draw(3)) as u32 },
         _ => MemberChange::NoSuspendMerge,
     };
     ask(cluster, record, change).await;

@@ -87,6 +87,8 @@ pub(super) struct Plan {
 /// A request of which all or some commands are in the batch.
 pub(super) struct PendingRequest<A> {
     pub answer: A,
+    /// The name of the command, for statistics.
+    pub name: &'static str,
     /// The positions of its commands.
     pub places: Range<usize>,
     pub is_last: bool,
@@ -128,7 +130,12 @@ impl<P: Protocol> PipelineBatch<P> {
     /// Adds a request, or as many of its commands as there is room for. Returns the rest, which has to wait
     /// until this batch is answered. If `router` is `None`, the batch forms no runs, so a request that
     /// depends on an earlier one has to wait too.
-    pub fn offer(&mut self, mut request: Request<P>, router: Option<&Router>) -> Option<Request<P>> {
+    pub fn offer(
+        &mut self,
+        mut request: Request<P>,
+        name: &'static str,
+        router: Option<&Router>,
+    ) -> Option<Request<P>> {
         if self.is_full() || !self.makes_room_for(&request, router) {
             return Some(request);
         }
@@ -139,10 +146,10 @@ impl<P: Protocol> PipelineBatch<P> {
         }
         let places = first..self.calls.len();
         if request.commands.is_empty() {
-            self.answers.push(PendingRequest { answer: request.answer, places, is_last: true });
+            self.answers.push(PendingRequest { answer: request.answer, name, places, is_last: true });
             return None;
         }
-        self.answers.push(PendingRequest { answer: request.answer.clone(), places, is_last: false });
+        self.answers.push(PendingRequest { answer: request.answer.clone(), name, places, is_last: false });
         Some(request)
     }
 
@@ -307,6 +314,10 @@ impl<P: Protocol> PipelineBatch<P> {
 
     pub fn answers(&self) -> &[PendingRequest<P::Answer>] {
         &self.answers
+    }
+
+    pub fn targets(&self) -> &[CommandTarget] {
+        &self.touched
     }
 
     pub fn touched(&self, place: usize) -> &CommandTarget {

@@ -31,6 +31,7 @@ use socket::Socket;
 use tokio::io::{AsyncRead, AsyncWrite};
 use window::Window;
 
+use crate::activity::AnsweredBatch;
 use crate::admission::Admission;
 use crate::batch::PipelineBatch;
 use crate::memory::MemoryShare;
@@ -61,6 +62,7 @@ pub(super) async fn serve<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     admission: Admission,
 ) -> io::Result<()> {
     let _counted = service.traffic.connection();
+    let revoked = admission.revoked();
     let mut connection = Connection {
         socket: Socket::new(stream),
         service,
@@ -82,6 +84,7 @@ pub(super) async fn serve<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     tokio::select! {
         biased;
         () = killed => Ok(()),
+        () = revoked => Ok(()),
         ended = serving => ended,
     }
 }
@@ -95,6 +98,13 @@ fn only_reads<P: Protocol>(request: &Request<P>) -> bool {
             Commands::One(command) => is_read(command),
             Commands::Many(many) => many.clone().all(|command| is_read(&command)),
         }
+}
+
+fn request_bytes(call: &Call) -> usize {
+    match &call.command {
+        Command::Write(write) => write.payload_bytes(),
+        Command::Read(_) => 0,
+    }
 }
 
 pub(super) struct Connection<'a, P: Protocol, S> {
@@ -165,6 +175,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
 
     /// Executes a request outside any batch. Returns false if the connection must end.
     async fn run_alone(&mut self, request: P::Alone) -> bool {
+        let (name, began, bytes_before) =
+            (self.protocol.name_of_alone(&request), Instant::now(), self.output.len());
         if P::waits_for_others(&request) {
             // The client must have all earlier replies before the request blocks.
             self.flush().await;
@@ -184,6 +196,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             self.note(WaitReason::Nothing);
             self.protocol.alone(request, &self.share, &mut self.output).await;
         }
+        let bytes = self.output.len().saturating_sub(bytes_before);
+        self.service.activity.record_alone(self.protocol.meter(), name, began, bytes);
         self.write().await;
         true
     }
@@ -210,7 +224,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             // If the pair mirrors writes, the upstream receives the writes of a batch in any order. Commands
             // that depend on each other must then be in separate batches.
             let is_mirrored = self.service.upstream.as_ref().is_some_and(|upstream| upstream.gets_writes());
-            self.held = batch.offer(request, (!is_mirrored).then_some(&self.service.router));
+            let name = self.protocol.name_of(&request.answer);
+            self.held = batch.offer(request, name, (!is_mirrored).then_some(&self.service.router));
             if self.held.is_some() {
                 return Next::GoOn;
             }
@@ -240,10 +255,10 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         self.note(WaitReason::Nothing);
         let (plan, calls) = (batch.take_plan(), batch.take_calls());
         let has_plan = plan.is_some();
+        let (began, mut sizes): (_, Vec<usize>) = (Instant::now(), calls.iter().map(request_bytes).collect());
         let mut outcomes = if calls.is_empty() {
             Vec::new()
         } else {
-            let began = Instant::now();
             let outcomes = match (plan, &self.service.upstream) {
                 (None, _) => self.execute_through(calls, batch.requests()).await,
                 (Some(plan), None) => Box::pin(lanes::execute(self, &batch, calls, plan)).await,
@@ -255,6 +270,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             outcomes
         };
         self.window.learn(&outcomes);
+        sizes.iter_mut().zip(&outcomes).for_each(|(bytes, outcome)| *bytes += window::value_bytes(outcome));
         if !has_plan && outcomes.iter().any(Result::is_err) {
             // Boxed, so that this rare case does not enlarge the future of every connection.
             Box::pin(fallback::carry_out(self, &batch, |_| true, &mut outcomes)).await;
@@ -265,6 +281,9 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         } else {
             large_replies::answer(self, &batch, outcomes).await
         };
+        let answered = AnsweredBatch { targets: batch.targets(), sizes: &sizes, began };
+        let mut requests = batch.answers().iter().map(|pending| (pending.name, pending.places.clone()));
+        self.service.activity.record_batch(self.protocol.meter(), answered, &mut requests);
         if flow == Flow::Stop {
             self.held = None;
         }
@@ -382,7 +401,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             self.socket.read(&mut self.input).await?
         };
         self.has_filled_input = self.input.len() == self.input.capacity();
-        add(&self.service.traffic.counters.bytes_read, count as u64);
+        self.count_read(count);
         Ok(count > 0)
     }
 
@@ -394,6 +413,11 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         self.note(WaitReason::Nothing);
         let before = self.share.used_bytes();
         self.share.take((bytes * COPIES).saturating_sub(before), ROOM_TIMEOUT).await
+    }
+
+    fn count_read(&mut self, bytes: usize) {
+        add(&self.service.traffic.counters.bytes_read, bytes as u64);
+        add(&self.protocol.meter().totals.bytes_read, bytes as u64);
     }
 
     fn note(&self, waiting: WaitReason) {

@@ -9,7 +9,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{BUFFER_KEEP_BYTES, COPIES, Connection, READ_AHEAD_MAX_BYTES};
 use crate::protocol::Protocol;
-use crate::statistics::add;
 
 /// The most bytes that one batch reads ahead.
 const TOTAL_MAX_BYTES: usize = 1024 * 1024;
@@ -55,7 +54,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         }
         let count = self.input.len() - before;
         ahead.bytes += count;
-        add(&self.service.traffic.counters.bytes_read, count as u64);
+        self.count_read(count);
         count > 0
     }
 }

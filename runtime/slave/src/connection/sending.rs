@@ -81,6 +81,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             match self.next_event().await {
                 Event::Sent(count) => {
                     add(&self.service.traffic.counters.bytes_written, count as u64);
+                    add(&self.protocol.meter().totals.bytes_written, count as u64);
                     progress_bytes += count;
                 }
                 Event::Received(_) if self.skipped.is_some() => self.skip_requests().await,
@@ -165,7 +166,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             let chunk_bytes = requests.front().len();
             self.input.extend_from_slice(requests.front());
             requests.advance(chunk_bytes);
-            add(&self.service.traffic.counters.bytes_read, chunk_bytes as u64);
+            self.count_read(chunk_bytes);
             count += self.protocol.skip(&mut self.input);
             tokio::task::coop::consume_budget().await;
         }

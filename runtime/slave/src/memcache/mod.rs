@@ -26,6 +26,7 @@ use dkc_router::RouteError;
 use listing::ListingProgress;
 use statistics::{Statistics, WriteKind};
 
+use crate::activity::Meter;
 use crate::admission::Admission;
 use crate::memory::MemoryShare;
 use crate::output::Output;
@@ -47,6 +48,7 @@ const PIPELINE_TOO_LONG: &str = "out of memory: the pipeline is too long, and th
 pub(super) struct Memcache {
     service: Arc<Service<Memcache>>,
     admission: Admission,
+    meter: Meter,
     login: LoginParser,
     parser: Parser,
     /// `None` if the connection uses the text protocol.
@@ -142,6 +144,7 @@ impl Protocol for Memcache {
     fn new(service: Arc<Service<Memcache>>, admission: Admission) -> Memcache {
         let parser = Parser::new(service.namespace.clone(), service.value_max_bytes);
         Memcache {
+            meter: Meter::new(admission.peer, service.namespace.clone()),
             service,
             admission,
             login: LoginParser::default(),
@@ -158,6 +161,37 @@ impl Protocol for Memcache {
 
     fn admission(&self) -> &Admission {
         &self.admission
+    }
+
+    fn meter(&mut self) -> &mut Meter {
+        &mut self.meter
+    }
+
+    fn name_of(&self, answer: &Answer) -> &'static str {
+        match answer {
+            Answer::Get { is_touch: true, .. } => "gat",
+            Answer::Get { .. } | Answer::Packet(_, binary::Form::Command(None)) => "get",
+            Answer::Write { kind, .. } | Answer::Packet(_, binary::Form::Command(Some(kind))) => kind.name(),
+            Answer::Unstored { .. } => "set",
+            Answer::Meta { meta, .. } => match meta.verb {
+                Verb::Get => "mg",
+                Verb::Set => "ms",
+                Verb::Delete => "md",
+                Verb::Arithmetic => "ma",
+                Verb::Debug => "me",
+            },
+            Answer::Text(_) | Answer::Version | Answer::Packet(..) => "",
+        }
+    }
+
+    fn name_of_alone(&self, request: &Alone) -> Option<&'static str> {
+        Some(match request {
+            Alone::FlushAll { .. } | Alone::Packet(_, binary::AlonePacket::Flush(_)) => "flush_all",
+            Alone::Stats { .. } | Alone::Detail(_) | Alone::Packet(_, binary::AlonePacket::Stats(_)) => {
+                "stats"
+            }
+            Alone::List(_) => "lru_crawler",
+        })
     }
 
     fn parse(&mut self, input: &mut BytesMut) -> ParseOutcome<Memcache> {

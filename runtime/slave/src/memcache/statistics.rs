@@ -108,6 +108,18 @@ pub(crate) enum WriteKind {
 }
 
 impl WriteKind {
+    /// Returns the usual command of this kind, for the slow log.
+    pub fn name(self) -> &'static str {
+        match self {
+            WriteKind::Store => "set",
+            WriteKind::Cas => "cas",
+            WriteKind::Touch => "touch",
+            WriteKind::Delete => "delete",
+            WriteKind::Increment => "incr",
+            WriteKind::Decrement => "decr",
+        }
+    }
+
     pub fn of(write: &Write) -> WriteKind {
         match write {
             Write::Store {

@@ -140,7 +140,7 @@ async fn settings(service: &Service<Memcache>, out: &mut BytesMut) {
     write_stat(out, "maxconns", &service.connections_max.load(Ordering::Relaxed));
     write_stat(out, "num_threads", &threads());
     write_stat(out, "detail_enabled", &is_detailed);
-    let has_password = if service.password.is_some() { "yes" } else { "no" };
+    let has_password = if service.credentials.has_password() { "yes" } else { "no" };
     ["auth_enabled_ascii", "ssl_enabled"].iter().for_each(|name| write_stat(out, name, &has_password));
     let quota = service.quota_soon(&service.namespace).await.map(|(quota, _)| quota);
     write_stat(out, "maxbytes", &quota.map_or(0, |quota| quota.bytes_max));

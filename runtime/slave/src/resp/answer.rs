@@ -2,7 +2,7 @@
 
 use dkc_kv::operation::{ReplyAggregation, gathered};
 use dkc_kv::quota::NO_SPACE;
-use dkc_kv::{Record, Reply, Value};
+use dkc_kv::{Fault, Record, Reply, Value};
 use dkc_platform::clock;
 use dkc_resp::{write_array_head, write_bulk_head, write_error, write_value};
 use dkc_router::RouteError;
@@ -33,6 +33,9 @@ impl Resp {
             Answer::One { is_read, is_count } => {
                 let outcome = match take(&mut part.outcomes[0]) {
                     Ok(Reply::NotFound) if *is_count => Ok(Reply::Value(Value::Integer(0))),
+                    Ok(Reply::Value(Value::Fault(Fault::NoFrequency))) => {
+                        Ok(Reply::Value(self.frequency(&part.touched[0])))
+                    }
                     outcome => outcome,
                 };
                 let is_hit =
@@ -143,7 +146,6 @@ pub(super) fn partly_done(error: RouteError) -> RouteError {
 }
 
 pub(super) fn value_of(outcome: Outcome) -> Result<Value, RouteError> {
-    use dkc_kv::Fault;
     Ok(match outcome? {
         Reply::Value(value) => value,
         Reply::Record(record) => Value::Text(record.value),

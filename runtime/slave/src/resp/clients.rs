@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::inbox::{Inbox, PushItem};
 use super::{CommandResult, NO_ROOM, Resp, SYNTAX};
+use crate::activity::{ClientTotals, Meter};
 
 /// The approximate size at which a line of `MONITOR` output is truncated.
 const MONITORED_MAX_BYTES: usize = 64 * 1024;
@@ -27,6 +28,7 @@ pub struct Client {
     pub id: u64,
     address: String,
     since: Instant,
+    totals: Arc<ClientTotals>,
     pub shown: Mutex<ClientDetails>,
     pub killed: Notify,
     /// The queue of `MONITOR` output and `CLIENT TRACKING` invalidations for this client. Created on first
@@ -75,9 +77,11 @@ impl Client {
 }
 
 impl Clients {
-    pub fn add(&self, id: u64, address: String) -> Arc<Client> {
+    pub fn add(&self, id: u64, meter: &Meter) -> Arc<Client> {
+        let (address, totals) = (meter.client.address(), meter.totals.clone());
         let (shown, killed, inbox, has_inbox) = Default::default();
-        let client = Arc::new(Client { id, address, since: Instant::now(), shown, killed, inbox, has_inbox });
+        let client =
+            Arc::new(Client { id, address, since: Instant::now(), totals, shown, killed, inbox, has_inbox });
         self.all.lock().insert(id, client.clone());
         client
     }
@@ -186,7 +190,8 @@ impl Resp {
         format!(
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={database} sub={channels} \
              psub={patterns} ssub={shards} multi={} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 \
-             oll=0 omem=0 tot-mem=0 events=r cmd={command} user={} redir={} resp={}\n",
+             oll=0 omem=0 tot-mem=0 events=r cmd={command} user={} redir={} resp={} tot-net-in={} \
+             tot-net-out={} tot-cmds={}\n",
             client.id,
             client.address,
             self.service.listen,
@@ -197,7 +202,10 @@ impl Resp {
             queued.map_or(-1, |queued| queued as i64),
             user.as_deref().unwrap_or(DEFAULT),
             redirect.map_or(-1, |id| id as i64),
-            2 + u8::from(*is_resp3)
+            2 + u8::from(*is_resp3),
+            client.totals.bytes_read.load(Ordering::Relaxed),
+            client.totals.bytes_written.load(Ordering::Relaxed),
+            client.totals.commands.load(Ordering::Relaxed),
         )
     }
 

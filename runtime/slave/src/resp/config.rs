@@ -1,12 +1,14 @@
 //! Implements `CONFIG GET` and `CONFIG SET`. Only the operator can change parameters, so a client may set a
-//! parameter only to its current value. The exception is `notify-keyspace-events`, which a client can change
-//! for the selected database.
+//! parameter only to its current value. There are two exceptions. `notify-keyspace-events` is stored for the
+//! selected database. The settings of the slow log and the latency monitor last until the pair is reopened.
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use dkc_kv::events::KeyEvents;
 use dkc_kv::glob::matches;
+use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, NamespaceAct};
 use dkc_kv::quota::Policy;
 use dkc_kv::{Command, Operation, Operations, Reply, Value, Write};
@@ -14,9 +16,19 @@ use dkc_router::RouteError;
 
 use super::answer::words_of;
 use super::{CommandResult, Resp, SYNTAX, as_command, text};
+use crate::activity::SLOW_LOG_MAX;
 use crate::databases::DATABASES;
 
 const EVENTS: &str = "notify-keyspace-events";
+const SLOW_THRESHOLD: &str = "slowlog-log-slower-than";
+const SLOW_LENGTH: &str = "slowlog-max-len";
+const SPIKE_THRESHOLD: &str = "latency-monitor-threshold";
+
+fn number_in(word: &[u8], range: RangeInclusive<i64>) -> Result<i64, String> {
+    let number = parse_exact(word).ok_or("argument couldn't be parsed into an integer")?;
+    let out_of_range = || format!("argument must be between {} and {} inclusive", range.start(), range.end());
+    if range.contains(&number) { Ok(number) } else { Err(out_of_range()) }
+}
 
 impl Resp {
     /// Returns the names and values of the settings that `is_asked` selects.
@@ -26,10 +38,15 @@ impl Resp {
         } else {
             None
         };
+        let (slow_us, slow_length, spike_ms) = {
+            let log = self.service.activity.slow_log();
+            (log.threshold_us, log.entries_max(), log.spike_threshold_ms)
+        };
         let all = [
             ("appendonly", "yes".to_owned()),
             ("appendfsync", "always".to_owned()),
             ("databases", DATABASES.to_string()),
+            (SPIKE_THRESHOLD, spike_ms.to_string()),
             ("maxclients", self.service.connections_max.load(Ordering::Relaxed).to_string()),
             ("maxmemory", quota.map_or(0, |(quota, _)| quota.bytes_max).to_string()),
             (
@@ -39,8 +56,8 @@ impl Resp {
             (EVENTS, if is_asked(EVENTS) { self.events().await? } else { String::new() }),
             ("proto-max-bulk-len", self.service.value_max_bytes.to_string()),
             ("save", String::new()),
-            ("slowlog-log-slower-than", "-1".to_owned()),
-            ("slowlog-max-len", "0".to_owned()),
+            (SLOW_THRESHOLD, slow_us.to_string()),
+            (SLOW_LENGTH, slow_length.to_string()),
         ];
         Ok(all.into_iter().filter(|(name, _)| is_asked(name)).collect())
     }
@@ -66,11 +83,11 @@ impl Resp {
 
     pub(super) async fn config_set(&self, words: &[Bytes]) -> CommandResult {
         let (pairs, []) = words.as_chunks() else { return Err(SYNTAX.into()) };
-        let mut events = None;
+        let (mut events, mut numbers) = (None, Vec::new());
         for [name, wanted] in pairs {
             let name = String::from_utf8_lossy(name);
             let failed =
-                |why| format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}");
+                |why: &str| format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}");
             match self.settings(|known| name.eq_ignore_ascii_case(known)).await?.pop() {
                 None => {
                     return Err(format!(
@@ -82,6 +99,14 @@ impl Resp {
                         KeyEvents::parse(wanted, self.database as u8)
                             .ok_or_else(|| failed("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."))?,
                     )
+                }
+                Some((known @ (SLOW_THRESHOLD | SLOW_LENGTH | SPIKE_THRESHOLD), _)) => {
+                    let range = match known {
+                        SLOW_THRESHOLD => -1..=i64::MAX,
+                        SLOW_LENGTH => 0..=SLOW_LOG_MAX as i64,
+                        _ => 0..=i64::MAX,
+                    };
+                    numbers.push((known, number_in(wanted, range).map_err(|why| failed(&why))?));
                 }
                 Some(("databases", _)) => return Err(failed("can't set immutable config")),
                 Some((_, value)) if value == *wanted => {}
@@ -100,6 +125,14 @@ impl Resp {
             outcomes
                 .and_then(|all| all.into_iter().try_for_each(|outcome| outcome.map(drop)))
                 .map_err(|error| words_of(&error))?;
+        }
+        let mut log = self.service.activity.slow_log();
+        for (name, number) in numbers {
+            match name {
+                SLOW_THRESHOLD => log.threshold_us = number,
+                SLOW_LENGTH => log.set_entries_max(number as usize),
+                _ => log.spike_threshold_ms = number as u64,
+            }
         }
         Ok(Value::OKAY)
     }

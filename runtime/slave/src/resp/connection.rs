@@ -42,12 +42,14 @@ impl Resp {
             "lastsave" => Ok(Value::Integer((clock::now_ms() / 1000) as i64)),
             name if name.starts_with("acl|") => self.acl(&command).await,
             name if name.starts_with("function|") => self.function(&command, share).await,
+            name if name.starts_with("slowlog|") => self.slow_log(&command),
+            name if name.starts_with("latency|") => Ok(self.latency(&command)),
             "client|id" => Ok(Value::Integer(self.client.id as i64)),
             "client|getname" => {
                 Ok(Value::of(Some(self.client.shown.lock().name.clone()).filter(|name| !name.is_empty())))
             }
             "client|setname" => {
-                self.client.shown.lock().name = client_name(&words[0])?;
+                self.set_name(client_name(&words[0])?);
                 Ok(Value::OKAY)
             }
             "client|info" => Ok(text(self.client_line(&self.client))),
@@ -69,12 +71,18 @@ impl Resp {
             "config|set" => self.config_set(words).await,
             "config|resetstat" => {
                 self.service.reset_shown_counts();
+                *self.service.activity.command_times() = Default::default();
                 Ok(Value::OKAY)
             }
             "time" => Ok(time(clock::now_ms())),
             "script|load" | "script|exists" | "script|flush" => self.service.common.scripts.answer(&command),
             _ => Ok(text(self.info(words).await)),
         }
+    }
+
+    fn set_name(&mut self, name: Bytes) {
+        self.meter.set_name(&name);
+        self.client.shown.lock().name = name;
     }
 
     async fn hello(&mut self, words: &[Bytes]) -> Result<Value, String> {
@@ -111,10 +119,9 @@ impl Resp {
             return Err(HELLO_NOAUTH.into());
         }
         self.version = version;
-        let mut shown = self.client.shown.lock();
-        shown.is_resp3 = version == Version::Three;
+        self.client.shown.lock().is_resp3 = version == Version::Three;
         if let Some(name) = name {
-            shown.name = name;
+            self.set_name(name);
         }
         let number = if version == Version::Three { 3 } else { 2 };
         Ok(Value::Map(vec![
@@ -141,7 +148,7 @@ impl Resp {
             [user, password] => (&user[..], password),
             _ => return Err("ERR syntax error".into()),
         };
-        if self.admission.unlock(user, password, &self.service.databases) {
+        if self.admission.unlock(user, password) {
             return Ok(());
         }
         if words.len() == 1 && !self.admission.has_password() {
@@ -168,7 +175,7 @@ impl Resp {
         let number = u32::try_from(number).ok().filter(|number| *number < DATABASES);
         let number = number.ok_or("ERR DB index is out of range")?;
         let namespace = namespace_of(&self.service.namespace, number)?;
-        if !self.admission.has_shown(self.service.databases.passwords_of(&namespace)) {
+        if !self.admission.may_open(&namespace) {
             return Err(format!(
                 "NOAUTH database {number} is the namespace {namespace}, whose pair has a password of its own. \
                  To open it here: AUTH with that password, then SELECT {number}"
@@ -177,9 +184,7 @@ impl Resp {
         if self.databases_allowed & 1 << number == 0 {
             self.check_allowed(&namespace, number).await?;
         }
-        self.namespace = namespace;
-        self.database = number;
-        self.client.shown.lock().database = number;
+        self.use_database(number, namespace);
         Ok(Value::OKAY)
     }
 
@@ -204,9 +209,8 @@ impl Resp {
     /// Returns a bit mask of the databases that need no password or whose password the client has presented.
     pub(super) fn open_databases(&self) -> u32 {
         let is_open = |number: &u32| {
-            namespace_of(&self.service.namespace, *number).is_ok_and(|namespace| {
-                self.admission.has_shown(self.service.databases.passwords_of(&namespace))
-            })
+            namespace_of(&self.service.namespace, *number)
+                .is_ok_and(|namespace| self.admission.may_open(&namespace))
         };
         (0..DATABASES).filter(is_open).map(|number| 1 << number).sum()
     }

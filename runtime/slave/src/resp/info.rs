@@ -1,19 +1,23 @@
-//! Implements `INFO`, with the field names that clients and monitoring tools read. Memory, clients and
-//! traffic describe the slave. Keys and the quota describe the selected database.
+//! Implements `INFO`, with the field names that clients and monitoring tools read. Clients and traffic
+//! describe the slave. Keys and the quota describe the selected database.
 
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use dkc_kv::expiry_counts::ExpiryCounts;
 use dkc_kv::quota::{Policy, Quota};
 use dkc_platform::clock;
 use dkc_platform::resident::resident_bytes;
+use dkc_tablet::rows::ROW_OVERHEAD_BYTES;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 
 use super::statistics::name_in_info;
 use super::{REDIS_VERSION, Resp};
 
-const SECTIONS: [&str; 10] = [
+/// The only section that is not part of the default output.
+const COMMANDS: &str = "Commandstats";
+const SECTIONS: [&str; 11] = [
     "Server",
     "Clients",
     "Memory",
@@ -22,6 +26,7 @@ const SECTIONS: [&str; 10] = [
     "Replication",
     "CPU",
     "Modules",
+    COMMANDS,
     "Cluster",
     "Keyspace",
 ];
@@ -39,24 +44,32 @@ fn bytes(name: &str, count: u64) -> String {
     format!("{name}:{count} {name}_human:{human} ")
 }
 
+/// The figures of the selected database. Each is `None` if it was not needed or the cluster did not answer.
+#[derive(Clone, Copy)]
+struct DatabaseFigures {
+    /// The quota and the number of evicted keys.
+    quota: Option<(Quota, u64)>,
+    /// The number of keys and their size.
+    counted: Option<(u64, u64)>,
+    expiry: Option<ExpiryCounts>,
+}
+
 impl Resp {
     pub(super) async fn info(&self, words: &[Bytes]) -> String {
+        let is_named = |name: &str| words.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
         let is_wanted = |section: &str| {
-            words.is_empty()
-                || [section, "all", "default", "everything"]
-                    .iter()
-                    .any(|name| words.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes())))
+            [section, "all", "everything"].into_iter().any(is_named)
+                || (section != COMMANDS && (words.is_empty() || is_named("default")))
         };
-        let quota = async {
-            (is_wanted("memory") || is_wanted("stats"))
-                .then(|| self.service.quota_soon(&self.namespace))?
-                .await
-        };
-        let counted =
-            async { is_wanted("keyspace").then(|| self.service.count_soon(&self.namespace))?.await };
-        let (quota, counted) = futures::join!(quota, counted);
+        let (service, namespace) = (&self.service, &self.namespace);
+        let (memory, stats, keys) = (is_wanted("memory"), is_wanted("stats"), is_wanted("keyspace"));
+        let (quota, counted, expiry) = futures::join!(
+            async { (memory || stats).then(|| service.quota_soon(namespace))?.await },
+            async { (memory || keys).then(|| service.count_soon(namespace))?.await },
+            async { (stats || keys).then(|| service.expiry_counts_soon(namespace))?.await },
+        );
         let section = |name| {
-            self.section(name, quota, counted)
+            self.section(name, DatabaseFigures { quota, counted, expiry })
                 .split_whitespace()
                 .fold(format!("# {name}\r\n"), |all, field| all + field + "\r\n")
         };
@@ -64,9 +77,9 @@ impl Resp {
     }
 
     /// Returns the fields of a section, separated by spaces.
-    fn section(&self, name: &str, quota: Option<(Quota, u64)>, counted: Option<(u64, u64)>) -> String {
+    fn section(&self, name: &str, figures: DatabaseFigures) -> String {
         let (service, now_ms) = (&self.service, clock::now_ms());
-        match (name, counted) {
+        match (name, figures.counted) {
             ("Server", _) => self.server_fields(now_ms),
             ("Clients", _) => format!(
                 "connected_clients:{} maxclients:{} blocked_clients:{}",
@@ -74,7 +87,7 @@ impl Resp {
                 service.connections_max.load(Ordering::Relaxed),
                 service.traffic.blocked()
             ),
-            ("Memory", _) => memory_fields(quota),
+            ("Memory", _) => memory_fields(figures),
             // Every acknowledged write is already durable.
             ("Persistence", _) => format!(
                 "loading:0 async_loading:0 rdb_changes_since_last_save:0 rdb_bgsave_in_progress:0 \
@@ -82,7 +95,8 @@ impl Resp {
                  aof_rewrite_scheduled:0 aof_last_bgrewrite_status:ok aof_last_write_status:ok",
                 now_ms / 1000
             ),
-            ("Stats", _) => self.stats_fields(quota),
+            ("Stats", _) => self.stats_fields(figures),
+            (COMMANDS, _) => self.command_fields(),
             ("Replication", _) => "role:master connected_slaves:0 master_repl_offset:0".into(),
             ("CPU", _) => getrusage(UsageWho::RUSAGE_SELF)
                 .map(|usage| {
@@ -92,10 +106,15 @@ impl Resp {
                 })
                 .unwrap_or_default(),
             ("Cluster", _) => "cluster_enabled:0".into(),
-            // Keys with a TTL are not counted separately, so `expires` and `avg_ttl` are 0. Monitoring tools
-            // require all three numbers and would misread a fourth, so the size is a separate field.
+            // Monitoring tools require exactly three numbers in this line, so the size is a separate field.
             ("Keyspace", Some((records @ 1.., bytes))) => {
-                format!("db{}:keys={records},expires=0,avg_ttl=0 keyspace_bytes:{bytes}", self.database)
+                let expiry = figures.expiry.unwrap_or_default();
+                // Flushed keys count as expiring until they are swept.
+                let (expiring, ttl_ms) = (expiry.expiring.min(records), expiry.average_ttl_ms(now_ms));
+                format!(
+                    "db{}:keys={records},expires={expiring},avg_ttl={ttl_ms} keyspace_bytes:{bytes}",
+                    self.database
+                )
             }
             _ => String::new(),
         }
@@ -117,7 +136,7 @@ impl Resp {
         )
     }
 
-    fn stats_fields(&self, quota: Option<(Quota, u64)>) -> String {
+    fn stats_fields(&self, DatabaseFigures { quota, expiry, .. }: DatabaseFigures) -> String {
         let service = &self.service;
         let more = [
             ("evicted_keys", quota.map_or(0, |(_, evicted)| evicted)),
@@ -127,19 +146,24 @@ impl Resp {
         service
             .shown_counts()
             .into_iter()
+            .chain(expiry.map(|counts| ("expired_keys", counts.expired)))
             .chain(more)
             .map(|(name, count)| format!("{}:{count} ", name_in_info(name)))
             .collect()
     }
 }
 
-fn memory_fields(quota: Option<(Quota, u64)>) -> String {
-    let used = resident_bytes();
+/// With a quota, `used_memory` is the part of it that is in use, because alerts divide it by `maxmemory`.
+/// Without one, it is the slave's resident memory.
+fn memory_fields(DatabaseFigures { quota, counted, .. }: DatabaseFigures) -> String {
+    let resident = resident_bytes();
     let peak = getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| usage.max_rss() as u64 * 1024);
     let (most, policy) = quota.map_or((0, Policy::Refuse), |(quota, _)| (quota.bytes_max, quota.policy));
+    let stored = counted.map_or(0, |(records, bytes)| bytes + records * ROW_OVERHEAD_BYTES);
+    let used = if quota.is_some() { stored } else { resident };
     let all = [
         ("used_memory", used),
-        ("used_memory_rss", used),
+        ("used_memory_rss", resident),
         ("used_memory_peak", peak.max(used)),
         ("maxmemory", most),
     ];

@@ -15,6 +15,7 @@ mod functions;
 mod hub;
 mod inbox;
 mod info;
+mod latency;
 mod replies;
 mod scan;
 mod scan_positions;
@@ -53,6 +54,7 @@ use transaction::Transaction;
 use users::Denials;
 use watch::Preamble;
 
+use crate::activity::Meter;
 use crate::admission::Admission;
 use crate::memory::MemoryShare;
 use crate::output::Output;
@@ -93,6 +95,9 @@ type CommandResult = Result<Value, String>;
 pub(super) struct Resp {
     service: Arc<Service<Resp>>,
     admission: Admission,
+    meter: Meter,
+    /// The name of the command that was parsed last. It is empty if that was refused.
+    command: &'static str,
     parser: Parser,
     version: Version,
     namespace: Namespace,
@@ -203,10 +208,12 @@ impl Protocol for Resp {
     const UPSTREAM: &'static dyn Dialect = &upstream::RedisDialect;
 
     fn new(service: Arc<Service<Resp>>, admission: Admission) -> Resp {
-        let address = admission.peer.map_or("unix:0".to_owned(), |peer| peer.to_string());
-        let client = service.common.clients.add(service.statistics.next_client(), address);
+        let meter = Meter::new(admission.peer, service.namespace.clone());
+        let client = service.common.clients.add(service.statistics.next_client(), &meter);
         Resp {
             admission,
+            meter,
+            command: "",
             parser: Parser::new(service.value_max_bytes),
             version: Version::Two,
             namespace: service.namespace.clone(),
@@ -232,6 +239,22 @@ impl Protocol for Resp {
 
     fn admission(&self) -> &Admission {
         &self.admission
+    }
+
+    fn meter(&mut self) -> &mut Meter {
+        &mut self.meter
+    }
+
+    fn name_of(&self, _: &Answer) -> &'static str {
+        self.command
+    }
+
+    fn name_of_alone(&self, request: &Alone) -> Option<&'static str> {
+        match request {
+            Alone::Blocking(_) | Alone::Prepare(_) => None,
+            Alone::DeferredWatch(_) => Some("watch"),
+            _ => Some(self.command),
+        }
     }
 
     fn parse(&mut self, input: &mut BytesMut) -> ParseOutcome<Resp> {
@@ -371,6 +394,7 @@ fn known_as(answer: Answer) -> ParseOutcome<Resp> {
 
 impl Resp {
     fn next(&mut self, input: &mut BytesMut) -> ParseOutcome<Resp> {
+        self.command = "";
         if let Some(held) = self.held.take() {
             return self.begin(&held.0, held.1);
         }
@@ -466,6 +490,8 @@ impl Resp {
             return self.refused("ERR on a pair with an upstream SORT takes no patterns");
         }
         let name = dkc_resp::whole_name(words);
+        self.command = name;
+        self.meter.count_call(name);
         self.tell_monitors(name, words);
         let parsed = self.route(words, request);
         let mut shown = self.client.shown.lock();
@@ -539,8 +565,8 @@ impl Resp {
         self.transaction = Transaction::default();
         self.unanswered.reset();
         self.version = Version::Two;
-        self.namespace = self.service.namespace.clone();
-        self.database = 0;
+        self.use_database(0, self.service.namespace.clone());
+        self.meter.set_name(b"");
         (self.user, self.tracking) = (None, None);
         self.service.common.clients.end_monitor(self.client.id);
         while self
@@ -551,6 +577,12 @@ impl Resp {
             .is_some_and(|letters| !letters.is_empty())
         {}
         *self.client.shown.lock() = ClientDetails::default();
+    }
+
+    fn use_database(&mut self, number: u32, namespace: Namespace) {
+        self.meter.namespace = namespace.clone();
+        (self.namespace, self.database) = (namespace, number);
+        self.client.shown.lock().database = number;
     }
 
     /// Counts a `CROSSSLOT` error and returns its text.

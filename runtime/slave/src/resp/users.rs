@@ -82,7 +82,7 @@ impl Resp {
             Some(user) => self.set_user(Some((name.into(), user.clone()))),
             None => self.log_denial("auth", "AUTH", &name),
         }
-        Ok(self.admission.count_login(user.is_some()))
+        Ok(self.admission.count_user_login(user.is_some()))
     }
 
     /// Returns whether the connection's ACL user matches the pair's cached copy, and that copy is recent

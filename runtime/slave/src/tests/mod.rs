@@ -1,6 +1,7 @@
 //! Tests a whole slave, from its directory to its sockets, against scripted servers that execute commands
 //! with the real state machine. The tests act as applications and send raw protocol bytes.
 
+mod activity;
 mod binary;
 mod budget;
 mod cost;

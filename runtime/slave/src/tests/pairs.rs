@@ -14,7 +14,7 @@ async fn start() -> Running {
     Running::start_pairs(Cluster::start(1, 1, script).await, Parameters::default(), |_| {}).await
 }
 
-async fn ask(slave: &Running, request: &ControlRequest) -> ControlReply {
+pub(super) async fn ask(slave: &Running, request: &ControlRequest) -> ControlReply {
     let (socket, line) =
         (slave.directory.join(layout::CONTROL_SOCKET), serde_json::to_string(request).unwrap());
     let ask = move || control::ask(&socket, &line, LIMIT).unwrap();

@@ -272,3 +272,39 @@ async fn a_database_is_opened_by_the_password_of_its_own_pair_and_closed_when_th
     reload(&slave, |pairs| pairs.push(Pair::new(&new, Protocol::Redis, "default-2".parse().unwrap()))).await;
     assert_eq!(ask(&mut open, &["GET", "k"]).await, nothing);
 }
+
+#[tokio::test]
+async fn a_rotation_closes_only_the_connections_that_still_use_the_dropped_password() {
+    let slave = start().await;
+    let log_in = async |password: &str| {
+        let mut client = Answers::new(connect(&slave, &slave.redis).await);
+        let is_admitted = ask(&mut client, &["auth", password]).await == Told::Line("+OK".into());
+        is_admitted.then_some(client)
+    };
+    let set_passwords = async |current: &str, old: Option<&str>| {
+        let digest = |password: &str| PasswordHash::of(password.as_bytes());
+        let reply = reload(&slave, |pairs| {
+            (pairs[2].password_sha256, pairs[2].old_password_sha256) =
+                (Some(digest(current)), old.map(digest));
+        });
+        assert!(matches!(reply.await, ControlReply::Reloaded { .. }));
+    };
+    let (mut stale, mut updated) = (log_in(PASSWORD).await.unwrap(), log_in(PASSWORD).await.unwrap());
+    assert!(log_in("new").await.is_none());
+
+    set_passwords("new", Some(PASSWORD)).await;
+    let (mut fresh, late) = (log_in("new").await.unwrap(), log_in(PASSWORD).await.unwrap());
+    let pong = Told::Line("+PONG".into());
+    assert_eq!(ask(&mut stale, &["ping"]).await, pong);
+    assert_eq!(ask(&mut updated, &["auth", "new"]).await, Told::Line("+OK".into()));
+    let metrics = super::pairs::ask(&slave, &dkc_cluster::control::ControlRequest::Metrics).await;
+    assert!(format!("{metrics:?}").contains("\\ndkc_slave_old_password_connections 2\\n"), "{metrics:?}");
+    assert!(format!("{metrics:?}").contains("\\ndkc_slave_old_password_logins_total 1\\n"), "{metrics:?}");
+
+    set_passwords("new", None).await;
+    assert!(rest(stale.stream).await.is_empty() && rest(late.stream).await.is_empty());
+    assert!(log_in(PASSWORD).await.is_none());
+    for client in [&mut fresh, &mut updated] {
+        assert_eq!(ask(client, &["ping"]).await, pong);
+    }
+}

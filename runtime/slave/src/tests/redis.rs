@@ -537,7 +537,7 @@ fn keys(random: &mut Random) -> (&'static str, Vec<String>) {
             };
         }
         "rename" | "renamenx" => rest.push(random.tagged()),
-        "object" => rest.insert(0, random.word(&["freq", "HELP", "nothing"])),
+        "object" => rest.insert(0, random.word(&["none", "HELP", "nothing"])),
         "copy" => {
             rest.push(random.tagged());
             rest.extend(random.maybe(&["", "", "replace", "bad"]));

@@ -1,6 +1,7 @@
 //! Compares a fixed sequence of commands with the real Redis, where replies depend on Redis's encodings or
 //! configuration. Three cases are not compared: `OBJECT REFCOUNT` of small numbers, which Redis shares,
 //! `OBJECT IDLETIME` of a key that was read, and the encoding of a value that had another encoding before.
+//! `activity.rs` tests `OBJECT FREQ`, which Redis answers only under an LFU policy.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,6 @@ const COMMANDS: &[&str] = &[
     "object encoding k",
     "object refcount k",
     "object idletime k",
-    "object freq k",
     "set k @",
     "object encoding k",
     "rpush list a",
@@ -67,6 +67,17 @@ const COMMANDS: &[&str] = &[
     "slowlog nonsense",
     "slowlog len x",
     "slowlog reset",
+    "slowlog get x",
+    "slowlog get -2",
+    "slowlog get 1 2",
+    "slowlog get 0",
+    "config get slowlog-log-slower-than",
+    "config get slowlog-max-len",
+    "config set slowlog-log-slower-than -2",
+    "config set slowlog-max-len x",
+    "config set latency-monitor-threshold -1",
+    "latency history nothing",
+    "latency reset nothing",
     "client id x",
     "client setname",
     "client nonsense",

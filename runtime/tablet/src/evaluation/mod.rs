@@ -180,6 +180,7 @@ impl Evaluation {
             sweep_from: None,
             convert_from: tablet.convert_from.clone(),
             removal: Default::default(),
+            census: Default::default(),
             recount: tablet.recount.clone(),
             published: Vec::new(),
             cursors: Default::default(),

@@ -4,6 +4,7 @@
 //! command is rolled back if it exceeds the budget, or if an operation fails after it has changed a row.
 
 use dkc_base::ids::Namespace;
+use dkc_kv::expiry_counts::ExpiryCounts;
 use dkc_kv::{Fault, Operation, Operations, Reply, Value};
 
 use super::{is_in_one_slot, joined, key_of};
@@ -33,6 +34,7 @@ struct Savepoint {
     convert_from: Option<Vec<u8>>,
     recount: Option<Recount>,
     expiry_not_before_ms: Option<u64>,
+    expiry_counts: ExpiryCounts,
     has_garbage: bool,
     published: usize,
 }
@@ -46,6 +48,7 @@ impl Savepoint {
             convert_from: tablet.convert_from.clone(),
             recount: tablet.recount.clone(),
             expiry_not_before_ms: tablet.expiry_not_before_ms,
+            expiry_counts: tablet.census.save(namespace),
             has_garbage: tablet.has_garbage,
             published: tablet.published.len(),
         }
@@ -61,6 +64,7 @@ impl Savepoint {
         tablet.convert_from = self.convert_from;
         tablet.recount = self.recount;
         tablet.expiry_not_before_ms = self.expiry_not_before_ms;
+        tablet.census.restore(namespace, self.expiry_counts);
         tablet.has_garbage = self.has_garbage;
         tablet.published.truncate(self.published);
     }

@@ -1,6 +1,7 @@
 //! Tests the replies to single commands, and the limits. `model` compares the tablet with a plain map.
 
 pub(super) mod budget;
+mod expiry_counts;
 mod model;
 mod split;
 

@@ -342,6 +342,7 @@ fn any_batches() -> impl Strategy<Value = Vec<(Batch, bool)>> {
 /// Every record that expires has its expiry row and the other way round, and nothing live is expired before
 /// the bound that `next_expiry_ms` gives.
 fn check_expiry_rows(replica: &Replica) {
+    replica.check_expiry_counts();
     let mut want = Vec::new();
     for (row, value) in replica.rows.iter().filter(|(row, _)| row[0] == KIND_DATA) {
         if let Some(at_ms) = peek_record(value).unwrap().1 {

@@ -1,0 +1,199 @@
+//! Plans a change of the number of replicas. It is the last stage of `apply config` and `apply FILE`.
+//!
+//! The earlier stages have written the new number into the servers' files, from which other operators adopt
+//! it. This stage sets it in the ring, and waits for the merge that adds or removes the replicas.
+//!
+//! *Invariant:* all remaining servers are up when the plan is made. The placement does not know which servers
+//! are down, so it could otherwise keep the only replica of a tablet on one of them.
+
+use dkc_base::ids::{ClusterName, MemberNo};
+use dkc_cluster::meta::MemberChange;
+
+use super::apply::{ApplyRequest, apply};
+use super::cluster_state::{failures, tolerated};
+use super::steps::{Phase, Steps};
+use super::take_over::{self, Continuation};
+use super::{ClusterAction, Danger, Endpoint, Lock, Operation, Plan, PlanRefusals, Refusal};
+use crate::config_drift::can_change_replicas;
+use crate::edit::plural;
+use crate::error_ids;
+use crate::generation::Generation;
+use crate::model::{Inventory, NodeName, node_dir};
+use crate::observed::ObservedState;
+use crate::ring_facts::{RingFacts, amount, replica_change_words};
+
+/// The failures that the meta group survives with its three voters, whatever the number of replicas.
+const META_TOLERATES: u32 = 1;
+
+/// Plans `apply config`: the steps of [`apply`], and then each cluster's change of the number of replicas.
+pub fn apply_with_replicas(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &ApplyRequest,
+    lock: &Lock,
+) -> Result<Plan, PlanRefusals> {
+    let mut plan = apply(inventory, observed, request)?;
+    for cluster in &request.clusters {
+        let change =
+            ReplicaChange { operation: &request.operation, base: plan.base, lock, cluster, members: None };
+        if let Some(stage) = change.plan(inventory, observed)? {
+            plan.append(stage);
+        }
+    }
+    Ok(plan)
+}
+
+/// The arguments of the stage.
+pub(super) struct ReplicaChange<'a> {
+    pub operation: &'a Operation,
+    /// The generation on disk, which is part of the confirmation word.
+    pub base: Generation,
+    pub lock: &'a Lock,
+    pub cluster: &'a ClusterName,
+    /// The joining and the leaving members, if an earlier stage of the plan changes the members.
+    pub members: Option<(&'a [MemberNo], &'a [MemberNo])>,
+}
+
+impl ReplicaChange<'_> {
+    /// Returns `None` if the ring already has the inventory's number, and no interrupted change is left.
+    pub fn plan(
+        &self,
+        inventory: &Inventory,
+        observed: &ObservedState,
+    ) -> Result<Option<Plan>, PlanRefusals> {
+        let name = self.cluster;
+        let (Some(facts), Some(cluster)) =
+            (RingFacts::of(inventory, observed, name), inventory.clusters.get(name))
+        else {
+            return Ok(None);
+        };
+        let (wanted, what) = (cluster.replicas, replica_change_words(name, cluster.replicas));
+        // An earlier stage that changes the members also finishes their operation.
+        let running = facts.view.operation.as_ref().filter(|_| self.members.is_none());
+        let begun = running.filter(|running| running.what == what);
+        if facts.view.ring.replicas == wanted && begun.is_none() {
+            return Ok(None);
+        }
+        let continuation = begun.and_then(|begun| take_over::goes_on(&facts, begun, &self.lock.holder));
+        if let Some(running) = running.filter(|_| continuation.is_none()) {
+            return Err(take_over::refusal(&facts, name, running).into());
+        }
+        let mut staying = inventory.servers_of(name);
+        staying
+            .retain(|node| !matches!(node, NodeName::Server(_, number) if self.leaving().contains(number)));
+        // A running merge has already chosen its placement.
+        if begun.is_none() || (facts.view.merge.is_none() && facts.view.ring.needs_other_replicas()) {
+            self.check(&facts, observed, &staying)?;
+        }
+
+        let (before, after) = self.copies(&facts, wanted);
+        let healthy =
+            |copies| ClusterAction::WaitHealthy { failures: (tolerated(copies) as u32).min(META_TOLERATES) };
+        let id = match continuation {
+            Some(Continuation::Own(id)) => id,
+            _ => self.lock.id,
+        };
+        let begin = ClusterAction::BeginOperation {
+            cluster: name.clone(),
+            id,
+            holder: self.lock.holder.clone(),
+            what,
+        };
+        let mut actions = match (continuation, begun) {
+            (Some(Continuation::Left { .. }), Some(begun)) => {
+                take_over::take_over(begun, name, self.lock).into()
+            }
+            (Some(_), _) => vec![begin],
+            (None, _) => vec![healthy(before), begin],
+        };
+        let change = MemberChange::SetReplicas { replicas: wanted };
+        actions.extend([
+            ClusterAction::ChangeMembers {
+                operation: Some(id),
+                change,
+                about: format!("set replicas to {wanted}"),
+            },
+            ClusterAction::MergeReplicas { operation: id, replicas: wanted },
+            healthy(after),
+            ClusterAction::EndOperation { id },
+        ]);
+        // A joining server has not answered yet, but it runs when this stage begins.
+        let endpoint = |node: &NodeName| {
+            let host = inventory.host_of(node)?;
+            Some(Endpoint { dir: node_dir(&observed.facts(&host)?.root, node), host })
+        };
+        let (mut steps, endpoints) = (Steps::default(), Vec::from_iter(staying.iter().filter_map(endpoint)));
+        actions.into_iter().for_each(|action| steps.ring(Phase::Merge, endpoints.clone(), action));
+
+        let mut plan = Plan::new(inventory, self.operation, Danger::Disruptive);
+        plan.steps = steps.numbered();
+        plan.impact.push(self.impact(&facts, wanted));
+        if after < before {
+            plan.base = self.base;
+            plan.confirm_loss(name);
+        }
+        Ok(Some(plan))
+    }
+
+    fn leaving(&self) -> &[MemberNo] {
+        self.members.map_or(&[], |(_, leave)| leave)
+    }
+
+    /// Returns the replicas of each tablet before and after this stage, which the number of servers limits.
+    fn copies(&self, facts: &RingFacts<'_>, wanted: u32) -> (u32, u32) {
+        let (ring, come) = (&facts.view.ring, self.members.map_or(&[][..], |(come, _)| come));
+        let is_changed = |number| come.contains(number) || self.leaving().contains(number);
+        let unchanged = ring.nodes.iter().filter(|node| node.stays() && !is_changed(&node.number));
+        let servers = (unchanged.count() + come.len()) as u32;
+        // After an interruption, the ring already has the new number, but the tablets do not.
+        let voters = ring.tablets.iter().map(|place| place.voters.len() as u32).max();
+        let before = voters.filter(|_| self.members.is_none()).unwrap_or(ring.replicas);
+        (before.min(servers), wanted.min(servers))
+    }
+
+    fn check(
+        &self,
+        facts: &RingFacts<'_>,
+        observed: &ObservedState,
+        staying: &[NodeName],
+    ) -> Result<(), Refusal> {
+        let name = self.cluster;
+        if let Some(merge) = facts.view.merge.as_ref().filter(|_| self.members.is_none()) {
+            return Err(Refusal::merging(name, &merge.describe()));
+        }
+        let mut members = facts.view.ring.nodes.iter().filter(|node| !self.leaving().contains(&node.number));
+        if let Some(down) = members.find(|node| !facts.takes_writes(node.node_id)) {
+            let what =
+                format!("the replicas of {name} cannot change while No.{} accepts no writes", down.number);
+            return Err(Refusal::new(error_ids::DEGRADED, what).advise([format!("status cluster -n {name}")]));
+        }
+        let is_old = |node: &&NodeName| {
+            observed.node(node).is_some_and(|view| view.status.is_some() && !can_change_replicas(view))
+        };
+        match staying.iter().find(is_old) {
+            Some(node) => {
+                let what = format!("{node} runs a release that cannot change the number of replicas");
+                Err(Refusal::new(error_ids::ILLEGAL_WORD, what).advise([format!("upgrade -n {name}")]))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn impact(&self, facts: &RingFacts<'_>, wanted: u32) -> String {
+        let (name, (before, after)) = (self.cluster, self.copies(facts, wanted));
+        let data_bytes: u64 =
+            facts.view.ring.tablets.iter().map(|place| facts.tablet_bytes(place.tablet)).sum();
+        let mut words = format!(
+            "every tablet of {name} then has {after} {} and survives {}",
+            plural(after as usize, "replica"),
+            failures(tolerated(after))
+        );
+        if after > before {
+            words += &format!("; {} to copy", amount(data_bytes * u64::from(after - before)));
+        }
+        if after < wanted {
+            words += &format!("; {wanted} replicas need more servers");
+        }
+        words + "; after this, the servers cannot be rolled back to 0.2.0 or earlier"
+    }
+}

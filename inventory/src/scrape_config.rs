@@ -1,0 +1,71 @@
+//! Renders the scrape configuration with which a central Prometheus reads a cluster's metrics.
+
+use std::collections::BTreeMap;
+
+use dkc_base::ids::{ClusterName, NodeAddress};
+use dkc_cluster::certificate::SERVER_NAME;
+use dkc_cluster::config::Parameters;
+use serde_json::{Value, json};
+
+use crate::model::{Inventory, NodeName};
+
+/// A cluster's scrape configuration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ScrapeConfig {
+    /// The YAML text, which has only the section `scrape_configs`.
+    pub text: String,
+    /// Messages about the nodes that cannot be scraped.
+    pub left_out: Vec<String>,
+}
+
+/// Returns the name of the file with the bearer token.
+pub fn token_file(cluster: &ClusterName) -> String {
+    format!("dkc-{cluster}.token")
+}
+
+/// Returns the name of the file with the authority's certificate.
+pub fn authority_file(cluster: &ClusterName) -> String {
+    format!("dkc-{cluster}-ca.pem")
+}
+
+/// Renders one job for the servers and one for the slaves. Job names must be unique in a Prometheus, so they
+/// contain the cluster's name. The label `job`, which the alert rules use, is the same for all clusters.
+pub fn scrape_config(inventory: &Inventory, cluster: &ClusterName, parameters: &Parameters) -> ScrapeConfig {
+    let is_protected = parameters.metrics_access().is_ok_and(|access| access.token.is_some());
+    let (servers, slaves): (Vec<NodeName>, _) =
+        inventory.nodes_of(cluster).into_iter().partition(NodeName::is_server);
+    let (mut jobs, mut left_out) = (Vec::new(), Vec::new());
+    for (role, nodes, port) in
+        [("server", servers, parameters.metrics_port), ("slave", slaves, parameters.slave_metrics_port)]
+    {
+        let (mut by_host, mut targets) = (BTreeMap::<_, Vec<String>>::new(), Vec::new());
+        for node in nodes {
+            match inventory.host_of(&node) {
+                Some(host) => by_host.entry(host).or_default().push(node.to_string()),
+                None => left_out.push(format!("{node} is left out: it has no host")),
+            }
+        }
+        for (host, names) in by_host {
+            // The node that binds the port first keeps it, so the label cannot name just one.
+            let node = names.join(" or ");
+            if names.len() > 1 {
+                left_out.push(format!("only one {role} on {host} can use port {port}: {node}"));
+            }
+            targets.push(json!({
+                "targets": [NodeAddress { host, port }.to_string()],
+                "labels": { "job": format!("dkc-{role}"), "cluster": cluster, "node": node },
+            }));
+        }
+        let mut job = json!({ "job_name": format!("dkc-{cluster}-{role}"), "static_configs": targets });
+        if is_protected {
+            job["scheme"] = "https".into();
+            job["tls_config"] = json!({ "ca_file": authority_file(cluster), "server_name": SERVER_NAME });
+            job["authorization"] = json!({ "credentials_file": token_file(cluster) });
+        }
+        jobs.push(job);
+    }
+    let body = serde_yaml::to_string(&json!({ "scrape_configs": Value::from(jobs) })).expect("plain data");
+    let head =
+        format!("# Written by dkc prometheus -n {cluster}. Run it again after the nodes have changed.");
+    ScrapeConfig { text: format!("{head}\n{body}"), left_out }
+}

@@ -1,0 +1,87 @@
+//! Counts the calls and latencies of each command, for `INFO commandstats` and `LATENCY HISTOGRAM`.
+
+/// Bucket `n` holds the latencies up to 2^n microseconds. The last one, at 134 seconds, holds all longer
+/// ones.
+const BUCKETS: usize = 28;
+
+/// Compares two command names. Equal names are nearly always the same constant, which is faster to compare.
+#[inline]
+pub(super) fn is_same_name(one: &str, other: &str) -> bool {
+    std::ptr::eq(one, other) || one == other
+}
+
+/// The totals of one command.
+#[derive(Debug, Clone)]
+pub(crate) struct CommandTime {
+    pub name: &'static str,
+    pub calls: u64,
+    pub total_us: u64,
+    buckets: [u64; BUCKETS],
+}
+
+impl CommandTime {
+    /// Returns the upper bound in microseconds and the cumulative count of each bucket that is not empty.
+    pub fn histogram(&self) -> Vec<(u64, u64)> {
+        let mut sum = 0;
+        let used = self.buckets.iter().enumerate().filter(|(_, count)| **count > 0);
+        used.map(|(bucket, count)| {
+            sum += count;
+            (1 << bucket, sum)
+        })
+        .collect()
+    }
+}
+
+/// The totals of all commands that were called. The frequent ones drift to the front, where a search starts.
+#[derive(Default)]
+pub(crate) struct CommandTimes(Vec<CommandTime>);
+
+impl CommandTimes {
+    fn entry(&mut self, name: &'static str) -> &mut CommandTime {
+        let mut at = self.0.iter().position(|known| is_same_name(known.name, name)).unwrap_or_else(|| {
+            self.0.push(CommandTime { name, calls: 0, total_us: 0, buckets: [0; BUCKETS] });
+            self.0.len() - 1
+        });
+        if at > 0 && self.0[at - 1].calls < self.0[at].calls / 2 {
+            self.0.swap(at - 1, at);
+            at -= 1;
+        }
+        &mut self.0[at]
+    }
+
+    pub(super) fn count_calls(&mut self, name: &'static str, count: u64) {
+        self.entry(name).calls += count;
+    }
+
+    /// Records the latency of `count` calls. An empty name stands for a request that was no valid command.
+    pub(super) fn record(&mut self, name: &'static str, took_us: u64, count: u64) {
+        if name.is_empty() {
+            return;
+        }
+        let entry = self.entry(name);
+        entry.total_us += took_us * count;
+        entry.buckets[(took_us.next_power_of_two().ilog2() as usize).min(BUCKETS - 1)] += count;
+    }
+
+    /// Returns the commands that were called, sorted by name.
+    pub fn sorted(&self) -> Vec<CommandTime> {
+        let mut all: Vec<CommandTime> = self.0.iter().filter(|time| time.calls > 0).cloned().collect();
+        all.sort_by_key(|time| time.name);
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_histogram_is_cumulative_and_its_bounds_are_inclusive() {
+        let mut times = CommandTimes::default();
+        times.count_calls("get", 5);
+        for took_us in [0, 1, 4, 5, u64::from(u32::MAX)] {
+            times.record("get", took_us, 1);
+        }
+        assert_eq!(times.sorted()[0].histogram(), [(1, 2), (4, 3), (8, 4), (1 << 27, 5)]);
+    }
+}

@@ -1,0 +1,76 @@
+//! Holds the part of the measurement that belongs to one connection, and therefore needs no lock.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+
+use super::command_times::is_same_name;
+use super::{CommandTimes, shortened};
+
+/// The source of connection numbers, which distinguish the clients of a Unix socket.
+static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
+
+/// The identity of a client in reports.
+#[derive(Debug, Clone)]
+pub(crate) struct ClientLabel {
+    pub(super) connection: u64,
+    peer: Option<SocketAddr>,
+    pub name: Bytes,
+}
+
+impl ClientLabel {
+    /// Returns the client's address. A client of a Unix socket has none, and gets a number instead.
+    pub fn address(&self) -> String {
+        self.peer.map_or_else(|| format!("unix:{}", self.connection), |peer| peer.to_string())
+    }
+}
+
+/// The totals of one connection, which `CLIENT LIST` reads from other connections.
+#[derive(Default)]
+pub(crate) struct ClientTotals {
+    pub commands: AtomicU64,
+    pub bytes_read: AtomicU64,
+    pub bytes_written: AtomicU64,
+}
+
+/// The measurements of one connection.
+pub(crate) struct Meter {
+    pub client: ClientLabel,
+    /// The namespace of the selected database.
+    pub namespace: Namespace,
+    pub totals: Arc<ClientTotals>,
+    /// The commands that were begun since the last batch, each with its number of calls.
+    calls: Vec<(&'static str, u64)>,
+}
+
+impl Meter {
+    pub fn new(peer: Option<SocketAddr>, namespace: Namespace) -> Meter {
+        let connection = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
+        let client = ClientLabel { connection, peer, name: Bytes::new() };
+        Meter { client, namespace, totals: Arc::default(), calls: Vec::new() }
+    }
+
+    pub fn set_name(&mut self, name: &[u8]) {
+        self.client.name = shortened(name);
+    }
+
+    pub fn count_call(&mut self, name: &'static str) {
+        match self.calls.iter_mut().find(|(known, _)| is_same_name(known, name)) {
+            Some((_, count)) => *count += 1,
+            None => self.calls.push((name, 1)),
+        }
+    }
+
+    pub(super) fn flush_calls(&mut self, times: &mut CommandTimes) {
+        let mut total = self.totals.commands.load(Ordering::Relaxed);
+        while let Some((name, count)) = self.calls.pop() {
+            times.count_calls(name, count);
+            total += count;
+        }
+        // Only this connection writes its total.
+        self.totals.commands.store(total, Ordering::Relaxed);
+    }
+}

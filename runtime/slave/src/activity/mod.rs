@@ -1,0 +1,167 @@
+//! Measures the requests of a pair, to name its slow commands, hot keys, big keys and busy clients.
+//!
+//! The measurement is always on, so it must be cheap. A connection takes the pair's lock once for each batch.
+//! Keys are sampled, and the lists keep only their heaviest rows (`top_list.rs`).
+//!
+//! *Invariant:* memory use is bounded, and no value is ever stored. Keys are copied and truncated, so that
+//! they do not keep a connection's input buffer alive.
+
+mod command_times;
+mod meter;
+mod recent;
+mod slow_log;
+mod top_list;
+
+use std::ops::Range;
+use std::time::Instant;
+
+use bytes::Bytes;
+pub(crate) use command_times::{CommandTime, CommandTimes};
+use dkc_base::ids::SlaveId;
+use dkc_base::text::in_one_line;
+use dkc_cluster::control::{Activity, SlowCommand};
+use dkc_kv::Key;
+use dkc_platform::clock;
+pub(crate) use meter::{ClientTotals, Meter};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use recent::RecentLoad;
+pub(crate) use slow_log::{SLOW_LOG_MAX, SlowEntry, SlowLog};
+
+use crate::command_target::CommandTarget;
+
+/// Longer keys and client names are truncated in reports.
+const TEXT_MAX_BYTES: usize = 200;
+/// A slow command stays in the report for this long. `SLOWLOG` keeps it until newer ones displace it.
+const SLOW_REPORTED_MS: u64 = 60_000;
+
+/// The measurements of one pair.
+#[derive(Default)]
+pub(crate) struct PairActivity(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    times: CommandTimes,
+    slow: SlowLog,
+    recent: RecentLoad,
+}
+
+/// The commands of an answered batch.
+pub(crate) struct AnsweredBatch<'a> {
+    pub targets: &'a [CommandTarget],
+    /// For each command, the size of its request and its reply together.
+    pub sizes: &'a [usize],
+    pub began: Instant,
+}
+
+/// Copies a key or a client name, and marks it with `...` if it was truncated.
+fn shortened(text: &[u8]) -> Bytes {
+    if text.len() <= TEXT_MAX_BYTES {
+        Bytes::copy_from_slice(text)
+    } else {
+        [&text[..TEXT_MAX_BYTES], b"..."].concat().into()
+    }
+}
+
+fn shortened_key(key: &Key) -> Key {
+    Key { namespace: key.namespace.clone(), bytes: shortened(&key.bytes) }
+}
+
+impl PairActivity {
+    /// Records a batch. `requests` yields the name of each request and the positions of its commands.
+    pub fn record_batch(
+        &self,
+        meter: &mut Meter,
+        batch: AnsweredBatch<'_>,
+        requests: &mut dyn Iterator<Item = (&'static str, Range<usize>)>,
+    ) {
+        let now = Instant::now();
+        let took_us = (now - batch.began).as_micros() as u64;
+        let state = &mut *self.0.lock();
+        state.recent.advance(now);
+        meter.flush_calls(&mut state.times);
+        let (mut request_count, mut command_count, mut all_bytes) = (0, 0, 0);
+        // The commands of a batch end together. The request with the most data is blamed for a slow batch.
+        let mut heaviest: Option<(usize, &'static str, usize)> = None;
+        // Consecutive requests of one command are recorded together.
+        let (mut run_name, mut run_length, mut is_counted) = ("", 0, true);
+        for (name, places) in requests {
+            command_count += places.len().max(1);
+            if places.is_empty() {
+                state.times.record(name, 0, 1);
+                continue;
+            }
+            request_count += 1;
+            if !std::ptr::eq(name, run_name) {
+                state.times.record(run_name, took_us, run_length);
+                // `redis-cli --hotkeys` asks about every key, which must not make them hot.
+                (run_name, run_length, is_counted) = (name, 0, name != "object|freq");
+            }
+            run_length += 1;
+            let (first, mut bytes) = (places.start, 0);
+            for place in places {
+                bytes += batch.sizes[place];
+                if is_counted && let Some(key) = &batch.targets[place].key {
+                    state.recent.record_key(key, batch.sizes[place]);
+                }
+            }
+            all_bytes += bytes;
+            if heaviest.is_none_or(|(most, ..)| bytes > most) {
+                heaviest = Some((bytes, name, first));
+            }
+        }
+        state.times.record(run_name, took_us, run_length);
+        state.recent.record_client(meter, command_count, all_bytes);
+        if let Some((_, name, first)) = heaviest {
+            state.slow.record(meter, took_us, name, batch.targets[first].key.as_ref(), request_count);
+        }
+    }
+
+    /// Records a request that ran outside a batch. `name` is `None` if it has mostly waited for other
+    /// clients, so that its duration means nothing.
+    pub fn record_alone(&self, meter: &mut Meter, name: Option<&'static str>, began: Instant, bytes: usize) {
+        let now = Instant::now();
+        let state = &mut *self.0.lock();
+        state.recent.advance(now);
+        meter.flush_calls(&mut state.times);
+        state.recent.record_client(meter, 1, bytes);
+        if let Some(name) = name {
+            let took_us = (now - began).as_micros() as u64;
+            state.times.record(name, took_us, 1);
+            state.slow.record(meter, took_us, name, None, 1);
+        }
+    }
+
+    pub fn slow_log(&self) -> MappedMutexGuard<'_, SlowLog> {
+        MutexGuard::map(self.0.lock(), |state| &mut state.slow)
+    }
+
+    pub fn command_times(&self) -> MappedMutexGuard<'_, CommandTimes> {
+        MutexGuard::map(self.0.lock(), |state| &mut state.times)
+    }
+
+    /// Returns the estimated number of recent requests for a key. It is 0 for a key that is not hot.
+    pub fn recent_requests(&self, key: &Key) -> u64 {
+        let recent = &mut self.0.lock().recent;
+        recent.advance(Instant::now());
+        recent.requests_for(key)
+    }
+
+    /// Returns the pair's report. Pass it through [`Activity::merged`], which sorts and limits its lists.
+    pub fn report(&self, slave: SlaveId) -> Activity {
+        let (now, since_ms) = (Instant::now(), clock::now_ms().saturating_sub(SLOW_REPORTED_MS));
+        let state = &mut *self.0.lock();
+        state.recent.advance(now);
+        let slow = |entry: &SlowEntry| SlowCommand {
+            slave,
+            at_ms: entry.at_ms,
+            took_us: entry.took_us,
+            command: entry.name.replace('|', " "),
+            key: entry.key.as_deref().map(in_one_line),
+            namespace: entry.namespace.clone(),
+            client: entry.client.address(),
+        };
+        let slow_commands =
+            state.slow.entries().take_while(|entry| entry.at_ms >= since_ms).map(slow).collect();
+        Activity { slow_commands, ..state.recent.report(slave, now) }
+    }
+}

@@ -1,0 +1,119 @@
+//! Keeps the slow commands and the latency spikes of a pair, for `SLOWLOG` and `LATENCY`.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use dkc_kv::Key;
+use dkc_platform::clock;
+
+use super::meter::ClientLabel;
+use super::{Meter, shortened};
+
+/// The highest value of `slowlog-max-len`.
+pub(crate) const SLOW_LOG_MAX: usize = 10_000;
+/// The number of seconds with a spike that `LATENCY HISTORY` remembers, as in Redis.
+const SPIKES_MAX: usize = 160;
+
+/// A slow command. Its other arguments are not kept, because they may be values.
+#[derive(Debug, Clone)]
+pub(crate) struct SlowEntry {
+    pub id: u64,
+    pub at_ms: u64,
+    pub took_us: u64,
+    pub name: &'static str,
+    pub key: Option<Bytes>,
+    pub namespace: Namespace,
+    /// The number of requests that ran in the same batch, including this one.
+    pub pipelined: usize,
+    pub client: ClientLabel,
+}
+
+/// The slow log and the latency monitor, with the settings that `CONFIG SET` changes.
+pub(crate) struct SlowLog {
+    /// `slowlog-log-slower-than`. A negative value turns the log off.
+    pub threshold_us: i64,
+    /// `latency-monitor-threshold`. 0 turns the monitor off.
+    pub spike_threshold_ms: u64,
+    /// `slowlog-max-len`.
+    entries_max: usize,
+    /// The newest entry comes first.
+    entries: VecDeque<SlowEntry>,
+    next_id: u64,
+    /// The second and the highest latency in milliseconds of each spike, the oldest first.
+    pub spikes: VecDeque<(u64, u64)>,
+    /// The highest latency since the last reset, in milliseconds.
+    pub worst_ms: u64,
+}
+
+impl Default for SlowLog {
+    fn default() -> SlowLog {
+        SlowLog {
+            threshold_us: 10_000,
+            spike_threshold_ms: 10,
+            entries_max: 128,
+            entries: VecDeque::new(),
+            next_id: 0,
+            spikes: VecDeque::new(),
+            worst_ms: 0,
+        }
+    }
+}
+
+impl SlowLog {
+    pub(super) fn record(
+        &mut self,
+        meter: &Meter,
+        took_us: u64,
+        name: &'static str,
+        key: Option<&Key>,
+        pipelined: usize,
+    ) {
+        if self.spike_threshold_ms > 0 && took_us / 1000 >= self.spike_threshold_ms {
+            self.record_spike(clock::now_ms() / 1000, took_us / 1000);
+        }
+        if u64::try_from(self.threshold_us).is_ok_and(|threshold_us| took_us >= threshold_us) {
+            self.entries.push_front(SlowEntry {
+                id: self.next_id,
+                at_ms: clock::now_ms(),
+                took_us,
+                name,
+                key: key.map(|key| shortened(&key.bytes)),
+                namespace: key.map_or(&meter.namespace, |key| &key.namespace).clone(),
+                pipelined,
+                client: meter.client.clone(),
+            });
+            self.entries.truncate(self.entries_max);
+            self.next_id += 1;
+        }
+    }
+
+    fn record_spike(&mut self, at_s: u64, took_ms: u64) {
+        self.worst_ms = self.worst_ms.max(took_ms);
+        match self.spikes.back_mut() {
+            Some((second, most_ms)) if *second == at_s => *most_ms = took_ms.max(*most_ms),
+            _ => self.spikes.push_back((at_s, took_ms)),
+        }
+        if self.spikes.len() > SPIKES_MAX {
+            self.spikes.pop_front();
+        }
+    }
+
+    /// Returns the entries, the newest first.
+    pub fn entries(&self) -> impl Iterator<Item = &SlowEntry> {
+        self.entries.iter()
+    }
+
+    pub fn remove_entries(&mut self, is_removed: impl Fn(&SlowEntry) -> bool) {
+        self.entries.retain(|entry| !is_removed(entry));
+    }
+
+    pub fn entries_max(&self) -> usize {
+        self.entries_max
+    }
+
+    pub fn set_entries_max(&mut self, count: usize) {
+        self.entries_max = count;
+        self.entries.truncate(count);
+    }
+}

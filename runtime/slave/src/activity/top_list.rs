@@ -1,0 +1,65 @@
+//! Keeps the heaviest rows of a stream in bounded memory.
+//!
+//! When the list is full, its lighter half is dropped. A row with more than about 1 % of the stream gains
+//! enough weight in the meantime to stay in the heavier half.
+
+use std::cmp::Reverse;
+
+use rustc_hash::FxHashMap;
+
+/// The number of rows at which the lighter half is dropped. It also bounds the cost of colliding hashes.
+const ROWS_MAX: usize = 512;
+
+/// A row of a [`TopList`].
+pub(super) trait Row: Clone {
+    fn weight(&self) -> u64;
+    /// Adds the measurements of the same row from the previous period.
+    fn absorb(&mut self, earlier: &Self);
+}
+
+/// The heaviest rows of the current and the previous period, by a 64-bit identity.
+pub(super) struct TopList<R> {
+    current: FxHashMap<u64, R>,
+    previous: FxHashMap<u64, R>,
+}
+
+impl<R> Default for TopList<R> {
+    fn default() -> TopList<R> {
+        TopList { current: FxHashMap::default(), previous: FxHashMap::default() }
+    }
+}
+
+impl<R: Row> TopList<R> {
+    /// Returns the row of the current period, which `new` creates if there is none.
+    pub fn row(&mut self, id: u64, new: impl FnOnce() -> R) -> &mut R {
+        if self.current.len() >= ROWS_MAX {
+            let mut rows: Vec<(u64, R)> = self.current.drain().collect();
+            rows.select_nth_unstable_by_key(ROWS_MAX / 2, |(_, row)| Reverse(row.weight()));
+            self.current.extend(rows.into_iter().take(ROWS_MAX / 2));
+        }
+        self.current.entry(id).or_insert_with(new)
+    }
+
+    /// Begins a new period, and forgets the one before the current one.
+    pub fn turn(&mut self) {
+        self.previous = std::mem::take(&mut self.current);
+    }
+
+    /// Returns a row's sum over both periods.
+    pub fn get(&self, id: u64) -> Option<R> {
+        let mut rows = [&self.current, &self.previous].into_iter().filter_map(|rows| rows.get(&id));
+        let mut sum = rows.next()?.clone();
+        rows.for_each(|earlier| sum.absorb(earlier));
+        Some(sum)
+    }
+
+    /// Returns up to `count` rows, summed over both periods, the heaviest first.
+    pub fn heaviest(&self, count: usize) -> Vec<R> {
+        let only_previous = self.previous.keys().filter(|id| !self.current.contains_key(id));
+        let mut rows: Vec<R> =
+            self.current.keys().chain(only_previous).filter_map(|id| self.get(*id)).collect();
+        rows.sort_by_key(|row| Reverse(row.weight()));
+        rows.truncate(count);
+        rows
+    }
+}

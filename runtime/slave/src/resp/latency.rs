@@ -1,0 +1,128 @@
+//! Implements `SLOWLOG`, `LATENCY`, `INFO commandstats` and `OBJECT FREQ` from the pair's measurements
+//! (`activity/mod.rs`). Times are measured in the slave, so they include the network and replication.
+
+use bytes::Bytes;
+use dkc_kv::Value;
+use dkc_kv::number::parse_exact;
+use dkc_resp::ConnectionCommand;
+
+use super::{CommandResult, Resp, text};
+use crate::activity::{CommandTime, SlowEntry};
+use crate::protocol::CommandTarget;
+
+/// The only event of the latency monitor.
+const EVENT: &str = "command";
+
+fn integer(number: u64) -> Value {
+    Value::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+}
+
+fn slow_entry(entry: &SlowEntry) -> Value {
+    let name = entry.name.split('|').map(|word| text(word.to_uppercase()));
+    let others = (entry.pipelined > 1).then(|| text(format!("... ({} pipelined commands)", entry.pipelined)));
+    Value::Array(vec![
+        integer(entry.id),
+        integer(entry.at_ms / 1000),
+        integer(entry.took_us),
+        Value::Array(name.chain(entry.key.clone().map(Value::Text)).chain(others).collect()),
+        text(entry.client.address()),
+        Value::Text(entry.client.name.clone()),
+    ])
+}
+
+fn histogram(time: &CommandTime) -> [Value; 2] {
+    let buckets = time.histogram();
+    let calls = buckets.last().map_or(0, |(_, count)| *count);
+    let buckets = buckets.into_iter().flat_map(|(bound_us, count)| [integer(bound_us), integer(count)]);
+    [
+        text(time.name),
+        Value::fields([("calls", integer(calls)), ("histogram_usec", Value::Map(buckets.collect()))]),
+    ]
+}
+
+impl Resp {
+    /// Answers `SLOWLOG`. A client sees and resets only the entries of the databases that it may select.
+    pub(super) fn slow_log(&self, command: &ConnectionCommand) -> CommandResult {
+        let is_visible = |entry: &SlowEntry| self.admission.may_open(&entry.namespace);
+        let mut log = self.service.activity.slow_log();
+        let count = match (command.name, &command.words[..]) {
+            ("slowlog|len", _) => return Ok(Value::count(log.entries().filter(|it| is_visible(it)).count())),
+            ("slowlog|reset", _) => {
+                log.remove_entries(is_visible);
+                return Ok(Value::OKAY);
+            }
+            (_, []) => 10,
+            (_, [count]) => {
+                let count = parse_exact(count).filter(|count| *count >= -1);
+                usize::try_from(count.ok_or("ERR count should be greater than or equal to -1")?)
+                    .unwrap_or(usize::MAX)
+            }
+            _ => {
+                return Err(
+                    "ERR unknown subcommand or wrong number of arguments for 'get'. Try SLOWLOG HELP.".into(),
+                );
+            }
+        };
+        Ok(Value::Array(log.entries().filter(|it| is_visible(it)).take(count).map(slow_entry).collect()))
+    }
+
+    pub(super) fn latency(&self, command: &ConnectionCommand) -> Value {
+        let words = &command.words;
+        let is_named =
+            |name: &str| words.iter().any(|word: &Bytes| word.eq_ignore_ascii_case(name.as_bytes()));
+        if command.name == "latency|histogram" {
+            let is_wanted = |time: &&CommandTime| {
+                words.is_empty()
+                    || is_named(time.name)
+                    || time.name.split_once('|').is_some_and(|(it, _)| is_named(it))
+            };
+            let times = self.service.activity.command_times().sorted();
+            return Value::Map(times.iter().filter(is_wanted).flat_map(histogram).collect());
+        }
+        let mut log = self.service.activity.slow_log();
+        match (command.name, log.spikes.back().copied()) {
+            ("latency|latest", Some((at_s, took_ms))) => Value::Array(vec![Value::Array(vec![
+                text(EVENT),
+                integer(at_s),
+                integer(took_ms),
+                integer(log.worst_ms),
+            ])]),
+            ("latency|history", _) if is_named(EVENT) => {
+                let spike =
+                    |(at_s, took_ms): &(u64, u64)| Value::Array(vec![integer(*at_s), integer(*took_ms)]);
+                Value::Array(log.spikes.iter().map(spike).collect())
+            }
+            ("latency|reset", Some(_)) if words.is_empty() || is_named(EVENT) => {
+                log.spikes.clear();
+                log.worst_ms = 0;
+                Value::Integer(1)
+            }
+            ("latency|reset", _) => Value::Integer(0),
+            ("latency|doctor", None) => text("No latency spike was recorded.\n"),
+            ("latency|doctor", Some((_, took_ms))) => text(format!(
+                "Latency spikes: {}. The latest took {took_ms} ms, and the worst {} ms.\n\
+                 SLOWLOG GET names the commands. `dkc top` also shows hot keys, big keys and busy clients, and \
+                 `dkc status` shows slow disks and links.\n",
+                log.spikes.len(),
+                log.worst_ms
+            )),
+            _ => Value::Array(Vec::new()),
+        }
+    }
+
+    /// Returns the fields of `INFO commandstats`, separated by spaces.
+    pub(super) fn command_fields(&self) -> String {
+        let field = |CommandTime { name, calls, total_us, .. }: &CommandTime| {
+            let mean_us = *total_us as f64 / *calls as f64;
+            format!("cmdstat_{name}:calls={calls},usec={total_us},usec_per_call={mean_us:.2} ")
+        };
+        self.service.activity.command_times().sorted().iter().map(field).collect()
+    }
+
+    /// Answers `OBJECT FREQ` for an existing key. The scale is that of Redis's default LFU counter, which
+    /// reaches 10 after about a hundred requests and 255 after a few hundred thousand.
+    pub(super) fn frequency(&self, target: &CommandTarget) -> Value {
+        let requests = target.key.as_ref().map_or(0, |key| self.service.activity.recent_requests(key));
+        integer(if requests == 0 { 0 } else { (5 + (requests / 5).isqrt()).min(255) })
+    }
+}
