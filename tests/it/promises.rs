@@ -95,7 +95,8 @@ fn every_command_and_flag_of_earlier_releases_is_taken() {
     assert!(refused.is_empty(), "{refused}");
 }
 
-/// The paths of all fields: `server.port`. A list has those of its elements.
+/// Collects the path of every field, such as `server.port`, and the path with its type, such as
+/// `server.port:number`. A list has the fields of its elements.
 fn fields(value: &Value, above: &str, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(object) => {
@@ -104,7 +105,17 @@ fn fields(value: &Value, above: &str, found: &mut BTreeSet<String>) {
                 // one.
                 let path = if above.is_empty() { name.clone() } else { format!("{above}.{name}") };
                 fields(value, &path, found);
-                found.insert(path.replace(' ', "_"));
+                let kind = match value {
+                    Value::Null => None,
+                    Value::Bool(_) => Some("flag"),
+                    Value::Number(_) => Some("number"),
+                    Value::String(_) => Some("text"),
+                    Value::Array(_) => Some("list"),
+                    Value::Object(_) => Some("map"),
+                };
+                let path = path.replace(' ', "_");
+                found.extend(kind.map(|kind| format!("{path}:{kind}")));
+                found.insert(path);
             }
         }
         Value::Array(list) => list.iter().for_each(|value| fields(value, above, found)),
@@ -183,6 +194,66 @@ fn sessions_of_earlier_releases_end_as_they_did_with_the_fields_that_they_had() 
         }
     }
     assert!(broken.is_empty(), "{broken}");
+}
+
+/// The commands that describe a running cluster. The sessions of a release cannot show their output.
+const OF_A_RUNNING_CLUSTER: [&str; 14] = [
+    "status",
+    "status --long",
+    "status host",
+    "check",
+    "top --count 1",
+    "metrics -n c0",
+    "ring allstatus",
+    "tls show",
+    "token list",
+    "list namespace",
+    "data count",
+    "backup list",
+    "audit list",
+    "history",
+];
+/// The file with the fields and types that those commands have printed so far.
+const SHAPES: &str = "tests/shapes";
+
+/// A field keeps its type forever. `UPDATE=1` adds new fields to the file, and never removes one. Fields that
+/// are missing from an output are ignored, because many appear only in certain states.
+#[test]
+fn no_field_about_a_running_cluster_changes_its_type() {
+    let here = Here::registered(1);
+    here.ok("register slave --cluster c0 --host 127.0.0.1");
+    here.ok(&format!("register pair --id 0 --listen 127.0.0.1:{}", crate::support::shared::free_port()));
+    here.deploy();
+    here.ok("-y -c 'start cluster; start slave --id 0; data set k v; token issue; backup create'");
+    let text = std::fs::read_to_string(SHAPES).unwrap_or_default();
+    let mut known: BTreeSet<String> = text.lines().map(str::to_owned).collect();
+    for command in OF_A_RUNNING_CLUSTER {
+        let printed =
+            printed_fields(&String::from_utf8_lossy(&here.run(&format!("{command} -o json")).stdout));
+        // The names of these fields are ids or digests, which differ from run to run.
+        let is_named = |path: &str| {
+            !path
+                .split('.')
+                .any(|name| name.len() >= 16 && name.contains(char::is_numeric) && !name.contains('_'))
+        };
+        let typed =
+            printed.iter().filter_map(|field| field.rsplit_once(':')).filter(|(path, _)| is_named(path));
+        let shapes: Vec<(String, &str)> =
+            typed.map(|(path, kind)| (format!("{command}: {path}:"), kind)).collect();
+        assert!(!shapes.is_empty(), "{command} printed no field");
+        let before = known.clone();
+        for (field, kind) in shapes {
+            let kinds: Vec<&str> = before.iter().filter_map(|line| line.strip_prefix(&field)).collect();
+            assert!(kinds.is_empty() || kinds.contains(&kind), "{field} was {kinds:?}, and is now {kind}");
+            known.insert(field + kind);
+        }
+    }
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(SHAPES, known.into_iter().map(|line| line + "\n").collect::<String>())
+            .expect("written");
+    } else {
+        assert!(text.contains("status host: facts.programs:list\n"), "{SHAPES} is incomplete");
+    }
 }
 
 fn git(words: &[&str]) -> String {
