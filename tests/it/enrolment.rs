@@ -1,9 +1,12 @@
 //! A machine without a program, without SSH and with a token becomes a slave on real hosts; the operator sees
 //! it, adopts it and revokes it.
 
+use std::time::Duration;
+
 use crate::support::cluster::{founded, talk};
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;
+use crate::support::wait_for_slowly;
 
 const SET_AND_GET: &str = "set joined 0 0 3\r\nyes\r\nget joined\r\nquit\r\n";
 
@@ -121,4 +124,42 @@ fn a_slave_that_was_started_by_hand_in_any_directory_is_stopped_and_adopted() {
     adopt(&dir, 0);
     here.ok("-y -c 'deploy; start slave'");
     std::net::TcpStream::connect(listen).unwrap();
+}
+
+#[test]
+#[ignore = "needs RELEASED_DKC, the absolute path of a dkc that was built from a released commit"]
+fn the_script_and_the_join_of_a_released_program_work_after_an_upgrade() {
+    let released = std::env::var("RELEASED_DKC").expect("RELEASED_DKC=PATH names the program");
+    // Early releases need a POSIX login shell without a greeting, which the first hosts do not have.
+    let lab = Lab::up(9, &[8, 9]);
+    let old = lab.dkc_line().replace(env!("CARGO_BIN_EXE_dkc"), &released);
+    let before = format!(
+        "set -e; umask 077
+{old} register host --accept-new 10.77.0.15 10.77.0.16 10.77.0.17
+{old} register cluster -n c0 10.77.0.15:8020 10.77.0.16:8020 10.77.0.17:8020
+{old} deploy --yes
+{old} start cluster -n c0 --yes
+{old} token issue -n c0 --uses 2 --yes > /root/token"
+    );
+    lab.sh("admin", &before).ok();
+    // A debug build needs a while to compute its own digest, which `userdata` asks for.
+    let userdata = format!("{old} userdata -n c0 --token /root/token --shell > /root/script");
+    wait_for_slowly("a script", Duration::from_secs(120), || {
+        (lab.sh("admin", &userdata).status == 0).then_some(())
+    });
+    lab.dkc("upgrade -n c0 --yes").ok();
+    lab.dkc("apply config -c c0 --yes").ok();
+
+    for (host, file) in [("h8", "script"), ("h9", "token")] {
+        let text = std::fs::read(lab.path_on("admin", &format!("/root/{file}"))).expect("written");
+        std::fs::write(lab.path_on(host, &format!("/tmp/{file}")), text).expect("copied");
+        lab.sh(host, "chown root:root /var/lib/dkc").ok();
+    }
+    lab.sh("h8", "sh /tmp/script").ok().says("slave 1000000 of c0");
+    serves(&lab, "h8");
+    lab.sh("h9", &format!("HOME=/root {released} join --token /tmp/token --yes"))
+        .ok()
+        .says("slave 1000001 of c0");
+    serves(&lab, "h9");
+    lab.dkc("status --short").ok().says("slave 1000000: running").says("slave 1000001: running");
 }
