@@ -215,9 +215,11 @@ impl Playground {
 
     fn returns_to_a_failed_form(&self) {
         self.submit_with_choices("Rescue a damaged server", &[("Port", "1999")], &[("Server", "2")]);
-        self.ends("failed").shows("Open the form: Replace").click("Back to the form").shows("No.2");
+        self.ends("failed").shows("Open the form: Replace").click("Back to the form");
+        // The page of the failed operation also mentions No.2, so wait for the form and its choices.
+        self.page.until("document.querySelector('form')?.textContent.includes('No.2')");
         let values = "[...new FormData(document.querySelector('form')).values()]";
-        assert_eq!(self.page.evaluate(values), json!(["c0", "2", "1999"]));
+        self.page.until(&format!("JSON.stringify({values}) == '{}'", json!(["c0", "2", "1999"])));
         // A field accepts text if its choices cannot be listed.
         self.view("form/token revoke/typo").shows("typo is not registered").has(".field input");
         self.view("cluster/typo").shows("There is no cluster named typo.");
