@@ -179,7 +179,7 @@ pub enum Read {
         /// The namespace whose evictions are counted.
         namespace: Namespace,
     },
-    /// Counts the keys that have an expiry time, and those that have expired. The reply is an
+    /// Counts a namespace's expiring keys and expired keys, for `INFO`. The reply encodes an
     /// [`expiry_counts::ExpiryCounts`]. Servers before wire version 13 refuse this read.
     Expiring {
         /// The namespace to count.

@@ -1,4 +1,5 @@
-//! What a batch remembers about each command, for the protocols and for the activity lists.
+//! Describes a command that a batch has already sent. The protocols use this description to build replies,
+//! and the activity statistics use it to find hot keys and big keys.
 
 use dkc_kv::{Command, Expiry, Key, Operations};
 

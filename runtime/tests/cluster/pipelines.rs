@@ -69,8 +69,8 @@ impl Bench {
         let mut application = Application::connect(&self.listen);
         for n in 0..20 {
             let (sent, want) = match protocol {
-                // A tablet that starts with a string switches to the current format of collections in a
-                // background entry, which the tests would count. One that starts with a collection does not.
+                // Warm up with a hash. If a tablet's first write is a string, the tablet later upgrades its
+                // collection format with an extra log entry, which would distort the tests' entry counts.
                 Protocol::Redis => (format!("HMSET warm{n} f v\r\n"), "+OK\r\n"),
                 _ => (format!("set warm{n} 0 0 1\r\n1\r\n"), "STORED\r\n"),
             };

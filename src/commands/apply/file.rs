@@ -98,7 +98,8 @@ struct Adopted {
     saved: Inventory,
     /// A copy that has the description's hosts and the cluster's present state.
     inventory: Inventory,
-    /// What other operators have changed. The plan shows it, because the description may revert it.
+    /// Messages about the changes of other operators. The plan lists them, because applying the description
+    /// may revert those changes.
     lines: Vec<String>,
 }
 

@@ -119,8 +119,8 @@ impl Resp {
         self.service.activity.command_times().sorted().iter().map(field).collect()
     }
 
-    /// Answers `OBJECT FREQ` for an existing key. The scale is that of Redis's default LFU counter, which
-    /// reaches 10 after about a hundred requests and 255 after a few hundred thousand.
+    /// Answers `OBJECT FREQ` for an existing key. The result imitates Redis's access counter with its default
+    /// settings: it reaches 10 after about a hundred requests, and 255 after a few hundred thousand.
     pub(super) fn frequency(&self, target: &CommandTarget) -> Value {
         let requests = target.key.as_ref().map_or(0, |key| self.service.activity.recent_requests(key));
         integer(if requests == 0 { 0 } else { (5 + (requests / 5).isqrt()).min(255) })
