@@ -104,6 +104,8 @@ pub enum Command {
     Recover(recover::Args),
     Bench(bench::Args),
     Playground(playground::Args),
+    Serve(dkcd::container::ServeArguments),
+    Sidecar(dkcd::container::SidecarArguments),
     Exec(exec::Args),
     Push(push::Args),
     Pull(pull::Args),

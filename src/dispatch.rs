@@ -3,7 +3,7 @@
 
 use crate::cli::{self, Command};
 use crate::commands::*;
-use crate::error::CommandError;
+use crate::error::{CommandError, codes};
 use crate::session::Session;
 
 /// The kind of change that a command makes. It decides whether the command is audited and how Ctrl-C acts.
@@ -93,6 +93,8 @@ impl Command {
             | Command::Set(_)
             | Command::Audit(_)
             | Command::Lock(lock::Args::Show)
+            | Command::Serve(_)
+            | Command::Sidecar(_)
             | Command::Symbolize(_)
             | Command::Explain(_)
             | Command::Completion(_)
@@ -121,6 +123,8 @@ impl Command {
             | Command::Report(_)
             | Command::Bench(_)
             | Command::Web(_)
+            | Command::Serve(_)
+            | Command::Sidecar(_)
             | Command::Generate(_)
             | Command::Trust(trust::Args::Update { .. })
             | Command::Lock(lock::Args::Break) => false,
@@ -226,6 +230,12 @@ pub async fn dispatch(session: &mut Session, command: Command) -> Result<(), Com
         Command::Restore(args) => restore::run(session, args).await,
         Command::Bench(args) => bench::run(session, args).await,
         Command::Playground(args) => playground::run(session, args).await,
+        // `crate::main` runs these two itself, before there is a session.
+        Command::Serve(_) | Command::Sidecar(_) => Err(CommandError::new(
+            &codes::USAGE,
+            "serve and sidecar run as programs of their own, not inside the shell",
+        )
+        .next("dkc serve --dir DIR")),
         Command::Exec(args) => exec::run(session, args).await,
         Command::Push(args) => push::run(session, args).await,
         Command::Pull(args) => pull::run(session, args).await,
@@ -270,14 +280,15 @@ mod tests {
         backup schedule --every daily; backup schedule remove -n c0; restore -n c0 --backup b; recover -n c0; push h f d
         tls rotate; tls revoke --slave 0; authority export --to f; authority import --from f; token issue
         token revoke 0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a01; join --token f; adopt slave --id 0; fetch h; fetch; resume; playground down
-        playground list; repair skip --tablet 0 --entry 1; repair rebuild --tablet 0 --no 1; prometheus --to d";
+        playground list; repair skip --tablet 0 --entry 1; repair rebuild --tablet 0 --no 1; prometheus --to d
+        data migrate --from redis://h";
     /// Commands that act at once and therefore refuse `--dry-run`.
     const REFUSE: &str = "
         data; data set k v; data rm k; data rename k l; data incr k; data decr k; data touch k; data export --to f
         data sub set k l v; data sub add k l; data sub rm k l; data queue push q v; data queue pop q; data queue remove q 1
         data keyqueue push q k v; data keyqueue pop q; data keyqueue remove q 1; data cas init k; data cas set k 1 2
         data cas incr k; data cas decr k; exec h -- true; trust update h; lock break; report; bench; playground; playground up
-        generate d; data user set u; data user rm u; web";
+        generate d; data user set u; data user rm u; web; serve --dir d; sidecar --dir d";
     /// Commands that write nothing, or that skip their writes with `--dry-run`.
     const READ: &str = "
         show host; show cluster; show slave; show pair; show instance; show config; list host; list cluster; list slave; list pair

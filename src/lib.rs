@@ -83,7 +83,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::process::ExitCode;
 
-use cli::CommandLine;
+use cli::{Command, CommandLine};
 pub use dkc_archive as archive;
 use error::{CommandError, Exit};
 use interrupt::Interrupt;
@@ -111,7 +111,7 @@ pub fn main() -> ExitCode {
     if complete::answer_os_shell(cli::program) {
         return ExitCode::SUCCESS;
     }
-    ExitCode::from(run(arguments).number())
+    run(arguments)
 }
 
 /// Returns the daemon's arguments if the program was invoked as `dkcd` or as `dkc daemon`.
@@ -124,7 +124,7 @@ fn daemon_arguments(arguments: &[OsString]) -> Option<Vec<OsString>> {
 }
 
 /// Parses the arguments, runs the shell and returns its exit status.
-fn run(arguments: Vec<OsString>) -> Exit {
+fn run(arguments: Vec<OsString>) -> ExitCode {
     let interrupt = Interrupt::default();
     let no_color = arguments.iter().any(|argument| argument == "--no-color");
     let ui = Ui::new(interrupt.clone(), no_color);
@@ -140,16 +140,20 @@ fn run(arguments: Vec<OsString>) -> Exit {
     }
     let program = match parsed {
         Ok(program) => program,
-        Err(error) => return runner::report_parse(&ui, error, &words, output),
+        Err(error) => return runner::report_parse(&ui, error, &words, output).number().into(),
     };
-    let line = runner::redact::redacted(words, program.command.as_ref(), cli::parse_command);
-    match start(program, line, ui.clone(), interrupt) {
-        Ok(exit) => exit,
-        Err(error) => {
-            ui.error(&error, output);
-            error.exit
-        }
+    // These need no inventory, and a container may have no place for one.
+    match program.command {
+        Some(Command::Serve(args)) if !program.settings.dry_run => return dkcd::container::serve(args),
+        Some(Command::Sidecar(args)) if !program.settings.dry_run => return dkcd::container::sidecar(args),
+        _ => {}
     }
+    let line = runner::redact::redacted(words, program.command.as_ref(), cli::parse_command);
+    let exit = start(program, line, ui.clone(), interrupt).unwrap_or_else(|error| {
+        ui.error(&error, output);
+        error.exit
+    });
+    exit.number().into()
 }
 
 fn program_arguments(words: &[String]) -> Vec<OsString> {

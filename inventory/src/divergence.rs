@@ -63,10 +63,11 @@ impl<'a> ForeignSettings<'a> {
     pub fn changes(&self) -> Vec<String> {
         let ForeignSettings { written, wanted, node, .. } = self;
         if !node.is_server() {
-            let changes = pair_changes(wanted.pairs(), written.pairs());
+            let (wanted, written) = (wanted.registered_pairs(), written.registered_pairs());
+            let changes = pair_changes(&wanted, &written);
             let changes = if changes.is_empty() { "in another order".into() } else { changes.join(", ") };
             let words = format!("the pairs of {} ({changes})", node.spoken());
-            return Vec::from_iter((written.pairs() != wanted.pairs()).then_some(words));
+            return Vec::from_iter((written != wanted).then_some(words));
         }
         let parameters = PARAMETERS.iter().filter_map(|row| {
             let value = row.value_in(&written.parameters);

@@ -85,6 +85,7 @@ pub mod ring_facts;
 pub mod scrape_config;
 pub mod secrets;
 pub mod show;
+mod siblings;
 pub mod spec;
 pub mod status;
 pub mod system_user;

@@ -37,10 +37,13 @@ fn differences(old: &Pair, new: &Pair) -> impl Iterator<Item = String> + use<> {
         namespace: new.namespace.clone(),
         password_sha256,
         old_password_sha256,
+        announce: new.announce.clone(),
         ..old.clone()
     };
     let options = (apart != *new).then(|| "has other options".to_owned());
-    [password.map(str::to_owned), namespace, protocol, options].into_iter().flatten()
+    let siblings = (old.emulate == new.emulate && old.announce != new.announce)
+        .then(|| "announces other addresses".to_owned());
+    [password.map(str::to_owned), namespace, protocol, options, siblings].into_iter().flatten()
 }
 
 #[cfg(test)]

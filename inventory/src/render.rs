@@ -43,7 +43,7 @@ pub fn node_config(inventory: &Inventory, node: &NodeName) -> Option<NodeConfig>
             })
         }
         NodeName::Slave(_, id) => {
-            Role::Slave(SlaveRole { id: *id, pairs: inventory.slaves.get(id)?.pairs.clone() })
+            Role::Slave(SlaveRole { id: *id, pairs: crate::siblings::announcing_pairs(inventory, *id)? })
         }
     };
     let listed: Vec<&Server> = match node {

@@ -139,21 +139,22 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
             return ExitCode::from(error.exit_code() as u8);
         }
     };
-    match carry_out(command) {
-        Ok(status) => status,
-        Err(failure) => {
-            // Standard error may be a file on a full disk: the exit status still says what it was.
-            let _ = writeln!(std::io::stderr(), "dkcd: {}", failure.message);
-            notify::ended(&failure.message);
-            ExitCode::from(failure.status as u8)
-        }
-    }
+    carry_out(command).unwrap_or_else(Failure::report)
 }
 
 /// One line for the operator, and the exit status.
-struct Failure {
-    message: String,
-    status: i32,
+pub(crate) struct Failure {
+    pub message: String,
+    pub status: i32,
+}
+impl Failure {
+    /// Prints the message, and returns the exit status.
+    pub fn report(self) -> ExitCode {
+        // Standard error may be a file on a full disk: the exit status still says what it was.
+        let _ = writeln!(std::io::stderr(), "dkcd: {}", self.message);
+        notify::ended(&self.message);
+        ExitCode::from(self.status as u8)
+    }
 }
 impl From<StartError> for Failure {
     fn from(error: StartError) -> Failure {
@@ -239,10 +240,7 @@ fn run_slave(arguments: SlaveArguments) -> Result<(), Failure> {
     if let Some(token) = &arguments.join {
         let SlaveArguments { listen, protocol, namespace, .. } = &arguments;
         let wanted = WantedPair { listen: listen.clone(), protocol: *protocol, namespace: namespace.clone() };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime =
-            runtime.map_err(|error| Failure { message: format!("cannot start: {error}"), status: 1 })?;
-        runtime.block_on(join_directory(directory, token, &wanted))?;
+        join_now(directory, token, &wanted)?;
     }
     let config = config::read(directory)?;
     let Role::Slave(role) = &config.role else {
@@ -253,6 +251,15 @@ fn run_slave(arguments: SlaveArguments) -> Result<(), Failure> {
         return Ok(());
     }
     run_config(directory, config)
+}
+
+/// Joins a cluster with a token, unless the directory already has a slave.
+#[cfg(not(feature = "simulation"))]
+pub(crate) fn join_now(directory: &Path, token: &Path, wanted: &WantedPair) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime =
+        runtime.map_err(|error| Failure { message: format!("cannot start: {error}"), status: 1 })?;
+    Ok(runtime.block_on(join_directory(directory, token, wanted)).map(drop)?)
 }
 
 fn salvage(directory: &Path) -> Result<(), Failure> {
@@ -278,11 +285,16 @@ fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {
         return Ok(());
     }
     notify::begins();
-    raise_open_files();
     // What was deployed meanwhile counts on being read.
     let config = config::read(directory)?;
+    Ok(run_on_threads(&config.role.clone(), crate::start::run(directory.to_owned(), config))??)
+}
+
+/// Runs a future on the threads that a node of this role needs.
+pub(crate) fn run_on_threads<T>(role: &Role, node: impl Future<Output = T>) -> Result<T, Failure> {
+    raise_open_files();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = worker_threads(cores, &config.role);
+    let threads = worker_threads(cores, role);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_stack_size(dkc_script::STACK_BYTES)
@@ -290,10 +302,10 @@ fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {
         .build();
     let runtime =
         runtime.map_err(|error| Failure { message: format!("cannot start threads: {error}"), status: 1 })?;
-    let result = runtime.block_on(crate::start::run(directory.to_owned(), config));
+    let result = runtime.block_on(node);
     // Blocking work in progress must not delay the exit.
     runtime.shutdown_timeout(Duration::from_secs(1));
-    Ok(result?)
+    Ok(result)
 }
 
 /// As many files as the host allows. A process that no unit started may open 1,024, fewer than

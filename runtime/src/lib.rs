@@ -58,11 +58,14 @@
 //! 2. `start.rs` locks and checks the directory, then runs one of the two roles.
 //! 3. [`dkc_server`] and [`dkc_slave`] contain the roles, and each has its own overview.
 //! 4. [`supervise`] keeps the daemon running on hosts without systemd.
+//! 5. `container/` runs a whole store or a sidecar in the foreground.
 
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "a simulation does not start processes"))]
 
 pub mod before_start;
 pub mod cli;
+#[cfg(not(feature = "simulation"))]
+pub mod container;
 #[cfg(not(feature = "simulation"))]
 pub mod join;
 mod released;

@@ -74,10 +74,24 @@ fn check_no_mark(path: PathBuf, refused: impl Fn(PathBuf, String) -> StartError)
     }
 }
 
-/// Runs the node until it is asked to stop. Returns after a clean shutdown.
+/// Runs the node until a signal stops it. Returns after a clean shutdown.
 pub async fn run(directory: PathBuf, config: NodeConfig) -> Result<(), StartError> {
+    let ((stop, stopped), signal) = (watch::channel(false), next_signal());
+    dkc_platform::task::spawn(async move {
+        signal.await;
+        stop.send_replace(true);
+    });
+    run_until(directory, config, stopped).await
+}
+
+/// Runs the node until `stopped` is true.
+pub async fn run_until(
+    directory: PathBuf,
+    config: NodeConfig,
+    stopped: watch::Receiver<bool>,
+) -> Result<(), StartError> {
     let mut lock = DirectoryLock::take(&directory.join(layout::DAEMON_LOCK))?;
-    let ended = run_locked(directory, config, lock.follows_failure()).await;
+    let ended = run_locked(directory, config, lock.follows_failure(), stopped).await;
     if ended.is_err() {
         lock.note_failure();
     }
@@ -88,17 +102,16 @@ async fn run_locked(
     directory: PathBuf,
     config: NodeConfig,
     has_failed_before: bool,
+    mut stopped: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
     check_identity(&directory, config.node_uuid)?;
     check_not_removed(&directory)?;
-    let (stop, mut stopped) = watch::channel(false);
     let warnings = config.warnings();
     // Log the warnings only after a successful start, so that a failed start prints one clear line.
     let ready = move || {
         warnings.iter().for_each(|warning| tracing::warn!("{}: {warning}", layout::CONFIG));
         notify::notify(notify::READY);
     };
-    dkc_platform::task::spawn(watch_signals(stop.clone()));
     dkc_platform::task::spawn(keep_watchdog());
     match config.role.clone() {
         Role::Server(role) => {
@@ -128,19 +141,19 @@ async fn run_locked(
     }
 }
 
-/// Requests a clean shutdown on SIGTERM or SIGINT.
-async fn watch_signals(stop: watch::Sender<bool>) {
-    let (Ok(mut terminate), Ok(mut interrupt)) =
-        (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
-    else {
-        tracing::error!("signal handlers not installed; stop this node through its control socket");
-        return;
-    };
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
+/// Installs the handlers for SIGTERM and SIGINT, and returns a future that completes at the next such signal.
+pub fn next_signal() -> impl Future<Output = ()> {
+    let handlers = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()));
+    async {
+        let (Ok(mut terminate), Ok(mut interrupt)) = handlers else {
+            tracing::error!("signal handlers not installed; stop this node through its control socket");
+            return std::future::pending().await;
+        };
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
     }
-    stop.send_replace(true);
 }
 
 async fn keep_watchdog() {

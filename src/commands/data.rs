@@ -6,8 +6,11 @@ mod cas;
 mod collections;
 mod companion;
 mod export;
+mod export_rdb;
+mod export_sink;
 mod import;
 mod keys;
+mod migrate;
 pub mod namespaces;
 mod outcome;
 mod prompt;
@@ -198,10 +201,12 @@ pub enum DataCommand {
     },
     /// Count keys and bytes
     Count,
-    /// Write all keys with what they hold, as lines of JSON
+    /// Write all keys with their values, as lines of JSON, as commands or as an RDB file
     Export(export::Args),
     /// Store the keys of an export, or of an RDB or append-only file of Redis or Valkey
     Import(import::Args),
+    /// Move the keys of a running Redis or Valkey, and follow its changes until the applications switch
+    Migrate(migrate::Args),
     #[command(subcommand)]
     User(user::UserCommand),
 }
@@ -231,7 +236,7 @@ impl Args {
         match &self.command {
             // `--dry-run` would not apply to the lines typed at the prompt.
             None => false,
-            Some(DataCommand::Import(_)) => true,
+            Some(DataCommand::Import(_) | DataCommand::Migrate(_)) => true,
             Some(DataCommand::Export(args)) => !args.is_to_file(),
             Some(_) => !self.is_changing(),
         }
@@ -241,6 +246,9 @@ impl Args {
     pub fn values(&self) -> Vec<&str> {
         match &self.command {
             Some(DataCommand::Set { given, .. }) => given.value.as_deref().into_iter().collect(),
+            Some(DataCommand::Migrate(args)) => {
+                Vec::from_iter(args.may_have_password().then_some(args.from.as_str()))
+            }
             Some(DataCommand::Sub(command)) => command.values(),
             Some(DataCommand::User(user::UserCommand::Set { rules, .. })) => rules
                 .iter()
@@ -282,6 +290,7 @@ async fn run_command(
     match command {
         DataCommand::Export(args) => export::run(session, server, cluster, args).await,
         DataCommand::Import(args) => import::run(session, server, cluster, args, is_namespace_chosen).await,
+        DataCommand::Migrate(args) => migrate::run(session, server, cluster, args).await,
         DataCommand::Keys { prefix, limit } => keys::list(session, server, prefix, limit).await,
         DataCommand::User(command) => user::run(session, server, command).await,
         DataCommand::Sub(command) => sub::run(session, server, command).await,

@@ -25,6 +25,10 @@ const VERB_COLUMNS: usize = 11;
 pub(super) const TASKS: &[(&str, &[(&str, &str)])] = &[
     ("Try it", &[("playground", "playground")]),
     (
+        "Run in a container",
+        &[("serve", "serve --dir data"), ("sidecar", "sidecar --dir /data --token-file token")],
+    ),
+    (
         "Describe what you want (changes nothing on hosts)",
         &[
             ("register", "register host --user dkc 10.0.0.10 10.0.0.11 10.0.0.12"),

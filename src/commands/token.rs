@@ -6,10 +6,12 @@
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, ClusterName, Namespace};
+use dkc_cluster::certificate::abbreviated;
+use dkc_cluster::config::DATABASES;
 use dkc_cluster::control::TokensView;
 use dkc_cluster::meta::{
-    NewToken, TOKEN_LABEL_MAX_BYTES, TOKEN_NAMESPACES_MAX, TOKEN_TTL_MAX_MS, TOKEN_USES_MAX, TokenEnd,
-    TokenView,
+    NewToken, REUSABLE_TOKEN_TTL_MAX_MS, TOKEN_LABEL_MAX_BYTES, TOKEN_NAMESPACES_MAX, TOKEN_TTL_MAX_MS,
+    TOKEN_USES_MAX, TOKEN_USES_UNLIMITED, TokenEnd, TokenView,
 };
 use dkc_cluster::ring::Node;
 use dkc_cluster::token::{JoinToken, SecretHash, TOKEN_SERVERS_MAX, TokenId};
@@ -50,7 +52,7 @@ pub enum Args {
         #[command(flatten)]
         of: OfCluster,
     },
-    /// Revoke a token; slaves that joined with it keep working
+    /// Revoke a token; slaves that joined with it keep working, unless it is reusable
     Revoke {
         #[command(flatten)]
         of: OfCluster,
@@ -67,7 +69,7 @@ fn token_id(word: &str) -> Result<TokenId, String> {
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  token issue -n c0\n  token issue -n c0 --namespace sessions --ttl 30m --uses 10 --label \"web tier\"\n  \
-                  token issue -n c0 --yes > token"
+                  token issue -n c0 --yes > token\n  token issue -n c0 --namespace {shop} --databases --reusable-for 400d"
 )]
 pub struct IssueArgs {
     #[command(flatten)]
@@ -78,12 +80,19 @@ pub struct IssueArgs {
     /// Namespace that its slaves may use; repeatable
     #[arg(long, value_name = "NS", default_value = "default")]
     pub namespace: Vec<Namespace>,
+    /// Also allow the Redis databases 1 to 15 of the namespace
+    #[arg(long)]
+    pub databases: bool,
     /// How long the token is valid, at most 7 days
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_ttl)]
     pub ttl: Duration,
     /// How many slaves can join with it, at most 1000
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(TOKEN_USES_MAX)))]
     pub uses: u32,
+    /// Admit any number of slaves for this long, at most 5 years. Meant for sidecars: status lists the slaves
+    /// only while they run, and revoking the token cuts them off
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["ttl", "uses"], value_parser = parse_reusable_ttl)]
+    pub reusable_for: Option<Duration>,
     /// A short description of the token
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, value_parser = parse_label)]
     pub label: String,
@@ -100,6 +109,12 @@ fn parse_ttl(word: &str) -> Result<Duration, String> {
     let ttl = parse_duration(word)?;
     let is_allowed = (1..=u128::from(TOKEN_TTL_MAX_MS)).contains(&ttl.as_millis());
     if is_allowed { Ok(ttl) } else { Err("a token works for 1 ms to 7 days".into()) }
+}
+
+fn parse_reusable_ttl(word: &str) -> Result<Duration, String> {
+    let ttl = parse_duration(word)?;
+    let is_allowed = (1..=u128::from(REUSABLE_TOKEN_TTL_MAX_MS)).contains(&ttl.as_millis());
+    if is_allowed { Ok(ttl) } else { Err("a reusable token works for 1 ms to 5 years".into()) }
 }
 
 fn parse_label(word: &str) -> Result<String, String> {
@@ -138,27 +153,34 @@ pub async fn observed(
 }
 
 async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandError> {
-    if args.namespace.len() > TOKEN_NAMESPACES_MAX {
-        let what = format!("a token is for at most {TOKEN_NAMESPACES_MAX} namespaces");
+    let numbers = 0..if args.databases { DATABASES } else { 1 };
+    let databases =
+        args.namespace.iter().flat_map(|name| numbers.clone().map(|number| name.database(number)));
+    let mut namespaces: Vec<Namespace> = databases
+        .collect::<Result<_, _>>()
+        .map_err(|error| CommandError::new(&codes::USAGE, error.to_string()))?;
+    if namespaces.len() > TOKEN_NAMESPACES_MAX {
+        let or = if args.databases { ", so --databases allows only one --namespace" } else { "" };
+        let what = format!("a token is for at most {TOKEN_NAMESPACES_MAX} namespaces{or}");
         return Err(CommandError::new(&codes::USAGE, what).now("nothing changed"));
     }
     let (cluster, inventory, observed) = observed(session, &args.of, "token issue").await?;
     let token = new_token(session, &inventory, &observed, &cluster)?;
-    let mut namespaces = args.namespace;
+    let ttl = args.reusable_for.unwrap_or(args.ttl);
     namespaces.sort();
     namespaces.dedup();
     let new = NewToken {
         id: token.id,
         hash: SecretHash(Sha256::digest(token.secret.0).into()),
         namespaces,
-        uses: args.uses,
-        ttl_ms: u64::try_from(args.ttl.as_millis()).unwrap_or(u64::MAX),
+        uses: args.reusable_for.map_or(args.uses, |_| TOKEN_USES_UNLIMITED),
+        ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
         label: args.label,
         by: holder(),
     };
     let request = IssueTokenRequest {
         operation: operation::begin(session),
-        ttl: humantime::format_duration(args.ttl).to_string(),
+        ttl: humantime::format_duration(ttl).to_string(),
         cluster,
         token: new.clone(),
     };
@@ -262,12 +284,16 @@ async fn list(session: &mut Session, of: &OfCluster) -> Result<(), CommandError>
     for token in &view.tokens {
         let slaves = view.enrolled.values().filter(|slave| slave.token == token.id);
         let slaves: Vec<String> = slaves.map(|slave| slave.id.to_string()).collect();
-        let names: Vec<String> = token.namespaces.iter().map(ToString::to_string).collect();
+        let names = abbreviated(token.namespaces.iter().map(Namespace::as_str));
         let state = end_of(token).unwrap_or_else(|| "alive".into());
         let row = vec![
             token.id.to_string(),
             state.clone(),
-            format!("{} of {} left", token.uses_left, token.uses),
+            if token.is_reusable() {
+                "unlimited".into()
+            } else {
+                format!("{} of {} left", token.uses_left, token.uses)
+            },
             names.join(", "),
             time_of(token.issued_at_ms),
             time_of(token.expires_at_ms),

@@ -459,6 +459,9 @@ codes! {
     NOT_AN_EXPORT = 728, Usage,
         "The input is not a complete export: a line is unreadable, the format comes from a newer release, or the end is missing. A file is checked before anything is changed. Standard input is imported up to the line shown.",
         "入力が完全なエクスポートではありません。読めない行がある、より新しいリリースの形式である、または末尾が欠けています。ファイルは変更前に検査されます。標準入力は表示された行の手前まで取り込まれます。";
+    MIGRATION = 751, Failed,
+        "`data migrate` cannot go on; the error shows the cause. The source is unchanged, and applications must keep using it. Fix the cause and run the same command again, which resumes the migration.",
+        "`data migrate` を続行できません。原因が表示されます。移行元は変更されていないため、アプリケーションは移行元を使い続けてください。原因を解消して同じコマンドを再実行すると、移行が再開されます。";
     NO_BACKUP = 313, Unknown,
         "That directory has no backup of this name, or the backup lacks the requested data. `backup list` lists the backups, and --from selects another directory.",
         "そのディレクトリにその名前のバックアップがないか、求められた内容が含まれていません。`backup list` で一覧を表示できます。別のディレクトリは --from で指定します。";

@@ -59,24 +59,29 @@ fn secret_places(
     }
 }
 
-/// Returns the indexes of the words that hold `values`. A word qualifies if it equals a value and if
-/// replacing the word changes exactly that parsed value.
+/// Returns the indexes of the words that hold `values`. A word qualifies if it equals a value or has the form
+/// `--option=value`, and if replacing the value changes exactly that parsed value.
 fn places_of_values(
     words: &[String],
     values: &[&str],
     parse: impl Fn(&[String]) -> Option<Command>,
 ) -> Vec<usize> {
     let is_value = |place: &usize| {
-        let other = if words[*place] == "x" { "y" } else { "x" };
+        let word = words[*place].as_str();
+        let joined =
+            word.split_once('=').filter(|(option, _)| option.starts_with("--")).map(|(_, value)| value);
+        let Some(value) = [Some(word), joined].into_iter().flatten().find(|it| values.contains(it)) else {
+            return false;
+        };
+        let other = if value == "x" { "y" } else { "x" };
         let mut changed = words.to_vec();
-        changed[*place] = other.into();
+        changed[*place] = format!("{}{other}", &word[..word.len() - value.len()]);
         let Some(Command::Data(args)) = parse(&changed) else { return false };
         let found = args.values();
         let differing: Vec<_> = found.iter().zip(values).filter(|(found, value)| found != value).collect();
         found.len() == values.len() && matches!(differing[..], [(found, _)] if *found == other)
     };
-    let places = (0..words.len()).filter(|place| values.contains(&words[*place].as_str()));
-    places.filter(is_value).collect()
+    (0..words.len()).filter(is_value).collect()
 }
 
 fn quoted(word: &str) -> String {
@@ -121,6 +126,9 @@ mod tests {
         check("data keyqueue push kq k S", "data keyqueue push kq k …");
         check("data sub set p k S -n c0", "data sub set p k … -n c0");
         check("data sub add p k S -n c0", "data sub add p k S -n c0");
+        check("data migrate --from redis://:S@h", "data migrate --from …");
+        check("data migrate --from=redis://u:S@h -n c0", "data migrate … -n c0");
+        check("data migrate --from=redis://h", "data migrate --from=redis://h");
     }
 
     #[test]

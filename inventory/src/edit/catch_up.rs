@@ -44,7 +44,7 @@ pub(super) fn catch_up(
 fn adopt_settings(inventory: &mut Inventory, name: &ClusterName, settings: &ForeignSettings<'_>) {
     let ForeignSettings { node, written, wanted, .. } = settings;
     if let NodeName::Slave(_, id) = node {
-        inventory.slaves.entry(*id).and_modify(|slave| slave.pairs = written.pairs().to_vec());
+        inventory.slaves.entry(*id).and_modify(|slave| slave.pairs = written.registered_pairs());
         return;
     }
     for row in PARAMETERS {

@@ -385,7 +385,11 @@ fn add_slaves(
             cluster: name.clone(),
             host: Some(node.host.clone()),
             node_uuid: node.config.node_uuid,
-            pairs: role.pairs.clone(),
+            pairs: role
+                .pairs
+                .iter()
+                .map(|pair| dkc_cluster::config::Pair { announce: Vec::new(), ..pair.clone() })
+                .collect(),
             deployed: node.digest(),
         };
         after.slaves.insert(role.id, slave);

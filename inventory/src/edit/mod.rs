@@ -39,7 +39,7 @@ pub(crate) use host::{apply as apply_to_host, check_host, kept_settings};
 pub use launch::{LaunchCluster, launch_cluster, spare_hosts};
 pub use pair::{
     ModifyPair, OldPassword, RegisterPair, UnregisterPair, modify_pair, modify_pair_with, register_pair,
-    unregister_pair,
+    register_pair_with, unregister_pair,
 };
 pub(crate) use pair::{
     PROTECTED, ROTATING, check_free, check_own, is_same_listener, near_words, upstream_word,

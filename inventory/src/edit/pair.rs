@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 
 use dkc_base::ids::{Namespace, NodeAddress, SlaveId};
 use dkc_cluster::config::{
-    Pair, PairCache, PasswordHash, Protocol, Upstream, UpstreamAccess, UpstreamWrites,
+    Emulation, Pair, PairCache, PasswordHash, Protocol, Upstream, UpstreamAccess, UpstreamWrites,
 };
 
 use super::unknown::unknown_slave;
 use super::{Change, EditError, EditOutcome, check_listen};
 use crate::model::{Inventory, Slave};
+use crate::siblings::{adopt_password, share_password, siblings};
 
 /// `register pair --id N [--listen ADDRESS:PORT] [--password] [--protocol memcache|redis] [--namespace NS]
 /// [--upstream HOST:PORT]`.
@@ -76,6 +77,16 @@ pub struct UnregisterPair {
 
 /// Adds a pair. It is refused if another pair on the same host listens on an overlapping address.
 pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<EditOutcome, EditError> {
+    register_pair_with(inventory, request, None)
+}
+
+/// Like [`register_pair`], with an emulation. A pair that has siblings gets their password instead of the
+/// new one.
+pub fn register_pair_with(
+    inventory: &Inventory,
+    request: &RegisterPair,
+    emulate: Option<Emulation>,
+) -> Result<EditOutcome, EditError> {
     let slave = slave(inventory, request.id)?;
     let protocol = request.protocol.unwrap_or(Protocol::Memcache);
     let listen = request.listen.clone().unwrap_or_else(|| protocol.default_listen().into());
@@ -85,6 +96,7 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
     pair.staleness_max_ms = request.staleness_max_ms;
     pair.cache = request.cache.clone();
     pair.password_sha256 = request.password;
+    pair.emulate = emulate;
     if let Some(present) = slave.pairs.iter().find(|p| is_same_listener(&p.listen, &pair.listen)) {
         if pair.password_sha256.is_some() && present.password_sha256.is_some() {
             (pair.password_sha256, pair.old_password_sha256) =
@@ -94,12 +106,31 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
     }
     check_listen(&pair)?;
     check_free(inventory, request.id, &pair.listen)?;
-    let mut after = inventory.clone();
+    let shared_with = adopt_password(inventory, &slave.cluster, request.id, &mut pair);
+    let (mut after, mut lines) = (inventory.clone(), deploy_note(slave, request.id));
+    lines.extend(database_notes(inventory, slave, &pair));
     let pairs = &mut after.slaves.get_mut(&request.id).expect("looked up above").pairs;
     pairs.push(pair);
     check_own(&after.slaves[&request.id], request.id)?;
-    let lines = deploy_note(slave, request.id);
+    lines.extend(shared_with.map(|other| {
+        format!(
+            "the pair has the password of its sibling on slave {other}, so that clients can move between them"
+        )
+    }));
     Ok(EditOutcome::from(inventory, after, lines))
+}
+
+/// Names the other deployed slaves that may have the namespace of a new pair as one of their databases.
+fn database_notes(inventory: &Inventory, own: &Slave, pair: &Pair) -> Vec<String> {
+    let reaches = |slave: &Slave| {
+        slave.deployed.is_some()
+            && slave.cluster == own.cluster
+            && !std::ptr::eq(slave, own)
+            && slave.pairs.iter().flat_map(Pair::other_databases).any(|database| database == pair.namespace)
+    };
+    let note =
+        |id| format!("slave {id}: deploy it too, because {} is one of its Redis databases", pair.namespace);
+    inventory.slaves.iter().filter(|(_, slave)| reaches(slave)).map(|(id, _)| note(id)).collect()
 }
 
 /// Builds a pair's upstream setting. A write mode without an upstream address is refused.
@@ -154,6 +185,10 @@ fn same_or_different(
         let current = if present.password_sha256.is_some() { "a" } else { "no" };
         differences.push(format!("currently: {current} password"));
     }
+    if present.emulate != wanted.emulate {
+        let current = present.emulate.as_ref().map_or("none".into(), Emulation::to_string);
+        differences.push(format!("current emulation: {current}"));
+    }
     Err(EditError::Different {
         what: format!("pair {} of slave {id}", present.listen),
         differences,
@@ -197,7 +232,7 @@ pub enum OldPassword {
 
 /// Changes the pair that has the given listen address.
 pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<EditOutcome, EditError> {
-    modify_pair_with(inventory, request, OldPassword::Unchanged)
+    modify_pair_with(inventory, request, OldPassword::Unchanged, &Change::Keep)
 }
 
 /// Returns the old password that a pair accepts after `request`.
@@ -219,11 +254,13 @@ fn old_password(
     }
 }
 
-/// Like [`modify_pair`], with a step of a password rotation.
+/// Like [`modify_pair`], with a step of a password rotation and a change of the emulation. A change of the
+/// passwords also applies to the pair's siblings.
 pub fn modify_pair_with(
     inventory: &Inventory,
     request: &ModifyPair,
     old: OldPassword,
+    emulate: &Change<Emulation>,
 ) -> Result<EditOutcome, EditError> {
     let present = slave(inventory, request.id)?;
     let index = find(present, request.id, request.listen.as_deref())?;
@@ -248,17 +285,46 @@ pub fn modify_pair_with(
     pair.upstream = upstream(address, request.upstream_writes.or(before))?;
     request.staleness_max_ms.apply_optional(&mut pair.staleness_max_ms);
     request.cache.apply_optional(&mut pair.cache);
+    emulate.apply_optional(&mut pair.emulate);
+    let has_new_passwords = !pair.passwords().eq(present.pairs[index].passwords());
+    let sibling_notes = sibling_notes(&mut after, present, request.id, &pair, has_new_passwords);
     let changed = after.slaves.get_mut(&request.id).expect("looked up above");
     let listen = pair.listen.clone();
     changed.pairs[index] = pair;
     check_own(changed, request.id)?;
     check_free(&after, request.id, &listen)?;
     let mut lines = deploy_note(present, request.id);
+    lines.extend(sibling_notes);
     if old == OldPassword::Keep {
         let (id, next) = (request.id, "once all applications use the new password");
         lines.push(format!("{next}: modify pair --id {id} --listen {listen} --reset old-password"));
     }
     Ok(EditOutcome::from(inventory, after, lines))
+}
+
+/// Gives a pair's new passwords to its siblings, or warns about siblings that have another password.
+fn sibling_notes(
+    inventory: &mut Inventory,
+    slave: &Slave,
+    id: SlaveId,
+    pair: &Pair,
+    shares: bool,
+) -> Vec<String> {
+    if shares {
+        let changed = share_password(inventory, &slave.cluster, id, pair).into_iter();
+        return changed
+            .map(|other| format!("slave {other}: its sibling pair gets the same passwords"))
+            .collect();
+    }
+    let mut all = siblings(inventory, &slave.cluster, id, pair);
+    let differing = all.find(|(_, sibling)| sibling.password_sha256 != pair.password_sha256);
+    Vec::from_iter(differing.map(|(other, _)| {
+        format!(
+            "note: clients cannot move to slave {other}, whose pair has another password. To give both one: \
+             modify pair --id {id} --listen {} --password",
+            pair.listen
+        )
+    }))
 }
 
 /// Removes a pair. The slave keeps listening on it until the next deploy.

@@ -632,7 +632,7 @@ impl ClusterAction {
             ClusterAction::EndOperation { .. } => "release the ring's lock".into(),
             ClusterAction::ChangeMembers { about, .. } => about.clone(),
             ClusterAction::TakeBack { slave, namespaces, .. } => {
-                let names: Vec<&str> = namespaces.iter().map(Namespace::as_str).collect();
+                let names = dkc_cluster::certificate::abbreviated(namespaces.iter().map(Namespace::as_str));
                 format!("revoke access to {} for earlier certificates of slave {slave}", names.join(", "))
             }
             ClusterAction::RevokeSlave { id: UNREGISTERED, uuid, .. } => {

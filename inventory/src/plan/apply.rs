@@ -10,8 +10,9 @@ use dkc_base::ids::ClusterName;
 use dkc_cluster::config::Parameters;
 
 use super::authority::{Authorities, AuthorityView, issue_certificate, lacks_access, replaced_authorities};
-use super::deploy::{config_step, parameter_refusals, service_step, unreadable};
+use super::deploy::{config_step, parameter_refusals, reload_access_step, service_step, unreadable};
 use super::gate::Gate;
+use super::grants;
 use super::header::ring_version;
 use super::restart::{meta_leader_last, restart_steps, rolling_refusal};
 use super::revoke_access::take_back_steps;
@@ -163,7 +164,12 @@ impl RollingApply<'_> {
     fn node(&mut self, place: &ObservedNode<'_>, way: &ConfigAction, gate: Option<&Gate>) {
         let view = place.facts.node(&place.node);
         let Some(config) = render::node_config(self.inventory, &place.node) else { return };
+        // A new pair of another slave can take a database away from this one.
+        let loses_access = || {
+            grants::present(place).is_some_and(|it| !it.is_subset(&grants::namespaces(self.inventory, place)))
+        };
         let phase = match way {
+            ConfigAction::Nothing if loses_access() && self.needs_certificate(place) => Phase::InstallNodes,
             ConfigAction::Nothing | ConfigAction::NotInstalled => return,
             // Stopped nodes get their files before any running node is touched.
             ConfigAction::Write => Phase::InstallNodes,
@@ -181,6 +187,7 @@ impl RollingApply<'_> {
             self.steps.node(phase, place, write);
             self.steps.node(phase, place, HostAction::CheckConfiguration { dir: place.dir() });
         }
+        reload_access_step(&mut self.steps, phase, self.inventory, place);
         match way {
             ConfigAction::Reload(_) => {
                 self.steps.node(phase, place, HostAction::ReloadNode { dir: place.dir() })

@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use dkc_base::ids::{ClusterName, HostAddress, Namespace, NodeUuid};
+use dkc_base::ids::{ClusterName, HostAddress, NodeUuid};
 use dkc_cluster::certificate::{ISSUER_RENEW_DAYS, SERVER_NAME};
-use dkc_cluster::config::{Pair, layout};
+use dkc_cluster::config::layout;
 use dkc_cluster::control::{NodeStatus, RoleStatus};
 
+use super::grants::{namespaces, pairs};
 use super::steps::{ObservedNode, Phase, Steps};
 use super::{HostAction, Refusal};
 use crate::error_ids;
@@ -74,7 +75,7 @@ impl<'a> Authorities<'a> {
             if place.node.is_server() {
                 authority.is_delegating && view.issuer_days.is_none_or(|days| days < ISSUER_RENEW_DAYS)
             } else {
-                let namespaces = Some(namespaces(self.inventory, &place.node));
+                let namespaces = Some(namespaces(self.inventory, place));
                 let addresses = addresses(self.inventory, &place.node);
                 let differs =
                     |found: &CertificateView| found.namespaces != namespaces || found.addresses != addresses;
@@ -144,21 +145,9 @@ pub(super) fn replaced_authorities(
 pub(super) fn lacks_access(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
     let Some(certificate) = place.facts.node(&place.node).certificate else { return false };
     certificate.namespaces.is_some_and(|granted| {
-        !namespaces(inventory, &place.node).is_subset(&granted)
+        pairs(inventory, &place.node).iter().any(|pair| !granted.contains(&pair.namespace))
             || !addresses(inventory, &place.node).is_subset(&certificate.addresses)
     })
-}
-
-/// Returns the namespaces of a slave's pairs. Its certificate grants access to exactly these.
-pub(crate) fn namespaces(inventory: &Inventory, node: &NodeName) -> BTreeSet<Namespace> {
-    pairs(inventory, node).iter().map(|pair| pair.namespace.clone()).collect()
-}
-
-fn pairs<'a>(inventory: &'a Inventory, node: &NodeName) -> &'a [Pair] {
-    match node {
-        NodeName::Slave(_, id) => inventory.slaves.get(id).map(|slave| &slave.pairs[..]).unwrap_or_default(),
-        NodeName::Server(..) => &[],
-    }
 }
 
 /// Returns the addresses under which applications reach a slave over TLS. These are the listen addresses of
@@ -182,7 +171,7 @@ pub(super) fn issue_certificate(
         dir: place.dir(),
         uuid,
         is_server: place.node.is_server(),
-        namespaces: namespaces(inventory, &place.node).into_iter().collect(),
+        namespaces: namespaces(inventory, place).into_iter().collect(),
         addresses: addresses(inventory, &place.node).into_iter().collect(),
     }
 }

@@ -360,7 +360,7 @@ impl<'a> Membership<'a> {
                 continue;
             };
             let view = facts.node(&node);
-            let place = ObservedNode { node, host, facts };
+            let place = ObservedNode { node, host, facts, observed: self.observed };
             if !view.files.contains_key(layout::CONFIG) {
                 continue;
             }

@@ -10,6 +10,7 @@ use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::config::{ConfigChange, NodeConfig, Vocabulary, layout};
 
 use super::authority::{Authorities, AuthorityView, issue_certificate, replaced_authorities};
+use super::grants;
 use super::header::ring_version;
 use super::ownership::has_held_data;
 pub(super) use super::ownership::ownership_refusal;
@@ -340,6 +341,22 @@ fn change_of(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<ConfigCh
 pub(super) fn reload_step(steps: &mut Steps, inventory: &Inventory, place: &ObservedNode<'_>) {
     if change_of(inventory, place).is_some_and(|change| change.is_reload()) {
         steps.node(Phase::Reload, place, HostAction::ReloadNode { dir: place.dir() });
+    }
+    reload_access_step(steps, Phase::Reload, inventory, place);
+}
+
+/// Makes a running slave use a new certificate whose namespaces have changed although its pairs have not.
+pub(super) fn reload_access_step(
+    steps: &mut Steps,
+    phase: Phase,
+    inventory: &Inventory,
+    place: &ObservedNode<'_>,
+) {
+    if steps.issues_certificate(&place.node)
+        && grants::present(place).is_some_and(|present| present != grants::namespaces(inventory, place))
+        && change_of(inventory, place).is_some_and(|change| !change.reloads_pairs())
+    {
+        steps.node(phase, place, HostAction::ReloadCertificates { dir: place.dir() });
     }
 }
 

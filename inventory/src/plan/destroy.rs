@@ -89,7 +89,7 @@ fn left_behind<'a>(
     let place = |node: NodeName| {
         let host = inventory.host_of(&node)?;
         let facts = observed.facts(&host)?;
-        facts.node(&node).exists.then_some(ObservedNode { node, host, facts })
+        facts.node(&node).exists.then_some(ObservedNode { node, host, facts, observed })
     };
     inventory.removed_of(name).into_iter().filter_map(place).collect()
 }

@@ -41,6 +41,7 @@ mod deploy;
 mod destroy;
 mod diff;
 mod gate;
+mod grants;
 mod grow;
 mod header;
 mod host_rules;

@@ -199,7 +199,7 @@ fn fence_steps(steps: &mut Steps, observed: &ObservedState, request: &RecoverReq
         let host = server.address.host.clone();
         let node = NodeName::Server(request.cluster.clone(), server.number);
         let Ok(facts) = facts(observed, &host) else { continue };
-        let place = ObservedNode { node, host, facts };
+        let place = ObservedNode { node, host, facts, observed };
         let view = place.facts.node(&place.node);
         if view.marker == Some(server.node_uuid) {
             let (dir, manager, uuid) = (place.dir(), place.facts.service, server.node_uuid);

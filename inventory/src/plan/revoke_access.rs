@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::Namespace;
 
-use super::authority::namespaces;
+use super::grants::namespaces;
 use super::header::endpoints;
 use super::steps::{ObservedNode, Phase, Steps};
 use super::{ClusterAction, Operation, PastPlan};
@@ -25,7 +25,7 @@ pub(super) fn take_back_steps(
     let NodeName::Slave(cluster, id) = &place.node else { return };
     let before = place.facts.node(&place.node).certificate;
     let Some((access, had)) = before.and_then(|before| before.access.zip(before.namespaces)) else { return };
-    let lost: Vec<Namespace> = had.difference(&namespaces(inventory, &place.node)).cloned().collect();
+    let lost: Vec<Namespace> = had.difference(&namespaces(inventory, place)).cloned().collect();
     let endpoints = endpoints(inventory, observed, cluster);
     if !lost.is_empty() && !endpoints.is_empty() {
         let by = operation.id.clone();

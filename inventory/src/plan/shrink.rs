@@ -40,7 +40,7 @@ impl<'a> Membership<'a> {
             let host = server.address.host.clone();
             let Some(facts) = self.observed.facts(&host) else { continue };
             let view = facts.node(&node);
-            let place = ObservedNode { node, host, facts };
+            let place = ObservedNode { node, host, facts, observed: self.observed };
             if is_up(&view) {
                 steps.node(
                     Phase::Depart,

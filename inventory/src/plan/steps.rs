@@ -116,6 +116,8 @@ pub(super) struct ObservedNode<'a> {
     pub node: NodeName,
     pub host: HostAddress,
     pub facts: &'a HostFacts,
+    /// The observation that the facts are a part of.
+    pub observed: &'a ObservedState,
 }
 
 impl ObservedNode<'_> {
@@ -135,7 +137,7 @@ pub(super) fn places<'a>(
     for node in nodes {
         let Some(host) = inventory.host_of(node) else { continue };
         match facts(observed, &host) {
-            Ok(facts) => places.push(ObservedNode { node: node.clone(), host, facts }),
+            Ok(facts) => places.push(ObservedNode { node: node.clone(), host, facts, observed }),
             Err(refusal) if refusals.contains(&refusal) => {}
             Err(refusal) => refusals.push(refusal),
         }

@@ -202,7 +202,7 @@ pub fn stop_survivors(
         let node = NodeName::Server(name.clone(), *number);
         let Some(host) = inventory.host_of(&node) else { continue };
         let Ok(facts) = facts(observed, &host) else { continue };
-        let place = ObservedNode { node, host, facts };
+        let place = ObservedNode { node, host, facts, observed };
         let (dir, manager) = (place.dir(), facts.service);
         steps.node(Phase::Stop, &place, HostAction::StopNode { dir, manager });
         stopped.push(place.node);

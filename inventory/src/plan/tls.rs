@@ -124,6 +124,11 @@ pub fn rotate(
     plan.ring_version = ring_version(observed, &nodes);
     plan.steps = turns.steps.numbered();
     plan.impact = impact(request, &nodes, &installed);
+    let known = tokens(inventory, observed, name).into_iter().flat_map(|view| view.tokens);
+    for token in known.filter(|token| request.ca && token.is_reusable() && token.end.is_none()) {
+        plan.impact
+            .push(format!("no new slave can join with the reusable token {}; issue another one", token.id));
+    }
     plan.undo = if request.ca {
         format!("run again: tls rotate -n {name} --ca   (another new authority)")
     } else {
@@ -255,13 +260,23 @@ pub fn revoke(
     if let Some(token) = ended {
         step(ClusterAction::RevokeToken { id: token.id, by: request.holder.clone() });
         plan.impact.push(format!("the token {} is permanently revoked", token.id));
+        if token.is_reusable() {
+            plan.impact
+                .push("it is reusable, so all other slaves that joined with it are cut off, too".into());
+        }
     }
     plan.steps = steps.numbered();
     if plan.steps.is_empty() {
         return Ok(plan);
     }
     let left = token.filter(|_| !request.with_token);
-    if let Some(token) = &left {
+    if let Some(token) = left.as_ref().filter(|token| token.is_reusable()) {
+        plan.impact.push(format!(
+            "its reusable token {} is still valid: anyone who has it can join again; --with-token revokes it \
+             and cuts off all its slaves",
+            token.id
+        ));
+    } else if let Some(token) = &left {
         plan.impact.push(format!(
             "its token {} is still valid ({} of {} uses left): anyone who has it can join again; \
              --with-token revokes it, too",

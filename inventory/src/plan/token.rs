@@ -2,6 +2,8 @@
 //! never contains the secret of a token.
 
 use dkc_base::ids::ClusterName;
+use dkc_cluster::certificate::abbreviated;
+use dkc_cluster::config::Pair;
 use dkc_cluster::meta::{NewToken, TokenEnd};
 use dkc_cluster::token::TokenId;
 
@@ -49,16 +51,32 @@ pub fn issue_token(
     let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
     plan.ring_version = Some(facts.view.ring.version);
     let namespaces: Vec<String> = token.namespaces.iter().map(ToString::to_string).collect();
-    let (uses, names) = (token.uses as usize, namespaces.join(", "));
+    let names = abbreviated(namespaces.iter().map(String::as_str)).join(", ");
+    let slaves = if token.is_reusable() {
+        "any number of slaves".to_owned()
+    } else {
+        format!("{} {}", token.uses, plural(token.uses as usize, "slave"))
+    };
     plan.impact = vec![
         format!(
-            "anyone who has the token can add {uses} {} with access to {} {names}, within {}",
-            plural(uses, "slave"),
+            "anyone who has the token can add {slaves} with access to {} {names}, within {}",
             plural(namespaces.len(), "namespace"),
             request.ttl
         ),
         "the token is printed once, at the end; the cluster keeps only its SHA-256".into(),
     ];
+    if token.is_reusable() {
+        plan.impact.push("from now on, the servers cannot be rolled back to 0.2.0 or earlier".into());
+    }
+    for (id, slave) in inventory.slaves.iter().filter(|(_, slave)| slave.cluster == *cluster) {
+        let others = slave.pairs.iter().filter(|pair| !token.namespaces.contains(&pair.namespace));
+        if let Some(shared) = others.flat_map(Pair::other_databases).find(|it| token.namespaces.contains(it))
+        {
+            plan.impact.push(format!(
+                "{shared} is a Redis database of slave {id}, until the next deploy takes it away"
+            ));
+        }
+    }
     plan.undo = format!("token revoke -n {cluster} {}", token.id);
     one_step(&mut plan, inventory, observed, cluster, ClusterAction::IssueToken { token: token.clone() });
     Ok(plan)
@@ -84,7 +102,10 @@ pub fn revoke_token(
     }
     let joined = (token.uses - token.uses_left.min(token.uses)) as usize;
     plan.impact = vec!["the token is permanently revoked".into()];
-    if joined > 0 {
+    if token.is_reusable() {
+        plan.impact
+            .push("all slaves that joined with it are cut off, and their applications get errors".into());
+    } else if joined > 0 {
         plan.impact.push(format!(
             "{joined} {} that joined with it {} connected: tls revoke -n {cluster} --slave ID disconnects one",
             plural(joined, "slave"),

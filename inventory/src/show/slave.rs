@@ -98,6 +98,9 @@ pub fn show_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<ShowOutp
         if pair.old_password_sha256.is_some() {
             fields.push(field("old password", true));
         }
+        if let Some(emulation) = &pair.emulate {
+            fields.push(field("emulate", emulation.to_string()));
+        }
         let mut row = vec![
             id.to_string(),
             pair.listen.clone(),
@@ -191,5 +194,6 @@ fn options(pair: &Pair) -> Vec<String> {
     let protected = pair.password_sha256.map(|_| PROTECTED.to_owned());
     let upstream = pair.upstream.iter().map(|upstream| format!("upstream {}", upstream_word(upstream)));
     let rotating = pair.old_password_sha256.map(|_| ROTATING.to_owned());
-    protected.into_iter().chain(rotating).chain(upstream).chain(near_words(pair)).collect()
+    let emulation = pair.emulate.iter().map(|emulation| format!("emulates {emulation}"));
+    protected.into_iter().chain(rotating).chain(emulation).chain(upstream).chain(near_words(pair)).collect()
 }

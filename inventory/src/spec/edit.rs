@@ -16,6 +16,7 @@ use crate::edit::{
     kept_settings, modify_cluster, register_cluster, unregister_slave,
 };
 use crate::model::{Host, Inventory, Slave, THIS_MACHINE, this_machine};
+use crate::siblings::adopt_password;
 
 /// The result of [`match_spec`].
 #[derive(Debug, Clone, PartialEq)]
@@ -195,6 +196,20 @@ fn match_slaves(
         let id = id
             .or_else(|| (0..).map(SlaveId).find(|id| !inventory.slaves.contains_key(id)))
             .unwrap_or_default();
+        let before = inventory.slaves.get(&id).map_or(&[][..], |slave| &slave.pairs);
+        for (pair, _) in pairs.iter_mut().zip(specs).filter(|(_, spec)| spec.password) {
+            let present = listener(before, pair);
+            pair.old_password_sha256 = present.and_then(|present| present.old_password_sha256);
+            if let Some(password) = present.and_then(|present| present.password_sha256) {
+                pair.password_sha256 = Some(password);
+                continue;
+            }
+            // Only a pair with a password has siblings. One of the two following steps replaces this one.
+            pair.password_sha256 = Some(PasswordHash::of(b""));
+            if adopt_password(inventory, &spec.cluster, id, pair).is_none() {
+                pair.password_sha256 = Some(new_password(id, &pair.listen));
+            }
+        }
         let slave = inventory.slaves.entry(id).or_insert_with(|| Slave {
             cluster: spec.cluster.clone(),
             host: Some(host.clone()),
@@ -202,12 +217,6 @@ fn match_slaves(
             pairs: Vec::new(),
             deployed: None,
         });
-        for (pair, _) in pairs.iter_mut().zip(specs).filter(|(_, spec)| spec.password) {
-            let present = listener(&slave.pairs, pair);
-            pair.old_password_sha256 = present.and_then(|present| present.old_password_sha256);
-            let present = present.and_then(|present| present.password_sha256);
-            pair.password_sha256 = Some(present.unwrap_or_else(|| new_password(id, &pair.listen)));
-        }
         // The order of pairs has no meaning, so another order is no change.
         if pairs.len() != slave.pairs.len() || !slave.pairs.iter().all(|pair| pairs.contains(pair)) {
             slave.pairs = pairs;

@@ -3,7 +3,7 @@
 
 use dkc_base::ids::Namespace;
 use dkc_base::units::Unit;
-use dkc_cluster::config::{Pair, PairCache, Protocol, Setting, Upstream, UpstreamAccess};
+use dkc_cluster::config::{Emulation, Pair, PairCache, Protocol, Setting, Upstream, UpstreamAccess};
 use serde::{Deserialize, Deserializer};
 
 use crate::edit::EditError;
@@ -26,6 +26,7 @@ pub struct PairSpec {
     #[serde(default, deserialize_with = "time_ms")]
     staleness_max_ms: Option<u32>,
     cache: Option<PairCache>,
+    emulate: Option<Emulation>,
 }
 
 impl PairSpec {
@@ -48,6 +49,7 @@ impl PairSpec {
         pair.upstream_access.clone_from(&self.upstream_access);
         pair.staleness_max_ms = self.staleness_max_ms;
         pair.cache.clone_from(&self.cache);
+        pair.emulate.clone_from(&self.emulate);
         Ok(pair)
     }
 }

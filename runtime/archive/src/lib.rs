@@ -11,7 +11,9 @@
 //!           │                                RDB and AOF files ──┘
 //!           ├─▶ chunk ──▶ seal ──▶ store ──▶ a backup ───────▶ Backup ──▶ records
 //!           │   (zstd)    (age)    (directory, host or S3)
-//!           └─▶ commands ──────────────────▶ Redis or memcached commands
+//!           ├─▶ commands ──────────────────▶ Redis or memcached commands
+//!           └─▶ rdb_export ────────────────▶ an RDB file
+//! a live Redis ──▶ migrate ──▶ requests for the cluster
 //! ```
 //!
 //! # Invariants
@@ -28,6 +30,7 @@
 //! 2. [`Manifest`] describes a backup. [`UnfinishedBackup`] writes one, and [`Backup`] reads one.
 //! 3. [`store`] hides the differences between the three kinds of location.
 //! 4. [`import::Files`] is the entry point of an import.
+//! 5. [`migrate`] explains how a live Redis is copied and followed.
 
 mod blocks;
 mod chunk;
@@ -37,7 +40,9 @@ pub mod import;
 mod increment;
 pub mod lines;
 mod manifest;
+pub mod migrate;
 mod pieces;
+pub mod rdb_export;
 pub mod retention;
 mod reused_records;
 pub mod seal;
@@ -45,6 +50,7 @@ mod selection;
 pub mod store;
 mod tablet;
 mod unfinished;
+mod whole_keys;
 
 use std::fs;
 use std::path::{Path, PathBuf};

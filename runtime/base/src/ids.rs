@@ -143,6 +143,12 @@ impl Namespace {
         Namespace(format!("{}{SETTINGS}", self.owner()).into())
     }
 
+    /// Returns the namespace of a Redis database. Database 0 is this namespace, and database N is `NAME-N`.
+    /// Fails if that name would be too long.
+    pub fn database(&self, number: u32) -> Result<Namespace, BadWord> {
+        if number == 0 { Ok(self.clone()) } else { format!("{self}-{number}").parse() }
+    }
+
     /// Returns whether this is the settings namespace of another namespace.
     pub fn is_settings(&self) -> bool {
         self.0.ends_with(SETTINGS)

@@ -11,6 +11,8 @@ use std::fmt;
 use dkc_base::ids::{BadWord, ClusterId, Namespace, NodeUuid};
 use sha2::{Digest, Sha256};
 
+use crate::config::DATABASES;
+
 /// The DNS SAN of every node's certificate. The node's real identity is in a SAN URI.
 pub const SERVER_NAME: &str = "dkc";
 /// The lifetime of a node's certificate in days. It is short enough to limit the use of a stolen key. Nodes
@@ -117,6 +119,22 @@ pub fn namespaces_of_uris<'a>(
         }
     }
     Ok(bound)
+}
+
+/// Lists namespaces for people. The databases 1 to 15 of one namespace appear as the single item `NAME-1..15`.
+pub fn abbreviated<'a>(namespaces: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+    let mut names: Vec<String> = namespaces.into_iter().map(str::to_owned).collect();
+    let stems: Vec<String> =
+        names.iter().filter_map(|name| Some(name.strip_suffix("-1")?.to_owned())).collect();
+    for stem in stems {
+        let databases: Vec<String> = (1..DATABASES).map(|number| format!("{stem}-{number}")).collect();
+        if databases.iter().all(|database| names.contains(database)) {
+            names.retain(|name| !databases[1..].contains(name));
+            let first = names.iter_mut().filter(|name| **name == databases[0]);
+            first.for_each(|name| *name += &format!("..{}", DATABASES - 1));
+        }
+    }
+    names
 }
 
 /// Returns the SAN URI for an access id, which identifies the namespaces that one deploy granted to a slave.

@@ -195,7 +195,7 @@ mod tests {
         assert_eq!(ProgramVersions::told_by(&told(&json)), Some(own));
         assert_eq!(
             json,
-            r#"{"release":"0.9.0","wire":[1,13],"state":[1,8],"log":[1,1],"meta":[1,7],"vocabulary":5}"#
+            r#"{"release":"0.9.0","wire":[1,14],"state":[1,8],"log":[1,1],"meta":[1,8],"vocabulary":6}"#
         );
         for silent in [&b""[..], b"#!/bin/sh\n", MARK_BACKWARDS, &told("{}"), &told("{\"release\":\"1\"")] {
             assert_eq!(ProgramVersions::told_by(silent), None);
@@ -227,6 +227,6 @@ mod tests {
         check(9, 1, 1, Some("the state on disk has format 9, and 0.9.0 reads 1 to 8"));
         check(0, 1, 1, Some("the state on disk has format 0, and 0.9.0 reads 1 to 8"));
         check(2, 2, 1, Some("the Raft log on disk has format 2, and 0.9.0 reads 1"));
-        check(2, 1, 8, Some("the meta state on disk has format 8, and 0.9.0 reads 1 to 7"));
+        check(2, 1, 9, Some("the meta state on disk has format 9, and 0.9.0 reads 1 to 8"));
     }
 }

@@ -109,6 +109,27 @@ pub enum LeaderQueryKind {
     Wait(Wait),
     /// Asks for the namespace's quota. The reply is a packed `Option<Quota>`.
     Quota,
+    /// Polls for the keys of the namespace that have changed in the tablet since a position, for
+    /// `CLIENT TRACKING BCAST`. `None` starts to record changes. The reply is a packed [`ChangedKeys`].
+    Changes(Option<ChangePosition>),
+}
+
+/// A position in a replica's record of changed keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangePosition {
+    /// The random id of the record. Each replica has its own, and starts a new one if it may miss changes.
+    pub record: u64,
+    /// The number of changes before this position.
+    pub count: u64,
+}
+
+/// The reply to [`LeaderQueryKind::Changes`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangedKeys {
+    /// The position for the next poll.
+    pub next: ChangePosition,
+    /// The changed keys, or `None` if any key may have changed.
+    pub keys: Option<Vec<Bytes>>,
 }
 
 /// A slave's poll for messages, which also reports changes of its subscriptions. If there are no changes, the

@@ -494,7 +494,14 @@ impl Write {
     /// calls this evaluation a rehearsal.
     pub fn needs_rehearsal(&self) -> bool {
         let Write::Operations(all) = self else { return false };
-        all.record_to_read().is_some() || all.has(|act| matches!(act, Act::Script(_) | Act::Publish(_)))
+        all.record_to_read().is_some()
+            || all.has(|act| matches!(act, Act::Script(_) | Act::Publish(_) | Act::Compound(_)))
+    }
+
+    /// Returns whether the leader may answer without a log entry if the write changes nothing. The session
+    /// then has no record of the attempt, so a second attempt may have another outcome.
+    pub fn may_be_unlogged(&self) -> bool {
+        matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_) | Act::Compound(_))))
     }
 
     /// Returns whether the write adds no data. Such writes are accepted even when a disk or a quota is full.

@@ -164,6 +164,14 @@ pub fn may_grow(act: &Act) -> bool {
                 HasUndelivered { .. } | Export { .. } => false,
             }
         }
+        Act::Compound(act) => {
+            use crate::operation::CompoundAct::*;
+            match **act {
+                SetIfEqual { .. } | SetMany { .. } | SetFields { .. } => true,
+                TakeFields(_) | GetFieldsAndExpire(..) => false,
+                RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } => false,
+            }
+        }
         Act::Script(script) => !script.is_read_only,
         Act::Geo(_) | Act::HyperLogLog(_) | Act::Sort(_) => true,
         Act::Fields(..) | Act::Namespace(_) | Act::Publish(_) => false,

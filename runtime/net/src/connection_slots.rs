@@ -61,6 +61,12 @@ impl ConnectedSlaves {
         self.0.slaves(|taker| taker.until_s)
     }
 
+    /// Returns the access id in each slave's certificate, if it has one, and the second from which that
+    /// certificate is valid.
+    pub fn access_ids(&self) -> BTreeMap<NodeUuid, Option<(NodeUuid, i64)>> {
+        self.0.slaves(|taker| taker.access)
+    }
+
     /// Records that a connected slave has received a certificate that expires at `until_s`.
     pub fn renewed(&self, slave: NodeUuid, until_s: i64) {
         let mut taken = self.0.taken();
@@ -75,6 +81,8 @@ struct SlotHolder {
     sender: Sender,
     source: IpAddr,
     until_s: i64,
+    /// The access id of the certificate, and the start of its validity.
+    access: Option<(NodeUuid, i64)>,
 }
 
 impl ConnectionSlots {
@@ -112,6 +120,7 @@ impl ConnectionSlots {
         source: IpAddr,
         sender: &Sender,
     ) -> Result<ConnectionSlot, Refusal> {
+        let access = peer.access.map(|access| (access, peer.validity.from_s));
         let (source, until_s, peer) = (source.to_canonical(), peer.validity.until_s, peer.identity);
         let mut taken = self.taken();
         let connections_max = self.0.connections_max.load(Ordering::Relaxed);
@@ -140,7 +149,7 @@ impl ConnectionSlots {
         if same.len() >= CONNECTIONS_PER_IDENTITY_MAX {
             same.remove(0).sender.close("evicted by newer connections of the same node");
         }
-        same.push(SlotHolder { number, sender: sender.clone(), source, until_s });
+        same.push(SlotHolder { number, sender: sender.clone(), source, until_s, access });
         self.0.count.fetch_add(1, Ordering::Relaxed);
         drop(taken);
         Ok(ConnectionSlot { number, peer, alpn, source, places: self.clone() })

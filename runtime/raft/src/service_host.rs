@@ -8,6 +8,7 @@ use dkc_kv::quota::Quota;
 use dkc_kv::{Read, Reply};
 use dkc_platform::clock::agreed::AgreedClock;
 use dkc_services::ServiceHost;
+use dkc_services::changed_keys::ChangeRecords;
 use dkc_services::pubsub::Channels;
 use dkc_services::quotas::Quotas;
 use dkc_services::wait_queues::WaitQueues;
@@ -32,6 +33,10 @@ pub struct ReplicaHost {
 }
 
 impl ServiceHost for ReplicaHost {
+    fn change_records(&self) -> &ChangeRecords {
+        &self.machine.tracking.records
+    }
+
     fn channels(&self) -> &Channels {
         &self.machine.channels
     }

@@ -19,7 +19,13 @@ pub const EXAMPLES: &[&str] = &[
     "client getredir", "client kill id 999", "client pause 0", "client unpause", "client unblock 999",
     "client tracking off", "client trackinginfo", "client help",
 
-    "command", "command count", "command list", "command info get", "command docs get",
+    "asking", "readonly", "readwrite", "cluster info", "cluster keyslot k", "cluster myid",
+    "cluster myshardid", "cluster nodes", "cluster shards", "cluster slots", "cluster help",
+
+    "sentinel get-master-addr-by-name m", "sentinel master m", "sentinel masters", "sentinel myid",
+    "sentinel replicas m", "sentinel sentinels m", "sentinel slaves m", "sentinel help",
+
+    "command", "command count", "command list filterby pattern g*", "command info get", "command docs get",
     "command getkeys get k", "command getkeysandflags get k", "command help",
 
     "config get maxmemory", "config set maxmemory 0", "config resetstat", "config help", "dbsize",
@@ -52,7 +58,8 @@ pub const EXAMPLES: &[&str] = &[
     "getrange key1 0 -1", "getset key1 v", "incr key1", "incrby key1 2", "incrbyfloat key1 1.5",
     "lcs key1 key2 idx minmatchlen 2", "mget key1 key2", "mset key1 v key2 w", "msetnx key1 v key2 w",
     "psetex key1 10 v", "set key1 v nx ex 10", "set key1 v get", "setex key1 10 v", "setnx key1 v",
-    "setrange key1 2 v", "strlen key1", "substr key1 0 -1",
+    "setrange key1 2 v", "strlen key1", "substr key1 0 -1", "set key1 v ifeq w get",
+    "msetex 2 key1 v key2 w nx ex 10",
 
     "bitcount key1 0 -1 bit", "bitfield key1 get u8 0", "bitfield key1 overflow sat incrby i8 #1 2",
     "bitfield_ro key1 get u8 0", "bitop and key1 key2 key3", "bitpos key1 1 0 -1", "getbit key1 7",
@@ -71,7 +78,8 @@ pub const EXAMPLES: &[&str] = &[
     "hpersist key1 fields 1 f", "hpexpire key1 10 fields 1 f", "hpexpireat key1 10 fields 1 f",
     "hpexpiretime key1 fields 1 f", "hpttl key1 fields 1 f", "hrandfield key1 2 withvalues",
     "hscan key1 0 match f*", "hset key1 f v", "hsetnx key1 f v", "hstrlen key1 f", "httl key1 fields 1 f",
-    "hvals key1",
+    "hvals key1", "hscan key1 0 novalues", "hgetdel key1 fields 2 f g", "hgetex key1 ex 10 fields 1 f",
+    "hsetex key1 fnx px 10 fields 1 f v",
 
     "sadd key1 a", "scard key1", "sdiff key1 key2", "sdiffstore key1 key2 key3", "sinter key1 key2",
     "sintercard 2 key1 key2 limit 1", "sinterstore key1 key2 key3", "sismember key1 a", "smembers key1",
@@ -87,7 +95,7 @@ pub const EXAMPLES: &[&str] = &[
     "zrangestore key1 key2 0 -1", "zrank key1 a", "zrem key1 a", "zremrangebylex key1 - +",
     "zremrangebyrank key1 0 1", "zremrangebyscore key1 1 2", "zrevrange key1 0 -1", "zrevrangebylex key1 + -",
     "zrevrangebyscore key1 2 1", "zrevrank key1 a", "zscan key1 0", "zscore key1 a", "zunion 2 key1 key2",
-    "zunionstore key1 2 key2 key3 weights 1 2",
+    "zunionstore key1 2 key2 key3 weights 1 2", "zrank key1 a withscore",
 
     "geoadd key1 13 38 a", "geodist key1 a b km", "geohash key1 a", "geopos key1 a",
     "georadius key1 13 38 5 km store key2", "georadius_ro key1 13 38 5 km count 2 any",
@@ -102,6 +110,7 @@ pub const EXAMPLES: &[&str] = &[
     "xgroup create key1 g $ mkstream entriesread 1", "xgroup createconsumer key1 g c",
     "xgroup delconsumer key1 g c", "xgroup destroy key1 g", "xgroup setid key1 g 0", "xgroup help",
     "xinfo consumers key1 g", "xinfo groups key1", "xinfo stream key1 full count 2", "xinfo help",
+    "xread streams key1 +",
 ];
 
 /// Splits an example into words. The word `DUMP` becomes a valid payload for `RESTORE`.

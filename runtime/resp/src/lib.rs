@@ -1,4 +1,5 @@
-//! Implements the server side of the Redis protocol (RESP2 and RESP3) without any I/O.
+//! Implements the server side of the Redis protocol (RESP2 and RESP3) without any I/O. For migrations,
+//! [`reply`] and [`topology`] also read the replies of a real Redis.
 //!
 //! The crate splits a client's bytes into commands, translates each command into a [`Request`], checks it
 //! against ACL rules and encodes the reply. Error messages follow Redis 7.0. `dkc-slave` uses the crate for
@@ -91,16 +92,19 @@ mod encode;
 mod examples;
 mod inline;
 mod parse;
+pub mod reply;
 pub mod settings;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;
+pub mod topology;
 
 pub use command::{
-    Access, BlockingCommand, COMMANDS, CommandInfo, Complexity, ConnectionCommand, Replies, Request,
-    SCAN_COUNT_DEFAULT, Scan, Subcommand, Subscription, find, find_whole, key_uses, matching, named,
-    next_seed, request, request_of_script, rows, time, whole_name,
+    Access, BlockingCommand, COMMANDS, CommandInfo, Complexity, ConnectionCommand, REDIS_VERSION, Replies,
+    Request, SCAN_COUNT_DEFAULT, Scan, Subcommand, Subscription, command_docs, command_info, command_list,
+    find, find_whole, info_for_script, key_uses, matching, named, next_seed, request, request_of_script,
+    rows, time, whole_name,
 };
 pub use cursor::Cursor;
 pub use encode::{

@@ -17,13 +17,13 @@ use crate::batch::Outcome;
 #[derive(Clone)]
 pub(super) struct LateReply {
     outcome: Arc<Mutex<Option<Outcome>>>,
-    has_script: bool,
+    may_be_unlogged: bool,
 }
 
 impl LateReply {
     pub fn to(command: &Command) -> LateReply {
-        let has_script = matches!(command, Command::Write(write) if write.has_script());
-        LateReply { outcome: Arc::default(), has_script }
+        let may_be_unlogged = matches!(command, Command::Write(write) if write.may_be_unlogged());
+        LateReply { outcome: Arc::default(), may_be_unlogged }
     }
 
     /// Stores the answer if it settles the command. The reply to a script counts only if `is_final` says that
@@ -32,7 +32,7 @@ impl LateReply {
     fn keep(&self, answer: Answer, is_final: bool) {
         // Any other answer is about this one attempt, and a later attempt may still succeed.
         let outcome = match answer {
-            Answer::Reply(_) if self.has_script && !is_final => return,
+            Answer::Reply(_) if self.may_be_unlogged && !is_final => return,
             Answer::Reply(reply) => Ok(reply),
             Answer::TooLarge { bytes } => Err(RouteError::NoRoom { bytes }),
             _ => return,

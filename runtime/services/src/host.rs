@@ -9,6 +9,7 @@ use dkc_tablet::Batch;
 use dkc_tablet::evaluation::{EvaluatedBatch, Leader};
 use dkc_tablet::eviction::Usage;
 
+use crate::changed_keys::ChangeRecords;
 use crate::pubsub::Channels;
 use crate::quotas::Quotas;
 use crate::wait_queues::WaitQueues;
@@ -18,6 +19,9 @@ use crate::wait_queues::WaitQueues;
 pub trait ServiceHost: Send + Sync {
     /// Returns the recent messages and the subscribers of this tablet.
     fn channels(&self) -> &Channels;
+
+    /// Returns the records of the keys that have changed in this tablet.
+    fn change_records(&self) -> &ChangeRecords;
 
     /// Returns the queues of the clients that are blocked on keys of this tablet.
     fn wait_queues(&self) -> &WaitQueues;

@@ -11,6 +11,7 @@ use dkc_kv::{Operation, Operations, Read, Reply, Value, fingerprint};
 use tokio::time::Instant;
 
 use crate::host::ServiceHost;
+use crate::pubsub::Channels;
 use crate::wait_queues::{KEPT, WaitQueueId};
 
 /// How long a query waits for a published message, or for an element that a blocked client can pop. It is
@@ -20,11 +21,33 @@ pub const WAIT_MAX: Duration = Duration::from_millis(500);
 /// Answers a query. The caller must have confirmed its leadership and read the tablet's message position
 /// `now`. A query that waits for a message or an element returns at `until` at the latest.
 pub async fn answer(host: &dyn ServiceHost, inquiry: &LeaderQuery, now: u64, until: Instant) -> Value {
-    let (channels, namespace) = (host.channels(), &inquiry.key.namespace);
+    let namespace = &inquiry.key.namespace;
     match &inquiry.question {
         LeaderQueryKind::Listen(listen) => {
             Value::Text(pack(&next_delivery(host, namespace, listen, now, until).await))
         }
+        LeaderQueryKind::Wait(wait) => {
+            Value::Text(pack(&wait_for_element(host, namespace, wait, until).await))
+        }
+        LeaderQueryKind::Changes(since) => {
+            Value::Text(pack(&host.change_records().poll(namespace.as_str(), *since, until).await))
+        }
+        LeaderQueryKind::Quota => Value::Text(pack(&host.quotas().of(namespace))),
+        query @ (LeaderQueryKind::Names(..)
+        | LeaderQueryKind::Subscribers(..)
+        | LeaderQueryKind::Patterns) => {
+            describe_channels(host.channels(), namespace, query).unwrap_or(Value::Nil)
+        }
+    }
+}
+
+/// Answers a subcommand of `PUBSUB`. Returns `None` for any other query.
+pub fn describe_channels(
+    channels: &Channels,
+    namespace: &Namespace,
+    query: &LeaderQueryKind,
+) -> Option<Value> {
+    Some(match query {
         LeaderQueryKind::Names(kind, pattern) => Value::texts(
             channels
                 .names(namespace, *kind)
@@ -40,12 +63,9 @@ pub async fn answer(host: &dyn ServiceHost, inquiry: &LeaderQuery, now: u64, unt
             });
             Value::Array(counted.collect())
         }
-        LeaderQueryKind::Wait(wait) => {
-            Value::Text(pack(&wait_for_element(host, namespace, wait, until).await))
-        }
-        LeaderQueryKind::Quota => Value::Text(pack(&host.quotas().of(namespace))),
         LeaderQueryKind::Patterns => Value::count(channels.names(namespace, TopicKind::Pattern).len()),
-    }
+        _ => return None,
+    })
 }
 
 /// Waits until one of the client's keys has an element and no earlier client waits for it, or until `until`.

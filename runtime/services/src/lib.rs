@@ -40,6 +40,7 @@
 //! 4. [`scripts`] runs Lua on the leader and enforces its time limits.
 //! 5. [`space`] decides whether a write may add data.
 
+pub mod changed_keys;
 mod host;
 pub mod key_events;
 pub mod leader_query;

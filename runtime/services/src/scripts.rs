@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::wire::{WIRE_VERSION_SAFETY, first_version_with};
-use dkc_kv::channels::Message;
+use dkc_kv::channels::{LeaderQueryKind, Message};
 use dkc_kv::operation::Script;
 use dkc_kv::{Feature, Value};
 use dkc_script::{Interpreter, too_slow};
@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::host::ServiceHost;
+use crate::leader_query::describe_channels;
 use crate::space::{Space, Verdict};
 
 /// How long the leader waits beyond a script's timeout before it abandons the script's thread. Lua cannot be
@@ -159,6 +160,10 @@ impl Leader for BatchEvaluation {
 
     fn receivers(&self, namespace: &Namespace, message: &Message) -> u64 {
         self.host.channels().receivers(namespace, message)
+    }
+
+    fn describe_channels(&self, namespace: &Namespace, query: &LeaderQueryKind) -> Option<Value> {
+        describe_channels(self.host.channels(), namespace, query)
     }
 
     fn has_budget(&self) -> bool {

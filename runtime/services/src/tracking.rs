@@ -19,6 +19,8 @@ use dkc_cluster::wire::{Kind, encode_invalidate};
 use dkc_net::Sender;
 use parking_lot::Mutex;
 
+use crate::changed_keys::ChangeRecords;
+
 /// The maximum number of tracked pairs of key and slave in one tablet, which take about 2 MB. At the limit,
 /// each new key invalidates another.
 const TRACKED_MAX: usize = 64 * 1024;
@@ -29,6 +31,8 @@ pub struct Tracking {
     /// Whether any slave tracks keys. Without such slaves, reading this flag is the only cost per entry.
     is_used: AtomicBool,
     readers: Mutex<Readers>,
+    /// The names of changed keys, for slaves that track all keys of a namespace.
+    pub records: ChangeRecords,
 }
 
 #[derive(Default)]
@@ -44,13 +48,14 @@ struct CachedKeySet(BTreeSet<(u64, u64)>);
 
 impl Tracking {
     pub fn new(group: GroupId) -> Tracking {
-        Tracking { group, is_used: AtomicBool::new(false), readers: Mutex::default() }
+        let (is_used, readers, records) = Default::default();
+        Tracking { group, is_used, readers, records }
     }
 
     /// Returns whether any slave tracks keys. Under the state's write lock, the result covers every slave
     /// that has read the state.
     pub fn is_used(&self) -> bool {
-        self.is_used.load(Ordering::Relaxed)
+        self.is_used.load(Ordering::Relaxed) || self.records.is_used()
     }
 
     /// Tracks the keys with these fingerprints for a slave. Call it before the keys are read.
@@ -76,6 +81,7 @@ impl Tracking {
     /// Invalidates all keys. Call it when any key may have changed, or when this replica may miss future
     /// changes.
     pub fn changed_all(&self) {
+        self.records.clear();
         let mut readers = self.readers.lock();
         for reader in readers.tracked.take_all() {
             self.tell(&mut readers, reader, &[]);

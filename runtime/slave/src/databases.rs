@@ -7,10 +7,8 @@
 //! A client of a pair without a password is local and could use that port, so it needs no password.
 
 use dkc_base::ids::Namespace;
+pub(super) use dkc_cluster::config::DATABASES;
 use dkc_cluster::config::{Pair, PasswordHash, Protocol};
-
-/// The number of databases for `SELECT`, as in Redis.
-pub(super) const DATABASES: u32 = 16;
 
 /// The databases of one pair that other pairs of the slave also serve, with their passwords.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -25,10 +23,7 @@ struct Database {
 
 /// Returns the namespace of a database, or a Redis error if the derived name is invalid.
 pub(super) fn namespace_of(own: &Namespace, number: u32) -> Result<Namespace, String> {
-    match number {
-        0 => Ok(own.clone()),
-        number => format!("{own}-{number}").parse().map_err(|error| format!("ERR {error}")),
-    }
+    own.database(number).map_err(|error| format!("ERR {error}"))
 }
 
 impl Databases {

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use crate::activity::PairActivity;
 use crate::credentials::Credentials;
 use crate::databases::Databases;
+use crate::emulation::PairEmulation;
 use crate::listener::{Listener, Socket};
 use crate::memcache::Memcache;
 use crate::memory::Memory;
@@ -44,6 +45,7 @@ pub(super) struct Endpoint {
     pub pair: Pair,
     pub credentials: Arc<Credentials>,
     pub activity: Arc<PairActivity>,
+    pub emulation: Arc<PairEmulation>,
     pub socket: Arc<Socket>,
     /// Set to true to make the pair stop accepting and close its connections.
     pub stop: watch::Sender<bool>,
@@ -83,6 +85,7 @@ fn listen<P: Protocol>(
 ) -> (Endpoint, BoxFuture<'static, ()>) {
     let statistics = Arc::<P::Statistics>::default();
     let (credentials, activity) = (Credentials::new(pair, databases), Arc::<PairActivity>::default());
+    let emulation = Arc::new(PairEmulation::of(pair));
     let upstream = pair
         .upstream
         .clone()
@@ -93,6 +96,7 @@ fn listen<P: Protocol>(
         namespace: pair.namespace.clone(),
         credentials: credentials.clone(),
         activity: activity.clone(),
+        emulation: emulation.clone(),
         upstream: upstream.clone(),
         near: ReadCache::of(pair, &shared.own),
         value_max_bytes: shared.value_max_bytes,
@@ -113,6 +117,7 @@ fn listen<P: Protocol>(
         sources: shared.sources.clone(),
     };
     let (stop, stopped) = watch::channel(false);
-    let endpoint = Endpoint { pair: pair.clone(), credentials, activity, socket, stop, statistics, upstream };
+    let endpoint =
+        Endpoint { pair: pair.clone(), credentials, activity, emulation, socket, stop, statistics, upstream };
     (endpoint, Box::pin(listener.run(stopped)))
 }

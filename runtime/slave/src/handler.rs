@@ -1,11 +1,10 @@
 //! Answers requests on a slave's control socket.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dkc_base::ids::{Namespace, RingVersion};
-use dkc_cluster::config::{ConfigChange, NodeConfig, Parameters};
+use dkc_base::ids::RingVersion;
+use dkc_cluster::config::{ConfigChange, Parameters};
 use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus, SlaveStatus};
 use dkc_node::config;
 use dkc_node::config::ReloadError;
@@ -32,6 +31,9 @@ impl Handler for Slave {
                 ControlRequest::Reload => config::reloaded(self.reload().await),
                 ControlRequest::ReloadCertificates => {
                     let reply = reloaded(self.certificates.reload());
+                    if self.has_other_namespaces() {
+                        self.router.reconnect().await;
+                    }
                     // Servers may have refused the previous certificate, so reconnect without waiting.
                     self.router.try_again().await;
                     reply
@@ -64,6 +66,8 @@ impl Handler for Slave {
                 | ControlRequest::Import { .. }
                 | ControlRequest::Cut { .. }
                 | ControlRequest::CutPage { .. }
+                | ControlRequest::CutPageOf { .. }
+                | ControlRequest::Execute { .. }
                 | ControlRequest::EndCut { .. }
                 | ControlRequest::BackupDone { .. }
                 | ControlRequest::Replica { .. }
@@ -97,14 +101,9 @@ impl Slave {
             // The new pairs may need a new certificate, which `dkc deploy` installs before the reload.
             self.certificates.reload().map_err(|error| ReloadError::Refused(error.to_string()))?;
         }
-        let namespaces = |config: &NodeConfig| -> BTreeSet<Namespace> {
-            config.pairs().iter().map(|pair| pair.namespace.clone()).collect()
-        };
-        let has_other_namespaces = namespaces(&now) != namespaces(&wanted);
+        let has_other_namespaces = self.has_other_namespaces();
         let router = self.router.clone();
         let ready = async move {
-            // Servers check namespaces against the certificate from the handshake. Reconnecting makes the new
-            // certificate's namespaces take effect.
             if has_other_namespaces {
                 router.reconnect().await;
             }
@@ -119,6 +118,13 @@ impl Slave {
         ready.await;
         closing.addresses_are_free().await;
         Ok(reload.change)
+    }
+
+    /// Returns whether the certificate's namespaces have changed since the last call. The caller must then
+    /// reconnect, because servers check namespaces against the certificate from the handshake.
+    fn has_other_namespaces(&self) -> bool {
+        let now = crate::granted_namespaces(&self.certificates);
+        std::mem::replace(&mut *self.granted.lock(), now.clone()) != now
     }
 
     /// Passes the dynamic parameters to every component that keeps a copy of them.

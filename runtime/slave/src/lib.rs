@@ -59,6 +59,7 @@ mod command_target;
 mod connection;
 mod credentials;
 mod databases;
+mod emulation;
 mod endpoints;
 mod handler;
 mod keepalive;
@@ -87,7 +88,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::time::{Duration, Instant};
 
-use dkc_base::ids::{NodeId, SlaveId};
+use dkc_base::ids::{Namespace, NodeId, SlaveId};
 use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_cluster::control::ServerLink;
 use dkc_cluster::metrics;
@@ -124,6 +125,8 @@ pub(crate) struct Slave {
     pairs: Pairs,
     pub router: Router,
     pub certificates: Arc<Certificates>,
+    /// The namespaces of the certificate with which the router has connected.
+    pub granted: parking_lot::Mutex<Vec<Namespace>>,
     pub traffic: Arc<Traffic>,
     pub memory: Arc<Memory>,
     pub timeouts: Arc<Timeouts>,
@@ -274,6 +277,7 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
         id: role.id,
         pairs,
         router,
+        granted: granted_namespaces(&certificates).into(),
         certificates,
         traffic,
         memory,
@@ -306,6 +310,10 @@ fn serve(slave: &Arc<Slave>) -> tokio::task::JoinSet<()> {
     )));
     tasks.spawn(of_this_node(slave.timeouts.clone().run()));
     tasks
+}
+
+fn granted_namespaces(certificates: &Certificates) -> Vec<Namespace> {
+    certificates.status().map(|status| status.namespaces).unwrap_or_default()
 }
 
 /// Returns the signer that renews the slave's certificate. Any server in service can do that.

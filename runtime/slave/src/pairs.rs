@@ -117,6 +117,7 @@ impl Pairs {
                 Some(at) => {
                     let endpoint = kept.swap_remove(at);
                     endpoint.credentials.replace(pair, Databases::of(pair, wanted));
+                    endpoint.emulation.announce(pair);
                     Endpoint { pair: pair.clone(), ..endpoint }
                 }
                 None => {

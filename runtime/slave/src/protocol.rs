@@ -20,6 +20,7 @@ use crate::activity::{Meter, PairActivity};
 use crate::admission::Admission;
 pub(crate) use crate::command_target::{CommandTarget, Fetch};
 use crate::credentials::Credentials;
+use crate::emulation::PairEmulation;
 use crate::memory::{Memory, MemoryShare};
 use crate::output::Output;
 use crate::read_cache::ReadCache;
@@ -154,6 +155,11 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         false
     }
 
+    /// Returns whether the connection must await [`Self::pushed`] although it is not subscribed.
+    fn may_get_pushes(&self) -> bool {
+        false
+    }
+
     /// Waits for pushed messages and appends them. The future must be cancel-safe. [`Flow::Stop`] ends the
     /// connection.
     fn pushed(&mut self, _output: &mut Output) -> impl Future<Output = Flow> + Send {
@@ -255,6 +261,7 @@ pub(crate) struct Service<P: Protocol> {
     /// The passwords of the pair and of its other databases.
     pub credentials: Arc<Credentials>,
     pub activity: Arc<PairActivity>,
+    pub emulation: Arc<PairEmulation>,
     /// The store from which applications are migrating, if any.
     pub upstream: Option<Arc<Upstream>>,
     /// The pair's access to the read cache and to follower reads.

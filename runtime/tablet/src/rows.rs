@@ -420,11 +420,13 @@ pub fn write_changes(rows: &mut std::collections::BTreeMap<Vec<u8>, Bytes>, chan
 
 /// Returns the fingerprints of all keys whose data rows these changes write or remove.
 pub fn changed_keys(changes: &Changes) -> impl Iterator<Item = u64> {
+    changed_names(changes).map(|(namespace, key)| fingerprint(namespace, key))
+}
+
+/// Returns the namespace and the name of each key that these changes write or remove.
+pub fn changed_names(changes: &Changes) -> impl Iterator<Item = (&str, &[u8])> {
     let records = changes.range(vec![KIND_DATA]..vec![KIND_DATA + 1]);
-    records.map(|(row, _)| {
-        let (namespace, key) = split_data_row(row).expect("made by data_row");
-        fingerprint(namespace, key)
-    })
+    records.map(|(row, _)| split_data_row(row).expect("made by data_row"))
 }
 
 /// Encodes the data row at which the sweep for flushed records, or the conversion to trees, continues.

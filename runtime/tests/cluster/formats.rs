@@ -5,7 +5,8 @@
 //! keeps_a_directory` made `tests/formats/node-9`: a server's data after writes, a split, a token (from
 //! `node-4` on), a stale record (5), a script with a stream (6), a user and a field that expires (7), a page
 //! of enrolled slaves (8), a planned merge (9), collections as trees (10), a changed number of replicas
-//! (11), stopped by `kill -9`. A release that changes a format keeps one more, and leaves these as they are.
+//! (11), a reusable token (12), stopped by `kill -9`. A release that changes a format keeps one more, and
+//! leaves these as they are.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use std::path::{Path, PathBuf};
 use dkc_base::ids::{ClusterId, Namespace, NodeUuid, TabletId};
 use dkc_cluster::config::layout;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedContent, ExportedRecord};
-use dkc_cluster::meta::{MemberChange, NewToken};
+use dkc_cluster::meta::{MemberChange, NewToken, TOKEN_USES_UNLIMITED};
 use dkc_cluster::token::{SecretHash, TokenId};
 use dkc_cluster::versions::DiskFormats;
 use dkc_kv::Recache;
@@ -136,12 +137,12 @@ fn plan_a_merge(lab: &mut Lab) {
     others.iter().for_each(|other| remove(server, other));
 }
 
-fn issue_token(server: &Server) {
+fn issue_token(server: &Server, uses: u32) {
     let token = NewToken {
         id: TokenId(Uuid::new_v4()),
         hash: SecretHash([7; 32]),
         namespaces: vec![Namespace::default()],
-        uses: 1,
+        uses,
         ttl_ms: 3_600_000,
         label: TOKEN.into(),
         by: "ann@admin1".into(),
@@ -185,7 +186,7 @@ fn keeps_a_directory_of_the_present_format() {
     let write = |numbers: std::ops::Range<usize>| {
         numbers.map(key).for_each(|(key, value)| drop(server.set(&key, &value)));
     };
-    issue_token(server);
+    issue_token(server, 1);
     crate::enrolment::enrol_a_fleet(&lab);
     write(0..KEYS / 2);
     let child = split(server);
@@ -201,6 +202,7 @@ fn keeps_a_directory_of_the_present_format() {
     });
     plan_a_merge(&mut lab);
     assert_eq!(lab.servers[0].change(MemberChange::SetReplicas { replicas: 5 }), ControlReply::Ok);
+    issue_token(&lab.servers[0], TOKEN_USES_UNLIMITED);
     lab.kill_all();
     let to = kept(&name);
     assert!(!to.exists(), "{} is there: what is landed stays as it is", to.display());
@@ -220,6 +222,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         ("node-9", DiskFormats { state: 6, log: 1, meta: 6 }, vec![TOKEN, "test", "test"]),
         ("node-10", DiskFormats { state: 7, log: 1, meta: 6 }, vec![TOKEN, "test", "test"]),
         ("node-11", DiskFormats { state: 7, log: 1, meta: 7 }, vec![TOKEN, "test", "test"]),
+        ("node-12", DiskFormats { state: 7, log: 1, meta: 8 }, vec![TOKEN, TOKEN, "test", "test"]),
     ];
     for (name, formats, labels) in landed {
         let mut lab = server_of(&kept(name));

@@ -97,6 +97,14 @@ impl Server {
         }
     }
 
+    /// Returns the current number of keys in the namespace.
+    pub async fn count(&mut self) -> Result<u64, CommandError> {
+        match self.ask(DataRequest::Count { namespace: self.namespace.clone() }).await? {
+            Reply::Count { records, .. } => Ok(records),
+            other => Err(CommandError::bug(format!("unexpected reply to a count: {other:?}"))),
+        }
+    }
+
     /// Reads the record of a string key. Fails if the key holds another type.
     pub async fn record(&mut self, key: &str) -> Result<Option<Record>, CommandError> {
         self.string(key).await?.ok_or_else(|| fault(key, Fault::WrongType))
@@ -151,6 +159,16 @@ impl Server {
         }
     }
 
+    /// Sends a request, and returns the reply even if it reports an error. Do not use the server after a
+    /// failure.
+    pub async fn ask_unchecked(
+        &mut self,
+        request: &ControlRequest,
+        timeout: Duration,
+    ) -> Result<ControlReply, WorldError> {
+        self.client.ask(request, timeout).await
+    }
+
     pub async fn ask_control(
         &mut self,
         request: &ControlRequest,
@@ -158,25 +176,7 @@ impl Server {
     ) -> Result<ControlReply, CommandError> {
         let status = format!("status cluster -n {}", self.cluster);
         match self.client.ask(request, timeout).await {
-            Ok(ControlReply::Error { message, is_outcome_unknown: true, .. }) => {
-                Err(CommandError::new(&codes::OUTCOME_UNKNOWN, message)
-                    .now("unknown: the change may have been applied")
-                    .next(status))
-            }
-            Ok(ControlReply::Error { message, is_unreachable: true, .. }) => {
-                Err(CommandError::new(&codes::DATA_REFUSED, message).now("nothing changed").next(status))
-            }
-            Ok(ControlReply::Error { message, .. }) if message.contains(UNKNOWN_REQUEST) => {
-                let what =
-                    format!("the servers of {} run an earlier release, which cannot do this", self.cluster);
-                Err(CommandError::new(&codes::PROGRAM_TOO_OLD, what)
-                    .now("nothing changed")
-                    .next(format!("upgrade -n {}", self.cluster)))
-            }
-            Ok(ControlReply::Error { message, .. }) => {
-                Err(CommandError::new(&codes::DATA_REFUSED, message).now("nothing changed"))
-            }
-            Ok(reply) => Ok(reply),
+            Ok(reply) => checked(&self.cluster, reply),
             Err(error) if matches!(request, ControlRequest::Export { .. } | ControlRequest::Namespaces) => {
                 Err(CommandError::new(&codes::OUTCOME_UNKNOWN, error.to_string())
                     .now("nothing changed")
@@ -187,6 +187,31 @@ impl Server {
                 .now("unknown: the change may have been applied")
                 .next(status)),
         }
+    }
+}
+
+/// Converts a server's error reply into an error.
+pub fn checked(cluster: &ClusterName, reply: ControlReply) -> Result<ControlReply, CommandError> {
+    let status = format!("status cluster -n {cluster}");
+    match reply {
+        ControlReply::Error { message, is_outcome_unknown: true, .. } => {
+            Err(CommandError::new(&codes::OUTCOME_UNKNOWN, message)
+                .now("unknown: the change may have been applied")
+                .next(status))
+        }
+        ControlReply::Error { message, is_unreachable: true, .. } => {
+            Err(CommandError::new(&codes::DATA_REFUSED, message).now("nothing changed").next(status))
+        }
+        ControlReply::Error { message, .. } if message.contains(UNKNOWN_REQUEST) => {
+            let what = format!("the servers of {cluster} run an earlier release, which cannot do this");
+            Err(CommandError::new(&codes::PROGRAM_TOO_OLD, what)
+                .now("nothing changed")
+                .next(format!("upgrade -n {cluster}")))
+        }
+        ControlReply::Error { message, .. } => {
+            Err(CommandError::new(&codes::DATA_REFUSED, message).now("nothing changed"))
+        }
+        reply => Ok(reply),
     }
 }
 

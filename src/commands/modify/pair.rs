@@ -1,7 +1,7 @@
 //! `modify pair` changes the settings of one of a slave's listeners.
 
 use dkc_base::ids::{Namespace, NodeAddress, SlaveId};
-use dkc_cluster::config::{Protocol, UpstreamWrites};
+use dkc_cluster::config::{Emulation, Protocol, UpstreamWrites};
 use dkc_inventory::edit::{self, ModifyPair, OldPassword};
 
 use super::change;
@@ -38,6 +38,10 @@ pub struct Args {
     /// Namespace for applications
     #[arg(long, value_name = "NS")]
     pub namespace: Option<Namespace>,
+    /// Answer the clients of Redis Cluster (cluster), or of a Sentinel with a master of this name
+    /// (sentinel:NAME)
+    #[arg(long, value_name = "KIND")]
+    pub emulate: Option<Emulation>,
     /// An existing memcached or Redis to move away from
     #[arg(long, value_name = "HOST:PORT", value_parser = upstream)]
     pub upstream: Option<NodeAddress>,
@@ -61,6 +65,8 @@ pub enum Field {
     Password,
     /// Only the current password is accepted: a rotation is over
     OldPassword,
+    /// The pair reports a standalone Redis
+    Emulate,
 }
 
 pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
@@ -83,5 +89,6 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         (false, true) => OldPassword::Drop,
         (false, false) => OldPassword::Unchanged,
     };
-    edit_pair(session, password, |inventory| edit::modify_pair_with(inventory, &request, old))
+    let emulate = change(args.emulate, args.reset.contains(&Field::Emulate));
+    edit_pair(session, password, |inventory| edit::modify_pair_with(inventory, &request, old, &emulate))
 }

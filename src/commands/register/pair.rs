@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use dkc_base::ids::{Namespace, NodeAddress, SlaveId};
-use dkc_cluster::config::{PairCache, PasswordHash, Protocol, UpstreamAccess, UpstreamWrites, password_text};
+use dkc_cluster::config::{
+    Emulation, PairCache, PasswordHash, Protocol, UpstreamAccess, UpstreamWrites, password_text,
+};
 use dkc_inventory::edit::{self, Change, EditError, EditOutcome, RegisterPair};
 use dkc_inventory::model::Inventory;
 use serde::Serialize;
@@ -18,7 +20,7 @@ use crate::ui::{Format, Listing};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  register pair --id 0\n  register pair --id 0 --protocol redis --one-slot --listen /run/app/redis.sock\n  register pair --id 0 --protocol redis --spread --namespace cache\n  register pair --id 0 --listen 10.0.0.5:11211 --password\n  register pair --id 0 --upstream 10.0.0.9:11211 --upstream-writes both\n  register pair --id 0 --read any --staleness-max 2s\n  register pair --id 0 --cache-bytes 67108864"
+    after_help = "EXAMPLES\n  register pair --id 0\n  register pair --id 0 --protocol redis --one-slot --listen /run/app/redis.sock\n  register pair --id 0 --protocol redis --spread --namespace cache\n  register pair --id 0 --protocol redis --emulate cluster\n  register pair --id 0 --listen 10.0.0.5:11211 --password\n  register pair --id 0 --upstream 10.0.0.9:11211 --upstream-writes both\n  register pair --id 0 --read any --staleness-max 2s\n  register pair --id 0 --cache-bytes 67108864"
 )]
 pub struct Args {
     /// Slave id
@@ -45,6 +47,10 @@ pub struct Args {
     /// their keys share a {tag}
     #[arg(long, conflicts_with = "one_slot")]
     pub spread: bool,
+    /// Answer the clients of Redis Cluster (cluster), or of a Sentinel with a master of this name
+    /// (sentinel:NAME)
+    #[arg(long, value_name = "KIND")]
+    pub emulate: Option<Emulation>,
     /// An existing memcached or Redis to migrate from. The slave fetches missing keys from it
     #[arg(long, value_name = "HOST:PORT", value_parser = upstream)]
     pub upstream: Option<NodeAddress>,
@@ -206,7 +212,10 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         let what = format!("namespace {namespace} begins with a tag, so all its keys are in one slot");
         return Err(CommandError::new(&codes::USAGE, what).next("omit --spread, or the braces"));
     }
-    let is_undecided = args.protocol == Some(Protocol::Redis) && !args.spread && namespace.tag().is_none();
+    let is_undecided = args.protocol == Some(Protocol::Redis)
+        && !args.spread
+        && namespace.tag().is_none()
+        && args.emulate != Some(Emulation::Cluster);
     let note = is_undecided.then(|| spread_note(args.id, args.listen.as_deref(), &namespace));
     let request = RegisterPair {
         id: args.id,
@@ -221,7 +230,7 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         password: password.as_ref().map(NewPassword::hash),
     };
     edit_pair(session, password, |inventory| {
-        let mut edited = edit::register_pair(inventory, &request)?;
+        let mut edited = edit::register_pair_with(inventory, &request, args.emulate.clone())?;
         if edited.is_changed {
             edited.lines.extend(note.clone());
         }
@@ -281,16 +290,17 @@ pub fn edit_pair(
     password: Option<NewPassword>,
     edit: impl Fn(&Inventory) -> Result<EditOutcome, EditError>,
 ) -> Result<(), CommandError> {
-    let mut is_changed = false;
+    let (hash, mut is_stored) = (password.as_ref().map(NewPassword::hash), false);
     session.edit(|inventory| {
         let edited = match RedisPair::load(session.store.dir()) {
             Some(built_in) => built_in.edit_around(inventory, edit)?,
             None => edit(inventory)?,
         };
-        is_changed = edited.is_changed;
+        let mut pairs = edited.inventory.slaves.values().flat_map(|slave| &slave.pairs);
+        is_stored = pairs.any(|pair| pair.password_sha256 == hash);
         Ok(edited)
     })?;
-    if let Some(NewPassword(password)) = password.filter(|_| is_changed && !session.settings.dry_run) {
+    if let Some(NewPassword(password)) = password.filter(|_| is_stored && !session.settings.dry_run) {
         print_password(session, &password);
     }
     Ok(())

@@ -25,8 +25,6 @@ use crate::archive::{
 };
 use crate::world::ControlClient;
 
-/// The timeout for taking the snapshot. It allows for several attempts across elections.
-const CUT_LIMIT: Duration = Duration::from_secs(90);
 /// The timeout for one page or batch. It allows for slow networks and slow disks.
 pub(super) const PAGE_LIMIT: Duration = Duration::from_secs(60);
 const STATUS_LIMIT: Duration = Duration::from_secs(5);
@@ -40,11 +38,16 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
 const BATCH_RECORDS_MAX: usize = 500;
 /// A batch is sent as soon as its records reach this size in bytes.
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
-/// The number of random bits in a requested snapshot id. The rest of the 64-bit range is left for the
-/// servers, which add to the id.
-const CUT_BITS: u32 = 56;
 /// The number of servers that record the time of a backup, so that it survives the loss of some of them.
 const TOLD_OF_BACKUP: usize = 5;
+
+/// The timeout for taking a consistent snapshot. It allows for several attempts across elections.
+pub const SNAPSHOT_LIMIT: Duration = Duration::from_secs(90);
+
+/// Returns a random id for `ControlRequest::Cut`. Its highest byte is left for the servers, which add to it.
+pub fn new_snapshot_id() -> u64 {
+    uuid::Uuid::new_v4().as_u64_pair().0 >> u8::BITS
+}
 
 impl From<ArchiveError> for StepError {
     fn from(error: ArchiveError) -> StepError {
@@ -144,9 +147,8 @@ impl Servers<'_> {
         unfinished: &UnfinishedBackup,
     ) -> Result<BackupProgress, StepError> {
         let status = self.any_status().await?;
-        let request = uuid::Uuid::new_v4().as_u64_pair().0 >> (u64::BITS - CUT_BITS);
         let (cut, parts, ring_version, taken_at_ms) =
-            match self.ask_any(&ControlRequest::Cut { id: request }, CUT_LIMIT).await? {
+            match self.ask_any(&ControlRequest::Cut { id: new_snapshot_id() }, SNAPSHOT_LIMIT).await? {
                 ControlReply::Cut { id, parts, ring_version, taken_at_ms } => {
                     (id, parts, ring_version, taken_at_ms)
                 }

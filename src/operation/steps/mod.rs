@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub(crate) use backup::{SNAPSHOT_LIMIT, new_snapshot_id};
 pub use certificates::{STAGED_ANCHORS, STAGED_NODE};
 use dkc_base::ids::HostAddress;
 use dkc_inventory::model::Inventory;

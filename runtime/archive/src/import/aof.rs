@@ -58,6 +58,20 @@ impl<R: BufRead> Commands<R> {
         Ok(self.ready.pop_front())
     }
 
+    /// Returns the offset just after the last command or transaction from which a command was returned.
+    pub fn position(&self) -> u64 {
+        self.complete_at
+    }
+
+    /// Returns whether the next command belongs to the same transaction as the last one.
+    pub fn is_in_transaction(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    pub fn input(&mut self) -> &mut R {
+        &mut self.from
+    }
+
     /// Describes the unfinished command or transaction that ends the file, if any. Call this after the last
     /// command.
     pub fn truncation(&self) -> Option<String> {

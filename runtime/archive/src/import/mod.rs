@@ -4,16 +4,16 @@
 //! Append-only files hold commands instead of values, so they are first replayed in memory, on the same state
 //! machine that the servers use.
 
-mod aof;
+pub(crate) mod aof;
 mod database;
 mod input;
 mod json;
 mod json_record;
 mod manifest;
-mod replay;
-mod saved;
+pub(crate) mod replay;
+pub(crate) mod saved;
 mod source;
-mod step;
+pub(crate) mod step;
 
 pub use saved::ImportLimits;
 pub use source::{Files, Source};

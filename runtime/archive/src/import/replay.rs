@@ -299,7 +299,7 @@ impl Keyspace {
 }
 
 /// Returns the keys that a write may change.
-fn targets(operation: &Operation) -> Vec<Bytes> {
+pub fn targets(operation: &Operation) -> Vec<Bytes> {
     match &operation.act {
         Act::String(StringAct::BitOperation { .. })
         | Act::Set(SetAct::CombineInto { .. })

@@ -29,6 +29,13 @@ pub struct ImportLimits {
 }
 
 impl ImportLimits {
+    /// Returns the records that store a key, or the reason why it cannot be stored, as in
+    /// [`ImportLimits::refusal`].
+    pub(crate) fn records(&self, saved: SavedKey) -> Result<Vec<ExportedRecord>, String> {
+        let record = record(saved).ok_or(FOREIGN_TYPE)?;
+        self.refusal(&record).map_or_else(|| Ok(record.in_pieces(PIECE_BYTES)), Err)
+    }
+
     /// Returns why a server would refuse the record, as a phrase that can follow the word "keys".
     pub fn refusal(&self, record: &ExportedRecord) -> Option<String> {
         let is_longer = |blob: &Blob, max: usize| {
@@ -83,15 +90,10 @@ impl Converter {
         if !self.is_wanted(database, &key) {
             return Vec::new();
         }
-        let why = match record(saved) {
-            None => FOREIGN_TYPE.into(),
-            Some(record) => match self.limits.refusal(&record) {
-                None => return record.in_pieces(PIECE_BYTES),
-                Some(why) => why,
-            },
-        };
-        self.note(&key, why);
-        Vec::new()
+        self.limits.records(saved).unwrap_or_else(|why| {
+            self.note(&key, why);
+            Vec::new()
+        })
     }
 
     /// Reports a key as left out because its value is unknown.
@@ -108,7 +110,7 @@ impl Converter {
         database == self.limits.database.unwrap_or(0)
     }
 
-    fn note(&mut self, key: &[u8], why: String) {
+    pub fn note(&mut self, key: &[u8], why: String) {
         let has_room = self.left_out.len() < NAMED_MAX || self.left_out.contains_key(&why);
         let why = if has_room { why } else { "for other reasons".into() };
         let (count, named) = self.left_out.entry(why).or_default();

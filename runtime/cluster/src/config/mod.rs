@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::ring::Node;
 
 mod change;
+mod emulation;
 mod pair;
 mod parameters;
 mod parse;
@@ -22,7 +23,8 @@ mod tests;
 mod vocabulary;
 
 pub use change::ConfigChange;
-pub use pair::{Pair, PairCache, Upstream, UpstreamAccess, UpstreamWrites};
+pub use emulation::Emulation;
+pub use pair::{DATABASES, Pair, PairCache, Upstream, UpstreamAccess, UpstreamWrites};
 pub use parameters::{
     Change, LogFormat, MetricsAccess, PARAMETERS, Parameter, Parameters, RETIRED, Range, ReadPolicy,
     RetiredParameter, SERVICEOUT_AFTER_MIN_MS, Switch,
@@ -125,6 +127,11 @@ pub struct ServerEntry {
 }
 
 impl NodeConfig {
+    /// Returns the pairs as they are in the inventory, without the addresses that a deploy adds.
+    pub fn registered_pairs(&self) -> Vec<Pair> {
+        self.pairs().iter().map(|pair| Pair { announce: Vec::new(), ..pair.clone() }).collect()
+    }
+
     /// Returns the wanted number of replicas. Only a server's configuration has it.
     pub fn replicas(&self) -> Option<u32> {
         match &self.role {

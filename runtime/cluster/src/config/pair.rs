@@ -5,7 +5,10 @@ use dkc_base::units::{Unit, UnitError};
 use serde::de::{DeserializeSeed, Error};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{PasswordHash, Protocol};
+use super::{Emulation, PasswordHash, Protocol};
+
+/// The number of databases of a Redis pair, as in Redis.
+pub const DATABASES: u32 = 16;
 
 /// An address on which a slave listens for applications, with its protocol, namespace and options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +40,13 @@ pub struct Pair {
     /// The digest of the previous password, which the pair also accepts during a rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_password_sha256: Option<PasswordHash>,
+    /// If set, the pair answers the clients of Redis Cluster or Sentinel.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub emulate: Option<Emulation>,
+    /// The addresses that an emulation reports: the pair's own, and then those of its siblings. A deploy
+    /// derives them from the inventory. If the list is empty, the pair reports `listen`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub announce: Vec<NodeAddress>,
 }
 
 /// The settings of a pair's read cache in the slave.
@@ -88,7 +98,28 @@ impl Pair {
             cache: None,
             password_sha256: None,
             old_password_sha256: None,
+            emulate: None,
+            announce: Vec::new(),
         }
+    }
+
+    /// Returns the namespaces of the databases 1 to 15. A memcached pair has none.
+    pub fn other_databases(&self) -> impl Iterator<Item = Namespace> {
+        let numbers = (1..DATABASES).filter(|_| self.protocol == Protocol::Redis);
+        numbers.filter_map(|number| self.namespace.database(number).ok())
+    }
+
+    /// Returns whether clients can move between the two pairs, because both emulate the same deployment for
+    /// the same namespace and are open to other hosts. Such pairs are called *siblings*.
+    pub fn is_sibling_of(&self, other: &Pair) -> bool {
+        let is_public = |pair: &Pair| {
+            pair.password_sha256.is_some()
+                && pair.listen.parse::<std::net::SocketAddr>().is_ok_and(|at| !at.ip().is_loopback())
+        };
+        self.emulate.is_some()
+            && (&self.emulate, &self.namespace) == (&other.emulate, &other.namespace)
+            && is_public(self)
+            && is_public(other)
     }
 
     /// Returns the passwords that the pair accepts, the current one first.
@@ -97,12 +128,12 @@ impl Pair {
     }
 
     /// Returns whether a reload can turn this pair into `wanted` without closing it. That holds if the two
-    /// are equal, or differ only by a step of a rotation, in which one password stays valid.
+    /// differ only in `announce`, or by a step of a rotation, in which one password stays valid.
     pub fn stays_open_as(&self, wanted: &Pair) -> bool {
         let Pair { password_sha256, old_password_sha256, .. } = *wanted;
         let shares_password = self.passwords().any(|own| wanted.passwords().any(|other| own == other));
-        self == wanted
-            || (shares_password && Pair { password_sha256, old_password_sha256, ..self.clone() } == *wanted)
+        let own = Pair { announce: wanted.announce.clone(), ..self.clone() };
+        own == *wanted || (shares_password && Pair { password_sha256, old_password_sha256, ..own } == *wanted)
     }
 
     /// Validates the options. Returns the first invalid value and the rule that it violates, if any.
@@ -119,6 +150,11 @@ impl Pair {
         if self.password_sha256.is_some() && self.listen.starts_with('/') {
             let rule = "a Unix socket has none; the mode of its directory says who may connect";
             return Some(("password".into(), rule.into()));
+        }
+        if let Some(emulation) = &self.emulate
+            && (self.protocol != Protocol::Redis || self.listen.starts_with('/'))
+        {
+            return Some((format!("emulation {emulation}"), "it needs a Redis pair on a TCP port".into()));
         }
         if self.old_password_sha256.is_some() && self.password_sha256.is_none() {
             return Some(("old password".into(), "the pair also needs a current password".into()));

@@ -63,6 +63,8 @@ const PAIR_FIRST: &[&str] = &["listen", "protocol", "namespace"];
 const PAIR_SECOND: &[&str] = &["upstream", "staleness_max_ms", "cache", "password_sha256"];
 /// Fields of a pair that the third release added.
 const PAIR_THIRD: &[&str] = &["upstream_access"];
+/// Fields of a pair that the fifth vocabulary added.
+const PAIR_FIFTH: &[&str] = &["old_password_sha256"];
 /// The sections inside a pair, each with its fields as of the third release. The second release has the same
 /// fields in the sections that it knows.
 const PAIR_SECTIONS: &[(&str, &[&str])] = &[
@@ -93,8 +95,10 @@ impl Vocabulary {
     pub const THIRD: Vocabulary = Vocabulary(3);
     /// The vocabulary of release 0.2.0.
     pub const FOURTH: Vocabulary = Vocabulary(4);
+    /// The vocabulary that added password rotation and the metrics address.
+    pub const FIFTH: Vocabulary = Vocabulary(5);
     /// The vocabulary of this program.
-    pub const NEWEST: Vocabulary = Vocabulary(5);
+    pub const NEWEST: Vocabulary = Vocabulary(6);
 
     /// Returns whether this vocabulary includes `word`. `added` lists the words that each release added,
     /// oldest first.
@@ -110,7 +114,7 @@ impl Vocabulary {
         };
         let mut unknown = Vec::new();
         for name in names(pair) {
-            if !self.has(&[PAIR_FIRST, PAIR_SECOND, PAIR_THIRD], &name) {
+            if !self.has(&[PAIR_FIRST, PAIR_SECOND, PAIR_THIRD, &[], PAIR_FIFTH], &name) {
                 unknown.push(name);
             } else if let Some((_, known)) = PAIR_SECTIONS.iter().find(|(section, _)| *section == name) {
                 let added = [*known, &[], &[], PAIR_SECTIONS_FOURTH];
@@ -122,7 +126,8 @@ impl Vocabulary {
     }
 
     fn has_parameter(self, name: &str) -> bool {
-        self.has(&[FIRST, SECOND, THIRD], name) || (self == Vocabulary::FIRST && name == CACHE_BYTES)
+        self.has(&[FIRST, SECOND, THIRD, &[], &METRICS_ACCESS], name)
+            || (self == Vocabulary::FIRST && name == CACHE_BYTES)
     }
 
     /// Returns whether a program with this vocabulary knows the parameters, the pairs and the `moved` section
@@ -289,6 +294,15 @@ mod tests {
         assert!(fourth["parameters"].get("metrics_address").is_none());
         let open = Parameters { metrics_address: "0.0.0.0".into(), ..Parameters::default() };
         assert!(!open.for_joining_slave().contains("metrics_address"));
+    }
+
+    #[test]
+    fn the_fifth_vocabulary_has_every_parameter_but_no_emulation() {
+        let fifth = slave(redis()).in_words_of(Vocabulary::FIFTH).unwrap();
+        assert_eq!(fifth["parameters"].as_mapping().unwrap().len(), PARAMETERS.len());
+        assert!(Vocabulary::FIFTH.reads("role: {slave: {pairs: [{old_password_sha256: a}]}}"));
+        let emulating = slave(Pair { emulate: "cluster".parse().ok(), ..redis() });
+        assert_eq!(emulating.in_words_of(Vocabulary::FIFTH).unwrap_err(), "emulate of a pair");
     }
 
     #[test]

@@ -37,7 +37,7 @@ mod tests;
 pub use activity::{ACTIVITY_ROWS_MAX, Activity, BigKey, BusyClient, HotKey, SlowCommand};
 pub use blob::BadBase64;
 pub use data::DataRequest;
-pub use exported::{ExportedContent, ExportedRecord};
+pub use exported::{ExportedContent, ExportedRecord, is_inside_collection};
 pub use health::{Health, PeerHealth};
 pub use history::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
 pub use latency::{LATENCY_BOUNDS_US, Latency};
@@ -233,6 +233,23 @@ pub enum ControlRequest {
         /// The moment that the backup shows, in milliseconds since the Unix epoch.
         taken_at_ms: u64,
     },
+    /// Like `CutPage`, but returns only the records of one namespace.
+    CutPageOf {
+        /// The snapshot's id, from [`ControlReply::Cut`].
+        id: u64,
+        /// The tablet to read.
+        tablet: TabletId,
+        /// The namespace to read.
+        namespace: Namespace,
+        /// The `next` value of the previous page, or `None` for the first page.
+        cursor: Option<String>,
+    },
+    /// Executes independent commands concurrently. A command without a key goes to every tablet. After an
+    /// error reply, any of them may have been executed.
+    Execute {
+        /// The commands, each encoded with [`dkc_kv::codec::encode_command`].
+        commands: Vec<Blob>,
+    },
 }
 
 impl ControlRequest {
@@ -296,6 +313,9 @@ pub enum ControlReply {
         /// The existing keys that were left unchanged because of `keeps_existing`.
         kept: Vec<Blob>,
     },
+    /// The reply to `Execute`. For each command, it has the reply in the encoding of
+    /// [`dkc_kv::codec::encode_reply`], or the reason why the command was refused.
+    Executed(Vec<Result<Blob, String>>),
     /// The reply to `Word` and `Metrics`.
     Text(String),
     /// The reply to `Meta`. It is `None` until this node knows that the cluster is bootstrapped.

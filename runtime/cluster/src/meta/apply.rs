@@ -72,7 +72,8 @@ impl MetaState {
             MetaCommand::Moved { node, address } => self.moved(*node, address),
             MetaCommand::TabletSplit { child } => self.tablet_split(*child),
             MetaCommand::RevokeSlave { uuid, id, by } => self.revoke_slave(*uuid, *id, by),
-            MetaCommand::IssueToken { token, now_ms } => self.issue_token(token, *now_ms),
+            MetaCommand::IssueToken { token, now_ms } => self.issue_token(token, *now_ms, false),
+            MetaCommand::IssueReusableToken { token, now_ms } => self.issue_token(token, *now_ms, true),
             MetaCommand::RevokeToken { id, by } => self.revoke_token(*id, by),
             MetaCommand::ExpireTokens { now_ms } => self.expire_tokens(*now_ms),
             MetaCommand::RedeemToken { id, hash, slave, now_ms } => {

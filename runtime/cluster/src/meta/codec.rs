@@ -34,8 +34,11 @@ const STATE_WITH_PLANS: u8 = 6;
 /// The state version that also appends the progress of a change of the number of replicas.
 const STATE_WITH_REPLICA_CHANGE: u8 = 7;
 
+/// The state version that has a reusable token. The change of the number of replicas becomes optional.
+const STATE_WITH_REUSABLE_TOKENS: u8 = 8;
+
 /// The newest version of the encoded meta state that this program reads and writes.
-pub const META_STATE_NEWEST: u8 = STATE_WITH_REPLICA_CHANGE;
+pub const META_STATE_NEWEST: u8 = STATE_WITH_REUSABLE_TOKENS;
 
 /// The key of the row in group 0 that stores the meta state. The row takes about twenty bytes per tablet.
 pub const META_ROW: &[u8] = b"meta";
@@ -97,7 +100,9 @@ impl MetaState {
     /// Returns the lowest format version that can represent this state. Earlier releases can therefore read
     /// the state until a newer feature is used.
     pub fn format_version(&self) -> u8 {
-        if self.replica_change.is_some() {
+        if self.tokens.has_reusable() {
+            STATE_WITH_REUSABLE_TOKENS
+        } else if self.replica_change.is_some() {
             STATE_WITH_REPLICA_CHANGE
         } else if self.has_planned_merge {
             STATE_WITH_PLANS
@@ -133,7 +138,9 @@ impl MetaState {
         if version >= STATE_WITH_PAGES {
             bytes = append(&self.tokens.pages.numbers(), bytes);
         }
-        if let Some(change) = &self.replica_change {
+        if version >= STATE_WITH_REUSABLE_TOKENS {
+            bytes = append(&self.replica_change, bytes);
+        } else if let Some(change) = &self.replica_change {
             bytes = append(change, bytes);
         }
         bytes
@@ -181,7 +188,9 @@ impl MetaState {
         if version >= STATE_WITH_PAGES {
             (pages, rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
         }
-        if version >= STATE_WITH_REPLICA_CHANGE {
+        if version >= STATE_WITH_REUSABLE_TOKENS {
+            (state.replica_change, rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
+        } else if version >= STATE_WITH_REPLICA_CHANGE {
             let change;
             (change, rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
             state.replica_change = Some(change);

@@ -242,6 +242,14 @@ pub enum MetaCommand {
         /// The placement that the meta group's leader has computed.
         plan: MergePlan,
     },
+    /// Stores a token that admits any number of slaves. All servers must support
+    /// `WIRE_VERSION_REUSABLE_TOKENS`.
+    IssueReusableToken {
+        /// The token, with only the hash of its secret.
+        token: NewToken,
+        /// The time at the proposing server, in milliseconds since the Unix epoch.
+        now_ms: u64,
+    },
 }
 
 /// A change of the cluster's members or tablets. The variants from `ServiceIn` to `NoSuspendMerge` are the

@@ -58,8 +58,8 @@ use replicas::ReplicaChange;
 pub use revoke::REVOKED_MAX;
 pub use split::{Split, Splits, middle_of};
 pub use tokens::{
-    ENROLLED_ID_FIRST, NewToken, TOKEN_LABEL_MAX_BYTES, TOKEN_NAMESPACES_MAX, TOKEN_TTL_MAX_MS,
-    TOKEN_USES_MAX, TOKENS_MAX, TokenEnd, TokenView, Tokens,
+    ENROLLED_ID_FIRST, NewToken, REUSABLE_TOKEN_TTL_MAX_MS, TOKEN_LABEL_MAX_BYTES, TOKEN_NAMESPACES_MAX,
+    TOKEN_TTL_MAX_MS, TOKEN_USES_MAX, TOKEN_USES_UNLIMITED, TOKENS_MAX, TokenEnd, TokenView, Tokens,
 };
 pub use view::MetaView;
 

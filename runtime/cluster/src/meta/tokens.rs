@@ -4,7 +4,8 @@
 //! the secret and proposes the command.
 //!
 //! *Invariant (A1):* an expired, revoked, used-up or unknown token enrols no slave. A token with n uses left
-//! enrols at most n slaves, even under concurrent requests.
+//! enrols at most n slaves, even under concurrent requests. A reusable token is also redeemed through the
+//! log, so that a server that is cut off cannot miss its revocation.
 //!
 //! *Invariant:* the current time is part of the log entry. Once a token has expired it stays expired, even if
 //! a later entry has an earlier time.
@@ -32,6 +33,13 @@ pub(super) const ENROLLED_IN_STATE_MAX: usize = 16_384;
 pub const TOKEN_TTL_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
 /// The maximum number of slaves that one token can enrol.
 pub const TOKEN_USES_MAX: u32 = 1000;
+/// The `uses` of a *reusable* token, which admits any number of slaves. The meta state does not record them,
+/// so short-lived slaves such as sidecars leave nothing behind.
+pub const TOKEN_USES_UNLIMITED: u32 = u32::MAX;
+/// The maximum lifetime of a reusable token, which is five years.
+pub const REUSABLE_TOKEN_TTL_MAX_MS: u64 = 1827 * 24 * 3600 * 1000;
+/// The ids of the slaves of reusable tokens. They are above the ids of enrolled slaves.
+const UNRECORDED_IDS: std::ops::Range<u32> = 1_000_000_000..4_000_000_000;
 /// The maximum length of a token's label, in bytes.
 pub const TOKEN_LABEL_MAX_BYTES: usize = 128;
 /// The maximum number of namespaces that one token can grant.
@@ -116,6 +124,18 @@ pub struct Tokens {
     pub(super) pages: Pages,
 }
 
+impl TokenView {
+    /// Returns whether the token admits any number of slaves without recording them.
+    pub fn is_reusable(&self) -> bool {
+        self.uses == TOKEN_USES_UNLIMITED
+    }
+}
+
+/// Derives the id of a reusable token's slave from its identity.
+fn unrecorded_id(slave: NodeUuid) -> SlaveId {
+    SlaveId(UNRECORDED_IDS.start + (slave.0.as_u128() % UNRECORDED_IDS.len() as u128) as u32)
+}
+
 impl Token {
     fn expires_at_ms(&self) -> u64 {
         self.issued_at_ms.saturating_add(self.new.ttl_ms)
@@ -138,6 +158,10 @@ impl Token {
 }
 
 impl Tokens {
+    pub(super) fn has_reusable(&self) -> bool {
+        self.tokens.values().any(|token| token.new.is_reusable())
+    }
+
     fn expire(&mut self, now_ms: u64) {
         for token in self.tokens.values_mut() {
             if token.end.is_none() && token.expires_at_ms() <= now_ms {
@@ -147,12 +171,16 @@ impl Tokens {
     }
 
     /// Makes room for a new token by discarding the oldest ended token if necessary. Returns false if there
-    /// is no room and no token has ended.
+    /// is no room and no token has ended. A reusable token stays until it is revoked, because only its
+    /// revocation can cut off its slaves.
     fn make_room(&mut self) -> bool {
         if self.tokens.len() < TOKENS_MAX {
             return true;
         }
-        let dead = self.tokens.values().filter(|token| token.end.is_some());
+        let dead = self.tokens.values().filter(|token| match token.end {
+            Some(TokenEnd::Revoked(_)) => true,
+            _ => token.end.is_some() && !token.new.is_reusable(),
+        });
         let oldest = dead.min_by_key(|token| (token.issued_at_ms, token.new.id)).map(|token| token.new.id);
         oldest.is_some_and(|id| self.tokens.remove(&id).is_some())
     }
@@ -168,6 +196,19 @@ impl Tokens {
 }
 
 impl NewToken {
+    /// Returns whether the token admits any number of slaves without recording them.
+    pub fn is_reusable(&self) -> bool {
+        self.uses == TOKEN_USES_UNLIMITED
+    }
+
+    /// Like [`NewToken::flaw`], for a reusable token.
+    fn flaw_as_reusable(&self) -> Option<String> {
+        if !self.is_reusable() || !(1..=REUSABLE_TOKEN_TTL_MAX_MS).contains(&self.ttl_ms) {
+            return Some("a reusable token has unlimited uses and lives for 1 ms to 5 years".into());
+        }
+        NewToken { uses: 1, ttl_ms: 1, ..self.clone() }.flaw()
+    }
+
     /// Describes the first limit that the token violates, if any.
     pub fn flaw(&self) -> Option<String> {
         let bounds = |what: &str, max: usize| Some(format!("{what}; at most {max}"));
@@ -231,9 +272,9 @@ impl MetaState {
     }
 
     /// Stores a new token. Idempotent for the same token.
-    pub(super) fn issue_token(&mut self, new: &NewToken, now_ms: u64) -> Outcome {
+    pub(super) fn issue_token(&mut self, new: &NewToken, now_ms: u64, is_reusable: bool) -> Outcome {
         self.founded_ring()?;
-        if let Some(why) = new.flaw() {
+        if let Some(why) = if is_reusable { new.flaw_as_reusable() } else { new.flaw() } {
             return Err(MetaRefusal::BadToken { why });
         }
         self.tokens.expire(now_ms);
@@ -252,9 +293,21 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
+    /// Describes a slave that joined with this reusable token at `at_ms`. Returns `None` for any other token.
+    pub fn unrecorded_slave(&self, token: TokenId, slave: NodeUuid, at_ms: u64) -> Option<EnrolledSlave> {
+        let new = self.tokens.tokens.get(&token).map(|token| &token.new).filter(|new| new.is_reusable())?;
+        Some(EnrolledSlave { id: unrecorded_id(slave), token, namespaces: new.namespaces.clone(), at_ms })
+    }
+
     /// Marks a token as revoked, even if it has already expired or is used up. Idempotent.
+    ///
+    /// The certificates of a reusable token's slaves have the token's id as their access id. That id is
+    /// revoked too, because the operator cannot list these slaves to revoke them one by one.
     pub(super) fn revoke_token(&mut self, id: TokenId, by: &str) -> Outcome {
         self.founded_ring()?;
+        if self.tokens.tokens.get(&id).is_some_and(|token| token.new.is_reusable()) {
+            self.revoke_slave(NodeUuid(id.0), SlaveId(UNRECORDED_IDS.start), by)?;
+        }
         let token = self.tokens.tokens.get_mut(&id).ok_or(MetaRefusal::NoSuchToken)?;
         if !matches!(token.end, Some(TokenEnd::Revoked(_))) {
             token.end = Some(TokenEnd::Revoked(by.to_owned()));
@@ -305,6 +358,12 @@ impl MetaState {
         }
         if now_ms.saturating_add(CLOCK_TOLERANCE_MS) < token.issued_at_ms {
             return end("is from the future for the server that was asked, whose clock is late");
+        }
+        if token.new.is_reusable() {
+            return Ok(MetaReply::Enrolled {
+                slave: unrecorded_id(slave),
+                namespaces: token.new.namespaces.clone(),
+            });
         }
         if is_full {
             let why = format!("{ENROLLED_IN_STATE_MAX} slaves are enrolled; for more, upgrade all servers");

@@ -30,7 +30,7 @@ pub use body::{
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
 /// The newest version of the protocol. The version covers frames, bodies and the meaning of each kind.
-pub const WIRE_VERSION: u8 = 13;
+pub const WIRE_VERSION: u8 = 14;
 /// The oldest supported version. It must include the previous release, so that a cluster can be upgraded one
 /// node at a time.
 pub const WIRE_VERSION_OLDEST: u8 = 1;
@@ -70,6 +70,10 @@ pub const WIRE_VERSION_PROGRESS: u8 = WIRE_VERSION_SAFETY;
 pub const WIRE_VERSION_RUNS: u8 = 11;
 /// The first version with `MemberChange::SetReplicas` and `Read::Expiring`.
 pub const WIRE_VERSION_REPLICAS: u8 = 13;
+/// The first version with `MetaCommand::IssueReusableToken`.
+pub const WIRE_VERSION_REUSABLE_TOKENS: u8 = 14;
+/// The first version with `Act::Compound` and `LeaderQueryKind::Changes`.
+pub const WIRE_VERSION_COMPOUND: u8 = WIRE_VERSION_REUSABLE_TOKENS;
 /// The largest number of writes in one `Run`.
 pub const RUN_MAX: usize = 128;
 /// The largest number of reads in one `Reads`. Each value is at most `REPLY_BOUNDED_MAX_BYTES`, so the answer

@@ -10,6 +10,7 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+mod compound;
 pub mod geo;
 mod hash;
 mod key;
@@ -25,6 +26,7 @@ mod string;
 mod usage;
 
 use bytes::{BufMut, Bytes, BytesMut};
+pub use compound::{CompoundAct, StreamStart};
 use dkc_base::ids::Namespace;
 pub use geo::GeoAct;
 pub use hash::{FieldAct, HashAct};
@@ -102,6 +104,8 @@ pub enum Act {
     Fields(Vec<Bytes>, FieldAct),
     /// An action on all of the namespace's keys in one tablet. The operation's key only selects the tablet.
     Namespace(NamespaceAct),
+    /// An action that is composed of the others.
+    Compound(Box<CompoundAct>),
 }
 
 /// The requirement that a key or member is absent, or present, for a write to happen.
@@ -186,6 +190,7 @@ impl Act {
             Act::HyperLogLog(act) => act.usage(),
             Act::Fields(_, act) => act.usage(),
             Act::Namespace(act) => act.usage(),
+            Act::Compound(act) => act.usage(),
             Act::Publish(_) | Act::Script(_) => Usage::write(Feature::Scripts),
             Act::Sort(sort) => Usage { is_write: sort.into.is_some(), feature: Feature::Settings },
         }
@@ -202,6 +207,7 @@ impl Act {
             Act::Stream(act) => act.other_keys(),
             Act::Geo(act) => act.other_keys(),
             Act::HyperLogLog(act) => act.other_keys(),
+            Act::Compound(act) => act.other_keys(),
             Act::Sort(sort) => OtherKeys::list(sort.into.as_slice()),
             Act::Script(script) => OtherKeys::list(script.keys.get(1..).unwrap_or_default()),
             Act::Publish(_) | Act::Fields(..) | Act::Namespace(_) => OtherKeys::NONE,
@@ -235,6 +241,12 @@ into_act!(
     Geo(GeoAct),
     HyperLogLog(HyperLogLogAct)
 );
+
+impl From<CompoundAct> for Act {
+    fn from(act: CompoundAct) -> Act {
+        Act::Compound(Box::new(act))
+    }
+}
 
 impl Operation {
     /// Returns every key that the operation names.

@@ -25,6 +25,11 @@ pub enum NamespaceAct {
     /// Returns the letters of `notify-keyspace-events`. Every tablet stores them, so this works in any
     /// namespace.
     Events,
+    /// `RANDOMKEY` in a script.
+    RandomKey {
+        /// The seed for the choice.
+        seed: u64,
+    },
 }
 
 impl NamespaceAct {
@@ -32,7 +37,7 @@ impl NamespaceAct {
         use NamespaceAct::*;
         match self {
             Flush => Usage::write(Feature::Settings),
-            Count | Keys { .. } | Events => Usage::read(Feature::Settings),
+            Count | Keys { .. } | Events | RandomKey { .. } => Usage::read(Feature::Settings),
         }
     }
 }

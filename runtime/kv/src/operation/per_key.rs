@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::operation::{Act, KeyAct, Operation, SetAnswer, StringAct};
+use crate::operation::{Act, CompoundAct, KeyAct, Operation, SetAnswer, StringAct};
 use crate::{Expiry, Value};
 
 /// The way in which the replies for the individual keys are combined.
@@ -15,6 +15,8 @@ pub enum ReplyAggregation {
     Sum,
     /// `OK`, for `MSET`.
     Okay,
+    /// The integer 1, for `MSETEX`.
+    One,
 }
 
 impl Operation {
@@ -38,23 +40,33 @@ impl Operation {
                 ReplyAggregation::Sum,
             )),
             Act::String(StringAct::SetMany { value, others, only_if_none: false }) => {
-                let first = std::iter::once((&self.key, value));
-                let set = |(key, value): (&Bytes, &Bytes)| Operation { key: key.clone(), act: set(value) };
-                let all = first.chain(others.iter().map(|(key, value)| (key, value))).map(set);
-                Some((all.collect(), ReplyAggregation::Okay))
+                Some((self.set_each(value, others, Some(Expiry::Never)), ReplyAggregation::Okay))
             }
+            Act::Compound(act) => match &**act {
+                CompoundAct::SetMany { value, others, condition: None, expiry } => {
+                    Some((self.set_each(value, others, *expiry), ReplyAggregation::One))
+                }
+                _ => None,
+            },
             _ => None,
         }
     }
-}
 
-fn set(value: &Bytes) -> Act {
-    Act::String(StringAct::Set {
-        value: value.clone(),
-        condition: None,
-        expiry: Some(Expiry::Never),
-        answer: SetAnswer::Okay,
-    })
+    /// Returns a `SET` of this operation's key to `value`, and one for each of the other pairs.
+    pub fn set_each(
+        &self,
+        value: &Bytes,
+        others: &[(Bytes, Bytes)],
+        expiry: Option<Expiry>,
+    ) -> Vec<Operation> {
+        let set = |(key, value): (&Bytes, &Bytes)| {
+            let set =
+                StringAct::Set { value: value.clone(), condition: None, expiry, answer: SetAnswer::Okay };
+            Operation { key: key.clone(), act: set.into() }
+        };
+        let first = std::iter::once((&self.key, value));
+        first.chain(others.iter().map(|(key, value)| (key, value))).map(set).collect()
+    }
 }
 
 /// Combines the replies for the individual keys. An error for one key becomes the whole reply, except in
@@ -74,5 +86,6 @@ pub fn gathered(gather: ReplyAggregation, answers: Vec<Value>) -> Value {
             Value::Integer(answers.iter().map(number).sum())
         }
         (ReplyAggregation::Okay, None) => Value::OKAY,
+        (ReplyAggregation::One, None) => Value::Integer(1),
     }
 }

@@ -68,7 +68,40 @@ impl From<CallerOnWire> for Caller {
     }
 }
 
+/// A seed with all these bits set asks for a trace. Earlier releases ignore the request, whereas they would
+/// refuse a call with an additional field.
+const TRACE_BITS: u64 = 0xffff_ffff_0000_0000;
+
 impl Script {
+    /// Asks the leader to return the commands that the script calls, for `MONITOR`.
+    pub fn ask_for_trace(&mut self) {
+        self.seed |= TRACE_BITS;
+    }
+
+    /// Returns whether [`Script::ask_for_trace`] was called.
+    pub fn wants_trace(&self) -> bool {
+        self.seed & TRACE_BITS == TRACE_BITS
+    }
+
+    /// Adds the commands that the script has called to the result of [`Script::answer`].
+    pub fn add_trace(answer: &mut Value, calls: Vec<Vec<Bytes>>) {
+        if let Value::Array(parts) = answer {
+            parts.push(Value::Set(calls.into_iter().map(Value::texts).collect()));
+        }
+    }
+
+    /// Returns the commands that [`Script::add_trace`] has added to an answer.
+    pub fn trace(answer: &Value) -> Vec<Vec<Bytes>> {
+        let Value::Array(parts) = answer else { return Vec::new() };
+        let [_, .., Value::Set(calls)] = &parts[..] else { return Vec::new() };
+        let word = |word: &Value| if let Value::Text(word) = word { Some(word.clone()) } else { None };
+        let words = |call: &Value| {
+            let Value::Array(words) = call else { return None };
+            words.iter().map(word).collect()
+        };
+        calls.iter().filter_map(words).collect()
+    }
+
     /// Packs the script's return value together with the messages that the slave must publish, because the
     /// channels are in another slot.
     pub fn answer(returned: Value, unpublished: Vec<Message>) -> Value {

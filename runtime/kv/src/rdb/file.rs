@@ -6,15 +6,15 @@ use std::io;
 use bytes::Bytes;
 
 use super::packed::listpack;
-use super::read::{content, is_empty};
+use super::read::{body_of, content, is_empty};
 use super::source::Source;
-use super::{BadDump, Read, kind};
+use super::{BadDump, FOOTER_BYTES, Read, kind};
 use crate::number::parse_exact;
 use crate::operation::Content;
 
 const MODULE: u8 = 7;
-const VALKEY_EXPIRING_HASH: u8 = 22;
-const REDIS_EXPIRING_HASH: u8 = 24;
+pub(super) const VALKEY_EXPIRING_HASH: u8 = 22;
+pub(super) const REDIS_EXPIRING_HASH: u8 = 24;
 const REDIS_EXPIRING_LISTPACK: u8 = 25;
 const REDIS_ARRAY: u8 = 28;
 const SLOT_INFO: u8 = 244;
@@ -23,13 +23,15 @@ const IDLE: u8 = 248;
 const FREQUENCY: u8 = 249;
 const AUX: u8 = 250;
 const SIZES: u8 = 251;
-const EXPIRES_MS: u8 = 252;
+pub(super) const EXPIRES_MS: u8 = 252;
 const EXPIRES_S: u8 = 253;
-const DATABASE: u8 = 254;
-const END: u8 = 255;
+pub(super) const DATABASE: u8 = 254;
+pub(super) const END: u8 = 255;
 
 /// Files of earlier versions end without a checksum.
 const VERSION_WITH_CHECKSUM: u64 = 5;
+/// Valkey numbers its own formats from this version on.
+const VERSION_OF_VALKEY: u16 = 80;
 
 /// The expiring fields of a hash, each with its expiry in milliseconds since the Unix epoch.
 pub type FieldExpiries = Vec<(Bytes, u64)>;
@@ -178,35 +180,54 @@ impl<'r> SaveFile<'r> {
     }
 
     fn read_value(&mut self, kind: u8, expires_at_ms: Option<u64>) -> Read<SavedKey> {
-        let is_known = match kind {
-            0..=5 | MODULE | 9..=21 => true,
-            VALKEY_EXPIRING_HASH => self.is_of_valkey,
-            REDIS_EXPIRING_HASH..=REDIS_ARRAY => !self.is_of_valkey,
-            _ => false,
-        };
-        if !is_known {
+        if !is_known(kind, self.is_of_valkey) {
             self.unknown = Some(kind);
             return Err(BadDump::Content);
         }
-        let from = &mut self.from;
-        let (key, mut field_expiries) = (from.text()?, Vec::new());
-        let content = match kind {
-            MODULE => skip_module(from).map(|()| None)?,
-            REDIS_ARRAY => skip_array(from).map(|()| None)?,
-            VALKEY_EXPIRING_HASH..=REDIS_EXPIRING_LISTPACK => {
-                let fields = expiring_hash(kind, from)?;
-                field_expiries.extend(
-                    fields
-                        .iter()
-                        .filter(|(.., at_ms)| *at_ms > 0)
-                        .map(|(field, _, at_ms)| (field.clone(), *at_ms as u64)),
-                );
-                Some(Content::Hash(fields.into_iter().map(|(field, value, _)| (field, value)).collect()))
-            }
-            _ => Some(content(kind, from)?),
-        };
+        let key = self.from.text()?;
+        let (content, field_expiries) = value(kind, &mut self.from)?;
         Ok(SavedKey { database: self.database, key, content, expires_at_ms, field_expiries })
     }
+}
+
+/// Decodes a `DUMP` payload of any Redis or Valkey release, including the expiries of hash fields. The value
+/// is `None` for a type that dkc does not support.
+pub fn decode_dump(payload: &[u8]) -> Result<(Option<Content>, FieldExpiries), BadDump> {
+    let mut body = body_of(payload, u16::MAX)?;
+    let footer = &payload[payload.len() - FOOTER_BYTES..];
+    let is_of_valkey = u16::from_le_bytes([footer[0], footer[1]]) >= VERSION_OF_VALKEY;
+    let mut from = Source::new(&mut body);
+    let kind = from.byte()?;
+    if is_known(kind, is_of_valkey) { value(kind, &mut from) } else { Ok((None, Vec::new())) }
+}
+
+fn is_known(kind: u8, is_of_valkey: bool) -> bool {
+    match kind {
+        0..=5 | MODULE | 9..=21 => true,
+        VALKEY_EXPIRING_HASH => is_of_valkey,
+        REDIS_EXPIRING_HASH..=REDIS_ARRAY => !is_of_valkey,
+        _ => false,
+    }
+}
+
+fn value(kind: u8, from: &mut Source<'_>) -> Read<(Option<Content>, FieldExpiries)> {
+    let mut field_expiries = Vec::new();
+    let content = match kind {
+        MODULE => skip_module(from).map(|()| None)?,
+        REDIS_ARRAY => skip_array(from).map(|()| None)?,
+        VALKEY_EXPIRING_HASH..=REDIS_EXPIRING_LISTPACK => {
+            let fields = expiring_hash(kind, from)?;
+            field_expiries.extend(
+                fields
+                    .iter()
+                    .filter(|(.., at_ms)| *at_ms > 0)
+                    .map(|(field, _, at_ms)| (field.clone(), *at_ms as u64)),
+            );
+            Some(Content::Hash(fields.into_iter().map(|(field, value, _)| (field, value)).collect()))
+        }
+        _ => Some(content(kind, from)?),
+    };
+    Ok((content, field_expiries))
 }
 
 /// Reads the fields of a hash with their values and expiries. An expiry of 0 or less means none.

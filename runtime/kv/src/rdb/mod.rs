@@ -13,6 +13,7 @@
 
 mod budget;
 pub mod file;
+pub mod file_writer;
 mod packed;
 mod read;
 mod source;

@@ -43,7 +43,7 @@ pub fn decode_libraries(payload: &[u8]) -> Read<Vec<Bytes>> {
     if body.is_empty() { Ok(all) } else { Err(BadDump::Content) }
 }
 
-fn body_of(payload: &[u8], version_max: u16) -> Read<&[u8]> {
+pub fn body_of(payload: &[u8], version_max: u16) -> Read<&[u8]> {
     let length = payload.len().checked_sub(FOOTER_BYTES).ok_or(BadDump::Footer)?;
     let (body, footer) = payload.split_at(length);
     let version = u16::from_le_bytes([footer[0], footer[1]]);

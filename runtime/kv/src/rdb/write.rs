@@ -22,35 +22,37 @@ pub fn encode_any(content: &Content) -> Bytes {
 
 fn encode_as(content: &Content, version: u16) -> Bytes {
     let mut out = BytesMut::new();
+    put_content(content, &mut out);
+    sealed(out, if matches!(content, Content::Stream(_)) { VERSION } else { version })
+}
+
+/// Appends the type code of a value, and the value.
+pub fn put_content(content: &Content, out: &mut BytesMut) {
     match content {
         Content::String(text) => {
             out.put_u8(kind::STRING);
-            put_text(text, &mut out);
+            put_text(text, out);
         }
-        Content::Stream(parts) => {
-            put_stream(parts, &mut out);
-            return sealed(out, VERSION);
-        }
-        Content::List(all) => put_texts(kind::LIST, all, &mut out),
-        Content::Set(all) => put_texts(kind::SET, all, &mut out),
+        Content::Stream(parts) => put_stream(parts, out),
+        Content::List(all) => put_texts(kind::LIST, all, out),
+        Content::Set(all) => put_texts(kind::SET, all, out),
         Content::Hash(pairs) => {
             out.put_u8(kind::HASH);
-            put_length(pairs.len(), &mut out);
+            put_length(pairs.len(), out);
             for (field, value) in pairs {
-                put_text(field, &mut out);
-                put_text(value, &mut out);
+                put_text(field, out);
+                put_text(value, out);
             }
         }
         Content::SortedSet(all) => {
             out.put_u8(kind::SORTED_SET);
-            put_length(all.len(), &mut out);
+            put_length(all.len(), out);
             for (score, member) in all {
-                put_text(member, &mut out);
+                put_text(member, out);
                 out.put_f64_le(score.0);
             }
         }
     }
-    sealed(out, version)
 }
 
 /// Encodes library sources as a payload of `FUNCTION DUMP`.
@@ -157,12 +159,12 @@ fn put_texts(kind: u8, all: &[Bytes], out: &mut BytesMut) {
     all.iter().for_each(|text| put_text(text, out));
 }
 
-fn put_text(text: &[u8], out: &mut BytesMut) {
+pub fn put_text(text: &[u8], out: &mut BytesMut) {
     put_length(text.len(), out);
     out.put_slice(text);
 }
 
-fn put_length(length: usize, out: &mut BytesMut) {
+pub fn put_length(length: usize, out: &mut BytesMut) {
     match length {
         0..0x40 => out.put_u8(length as u8),
         0x40..0x4000 => out.put_u16(length as u16 | 0x4000),

@@ -145,6 +145,16 @@ impl Certificates {
         newcomer: &FirstCertificateRequest,
         namespaces: &[Namespace],
     ) -> Result<String, CertificateError> {
+        self.enrol_with_access(newcomer, namespaces, None)
+    }
+
+    /// Like [`Self::enrol`], with an access id by which the certificate and its renewals can be revoked.
+    pub fn enrol_with_access(
+        &self,
+        newcomer: &FirstCertificateRequest,
+        namespaces: &[Namespace],
+        access: Option<dkc_base::ids::NodeUuid>,
+    ) -> Result<String, CertificateError> {
         let now_s = clock::certificate_now_s();
         let identity =
             Identity { cluster: self.tls.identity().cluster, role: NodeRole::Slave, node: newcomer.node };
@@ -152,7 +162,7 @@ impl Certificates {
             identity,
             issuer: None,
             namespaces: Some(namespaces.into()),
-            access: None,
+            access,
             addresses: Arc::default(),
             validity: Validity::days(now_s, LEAF_DAYS),
             serial: String::new(),

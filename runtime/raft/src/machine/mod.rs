@@ -598,7 +598,10 @@ impl Machine {
         tablet.set_value_max_bytes(value_max_bytes);
         match flushed {
             Some(before) if before != tablet.flushed() => self.tracking.changed_all(),
-            Some(_) => self.tracking.changed(rows::changed_keys(&changes)),
+            Some(_) => {
+                self.tracking.changed(rows::changed_keys(&changes));
+                self.tracking.records.add(rows::changed_names(&changes));
+            }
             None => {}
         }
         self.lines.changed(rows::changed_keys(&changes));

@@ -4,11 +4,12 @@ use bytes::Bytes;
 use dkc_kv::Expiry;
 use dkc_kv::decimal::parse_float;
 use dkc_kv::operation::HashAct::*;
-use dkc_kv::operation::{Act, ExpireCondition, FieldAct};
+use dkc_kv::operation::{Act, CompoundAct, Condition, ExpireCondition, FieldAct};
 
 use super::row::*;
+use super::strings::expiry_option;
 use super::words::Words;
-use super::{Parse, Refused, SYNTAX, on, scans};
+use super::{Parse, Refused, SYNTAX, on, scans, wrong_number};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("hash", [
@@ -25,6 +26,9 @@ pub const ROWS: &[CommandInfo] = &group("hash", [
     row("hget", 3, Reads, Constant, Basic, one(READ), HASH | FAST,
         |words| on(words.next()?, Get { field: words.next()? })),
     row("hgetall", 2, Reads, Linear, Basic, one(READ), HASH | SLOW, |words| on(words.next()?, All)),
+    row("hgetdel", -5, Writes, PerItem, Scripts, one(TAKE), HASH | FAST,
+        |words| on(words.next()?, CompoundAct::TakeFields(counted_fields(words)?))),
+    row("hgetex", -5, Writes, PerItem, Settings, one(READ_UPDATE), HASH | FAST, get_and_expire),
     row("hincrby", 4, Grows, Constant, Basic, one(READ_UPDATE), HASH | FAST,
         |words| on(words.next()?, Increment { field: words.next()?, by: words.integer()? })),
     row("hincrbyfloat", 4, Grows, Constant, Basic, one(READ_UPDATE), HASH | FAST, increment_float),
@@ -45,10 +49,10 @@ pub const ROWS: &[CommandInfo] = &group("hash", [
     row("hpttl", -5, Reads, PerItem, Settings, one(READ), HASH | FAST,
         |words| on_fields(words, FieldAct::Time { is_absolute: false, in_seconds: false })),
     row("hrandfield", -2, Reads, PerItem, Basic, one(READ), HASH | SLOW, random),
-    row("hscan", -3, Reads, Constant, Basic, one(READ), HASH | SLOW,
-        |words| scans::of_collection(words, true, |after, count| Scan { after, count })),
+    row("hscan", -3, Reads, Constant, Scripts, one(READ), HASH | SLOW, scans::of_hash),
     row("hset", -4, Grows, PerItem, Basic, one(UPDATE), HASH | FAST,
         |words| on(words.next()?, Set { pairs: words.pairs()?, says_okay: false })),
+    row("hsetex", -6, Grows, PerItem, Settings, one(UPDATE), HASH | FAST, set_expiring),
     row("hsetnx", 4, Grows, Constant, Basic, one(INSERT), HASH | FAST,
         |words| on(words.next()?, SetIfAbsent { field: words.next()?, value: words.next()? })),
     row("hstrlen", 3, Reads, Constant, Basic, one(INSPECT), HASH | FAST,
@@ -60,18 +64,83 @@ pub const ROWS: &[CommandInfo] = &group("hash", [
 
 /// The largest expiry of a field. Redis stores it in 46 bits.
 const FIELD_TIME_MAX_MS: u64 = (1 << 46) - 1;
+const NO_FIELDS: Refused =
+    Refused::Borrowed("ERR Mandatory argument FIELDS is missing or not at the right position");
 
 fn expire(words: &mut Words<'_>, unit_ms: u64, expiry: fn(u64) -> Expiry) -> Parse {
     use ExpireCondition::*;
     let key = words.next()?;
-    let time = u64::try_from(words.integer()?).map_err(|_| "ERR invalid expire time, must be >= 0")?;
-    let ms = time.saturating_mul(unit_ms);
-    if ms > FIELD_TIME_MAX_MS {
-        return Err(words.bad_expiry());
-    }
+    let ms = field_time_ms(words, unit_ms)?;
     let all = [("nx", Never), ("xx", Expires), ("gt", Later), ("lt", Sooner)];
     let condition = all.into_iter().find(|(word, _)| words.takes(word)).map(|(_, condition)| condition);
     on(key, Act::Fields(counted_fields(words)?, FieldAct::Expire(expiry(ms), condition)))
+}
+
+fn field_time_ms(words: &mut Words<'_>, unit_ms: u64) -> Result<u64, Refused> {
+    let time = u64::try_from(words.integer()?).map_err(|_| "ERR invalid expire time, must be >= 0")?;
+    Some(time.saturating_mul(unit_ms)).filter(|ms| *ms <= FIELD_TIME_MAX_MS).ok_or_else(|| words.bad_expiry())
+}
+
+/// The arguments of `HGETEX` and `HSETEX`. As in Redis 8, the options may stand before or after the fields.
+#[derive(Default)]
+struct FieldArguments {
+    /// The names of the fields. For `HSETEX`, each is followed by its value.
+    fields: Vec<Bytes>,
+    condition: Option<Condition>,
+    expiry: Option<Expiry>,
+    /// `PERSIST` for `HGETEX`, and `KEEPTTL` for `HSETEX`.
+    has_switch: bool,
+}
+
+fn field_arguments(words: &mut Words<'_>, sets: bool) -> Result<FieldArguments, Refused> {
+    let (switch, width) = if sets { ("KEEPTTL", 2) } else { ("PERSIST", 1) };
+    let mut found = FieldArguments::default();
+    while words.left() > 0 {
+        let had_expiry = found.has_switch || found.expiry.is_some();
+        if found.fields.is_empty() && words.takes("fields") {
+            let count =
+                words.positive().ok().filter(|count| *count > 0).ok_or("ERR invalid number of fields")?;
+            if count > words.left() as u64 / width {
+                return Err(wrong_number(words.name));
+            }
+            found.fields = (0..count * width).map(|_| words.next()).collect::<Result<_, _>>()?;
+            continue;
+        } else if sets && let Some(word) = words.takes_any(&["fnx", "fxx"]) {
+            let condition = if word == "fnx" { Condition::Absent } else { Condition::Present };
+            if found.condition.replace(condition).is_some() {
+                return Err("ERR Only one of FXX or FNX arguments can be specified".into());
+            }
+            continue;
+        } else if words.takes(switch) {
+            found.has_switch = true;
+        } else {
+            let (unit_ms, is_absolute) = expiry_option(words).ok_or(SYNTAX)?;
+            let ms = field_time_ms(words, unit_ms.unsigned_abs())?;
+            found.expiry = Some(if is_absolute { Expiry::At(ms) } else { Expiry::After(ms) });
+        }
+        if had_expiry {
+            return Err(
+                format!("ERR Only one of EX, PX, EXAT, PXAT or {switch} arguments can be specified").into()
+            );
+        }
+    }
+    if found.fields.is_empty() { Err(NO_FIELDS) } else { Ok(found) }
+}
+
+fn get_and_expire(words: &mut Words<'_>) -> Parse {
+    let (key, FieldArguments { fields, expiry, has_switch, .. }) =
+        (words.next()?, field_arguments(words, false)?);
+    match expiry.or(has_switch.then_some(Expiry::Never)) {
+        Some(expiry) => on(key, CompoundAct::GetFieldsAndExpire(fields, expiry)),
+        None => on(key, GetMany { fields }),
+    }
+}
+
+fn set_expiring(words: &mut Words<'_>) -> Parse {
+    let (key, found) = (words.next()?, field_arguments(words, true)?);
+    let pairs = found.fields.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
+    let expiry = found.expiry.or((!found.has_switch).then_some(Expiry::Never));
+    on(key, CompoundAct::SetFields { pairs, condition: found.condition, expiry })
 }
 
 fn on_fields(words: &mut Words<'_>, act: FieldAct) -> Parse {
@@ -80,7 +149,7 @@ fn on_fields(words: &mut Words<'_>, act: FieldAct) -> Parse {
 
 fn counted_fields(words: &mut Words<'_>) -> Result<Vec<Bytes>, Refused> {
     if !words.takes("fields") {
-        return Err("ERR Mandatory argument FIELDS is missing or not at the right position".into());
+        return Err(NO_FIELDS);
     }
     match words.positive() {
         Ok(0) | Err(_) => Err("ERR Parameter `numFields` should be greater than 0".into()),

@@ -2,7 +2,7 @@
 //! patterns are checked against this list.
 
 use bytes::Bytes;
-use dkc_kv::operation::{Act, GeoAct, SetAnswer, SortedSetAct, StringAct};
+use dkc_kv::operation::{Act, CompoundAct, GeoAct, SetAnswer, SortedSetAct, StringAct};
 
 use super::row::{READ, READ_UPDATE};
 use super::{Request, find_whole};
@@ -24,6 +24,9 @@ pub fn key_uses<'r>(name: &str, request: &'r Request) -> Vec<(&'r Bytes, &'stati
     // As in Redis, the flags of `SET` and `BITFIELD` depend on their options.
     let (first, others) = match act {
         Some(Act::String(StringAct::Set { answer: SetAnswer::Old, .. })) => (READ_UPDATE, READ_UPDATE),
+        Some(Act::Compound(act)) if matches!(**act, CompoundAct::SetIfEqual { .. }) => {
+            (READ_UPDATE, READ_UPDATE)
+        }
         Some(Act::String(StringAct::BitFields { .. })) if !request.is_write() => (READ, READ),
         _ => find_whole(name).map_or((READ_UPDATE, READ_UPDATE), |command| command.key_flags),
     };

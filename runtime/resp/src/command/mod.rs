@@ -5,7 +5,9 @@
 
 mod bits;
 mod channels;
+mod cluster;
 mod connection;
+mod describe;
 mod geo;
 mod hashes;
 mod hyperloglog;
@@ -32,13 +34,14 @@ use std::borrow::Cow;
 use bytes::Bytes;
 pub use channels::Subscription;
 pub use connection::{ConnectionCommand, Replies};
+pub use describe::{command_docs, command_info, command_list};
 use dkc_kv::channels::LeaderQueryKind;
 use dkc_kv::glob::matches;
 use dkc_kv::operation::{Act, NamespaceAct, Operation, Script};
 use dkc_kv::{Score, Value};
 pub use key_uses::key_uses;
 pub use row::{Access, CATEGORIES, CommandInfo, Complexity, Subcommand};
-pub use server::time;
+pub use server::{REDIS_VERSION, info_for_script, time};
 pub use table::{COMMANDS, find, find_whole, rows};
 use words::Words;
 

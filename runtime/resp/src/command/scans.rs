@@ -2,26 +2,47 @@
 
 use bytes::Bytes;
 use dkc_kv::number::parse_exact;
-use dkc_kv::operation::Act;
+use dkc_kv::operation::{Act, CompoundAct, HashAct};
 
 use super::words::Words;
 use super::{NOT_AN_INTEGER, Parse, Refused, Request, SCAN_COUNT_DEFAULT, SYNTAX, Scan, operation};
 
 /// Parses `SCAN`.
 pub fn of_keys(words: &mut Words<'_>) -> Parse {
-    arguments(words, true).map(Request::Scan)
+    arguments(words, true, &mut |_| false).map(Request::Scan)
 }
 
 /// Parses a scan of one collection. `act` builds the action from the cursor and the count. `in_pairs` says
 /// that a value or a score follows each name in the reply.
 pub fn of_collection<A: Into<Act>>(words: &mut Words<'_>, in_pairs: bool, act: fn(u64, u32) -> A) -> Parse {
     let key = words.next()?;
-    let Scan { cursor, pattern, count, .. } = arguments(words, false)?;
-    let operation = operation(key, act(cursor, count));
-    Ok(match pattern {
+    let Scan { cursor, pattern, count, .. } = arguments(words, false, &mut |_| false)?;
+    Ok(filtered(key, act(cursor, count).into(), pattern, in_pairs))
+}
+
+/// Parses `HSCAN`.
+pub fn of_hash(words: &mut Words<'_>) -> Parse {
+    let (key, mut has_values) = (words.next()?, true);
+    let mut takes_no_values = |words: &mut Words<'_>| {
+        let is_taken = words.takes("novalues");
+        has_values &= !is_taken;
+        is_taken
+    };
+    let Scan { cursor: after, pattern, count, .. } = arguments(words, false, &mut takes_no_values)?;
+    let act = if has_values {
+        HashAct::Scan { after, count }.into()
+    } else {
+        CompoundAct::ScanFields { after, count }.into()
+    };
+    Ok(filtered(key, act, pattern, has_values))
+}
+
+fn filtered(key: Bytes, act: Act, pattern: Option<Bytes>, in_pairs: bool) -> Request {
+    let operation = operation(key, act);
+    match pattern {
         Some(pattern) => Request::Matching { operation, pattern, in_pairs },
         None => Request::Operation(operation),
-    })
+    }
 }
 
 /// Parses a cursor, which is a decimal number.
@@ -30,10 +51,18 @@ fn cursor(word: &Bytes) -> Result<u64, Refused> {
     cursor.ok_or("ERR invalid cursor".into())
 }
 
-fn arguments(words: &mut Words<'_>, takes_type: bool) -> Result<Scan, Refused> {
+/// Parses the cursor and the options. `takes_switch` may consume an option that has no argument.
+fn arguments(
+    words: &mut Words<'_>,
+    takes_type: bool,
+    takes_switch: &mut dyn FnMut(&mut Words<'_>) -> bool,
+) -> Result<Scan, Refused> {
     let mut options =
         Scan { cursor: cursor(&words.next()?)?, pattern: None, count: SCAN_COUNT_DEFAULT, kind: None };
     while words.left() > 0 {
+        if takes_switch(words) {
+            continue;
+        }
         let is_pattern = words.takes("match");
         let is_count = !is_pattern && words.takes("count");
         let is_kind = !is_pattern && !is_count && takes_type && words.takes("type");

@@ -192,6 +192,25 @@ const SLOWLOG: &[Subcommand] = &[
 
 const NO_SWAP: &str = "ERR SWAPDB is not supported: databases lie on different servers";
 
+/// The Redis version that dkc reports. Clients derive the supported commands from it.
+pub const REDIS_VERSION: &str = "7.0.15";
+
+/// Returns the reply to `INFO` in a script. A script runs on a server, which does not know the slave's
+/// figures, so this has only the constant fields by which scripts recognise their Redis.
+pub fn info_for_script(sections: &[Bytes]) -> Value {
+    let is_named = |name: &str| sections.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
+    let is_wanted =
+        |name| sections.is_empty() || [name, "default", "all", "everything"].into_iter().any(is_named);
+    let all = [
+        ("Server", format!("redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\n")),
+        ("Replication", "role:master\r\n".into()),
+        ("Cluster", "cluster_enabled:0\r\n".into()),
+    ];
+    let wanted = all.into_iter().filter(|(name, _)| is_wanted(name));
+    let wanted: Vec<String> = wanted.map(|(name, fields)| format!("# {name}\r\n{fields}")).collect();
+    Value::Text(wanted.join("\r\n").into())
+}
+
 /// Returns the reply to `TIME`.
 pub fn time(now_ms: u64) -> Value {
     Value::texts([(now_ms / 1000).to_string().into(), (now_ms % 1000 * 1000).to_string().into()])

@@ -4,7 +4,7 @@ use dkc_kv::decimal::parse_float;
 use dkc_kv::operation::Combination::{Difference, Intersection, Union};
 use dkc_kv::operation::SortedSetAct::*;
 use dkc_kv::operation::{
-    AddHow, Aggregate, Combination, Condition, Merge, Operation, SortedSetAct, SortedSetRange,
+    AddHow, Aggregate, Combination, CompoundAct, Condition, Merge, Operation, SortedSetAct, SortedSetRange,
 };
 
 use super::ranges::{self, BoundKind, Form};
@@ -49,8 +49,7 @@ pub const ROWS: &[CommandInfo] = &group("sorted-set", [
     row("zrangebyscore", -4, Reads, Logarithmic, Basic, one(READ), ZSET | SLOW,
         |words| range(words, Form::Up(BoundKind::Score))),
     row("zrangestore", -5, Grows, Logarithmic, Basic, two(REPLACE, READ), ZSET | SLOW, range_into),
-    row("zrank", 3, Reads, Logarithmic, Basic, one(READ), ZSET | FAST,
-        |words| on(words.next()?, Rank { member: words.next()?, is_reverse: false })),
+    row("zrank", -3, Reads, Logarithmic, Scripts, one(READ), ZSET | FAST, |words| rank(words, false)),
     row("zrem", -3, Writes, Logarithmic, Basic, one(DELETE), ZSET | FAST,
         |words| on(words.next()?, Remove { members: words.rest() })),
     row("zremrangebylex", 4, Writes, Logarithmic, Basic, one(DELETE), ZSET | SLOW,
@@ -65,8 +64,7 @@ pub const ROWS: &[CommandInfo] = &group("sorted-set", [
         |words| range(words, Form::Down(BoundKind::Lex))),
     row("zrevrangebyscore", -4, Reads, Logarithmic, Basic, one(READ), ZSET | SLOW,
         |words| range(words, Form::Down(BoundKind::Score))),
-    row("zrevrank", 3, Reads, Logarithmic, Basic, one(READ), ZSET | FAST,
-        |words| on(words.next()?, Rank { member: words.next()?, is_reverse: true })),
+    row("zrevrank", -3, Reads, Logarithmic, Scripts, one(READ), ZSET | FAST, |words| rank(words, true)),
     row("zscan", -3, Reads, Constant, Basic, one(READ), ZSET | SLOW,
         |words| scans::of_collection(words, true, |after, count| Scan { after, count })),
     row("zscore", 3, Reads, Constant, Basic, one(READ), ZSET | FAST,
@@ -201,4 +199,14 @@ fn pop_first(words: &mut Words<'_>) -> Result<Operation, Refused> {
     let count = lists::count(words)?;
     let key = keys.remove(0);
     Ok(operation(key, PopFirst { others: keys, is_highest, count }))
+}
+
+fn rank(words: &mut Words<'_>, is_reverse: bool) -> Parse {
+    let (key, member) = (words.next()?, words.next()?);
+    match words.left() {
+        0 => on(key, Rank { member, is_reverse }),
+        1 if words.takes("withscore") => on(key, CompoundAct::RankWithScore { member, is_reverse }),
+        1 => Err(SYNTAX),
+        _ => Err(super::wrong_number(words.name)),
+    }
 }

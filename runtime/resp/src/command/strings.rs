@@ -1,8 +1,9 @@
 //! Defines and parses the string commands.
 
+use bytes::Bytes;
 use dkc_kv::Expiry;
 use dkc_kv::operation::StringAct::*;
-use dkc_kv::operation::{Condition, SetAnswer, StringAct};
+use dkc_kv::operation::{Act, CompoundAct, Condition, OPERATIONS_MAX, SetAnswer, StringAct};
 
 use super::row::*;
 use super::words::{MILLISECONDS, SECONDS, Words};
@@ -35,11 +36,12 @@ pub const ROWS: &[CommandInfo] = &group("string", [
         |words| on(words.next()?, GetMany { others: words.rest() })),
     row("mset", -3, Grows, PerItem, Basic, at((1, -1, 2), REPLACE, REPLACE), STRING | SLOW,
         |words| set_many(words, false)),
+    row("msetex", -4, Grows, PerItem, Scripts, movable(REPLACE), STRING | SLOW, set_many_expiring),
     row("msetnx", -3, Grows, PerItem, Basic, at((1, -1, 2), CREATE, CREATE), STRING | SLOW,
         |words| set_many(words, true)),
     row("psetex", 4, Grows, Constant, Basic, one(REPLACE), STRING | SLOW,
         |words| set_expiring(words, MILLISECONDS)),
-    row("set", -3, Grows, Constant, Basic, one(REPLACE), STRING | SLOW,
+    row("set", -3, Grows, Constant, Scripts, one(REPLACE), STRING | SLOW,
         |words| on(words.next()?, set(words)?)),
     row("setex", 4, Grows, Constant, Basic, one(REPLACE), STRING | SLOW,
         |words| set_expiring(words, SECONDS)),
@@ -78,41 +80,93 @@ fn set_many(words: &mut Words<'_>, only_if_none: bool) -> Parse {
     on(words.next()?, SetMany { value: words.next()?, others: words.pairs()?, only_if_none })
 }
 
-fn set(words: &mut Words<'_>) -> Result<StringAct, Refused> {
-    let value = words.next()?;
-    let (mut condition, mut expiry, mut answer) = (None, None, SetAnswer::Okay);
-    while words.left() > 0 {
-        if condition != Some(Condition::Present) && words.takes("nx") {
-            condition = Some(Condition::Absent);
-        } else if condition != Some(Condition::Absent) && words.takes("xx") {
-            condition = Some(Condition::Present);
-        } else if words.takes("get") {
-            answer = SetAnswer::Old;
-        } else if expiry.is_none() && words.takes("keepttl") {
-            expiry = Some(None);
+/// The options that `SET` and `MSETEX` share.
+#[derive(Default)]
+struct SetOptions {
+    condition: Option<Condition>,
+    keeps_expiry: bool,
+    /// The unit in milliseconds, whether the time is absolute, and the unparsed number.
+    expiry: Option<(i64, bool, Bytes)>,
+}
+
+impl SetOptions {
+    /// Consumes the next option.
+    fn take(&mut self, words: &mut Words<'_>) -> Result<(), Refused> {
+        let has_expiry = self.keeps_expiry || self.expiry.is_some();
+        if self.condition != Some(Condition::Present) && words.takes("nx") {
+            self.condition = Some(Condition::Absent);
+        } else if self.condition != Some(Condition::Absent) && words.takes("xx") {
+            self.condition = Some(Condition::Present);
+        } else if !has_expiry && words.takes("keepttl") {
+            self.keeps_expiry = true;
         } else {
-            let (unit_ms, is_absolute) = expiry_option(words).filter(|_| expiry.is_none()).ok_or(SYNTAX)?;
-            if words.left() == 0 {
-                return Err(SYNTAX);
-            }
-            expiry = Some(Some((unit_ms, is_absolute, words.next()?)));
+            let (unit_ms, is_absolute) = expiry_option(words).filter(|_| !has_expiry).ok_or(SYNTAX)?;
+            self.expiry = Some((unit_ms, is_absolute, words.next()?));
+        }
+        Ok(())
+    }
+
+    /// Returns the new expiry, or `None` for `KEEPTTL`. Call it last, because Redis checks the syntax of all
+    /// options before it validates the time.
+    fn expiry(&self, name: &'static str) -> Result<Option<Expiry>, Refused> {
+        let Some((unit_ms, is_absolute, number)) = &self.expiry else {
+            return Ok((!self.keeps_expiry).then_some(Expiry::Never));
+        };
+        Words { name, all: std::slice::from_ref(number), at: 0, seed: 0 }
+            .expiry(*unit_ms, *is_absolute)
+            .map(Some)
+    }
+}
+
+fn set(words: &mut Words<'_>) -> Result<Act, Refused> {
+    let value = words.next()?;
+    let (mut options, mut answer, mut expected) = (SetOptions::default(), SetAnswer::Okay, None);
+    while words.left() > 0 {
+        if words.takes("get") {
+            answer = SetAnswer::Old;
+        } else if expected.is_none() && words.takes("ifeq") {
+            expected = Some(words.next()?);
+        } else {
+            options.take(words)?;
         }
     }
-    // Redis checks the syntax of all options before it validates the expiry.
-    let expiry = match expiry {
-        None => Some(Expiry::Never),
-        Some(None) => None,
-        Some(Some((unit_ms, is_absolute, number))) => {
-            let all = [number];
-            let mut number = Words { name: "set", all: &all, at: 0, seed: 0 };
-            Some(number.expiry(unit_ms, is_absolute)?)
+    match (expected, options.condition) {
+        (Some(_), Some(_)) => Err(SYNTAX),
+        (Some(expected), None) => {
+            Ok(CompoundAct::SetIfEqual { value, expected, expiry: options.expiry(words.name)?, answer }
+                .into())
         }
-    };
-    Ok(Set { value, condition, expiry, answer })
+        (None, condition) => Ok(Set { value, condition, expiry: options.expiry(words.name)?, answer }.into()),
+    }
+}
+
+fn set_many_expiring(words: &mut Words<'_>) -> Parse {
+    let count = words.positive().ok().filter(|count| *count > 0).ok_or("ERR invalid numkeys value")?;
+    if count > words.left() as u64 / 2 {
+        return Err("ERR wrong number of key-value pairs".into());
+    }
+    if count > OPERATIONS_MAX as u64 {
+        return Err(format!("ERR MSETEX sets at most {OPERATIONS_MAX} keys").into());
+    }
+    let (key, value) = (words.next()?, words.next()?);
+    let others = (1..count).map(|_| Ok((words.next()?, words.next()?))).collect::<Result<_, Refused>>()?;
+    let mut options = SetOptions::default();
+    while words.left() > 0 {
+        options.take(words)?;
+    }
+    on(
+        key,
+        CompoundAct::SetMany {
+            value,
+            others,
+            condition: options.condition,
+            expiry: options.expiry(words.name)?,
+        },
+    )
 }
 
 /// Parses `EX`, `PX`, `EXAT` or `PXAT`. Returns the unit in milliseconds, and whether the time is absolute.
-fn expiry_option(words: &mut Words<'_>) -> Option<(i64, bool)> {
+pub fn expiry_option(words: &mut Words<'_>) -> Option<(i64, bool)> {
     let all = [("ex", (1000, false)), ("px", (1, false)), ("exat", (1000, true)), ("pxat", (1, true))];
     all.into_iter().find(|(word, _)| words.takes(word)).map(|(_, option)| option)
 }

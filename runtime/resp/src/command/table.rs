@@ -3,13 +3,15 @@
 
 use super::row::CommandInfo;
 use super::{
-    bits, channels, connection, geo, hashes, hyperloglog, keys, lists, scripts, server, sets, sorted_sets,
-    streams, strings,
+    bits, channels, cluster, connection, geo, hashes, hyperloglog, keys, lists, scripts, server, sets,
+    sorted_sets, streams, strings,
 };
 
 const GROUPS: &[&[CommandInfo]] = &[
     bits::ROWS,
     channels::ROWS,
+    cluster::ROWS,
+    cluster::SENTINEL_ROWS,
     connection::ROWS,
     connection::TRANSACTION_ROWS,
     geo::ROWS,

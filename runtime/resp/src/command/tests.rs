@@ -89,7 +89,8 @@ fn every_row_declares_the_access_and_the_feature_of_its_acts() {
 fn every_row_declares_the_keys_that_its_parser_finds() {
     for row in rows() {
         for (words, request) in examples_of(row) {
-            let named: Vec<&Bytes> = words[1..].iter().filter(|word| word.starts_with(b"key")).collect();
+            let named: Vec<&Bytes> =
+                words[row.name.split('|').count()..].iter().filter(|word| word.starts_with(b"key")).collect();
             let uses = key_uses(row.name, &request);
             assert_eq!(uses.iter().map(|(key, _)| *key).collect::<Vec<_>>(), named, "{words:?}");
             let (first, last, step) = row.keys;

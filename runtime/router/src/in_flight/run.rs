@@ -14,8 +14,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dkc_base::ids::{GroupId, TabletId};
-use dkc_cluster::wire::{Answer, Frame, Kind, RUN_MAX, WIRE_VERSION_RUNS, decode_answers};
-use dkc_kv::{Command, Read, Reply, logged_read};
+use dkc_cluster::wire::{
+    Answer, Frame, Kind, RUN_MAX, WIRE_VERSION_COMPOUND, WIRE_VERSION_RUNS, decode_answers,
+};
+use dkc_kv::operation::Act;
+use dkc_kv::{Command, Read, Reply, Write, logged_read};
 use dkc_net::{Client, NetError, Receive};
 use tokio::time::Instant;
 
@@ -83,7 +86,12 @@ impl InFlightCommand {
         let fitting = self.followers.all.iter().take(RUN_MAX - 1).take_while(|follower| {
             bytes += follower.payload_bytes();
             let key = follower.request.command.key();
-            bytes <= ATTEMPT_MAX_BYTES && key.is_some_and(|key| view.of_key(key).place.tablet == tablet)
+            // A server that cannot decode one command refuses the whole run.
+            let is_known =
+                client.wire_version() >= WIRE_VERSION_COMPOUND || !is_compound(&follower.request.command);
+            is_known
+                && bytes <= ATTEMPT_MAX_BYTES
+                && key.is_some_and(|key| view.of_key(key).place.tablet == tablet)
         });
         fitting.count()
     }
@@ -233,4 +241,13 @@ impl InFlightCommand {
         let followers = sent.map(|follower| follower.await_late_reply());
         Box::new(LateReplies(std::iter::once(head).chain(followers).collect()))
     }
+}
+
+fn is_compound(command: &Command) -> bool {
+    let (Command::Read(Read::Operations(operations)) | Command::Write(Write::Operations(operations))) =
+        command
+    else {
+        return false;
+    };
+    operations.all.iter().any(|operation| matches!(operation.act, Act::Compound(_)))
 }

@@ -1,13 +1,15 @@
 //! Executes key-value requests from the control socket. They go through a router, like the requests of a
 //! slave.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use dkc_base::ids::{Namespace, TabletId};
-use dkc_cluster::control::{ControlReply, DataRequest, VERSION_WORD};
+use dkc_cluster::control::{Blob, ControlReply, DataRequest, VERSION_WORD};
+use dkc_kv::codec::{decode_command, encode_reply};
 use dkc_kv::operation::{Act, KeyAct};
 use dkc_kv::{Command, KEY_MAX_BYTES, Key, Operation, Operations, Read, Reply, Write};
 use dkc_platform::random;
 use dkc_router::RouteError;
+use futures::future::join_all;
 
 use super::ServerControl;
 
@@ -18,6 +20,8 @@ pub(super) const SCANS_MAX: u32 = 64;
 
 /// The maximum number of commands in a request.
 const COMMANDS_MAX: usize = 1000;
+/// The replies to one `Execute` request have at most this size. A reply that does not fit becomes an error.
+const REPLIES_MAX_BYTES: usize = 48 * 1024 * 1024;
 
 /// The reason why a data request failed.
 pub(super) enum DataRequestError {
@@ -36,6 +40,46 @@ impl ServerControl {
             Ok(reply) => ControlReply::Data(reply),
             Err(error) => failed(error),
         }
+    }
+
+    /// Answers [`dkc_cluster::control::ControlRequest::Execute`].
+    pub async fn execute(&self, commands: &[Blob]) -> ControlReply {
+        if commands.len() > COMMANDS_MAX {
+            return ControlReply::refusal(format!("at most {COMMANDS_MAX} commands"));
+        }
+        let outcomes = join_all(commands.iter().map(|command| self.execute_encoded(command))).await;
+        let (mut replies, mut room) = (Vec::with_capacity(outcomes.len()), REPLIES_MAX_BYTES);
+        for outcome in outcomes {
+            replies.push(match outcome {
+                Ok(reply) => {
+                    let mut encoded = BytesMut::new();
+                    encode_reply(&reply, &mut encoded);
+                    room = room.saturating_sub(encoded.len());
+                    if room > 0 {
+                        Ok(Blob::compact(&encoded))
+                    } else {
+                        Err("the replies are too large".into())
+                    }
+                }
+                Err(DataRequestError::Bad(why) | DataRequestError::Route(RouteError::Refused(why))) => {
+                    Err(why)
+                }
+                Err(DataRequestError::Route(error)) => return ControlReply::unknown(error.to_string()),
+            });
+        }
+        ControlReply::Executed(replies)
+    }
+
+    async fn execute_encoded(&self, command: &Blob) -> Result<Reply, DataRequestError> {
+        let command = decode_command(&command.to_bytes()?.into());
+        let command = command.map_err(|bad| DataRequestError::Bad(bad.to_string()))?;
+        let value_max_bytes = self.server.local().config().parameters.value_max_bytes as usize;
+        command.check_limits(value_max_bytes).map_err(|over| DataRequestError::Bad(over.to_string()))?;
+        if command.key().is_some() {
+            return Ok(self.router.execute(command).await?);
+        }
+        let outcomes = self.router.execute_everywhere(command).await?;
+        Ok(outcomes.into_iter().try_fold(Reply::Done, |_, outcome| outcome)?)
     }
 
     async fn try_data(&self, request: DataRequest) -> Result<Reply, DataRequestError> {

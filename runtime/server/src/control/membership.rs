@@ -10,7 +10,7 @@ use dkc_cluster::member::ControlWord;
 use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, NewToken, OperationId};
 use dkc_cluster::ring::ServiceState;
 use dkc_cluster::token::TokenId;
-use dkc_cluster::wire::WIRE_VERSION_REPLICAS;
+use dkc_cluster::wire::{WIRE_VERSION_REPLICAS, WIRE_VERSION_REUSABLE_TOKENS};
 use dkc_raft::ProposeError;
 use tokio::time::Instant;
 
@@ -40,9 +40,17 @@ impl MetaGroup {
     }
 
     pub async fn issue_token(&self, token: NewToken) -> ControlReply {
+        if token.is_reusable() && !self.all_are_known_to_speak(WIRE_VERSION_REUSABLE_TOKENS).await {
+            return ControlReply::refusal(
+                "a reusable token needs all servers to run and support it; see `status`, and `upgrade` if necessary",
+            );
+        }
         let until = Instant::now() + CHANGE_TIMEOUT;
         while Instant::now() < until {
             match self.agreed_now_ms() {
+                Some(now_ms) if token.is_reusable() => {
+                    return self.propose_change(MetaCommand::IssueReusableToken { token, now_ms }).await;
+                }
                 Some(now_ms) => return self.propose_change(MetaCommand::IssueToken { token, now_ms }).await,
                 None => tokio::time::sleep(POLL_INTERVAL).await,
             }

@@ -55,6 +55,10 @@ impl Handler for ServerControl {
                 ControlRequest::CutPage { id, tablet, cursor } => {
                     self.cut_page(id, tablet, cursor.as_deref()).await
                 }
+                ControlRequest::CutPageOf { id, tablet, namespace, cursor } => {
+                    self.cut_page_of(id, tablet, namespace, cursor.as_deref()).await
+                }
+                ControlRequest::Execute { commands } => self.execute(&commands).await,
                 ControlRequest::EndCut { id } => self.end_cut(id).await,
                 ControlRequest::Salvage | ControlRequest::SalvagePage { .. } | ControlRequest::EndSalvage => {
                     ControlReply::refusal("this server runs: only a stopped one is read for a recovery")

@@ -38,19 +38,41 @@ impl ServerControl {
     }
 
     pub async fn cut_page(&self, id: u64, tablet: TabletId, cursor: Option<&str>) -> ControlReply {
-        let page = async {
-            let open = match self.server.cuts().open(id, tablet) {
-                Ok(open) => open,
-                Err(ConsistentSnapshotError::Gone) => return Ok(None),
-                Err(error) => return Err(error.into()),
-            };
-            page_of(&open, tablet, cursor).await.map(Some)
-        };
-        match page.await {
-            Ok(page) => ControlReply::CutPage(page),
-            Err(error) => failed(error),
+        match self.server.cuts().open(id, tablet) {
+            Ok(open) => page_reply(page_of(&open, tablet, cursor).await),
+            Err(error) => not_opened(error),
         }
     }
+
+    pub async fn cut_page_of(
+        &self,
+        id: u64,
+        tablet: TabletId,
+        namespace: Namespace,
+        cursor: Option<&str>,
+    ) -> ControlReply {
+        let open = match self.server.cuts().open(id, tablet) {
+            Ok(open) => open,
+            Err(error) => return not_opened(error),
+        };
+        let read = async {
+            let place = cursor.map_or(Ok(begin(tablet)), ExportPosition::parse)?;
+            let (records, next) = page(&ExportSource::Cut(&open), &namespace, tablet, place).await?;
+            Ok(SnapshotPage { namespace, records, next: next.map(|place| place.text()) })
+        };
+        page_reply(read.await)
+    }
+}
+
+fn not_opened(error: ConsistentSnapshotError) -> ControlReply {
+    match error {
+        ConsistentSnapshotError::Gone => ControlReply::CutPage(None),
+        error => failed(error.into()),
+    }
+}
+
+fn page_reply(page: Result<SnapshotPage, DataRequestError>) -> ControlReply {
+    page.map_or_else(failed, |page| ControlReply::CutPage(Some(page)))
 }
 
 /// Reads a page of a stopped server's tablet for a recovery. Only records in `slots` are returned.

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use dkc_base::ids::NodeUuid;
+use dkc_cluster::certificate::CLOCK_TOLERANCE_S;
+use dkc_cluster::meta::{EnrolledSlave, MetaState};
+use dkc_cluster::token::TokenId;
 use dkc_net::{ConnectedSlaves, Listener};
 
 pub struct PortConnections {
@@ -31,6 +34,17 @@ impl PortConnections {
     pub fn slaves(&self) -> BTreeMap<NodeUuid, String> {
         let sources = self.slaves.sources().into_iter();
         sources.map(|(slave, source)| (slave, source.to_string())).collect()
+    }
+
+    /// Describes the connected slaves of reusable tokens, which the meta state does not record. The time of
+    /// joining is the time at which the slave's certificate was signed.
+    pub fn unrecorded_slaves(&self, state: &MetaState) -> Vec<(NodeUuid, EnrolledSlave)> {
+        let described = |(slave, access): (NodeUuid, Option<(NodeUuid, i64)>)| {
+            let (token, from_s) = access?;
+            let at_ms = u64::try_from(from_s + CLOCK_TOLERANCE_S).ok()? * 1000;
+            Some((slave, state.unrecorded_slave(TokenId(token.0), slave, at_ms)?))
+        };
+        self.slaves.access_ids().into_iter().filter_map(described).collect()
     }
 
     /// Returns the expiry time of each connected slave's certificate.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dkc_base::ids::NodeUuid;
 use dkc_cluster::meta::{MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::Node;
 use dkc_cluster::token::SecretHash;
@@ -87,7 +88,10 @@ impl Enroller {
             return Err(EnrolFailure::Refused(why.to_string()));
         }
         match self.meta.propose(&command, REDEEM_MAX).await {
-            Ok(MetaReply::Enrolled { slave, namespaces }) => self.sign(&newcomer, slave, namespaces),
+            Ok(MetaReply::Enrolled { slave, namespaces }) => {
+                let access = state.unrecorded_slave(id, newcomer.node, now_ms).map(|_| NodeUuid(id.0));
+                self.sign(&newcomer, slave, namespaces, access)
+            }
             Ok(MetaReply::Refused(why)) => Err(EnrolFailure::Refused(why.to_string())),
             Ok(other) => Err(EnrolFailure::NotNow(format!("unexpected answer of the meta group: {other:?}"))),
             Err(ProposeError::NotLeader(_) | ProposeError::Unknown) => {
@@ -101,8 +105,9 @@ impl Enroller {
         newcomer: &FirstCertificateRequest,
         slave: dkc_base::ids::SlaveId,
         namespaces: Vec<dkc_base::ids::Namespace>,
+        access: Option<NodeUuid>,
     ) -> Result<Enrolment, EnrolFailure> {
-        let chain = self.certificates.enrol(newcomer, &namespaces);
+        let chain = self.certificates.enrol_with_access(newcomer, &namespaces, access);
         let chain = chain.map_err(|error| EnrolFailure::NotNow(error.to_string()))?;
         let state = self.meta.state();
         let nodes = state.ring().map(|ring| ring.nodes.as_slice()).unwrap_or_default();

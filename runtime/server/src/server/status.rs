@@ -41,12 +41,13 @@ impl Server {
     /// slaves that are connected to this server.
     pub fn tokens(&self, is_brief: bool) -> TokensView {
         let (state, connected) = (self.meta.state(), self.connections.slaves());
-        let (tokens, enrolled) = if is_brief {
+        let (tokens, mut enrolled): (_, std::collections::BTreeMap<_, _>) = if is_brief {
             let enrolled = |uuid: &NodeUuid| Some((*uuid, state.enrolled_slave(*uuid)?.clone()));
             (Vec::new(), connected.keys().filter_map(enrolled).collect())
         } else {
             (state.tokens(), state.enrolled().map(|(uuid, slave)| (*uuid, slave.clone())).collect())
         };
+        enrolled.extend(self.connections.unrecorded_slaves(&state));
         TokensView {
             tokens,
             enrolled,

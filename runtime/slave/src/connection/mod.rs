@@ -190,7 +190,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             self.note(WaitReason::Others);
             tokio::select! {
                 () = self.protocol.alone(request, &self.share, &mut self.output) => {}
-                () = self.socket.closed(&mut self.input, READ_BYTES) => return false,
+                () = self.socket.closed(&mut self.input, READ_BYTES, &self.service.memory) => return false,
             }
         } else if !(self.socket.is_broken() && P::only_reads(&request)) {
             self.note(WaitReason::Nothing);
@@ -390,8 +390,9 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             self.input.reserve(wanted);
         }
         let is_begun = !self.input.is_empty() || bytes_min > 1;
-        let count = if self.protocol.is_subscribed() && !is_begun {
-            self.note(WaitReason::Others);
+        let is_subscribed = self.protocol.is_subscribed();
+        let count = if (is_subscribed || self.protocol.may_get_pushes()) && !is_begun {
+            self.note(if is_subscribed { WaitReason::Others } else { WaitReason::Request });
             tokio::select! {
                 count = self.socket.read(&mut self.input) => count?,
                 flow = self.protocol.pushed(&mut self.output) => return Ok(flow == Flow::GoOn),

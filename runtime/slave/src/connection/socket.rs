@@ -3,13 +3,19 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use super::backlog::{Backlog, CHUNK_BYTES, Queue};
+use crate::memory::Memory;
 use crate::output::Output;
+
+/// A blocking command in a long pipeline has this long to succeed before the rest of the pipeline is read.
+const BLOCKED_AFTER: Duration = Duration::from_millis(200);
 
 pub(super) struct Socket<S> {
     stream: S,
@@ -66,16 +72,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         Ok(count)
     }
 
-    /// Waits until the client disconnects, and appends any input to `input`. Once `input` holds
-    /// `input_max_bytes`, it stops reading and never completes, so it misses a later disconnect.
-    pub async fn closed(&mut self, input: &mut BytesMut, input_max_bytes: usize) {
+    /// Waits until the client disconnects. Its input goes to `input` until that holds `input_max_bytes`, and
+    /// then to the backlog, because the end of the stream comes only after all input. If the backlog gets no
+    /// more memory, this never completes and misses a later disconnect.
+    pub async fn closed(&mut self, input: &mut BytesMut, input_max_bytes: usize, memory: &Arc<Memory>) {
         while input.len() < input_max_bytes {
             input.reserve(1);
             if !matches!(self.read(input).await, Ok(1..)) {
                 return;
             }
         }
-        std::future::pending().await
+        tokio::time::sleep(BLOCKED_AFTER).await;
+        while !self.has_ended {
+            if !self.backlog.reserve(memory, CHUNK_BYTES) {
+                return std::future::pending().await;
+            }
+            std::future::poll_fn(|context| self.poll_read_ahead(context, CHUNK_BYTES)).await;
+        }
     }
 
     /// Reads up to `bytes_max` into the backlog, and returns the number of bytes.

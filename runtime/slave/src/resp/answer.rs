@@ -22,7 +22,10 @@ impl Resp {
             Answer::Barrier { form, is_heard: true, preamble, .. } => {
                 self.write_preamble(*preamble, output);
                 match value_of(take(&mut part.outcomes[0])) {
-                    Ok(answer) => self.write(&form.reply(answer), output),
+                    Ok(answer) => {
+                        form.each_script(&answer, &|answer| self.tell_monitors_of_script(answer));
+                        self.write(&form.reply(answer), output);
+                    }
                     Err(error) => self.fail(&error, output),
                 }
             }

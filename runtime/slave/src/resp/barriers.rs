@@ -42,6 +42,18 @@ impl Form {
         matches!(self, Form::Transaction(forms) if forms.iter().any(|form| matches!(form, Form::Message(_))))
     }
 
+    /// Calls `visit` with the answer of each script in the tablet's answer.
+    pub(super) fn each_script(&self, answer: &Value, visit: &dyn Fn(&Value)) {
+        match (self, answer) {
+            (Form::Script, answer) => visit(answer),
+            (Form::Transaction(forms), Value::Array(answers)) => {
+                let forms = forms.iter().filter(|form| form.is_answered_by_tablet());
+                forms.zip(answers).for_each(|(form, answer)| form.each_script(answer, visit));
+            }
+            _ => {}
+        }
+    }
+
     pub(super) fn reply(&self, answer: Value) -> Value {
         match (self, answer) {
             (Form::Script, answer) => Script::unpack(answer).0,

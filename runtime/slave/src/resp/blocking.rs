@@ -7,7 +7,7 @@ use std::time::Duration;
 use dkc_kv::channels::{LeaderQuery, LeaderQueryKind, Wait, WaitReply};
 use dkc_kv::codec::unpack;
 use dkc_kv::operation::stream::StreamId;
-use dkc_kv::operation::{Act, KeyAct, ListAct, StreamAct};
+use dkc_kv::operation::{Act, CompoundAct, KeyAct, ListAct, StreamAct};
 use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
 use dkc_resp::{BlockingCommand, write_error};
 use dkc_router::RouteError;
@@ -27,6 +27,7 @@ impl Resp {
         }
         let until = blocking.timeout_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
 
+        let with_last_entries = wait_for_new_entries(&mut blocking.operation);
         if let Err(error) = self.fix_ends(&mut blocking.operation).await {
             return self.fail(&error, output);
         }
@@ -35,6 +36,12 @@ impl Resp {
             && let Some(error) = upstream.prepare(&[&pop]).await.into_iter().find_map(Result::err)
         {
             return self.fail(&error, output);
+        }
+        if let Some(read) = with_last_entries {
+            let outcome = self.write_through(as_command(Operations::one(self.namespace.clone(), read))).await;
+            if !matches!(&outcome, Ok(Reply::Value(value)) if is_nothing(value)) {
+                return self.tell_outcome(outcome, output);
+            }
         }
         let service = self.service.clone();
         let (looks, (unblock, mut unblocked)) = (looks(&blocking.operation), oneshot::channel());
@@ -130,6 +137,16 @@ impl Resp {
         let look = as_command(Operations { key, watched: Some(Vec::new()), all: looks.to_vec() });
         !matches!(self.service.router.execute(look).await, Ok(Reply::Value(Value::Array(all))) if all.iter().all(is_nothing))
     }
+}
+
+/// Replaces each `+` in `XREAD` with `$`, because a client waits only if those streams are empty. Returns the
+/// original operation if it has a `+`. That must be tried once, after the ends of the streams were fixed.
+fn wait_for_new_entries(operation: &mut Operation) -> Option<Operation> {
+    let Act::Compound(act) = &operation.act else { return None };
+    let CompoundAct::ReadStreams { others, starts, count } = &**act else { return None };
+    let after = starts.iter().map(|start| start.waits_after()).collect();
+    let act = StreamAct::Read { others: others.clone(), after, count: *count }.into();
+    Some(Operation { key: operation.key.clone(), act: std::mem::replace(&mut operation.act, act) })
 }
 
 fn is_nothing(answer: &Value) -> bool {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_kv::number::parse_exact;
+use dkc_kv::operation::Script;
 use dkc_kv::{Fault, Value};
 use dkc_platform::clock;
 use dkc_resp::acl::{DEFAULT, commands_in};
@@ -66,14 +67,6 @@ pub struct Clients {
     /// Set once `MONITOR` or `CLIENT PAUSE` has been used. Until then, commands check only this flag and take
     /// no lock.
     is_attended: AtomicBool,
-}
-
-impl Client {
-    /// Returns whether this is a RESP3 client whose connection is not polling for pushed messages.
-    pub fn is_deaf(&self) -> bool {
-        let shown = self.shown.lock();
-        shown.is_resp3 && shown.topics == [0; 3] && self.inbox.get().is_none()
-    }
 }
 
 impl Clients {
@@ -231,6 +224,12 @@ impl Resp {
                 }
                 (b"type", b"master" | b"replica" | b"slave") => all.clear(),
                 (b"type", _) => return Err(format!("ERR Unknown client type '{}'", value.escape_ascii())),
+                (b"maxage", age) => {
+                    let age_s = parse_exact(age).ok_or("ERR maxage is not an integer or out of range")?;
+                    let age_s = u64::try_from(age_s).ok().filter(|age_s| *age_s > 0);
+                    let age_s = age_s.ok_or("ERR maxage should be greater than 0")?;
+                    all.retain(|client| client.since.elapsed().as_secs() >= age_s);
+                }
                 (b"skipme", is @ (b"yes" | b"no")) => skips_me = is == b"yes",
                 _ => return Err(SYNTAX.into()),
             }
@@ -282,17 +281,27 @@ impl Resp {
         Ok(Value::OKAY)
     }
 
-    pub(super) fn tell_monitors(&self, name: &str, words: &[Bytes]) {
+    pub(super) fn is_monitored(&self) -> bool {
         let clients = &self.service.common.clients;
-        if !clients.is_attended.load(Ordering::Relaxed)
-            || clients.monitors.lock().is_empty()
-            || commands_in("admin").is_some_and(|admin| admin.contains(name))
-        {
-            return;
+        clients.is_attended.load(Ordering::Relaxed) && !clients.monitors.lock().is_empty()
+    }
+
+    pub(super) fn tell_monitors(&self, name: &str, words: &[Bytes]) {
+        if self.is_monitored() && !commands_in("admin").is_some_and(|admin| admin.contains(name)) {
+            self.write_to_monitors(&self.client.address, name, words);
         }
-        let now_ms = clock::now_ms();
-        let mut line =
-            format!("{}.{:03}000 [{} {}]", now_ms / 1000, now_ms % 1000, self.database, self.client.address);
+    }
+
+    /// Shows the commands that a script has called, if its answer has a trace.
+    pub(super) fn tell_monitors_of_script(&self, answer: &Value) {
+        for words in Script::trace(answer) {
+            self.write_to_monitors("lua", dkc_resp::whole_name(&words), &words);
+        }
+    }
+
+    fn write_to_monitors(&self, source: &str, name: &str, words: &[Bytes]) {
+        let (clients, now_ms) = (&self.service.common.clients, clock::now_ms());
+        let mut line = format!("{}.{:03}000 [{} {source}]", now_ms / 1000, now_ms % 1000, self.database);
         for (place, word) in words.iter().enumerate() {
             let Some(room) = MONITORED_MAX_BYTES.checked_sub(line.len()) else { break };
             let word = if place > 0 && matches!(name, "auth" | "hello") {

@@ -9,11 +9,11 @@ use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, KeyAct};
 use dkc_kv::{Operation, Operations, Value};
 use dkc_platform::clock;
-use dkc_resp::{COMMANDS, CommandInfo, ConnectionCommand, Version, named, time};
+use dkc_resp::{COMMANDS, ConnectionCommand, Version, time};
 use dkc_router::RouteError;
 
 use super::answer::words_of;
-use super::{CommandResult, REDIS_VERSION, Resp, as_command, text};
+use super::{CommandResult, REDIS_VERSION, Resp, as_command, discovery, text};
 use crate::admission::USER;
 use crate::databases::{DATABASES, namespace_of};
 use crate::keys::soon;
@@ -21,10 +21,6 @@ use crate::memory::MemoryShare;
 
 const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> \
     option can be used to authenticate the client and select the RESP protocol version at the same time";
-
-fn word(word: &'static str) -> Value {
-    Value::Word(Bytes::from_static(word.as_bytes()))
-}
 
 impl Resp {
     pub(super) async fn connection(
@@ -58,15 +54,19 @@ impl Resp {
             "client|unblock" => self.service.common.clients.unblock(words),
             "client|pause" => self.service.common.clients.pause(words),
             "client|unpause" => Ok(self.service.common.clients.unpause()),
-            "client|tracking" => self.set_tracking(words),
+            "client|tracking" => self.set_tracking(words).await,
             "client|caching" => self.opt(&words[0]),
             "client|getredir" => Ok(self.redirect()),
             "client|trackinginfo" => Ok(self.tracking_info()),
             "client|setinfo" => Ok(Value::OKAY),
             "command|count" => Ok(Value::count(COMMANDS.len())),
-            "command" | "command|info" => Ok(command_info(words)),
-            "command|list" => Ok(Value::Array(COMMANDS.iter().map(|command| text(command.name)).collect())),
-            "command|docs" => Ok(command_docs(words)),
+            "command" | "command|info" => Ok(dkc_resp::command_info(words)?),
+            "command|list" => Ok(dkc_resp::command_list(words)?),
+            "command|docs" => Ok(dkc_resp::command_docs(words)?),
+            name if name.starts_with("cluster|") || matches!(name, "asking" | "readonly" | "readwrite") => {
+                discovery::cluster(&self.service.emulation, &command)
+            }
+            name if name.starts_with("sentinel|") => discovery::sentinel(&self.service.emulation, &command),
             "config|get" => self.config_get(words).await,
             "config|set" => self.config_set(words).await,
             "config|resetstat" => {
@@ -134,7 +134,7 @@ impl Resp {
             text("id"),
             Value::Integer(self.client.id as i64),
             text("mode"),
-            text("standalone"),
+            text(self.service.emulation.mode()),
             text("role"),
             text("master"),
             text("modules"),
@@ -184,6 +184,7 @@ impl Resp {
         if self.databases_allowed & 1 << number == 0 {
             self.check_allowed(&namespace, number).await?;
         }
+        self.track_database(&namespace).await?;
         self.use_database(number, namespace);
         Ok(Value::OKAY)
     }
@@ -198,6 +199,7 @@ impl Resp {
             Some(Err(RouteError::Refused(_))) => {
                 return Err(format!(
                     "ERR database {number} is the namespace {namespace}, which this slave may not use. \
+                     Its token lacks it, or it belongs to another slave or token. \
                      To allow it: register pair --id ID --namespace {namespace} --listen ADDRESS:PORT, deploy"
                 ));
             }
@@ -215,6 +217,12 @@ impl Resp {
         (0..DATABASES).filter(is_open).map(|number| 1 << number).sum()
     }
 
+    /// Returns the number of followers that have every acknowledged write, in addition to the leader.
+    pub(super) fn durable_followers(&self) -> usize {
+        let ring = self.service.router.ring().borrow().clone();
+        ring.iter().flat_map(|ring| &ring.tablets).map(|place| place.voters.len() / 2).min().unwrap_or(0)
+    }
+
     /// Implements `WAIT` and `WAITAOF` without waiting, because every acknowledged write is already durable
     /// on a majority of replicas.
     async fn wait(&self, words: &[Bytes]) -> CommandResult {
@@ -222,9 +230,7 @@ impl Resp {
             return Err("ERR value is not an integer or out of range".into());
         }
         self.service.router.tablets().await.map_err(|error| words_of(&error))?;
-        let ring = self.service.router.ring().borrow().clone();
-        let followers = ring.iter().flat_map(|ring| &ring.tablets).map(|place| place.voters.len() / 2).min();
-        let followers = Value::count(followers.unwrap_or(0));
+        let followers = Value::count(self.durable_followers());
         Ok(if words.len() == 2 { followers } else { Value::Array(vec![Value::Integer(1), followers]) })
     }
 }
@@ -234,40 +240,4 @@ fn client_name(name: &Bytes) -> Result<Bytes, String> {
         return Ok(Bytes::copy_from_slice(name));
     }
     Err("ERR Client names cannot contain spaces, newlines or special characters.".into())
-}
-
-fn command_info(names: &[Bytes]) -> Value {
-    Value::Array(match names {
-        [] => COMMANDS.iter().map(describe).collect(),
-        names => names.iter().map(|name| named(name).map_or(Value::NilArray, describe)).collect(),
-    })
-}
-
-fn command_docs(names: &[Bytes]) -> Value {
-    let all: Vec<&CommandInfo> = match names {
-        [] => COMMANDS.iter().collect(),
-        names => names.iter().filter_map(named).collect(),
-    };
-    let each = |command: &CommandInfo| {
-        let docs = Value::Map(vec![text("summary"), text(""), text("group"), text(command.group)]);
-        [text(command.name), docs]
-    };
-    Value::Map(all.into_iter().flat_map(each).collect())
-}
-
-fn describe(command: &CommandInfo) -> Value {
-    let flag = word(if command.is_write { "write" } else { "readonly" });
-    let (first, last, step) = command.keys;
-    Value::Array(vec![
-        text(command.name),
-        Value::Integer(i64::from(command.arity)),
-        Value::Set(vec![flag]),
-        Value::Integer(i64::from(first)),
-        Value::Integer(i64::from(last)),
-        Value::Integer(i64::from(step)),
-        Value::Set(Vec::new()),
-        Value::Set(Vec::new()),
-        Value::Array(Vec::new()),
-        Value::Array(Vec::new()),
-    ])
 }

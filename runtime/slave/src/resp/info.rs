@@ -97,7 +97,9 @@ impl Resp {
             ),
             ("Stats", _) => self.stats_fields(figures),
             (COMMANDS, _) => self.command_fields(),
-            ("Replication", _) => "role:master connected_slaves:0 master_repl_offset:0".into(),
+            ("Replication", _) => {
+                format!("role:master connected_slaves:{} master_repl_offset:0", self.durable_followers())
+            }
             ("CPU", _) => getrusage(UsageWho::RUSAGE_SELF)
                 .map(|usage| {
                     let [system, user] = [usage.system_time(), usage.user_time()]
@@ -105,7 +107,7 @@ impl Resp {
                     format!("used_cpu_sys:{system:.6} used_cpu_user:{user:.6}")
                 })
                 .unwrap_or_default(),
-            ("Cluster", _) => "cluster_enabled:0".into(),
+            ("Cluster", _) => format!("cluster_enabled:{}", u8::from(service.emulation.is_cluster())),
             // Monitoring tools require exactly three numbers in this line, so the size is a separate field.
             ("Keyspace", Some((records @ 1.., bytes))) => {
                 let expiry = figures.expiry.unwrap_or_default();
@@ -126,10 +128,11 @@ impl Resp {
         let port = service.listen.rsplit(':').next().and_then(|port| port.parse::<u16>().ok()).unwrap_or(0);
         format!(
             "redis_version:{REDIS_VERSION} dkcd_version:{} redis_git_sha1:00000000 redis_git_dirty:0 \
-             redis_mode:standalone os:Linux arch_bits:64 multiplexing_api:epoll process_id:{} \
+             redis_mode:{} os:Linux arch_bits:64 multiplexing_api:epoll process_id:{} \
              run_id:{:040x} tcp_port:{port} server_time_usec:{now_ms}000 uptime_in_seconds:{up_s} \
              uptime_in_days:{}",
             env!("CARGO_PKG_VERSION"),
+            service.emulation.mode(),
             std::process::id(),
             service.common.run.get_or_init(dkc_platform::random::unique_u64),
             up_s / 86_400

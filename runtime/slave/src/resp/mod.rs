@@ -8,9 +8,11 @@ mod alone;
 mod answer;
 mod barriers;
 mod blocking;
+mod broadcast;
 mod clients;
 mod config;
 mod connection;
+mod discovery;
 mod functions;
 mod hub;
 mod inbox;
@@ -32,6 +34,7 @@ mod watch;
 use std::sync::{Arc, OnceLock};
 
 use barriers::Form;
+use broadcast::Broadcasts;
 use bytes::{Bytes, BytesMut};
 use clients::{Client, ClientDetails, Clients};
 use dkc_base::ids::Namespace;
@@ -39,6 +42,7 @@ use dkc_cluster::ring::slot_of;
 use dkc_kv::operation::{Act, KeyAct, ReplyAggregation, SetAnswer, StringAct};
 use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, StoreMode, Value, Write};
 use dkc_platform::random;
+pub(super) use dkc_resp::REDIS_VERSION;
 use dkc_resp::acl::{ALWAYS_ALLOWED, User};
 use dkc_resp::settings::Library;
 use dkc_resp::{BlockingCommand, Parser, Subscription, Version};
@@ -63,9 +67,6 @@ use crate::protocol::{
 };
 use crate::upstream::Dialect;
 
-/// The Redis version that the slave reports. Clients derive the supported commands from it.
-pub(super) const REDIS_VERSION: &str = "7.0.15";
-
 const NOAUTH: &str = "NOAUTH Authentication required.";
 const SYNTAX: &str = "ERR syntax error";
 /// The size limit for a command before the login. Redis applies the same limit to each argument.
@@ -80,6 +81,7 @@ pub(super) struct Common {
     places: ScanPositions,
     scripts: Scripts,
     hubs: Hubs,
+    broadcasts: Broadcasts,
     clients: Clients,
     users: Settings<User>,
     libraries: Settings<Library>,
@@ -354,6 +356,11 @@ impl Protocol for Resp {
 
     fn is_subscribed(&self) -> bool {
         self.subscriber.is_some() || self.client.inbox.get().is_some()
+    }
+
+    /// Another client may redirect its invalidations to a RESP3 connection at any time.
+    fn may_get_pushes(&self) -> bool {
+        self.version == Version::Three
     }
 
     fn killed(&self) -> impl Future<Output = ()> + Send + use<> {

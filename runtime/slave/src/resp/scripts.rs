@@ -120,6 +120,9 @@ impl Resp {
         }
         script.caller.rights = self.user.as_ref().map(|(_, user)| user.rights());
         script.caller.has_upstream = self.service.upstream.is_some();
+        if self.is_monitored() {
+            script.ask_for_trace();
+        }
         Ok(Operation { key: script.keys.first().cloned().unwrap_or_default(), act: Act::Script(script) })
     }
 
@@ -134,6 +137,7 @@ impl Resp {
 
     /// Publishes the messages that the script's tablet could not publish, and returns the script's result.
     pub(super) async fn end_script(&self, answer: Value, share: &Arc<MemoryShare>) -> Value {
+        self.tell_monitors_of_script(&answer);
         let (returned, unpublished) = Script::unpack(answer);
         for message in unpublished {
             if let failed @ Value::Error(_) = self.publish_afterwards(message, share).await {

@@ -1,17 +1,23 @@
 //! Implements `CLIENT TRACKING`, which notifies a client when a key that it has read changes.
 //! [`crate::tracked`] keeps the keys.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dkc_base::ids::Namespace;
 use dkc_kv::operation::Act;
-use dkc_kv::{Command, Key, Read, Value};
+use dkc_kv::{Command, KEY_MAX_BYTES, Key, Read, Value};
 use dkc_resp::Request;
 use dkc_router::{Call, RouteError};
 
+use super::answer::words_of;
+use super::broadcast::Broadcast;
 use super::inbox::{Inbox, PushItem};
 use super::{CommandResult, Resp, SYNTAX};
 use crate::batch::BATCH_MAX;
+use crate::protocol::Service;
 use crate::tracked::InvalidationSink;
 
 pub struct Tracking {
@@ -20,7 +26,15 @@ pub struct Tracking {
     opts_in: Option<bool>,
     /// `CLIENT CACHING` has been sent, and applies to the next command or transaction.
     has_opted: bool,
+    /// For `BCAST`, the prefixes and the sources of the invalidations. Reads are then not tracked.
+    broadcast: Option<(Vec<Bytes>, Sources)>,
 }
+
+/// The broadcast of each database that the client has used while it was tracking.
+type Sources = BTreeMap<Namespace, Arc<Broadcast>>;
+
+/// The most prefixes of one client. Each changed key is compared with all of them.
+const PREFIXES_MAX: usize = 1024;
 
 struct Receiver(Arc<Inbox>);
 
@@ -30,9 +44,25 @@ impl InvalidationSink for Receiver {
     }
 }
 
+async fn add_source(
+    service: &Service<Resp>,
+    sources: &mut Sources,
+    namespace: Namespace,
+    prefixes: &[Bytes],
+    keeper: &Arc<dyn InvalidationSink>,
+) -> Result<(), String> {
+    if let Entry::Vacant(entry) = sources.entry(namespace) {
+        let joined = service.common.broadcasts.join(&service.router, entry.key(), prefixes.to_vec(), keeper);
+        let broadcast = joined.await.map_err(|error| words_of(&error))?;
+        entry.insert(broadcast);
+    }
+    Ok(())
+}
+
 impl Resp {
-    pub(super) fn set_tracking(&mut self, words: &[Bytes]) -> CommandResult {
+    pub(super) async fn set_tracking(&mut self, words: &[Bytes]) -> CommandResult {
         let (mut options, mut opts_in, mut redirect) = (words[1..].iter(), None, None);
+        let (mut is_broadcast, mut prefixes) = (false, Vec::new());
         while let Some(option) = options.next() {
             match &option.to_ascii_lowercase()[..] {
                 b"optin" | b"optout" if opts_in.is_some() => {
@@ -50,11 +80,8 @@ impl Resp {
                             .ok_or("ERR The client ID you want redirect to does not exist")?,
                     )
                 }
-                b"bcast" | b"prefix" => {
-                    return Err(
-                        "ERR BCAST is not supported; track what is read, or subscribe to key events".into()
-                    );
-                }
+                b"bcast" => is_broadcast = true,
+                b"prefix" => prefixes.push(Bytes::copy_from_slice(options.next().ok_or(SYNTAX)?)),
                 _ => return Err(SYNTAX.into()),
             }
         }
@@ -63,26 +90,72 @@ impl Resp {
             b"on" if self.service.near.may_be_stale() => {
                 return Err("ERR tracking needs a pair that reads from the leaders, without a cache".into());
             }
-            // Refuse this redirect target, because it would not look for invalidations while it is idle.
-            b"on" if redirect.as_ref().is_some_and(|other| other.id != self.client.id && other.is_deaf()) => {
-                return Err(
-                    "ERR a client of RESP3 subscribes to something before others redirect to it".into()
-                );
+            b"on" if !is_broadcast && !prefixes.is_empty() => {
+                return Err("ERR PREFIX option requires BCAST mode to be enabled".into());
+            }
+            b"on" if is_broadcast && opts_in.is_some() => {
+                return Err("ERR OPTIN and OPTOUT are not compatible with BCAST".into());
             }
             b"on" => {
-                let keeper = Arc::new(Receiver(self.inbox_of(redirect.as_ref().unwrap_or(&self.client))?));
+                let keeper: Arc<dyn InvalidationSink> =
+                    Arc::new(Receiver(self.inbox_of(redirect.as_ref().unwrap_or(&self.client))?));
+                let broadcast =
+                    if is_broadcast { Some(self.join_broadcast(prefixes, &keeper).await?) } else { None };
                 // Replacing the tracking state stops the invalidations for keys that were read earlier, so
                 // invalidate all of them now.
-                if self.tracking.is_some() {
+                if self.tracking.as_ref().is_some_and(|before| before.broadcast.is_none() || !is_broadcast) {
                     keeper.invalidate(None);
                 }
-                Some(Tracking { keeper, opts_in, has_opted: false })
+                Some(Tracking { keeper, opts_in, has_opted: false, broadcast })
             }
             _ => return Err(SYNTAX.into()),
         };
         self.client.shown.lock().redirect =
             self.tracking.as_ref().map(|_| redirect.map_or(0, |other| other.id));
         Ok(Value::OKAY)
+    }
+
+    fn prefixes(&self) -> &[Bytes] {
+        self.tracking
+            .as_ref()
+            .and_then(|tracking| tracking.broadcast.as_ref())
+            .map_or(&[], |(prefixes, _)| prefixes)
+    }
+
+    /// Subscribes to the changes of keys with these prefixes, in addition to those of earlier calls.
+    async fn join_broadcast(
+        &self,
+        mut prefixes: Vec<Bytes>,
+        keeper: &Arc<dyn InvalidationSink>,
+    ) -> Result<(Vec<Bytes>, Sources), String> {
+        if prefixes.is_empty() {
+            prefixes.push(Bytes::new());
+        }
+        prefixes.extend_from_slice(self.prefixes());
+        prefixes.sort();
+        prefixes.dedup();
+        if prefixes.len() > PREFIXES_MAX || prefixes.iter().map(Bytes::len).sum::<usize>() > KEY_MAX_BYTES {
+            return Err(format!(
+                "ERR a client tracks at most {PREFIXES_MAX} prefixes, with {KEY_MAX_BYTES} bytes in all"
+            ));
+        }
+        let earlier = self.tracking.as_ref().and_then(|tracking| tracking.broadcast.as_ref());
+        let mut namespaces: Vec<Namespace> =
+            earlier.iter().flat_map(|(_, all)| all.keys().cloned()).collect();
+        namespaces.push(self.namespace.clone());
+        let mut sources = Sources::new();
+        for namespace in namespaces {
+            add_source(&self.service, &mut sources, namespace, &prefixes, keeper).await?;
+        }
+        Ok((prefixes, sources))
+    }
+
+    /// Extends `BCAST` to a database that the client is about to select.
+    pub(super) async fn track_database(&mut self, namespace: &Namespace) -> Result<(), String> {
+        let Some(Tracking { keeper, broadcast: Some((prefixes, sources)), .. }) = &mut self.tracking else {
+            return Ok(());
+        };
+        add_source(&self.service, sources, namespace.clone(), prefixes, keeper).await
     }
 
     pub(super) fn opt(&mut self, word: &[u8]) -> CommandResult {
@@ -105,6 +178,7 @@ impl Resp {
     pub(super) fn tracking_info(&self) -> Value {
         let flags = match self.tracking.as_ref().map(|tracking| (tracking.opts_in, tracking.has_opted)) {
             None => "off",
+            Some((None, _)) if !self.prefixes().is_empty() => "on bcast",
             Some((None, _)) => "on",
             Some((Some(true), has_opted)) => {
                 if has_opted {
@@ -125,14 +199,14 @@ impl Resp {
         Value::fields([
             ("flags", flags),
             ("redirect", self.redirect()),
-            ("prefixes", Value::Array(Vec::new())),
+            ("prefixes", Value::texts(self.prefixes().iter().cloned())),
         ])
     }
 
     /// Returns the keys that the client may cache after this command. Call it exactly once per command,
     /// because it consumes `CLIENT CACHING`.
     pub(super) fn keys_to_track(&mut self, request: &Request) -> Vec<Bytes> {
-        let Some(tracking) = &mut self.tracking else { return Vec::new() };
+        let Some(tracking @ Tracking { broadcast: None, .. }) = &mut self.tracking else { return Vec::new() };
         let operations = match request {
             Request::Exec => self.transaction.operations().collect(),
             Request::Multi | Request::Connection(_) => return Vec::new(),

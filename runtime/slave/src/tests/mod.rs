@@ -18,6 +18,7 @@ mod pipelines;
 mod recache;
 mod redis;
 mod redis_fixed;
+mod redis_newer;
 mod restore;
 mod runs;
 mod scan;

@@ -34,15 +34,15 @@ impl Redis {
     }
 
     pub fn start_with(options: &[&str]) -> Redis {
+        Redis::start_program("redis-server", options)
+    }
+
+    pub fn start_program(program: &str, options: &[&str]) -> Redis {
         let address = free_address().to_string();
         let (host, port) = address.rsplit_once(':').unwrap();
         let words =
             ["--bind", host, "--port", port, "--save", "", "--appendonly", "no", "--loglevel", "warning"];
-        let process = Command::new("redis-server")
-            .args(words)
-            .args(options)
-            .spawn()
-            .expect("redis-server is installed");
+        let process = Command::new(program).args(words).args(options).spawn().expect(program);
         Redis { process, listen: address }
     }
 
@@ -143,7 +143,7 @@ pub(super) fn encode<S: AsRef<str>>(words: &[S]) -> Vec<u8> {
 }
 
 /// Normalizes a reply by removing the parts that may legitimately differ.
-fn comparable(command: &[String], told: Told) -> Told {
+pub(super) fn comparable(command: &[String], told: Told) -> Told {
     let in_pairs = |all: Vec<Told>| {
         let mut pairs: Vec<Told> = all.chunks(2).map(|pair| Told::All('*', pair.to_vec())).collect();
         pairs.sort();

@@ -233,7 +233,7 @@ async fn a_pop_that_waits_answers_with_the_element_that_came_after_it_looked() {
 }
 
 impl Answers {
-    async fn ask(&mut self, words: &[&[u8]]) -> Told {
+    pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Told {
         self.stream.write_all(&dkc_resp::command(words)).await.unwrap();
         self.next().await
     }
@@ -557,29 +557,22 @@ async fn a_worker_whose_host_dies_while_it_waits_does_not_take_the_next_job() {
 }
 
 /// Commands that Redis 7.0 does not have.
-const NEWER_COMMANDS: [&str; 10] = [
-    "hexpire",
-    "hexpireat",
-    "hexpiretime",
-    "hpersist",
-    "hpexpire",
-    "hpexpireat",
-    "hpexpiretime",
-    "hpttl",
-    "httl",
-    "waitaof",
-];
+const NEWER_COMMANDS: &str = "hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat \
+    hpexpiretime hpttl hsetex httl msetex sentinel waitaof";
 
 #[tokio::test]
 async fn the_rows_of_the_command_table_agree_with_redis() {
     let server = Redis::start();
     let (mut redis, mut differences) = (Answers::new(server.connect().await), Vec::new());
-    for row in dkc_resp::COMMANDS.iter().filter(|row| !NEWER_COMMANDS.contains(&row.name)) {
+    for row in dkc_resp::COMMANDS.iter().filter(|row| NEWER_COMMANDS.split(' ').all(|name| name != row.name))
+    {
         redis.stream.write_all(&encode(&["command", "info", row.name])).await.unwrap();
         let Told::All(_, mut all) = redis.next().await else { panic!("{}", row.name) };
         let Told::All(_, info) = all.remove(0) else { panic!("Redis lacks {}", row.name) };
         let number = |number: i32| Told::Line(format!(":{number}"));
-        let mut is_same = info[1] == number(row.arity);
+        // Redis 7.2 has added an option to these two.
+        let arity = if matches!(row.name, "zrank" | "zrevrank") { -row.arity } else { row.arity };
+        let mut is_same = info[1] == number(arity);
         // Redis describes the keys and categories of such a command in its subcommands.
         if row.subcommands.is_empty() {
             let Told::All(_, mut theirs) = info[6].clone() else { panic!("{}", row.name) };
@@ -599,4 +592,76 @@ async fn the_rows_of_the_command_table_agree_with_redis() {
         }
     }
     assert!(differences.is_empty(), "{differences:#?}");
+}
+
+/// Returns the key specifications in a reply to `COMMAND INFO`, without their notes and flags.
+fn key_searches(info: &[Told]) -> Vec<Vec<Told>> {
+    let Told::All(_, specs) = &info[8] else { panic!("{info:?}") };
+    let searches = |spec: &Told| match spec {
+        Told::All(_, fields) => fields[fields.len() - 4..].to_vec(),
+        other => panic!("{other:?}"),
+    };
+    specs.iter().map(searches).collect()
+}
+
+#[tokio::test]
+async fn command_describes_keys_and_flags_as_redis_does() {
+    let (_slave, _redis, mut ours, mut theirs) = both().await;
+    let mut differences = Vec::new();
+    for row in dkc_resp::COMMANDS.iter().filter(|row| NEWER_COMMANDS.split(' ').all(|name| name != row.name))
+    {
+        let mut infos = Vec::new();
+        for side in [&mut ours, &mut theirs] {
+            let Told::All(_, mut all) = side.ask(&[b"command", b"info", row.name.as_bytes()]).await else {
+                panic!()
+            };
+            let Told::All(_, info) = all.remove(0) else { panic!("{}", row.name) };
+            let Told::All(_, flags) = &info[2] else { panic!("{info:?}") };
+            // These are the flags by which clients route a command.
+            let has = ["+write", "+readonly", "+blocking", "+movablekeys"]
+                .map(|flag| flags.contains(&Told::Line(flag.into())));
+            infos.push((has, info[3..6].to_vec(), key_searches(&info)));
+        }
+        if infos[0] != infos[1] {
+            differences.push(format!("{}\nours  {:?}\nredis {:?}", row.name, infos[0], infos[1]));
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+    for filter in ["pattern zrange*", "aclcat geo", "pattern xinfo|*", "module none"] {
+        let mut lists = Vec::new();
+        for side in [&mut ours, &mut theirs] {
+            let line = format!("command list filterby {filter}");
+            let Told::All(_, mut all) = side.ask(&Vec::from_iter(line.split(' ').map(str::as_bytes))).await
+            else {
+                panic!()
+            };
+            all.sort();
+            lists.push(all);
+        }
+        assert_eq!(lists[0], lists[1], "{filter}");
+    }
+}
+
+#[tokio::test]
+async fn a_worker_that_disconnects_behind_a_long_pipeline_does_not_take_the_next_job() {
+    let (slave, _redis, mut ours, _) = both().await;
+    let mut wait_for_blocked = async |count: usize| {
+        let (until, want) = (Instant::now() + LIMIT, format!("blocked_clients:{count}"));
+        loop {
+            let Told::Text(info) = ours.ask(&[b"INFO", b"clients"]).await else { panic!("a text") };
+            if String::from_utf8(info).unwrap().contains(&want) {
+                return;
+            }
+            assert!(Instant::now() < until, "never {want}");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    let mut worker = TcpStream::connect(&slave.redis).await.unwrap();
+    worker.write_all(&encode(&["BLPOP", "jobs", "0"])).await.unwrap();
+    wait_for_blocked(1).await;
+    worker.write_all(&encode(&["PING"]).repeat(5_000)).await.unwrap();
+    drop(worker);
+    wait_for_blocked(0).await;
+    ours.ask(&[b"RPUSH", b"jobs", b"job"]).await;
+    assert_eq!(ours.ask(&[b"LLEN", b"jobs"]).await, Told::Line(":1".into()));
 }

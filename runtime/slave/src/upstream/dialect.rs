@@ -1,8 +1,10 @@
 //! Defines the interface through which the slave reads and writes an upstream in the upstream's protocol.
 
 use bytes::{Buf, Bytes, BytesMut};
-use dkc_base::ids::{HostAddress, NodeAddress};
+use dkc_base::ids::HostAddress;
 use dkc_kv::operation::Content;
+pub(crate) use dkc_resp::reply::{block, line, spoken};
+pub(crate) use dkc_resp::topology::Topology;
 
 /// The client side of one protocol. Requests are pipelined, and each gets one reply, in order.
 ///
@@ -69,20 +71,6 @@ pub(crate) trait Dialect: Send + Sync {
 /// The result of one write to the upstream. After an error the connection remains usable for other keys.
 pub(crate) type Acknowledgement = Result<(), String>;
 
-/// One Sentinel's or cluster node's view of the upstream.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Topology {
-    /// Redis's configuration epoch, which rises with each failover. It is 0 if the Sentinel or cluster node
-    /// does not allow the query.
-    pub epoch: u64,
-    /// Each primary with the last Redis Cluster slot of its range, or `u16::MAX` under Sentinel. Never empty.
-    pub primaries: Vec<(u16, NodeAddress)>,
-    /// The Sentinels are replacing the primary, so its data cannot be trusted.
-    pub is_failing_over: bool,
-    /// Other Sentinels, or the nodes of the cluster.
-    pub peers: Vec<NodeAddress>,
-}
-
 /// A key as the upstream knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct UpstreamKey {
@@ -115,29 +103,10 @@ pub(crate) enum Lookup {
     Collection,
 }
 
-/// Returns the line that starts at `at`, without its CRLF, and the offset of the next line.
-pub(crate) fn line(input: &BytesMut, at: usize) -> Option<(&[u8], usize)> {
-    let end = at + input[at..].windows(2).position(|two| two == b"\r\n")?;
-    Some((&input[at..end], end + 2))
-}
-
-/// Returns `length` bytes from `at` on, and the offset after the CRLF that follows them.
-pub(crate) fn block(input: &BytesMut, at: usize, length: usize) -> Option<(Bytes, usize)> {
-    let end = at.checked_add(length)?;
-    (input.len() >= end + 2).then(|| (Bytes::copy_from_slice(&input[at..end]), end + 2))
-}
-
 /// Removes a completely parsed reply from the input and returns it. `read` holds the reply and its end
 /// offset.
 pub(crate) fn taken<T>(input: &mut BytesMut, read: Option<(T, usize)>) -> Option<T> {
     let (value, end) = read?;
     input.advance(end);
     Some(value)
-}
-
-/// Converts a line from the upstream into short printable text for error messages.
-pub(crate) fn spoken(line: &[u8]) -> String {
-    const SHOWN_BYTES_MAX: usize = 200;
-    let shown = &line[..line.len().min(SHOWN_BYTES_MAX)];
-    String::from_utf8_lossy(shown).chars().filter(|character| !character.is_control()).collect()
 }

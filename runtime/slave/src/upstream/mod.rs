@@ -41,7 +41,7 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::config;
 use dkc_cluster::config::UpstreamWrites;
 use dkc_cluster::control::UpstreamStatus;
-use dkc_cluster::ring::companion;
+use dkc_cluster::ring::{UPSTREAM_MARK, companion};
 use dkc_kv::operation::{Act, Content, KeyAct, SetAnswer, StringAct};
 use dkc_kv::{Command, Expiry, Key, Operation, Operations, Read, Recache, Reply, StoreMode, Value, Write};
 use dkc_platform::clock;
@@ -53,8 +53,6 @@ use parking_lot::Mutex;
 use crate::key_access::{KeyAccess, all_uses_of, may_miss, uses_of};
 use crate::statistics::{add, counters};
 
-/// The name suffix of the companion key that marks a key as settled.
-const MARK: &str = "moved";
 /// The name suffix of the temporary key that holds a fetched memcached item with flags until it is renamed to
 /// its real key.
 const STAGED: &str = "arriving";
@@ -176,7 +174,7 @@ impl Upstream {
     /// Returns whether the key is internal to the migration: the mark of a settled key, or the temporary copy
     /// of a fetched item.
     pub fn is_own(key: &[u8]) -> bool {
-        [MARK, STAGED].iter().any(|what| {
+        [UPSTREAM_MARK, STAGED].iter().any(|what| {
             let Some(rest) = key.strip_suffix(what.as_bytes()) else { return false };
             let of = match (rest.strip_suffix(b"::"), rest.strip_suffix(b"}:")) {
                 (Some(of), _) => Some(of),
@@ -361,7 +359,7 @@ impl Upstream {
         }
         // A key that is too long for a mark, or has `}` but no hash tag, always counts as settled. It is
         // never fetched from the upstream.
-        let mark = companion(&key.bytes, MARK).filter(|mark| mark.len() <= dkc_kv::KEY_MAX_BYTES)?;
+        let mark = companion(&key.bytes, UPSTREAM_MARK).filter(|mark| mark.len() <= dkc_kv::KEY_MAX_BYTES)?;
         Some(UnsettledKey { key, mark, of })
     }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dkc_base::ids::NodeAddress;
 use dkc_cluster::config::UpstreamAccess;
-use dkc_cluster::ring::routing_part;
+use dkc_resp::topology::cluster_slot;
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -49,12 +49,6 @@ struct State {
     last_refresh: Option<(Instant, Instant)>,
     /// Why the last refresh found no usable primary.
     error: Option<String>,
-}
-
-/// Returns the Redis Cluster slot of a key, which is based on the CRC-16/XMODEM of the key or its hash tag.
-fn slot_of(key: &[u8]) -> u16 {
-    let step = |crc: u16, _| if crc >> 15 == 1 { crc << 1 ^ 0x1021 } else { crc << 1 };
-    routing_part(key).iter().fold(0, |crc, byte| (0..8).fold(crc ^ u16::from(*byte) << 8, step)) % 16_384
 }
 
 /// Refreshes the primaries periodically until the pair is removed.
@@ -183,7 +177,7 @@ impl Nodes {
         let primaries = self.primaries().await?;
         let mut parts = BTreeMap::new();
         for (place, key) in keys.iter().enumerate() {
-            let slot = slot_of(&key.bytes);
+            let slot = cluster_slot(&key.bytes);
             let (_, link) =
                 &primaries[primaries.partition_point(|(last, _)| *last < slot).min(primaries.len() - 1)];
             let (_, places, sent) = parts.entry(&link.address).or_insert((link, Vec::new(), BytesMut::new()));

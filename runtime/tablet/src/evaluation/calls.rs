@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use dkc_cluster::ring::slot_of;
-use dkc_kv::channels::Message;
-use dkc_kv::operation::{Act, KeyAct, OPERATIONS_MAX, Script};
+use dkc_kv::channels::{self, LeaderQueryKind, Message};
+use dkc_kv::operation::{Act, KeyAct, NamespaceAct, OPERATIONS_MAX, Script};
 use dkc_kv::quota::{is_use, may_grow};
 use dkc_kv::{
     Feature, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, OPERATIONS_ROOM_BYTES, Operation, Operations,
@@ -13,6 +13,7 @@ use dkc_kv::{
 use dkc_resp::Request;
 use dkc_resp::acl::{MissingPermission, User};
 
+use super::compound::{self, SimpleActs};
 use super::unlogged::{EvaluationFacts, sees_expiry};
 use super::{Host, Leader, ScriptAbort, Shortage};
 use crate::Rows;
@@ -30,6 +31,13 @@ const GROWTH_MAX_BYTES: u64 = 2 * VALUE_MAX_BYTES_LIMIT as u64;
 /// writes when it pops a job.
 const FULL_DISK_GROWTH_MAX_BYTES: u64 = 64 * 1024;
 
+/// The trace of a script ends when its commands reach this size.
+const TRACE_MAX_BYTES: usize = 32 * 1024;
+/// The most bytes of one argument in a trace.
+const TRACED_WORD_MAX_BYTES: usize = 256;
+
+const NO_CHANNELS: &str =
+    "CROSSSLOT only a script without keys, or one in a one-slot namespace, can call PUBSUB";
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 const UNDECLARED: &str = "ERR on a pair with an upstream a script may use only the keys that it declares";
 const OTHER_SLOT: &str = "CROSSSLOT the script uses a key outside the slot of its first key. \
@@ -75,10 +83,16 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
             seed: script.seed,
             user: script.caller.rights.as_deref().map(User::of_text),
             unpublished: Vec::new(),
+            trace: Vec::new(),
+            trace_bytes: 0,
         };
         let returned = leader.run(&key.namespace, script, &mut running)?;
         running.calls.usage.may_write |= running.may_write;
-        Ok(Script::answer(returned, running.unpublished))
+        let mut answer = Script::answer(returned, running.unpublished);
+        if script.wants_trace() {
+            Script::add_trace(&mut answer, running.trace);
+        }
+        Ok(answer)
     }
 
     pub fn operation(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
@@ -87,6 +101,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
             Act::Key(KeyAct::Delete { others }) if !others.is_empty() => {
                 self.delete_each(std::iter::once(operation.key).chain(others))
             }
+            Act::Compound(ref act) => compound::carry_out(self, &operation, act),
             _ => self.step(operation),
         }
     }
@@ -174,6 +189,19 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     }
 }
 
+impl<R: Rows> SimpleActs for Calls<'_, '_, R> {
+    fn run(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
+        self.step(operation)
+    }
+
+    fn must_run(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
+        match self.step(operation)? {
+            error @ (Value::Fault(_) | Value::Error(_)) => Err(ScriptAbort(abort_text(self.command, &error))),
+            answer => Ok(answer),
+        }
+    }
+}
+
 /// The [`Host`] of one running script.
 struct RunningScript<'r, 'c, 'a, R: Rows> {
     calls: &'r mut Calls<'c, 'a, R>,
@@ -185,6 +213,9 @@ struct RunningScript<'r, 'c, 'a, R: Rows> {
     user: Option<User>,
     seed: u64,
     unpublished: Vec<Message>,
+    /// The commands so far, if the caller wants them for `MONITOR`.
+    trace: Vec<Vec<Bytes>>,
+    trace_bytes: usize,
 }
 
 impl<R: Rows> Host for RunningScript<'_, '_, '_, R> {
@@ -204,6 +235,7 @@ impl<R: Rows> Host for RunningScript<'_, '_, '_, R> {
             };
             return Ok(Value::error(format!("ERR The user executing the script can't {what}")));
         }
+        self.trace(words);
         let now_ms = self.calls.context.tablet.clock_ms();
         let answer = match request {
             Request::Operation(operation) => self.operation(operation)?,
@@ -213,7 +245,11 @@ impl<R: Rows> Host for RunningScript<'_, '_, '_, R> {
             }
             Request::Known(value) => value,
             Request::Connection(command) if command.name == "time" => dkc_resp::time(now_ms),
-            other => match other.on_namespace() {
+            Request::Connection(command) if command.name == "info" => {
+                dkc_resp::info_for_script(&command.words)
+            }
+            Request::Channels(query) => self.describe_channels(&query),
+            other => match self.on_namespace(&other) {
                 Some(_) if self.script.caller.has_upstream => Value::error(UNDECLARED),
                 Some(_) if self.calls.command.key.namespace.tag().is_none() => Value::error(OTHER_SLOT),
                 Some(operation) => self.operation(operation)?,
@@ -249,6 +285,41 @@ impl<R: Rows> Host for RunningScript<'_, '_, '_, R> {
 }
 
 impl<R: Rows> RunningScript<'_, '_, '_, R> {
+    fn trace(&mut self, words: &[Bytes]) {
+        if !self.script.wants_trace() || self.trace_bytes >= TRACE_MAX_BYTES {
+            return;
+        }
+        let mut call = Vec::new();
+        for word in words {
+            let word = &word[..word.len().min(TRACED_WORD_MAX_BYTES)];
+            self.trace_bytes += size_of::<Value>() + word.len();
+            call.push(Bytes::copy_from_slice(word));
+            if self.trace_bytes >= TRACE_MAX_BYTES {
+                break;
+            }
+        }
+        self.trace.push(call);
+    }
+
+    fn on_namespace(&self, request: &Request) -> Option<Operation> {
+        if *request != Request::RandomKey {
+            return request.on_namespace();
+        }
+        Some(Operation {
+            key: Bytes::new(),
+            act: Act::Namespace(NamespaceAct::RandomKey { seed: self.seed }),
+        })
+    }
+
+    /// Answers `PUBSUB`. Only the tablet of the channels knows the subscribers.
+    fn describe_channels(&self, query: &LeaderQueryKind) -> Value {
+        let Key { namespace, bytes } = &self.calls.command.key;
+        if slot_of(namespace, bytes) != slot_of(namespace, &channels::KEY) {
+            return Value::error(NO_CHANNELS);
+        }
+        self.calls.leader.describe_channels(namespace, query).unwrap_or_else(|| Value::error(NOT_ALLOWED))
+    }
+
     fn operation(&mut self, operation: Operation) -> Result<Value, ScriptAbort> {
         if operation.act.is_write() && !self.may_write {
             return Ok(Value::error("ERR Write commands are not allowed from read-only scripts."));

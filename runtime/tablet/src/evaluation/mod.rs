@@ -12,6 +12,7 @@
 //! does the transaction that contains it.
 
 mod calls;
+mod compound;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -25,7 +26,7 @@ use calls::Calls;
 use dkc_base::ids::Namespace;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
-use dkc_kv::channels::Message;
+use dkc_kv::channels::{LeaderQueryKind, Message};
 use dkc_kv::operation::{Act, Script};
 use dkc_kv::{Effects, Fault, Feature, Key, Operation, Operations, Reply, Value, Write};
 use unlogged::EvaluationFacts;
@@ -68,6 +69,10 @@ pub trait Leader {
     fn is_known(&self, feature: Feature) -> bool;
     /// Returns the number of clients that will receive a message.
     fn receivers(&self, namespace: &Namespace, message: &Message) -> u64;
+    /// Answers `PUBSUB` for a script. Returns `None` if the leader cannot.
+    fn describe_channels(&self, _namespace: &Namespace, _query: &LeaderQueryKind) -> Option<Value> {
+        None
+    }
     /// Whether the log entry has room and time left for another item after `items`.
     fn takes_more(&self, items: &[Item]) -> bool;
     /// Whether the log entry will be proposed with a memory budget (`EntryTerms::has_budget`).

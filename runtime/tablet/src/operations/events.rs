@@ -195,6 +195,7 @@ fn event_of(act: &Act, is_first: bool, exists: bool) -> Option<Event> {
         | Act::Geo(GeoAct::Positions(_) | GeoAct::Hashes(_) | GeoAct::Distance(..))
         | Act::Publish(_)
         | Act::Script(_)
+        | Act::Compound(_)
         | Act::Namespace(_) => None,
     }
 }

@@ -10,6 +10,7 @@ mod bit_fields;
 mod bits;
 mod collection;
 mod combination;
+mod compound;
 mod conversion;
 mod dump;
 mod encoding;
@@ -204,7 +205,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.flush(namespace, 0);
                 Ok(Value::OKAY)
             }
-            Act::Geo(_) | Act::HyperLogLog(_) => misrouted(),
+            Act::Geo(_) | Act::HyperLogLog(_) | Act::Compound(_) => misrouted(),
         }
     }
 }
@@ -231,6 +232,7 @@ impl<R: Rows> View<'_, R> {
                 self.field_times(&key, fields, *is_absolute, *in_seconds)
             }
             Act::Namespace(act) => self.namespace(namespace, act),
+            Act::Compound(act) => self.compound(&key, act),
             Act::Publish(_) | Act::Script(_) | Act::HyperLogLog(_) | Act::Fields(..) => misrouted(),
         }
     }

@@ -12,6 +12,9 @@ use crate::Rows;
 use crate::rows::data_row;
 use crate::view::View;
 
+/// `RANDOMKEY` chooses among this many neighbouring keys.
+const DRAWN_KEYS: usize = 64;
+
 impl<R: Rows> View<'_, R> {
     pub(super) fn namespace(&self, namespace: &Namespace, act: &NamespaceAct) -> ActResult<Value, R> {
         Ok(match act {
@@ -27,8 +30,30 @@ impl<R: Rows> View<'_, R> {
                 if *is_scan { Value::Array(vec![Value::Text("0".into()), keys]) } else { keys }
             }
             NamespaceAct::Events => Value::Text(self.tablet.events(namespace).to_string().into()),
+            NamespaceAct::RandomKey { seed } => Value::of(self.random_key(namespace, *seed)?),
             NamespaceAct::Flush => return misrouted(),
         })
+    }
+
+    /// Chooses one of the keys that follow a random name, or else one of the first keys.
+    fn random_key(&self, namespace: &Namespace, seed: u64) -> ActResult<Option<Bytes>, R> {
+        let prefix = data_row(&key_of(namespace, &Bytes::new()));
+        for from in [&seed.to_be_bytes()[..], &[]] {
+            let mut names = Vec::new();
+            self.scan(&prefix, from, &mut |name, _| {
+                names.push(self.meter.load(name));
+                names.len() < DRAWN_KEYS
+            })?;
+            let first = seed as usize % names.len().max(1);
+            names.rotate_left(first);
+            for name in names {
+                if self.find_row(&key_of(namespace, &name))?.live().is_some() {
+                    return Ok(Some(name));
+                }
+            }
+        }
+        // The rows that were tried belong to expired or flushed keys.
+        Ok(self.keys(namespace, b"*", None)?.pop())
     }
 
     fn keys(&self, namespace: &Namespace, pattern: &[u8], kind: Option<&[u8]>) -> ActResult<Vec<Bytes>, R> {

@@ -117,6 +117,12 @@ fn expiring_bytes(key: &Blob, (field, value, _): &ExpiringField) -> usize {
     blob_bytes(key) + 2 * blob_bytes(field) + blob_bytes(value)
 }
 
+/// Returns whether the next page of an export continues a collection. Such a cursor has further fields after
+/// its `TABLET:KEY`.
+pub fn is_inside_collection(cursor: &str) -> bool {
+    cursor.matches(':').count() > 1
+}
+
 /// An upper bound on the overhead of one element in a log entry.
 const ELEMENT_REST_BYTES: usize = 16;
 

@@ -5,6 +5,7 @@ mod ids;
 
 use dkc_kv::operation::StreamAct;
 use dkc_kv::operation::stream::{GroupAct, IdRange, NewId, StreamId, Trim, TrimStrategy};
+use dkc_kv::operation::{Act, CompoundAct, StreamStart};
 
 use super::row::*;
 use super::subcommands::{bad_syntax, help};
@@ -238,19 +239,23 @@ fn read(words: &mut Words<'_>, in_group: bool) -> Parse {
     if in_group && reader.is_none() {
         return Err("ERR Missing GROUP option for XREADGROUP".into());
     }
-    let after = others.split_off(others.len() / 2).into_iter().map(|word| match (&word[..], in_group) {
-        (b"$", false) | (b">", true) => Ok(None),
+    let starts = others.split_off(others.len() / 2).into_iter().map(|word| match (&word[..], in_group) {
+        (b"$", false) | (b">", true) => Ok(StreamStart::After(None)),
+        (b"+", false) => Ok(StreamStart::LastEntry),
         (b"$", true) => {
             Err("ERR The $ ID is meaningless in the context of XREADGROUP: use > or an ID".into())
         }
         (b">", false) => Err("ERR The > ID can be specified only when calling XREADGROUP".into()),
-        (word, _) => ids::exact(word).map(Some),
+        (word, _) => ids::exact(word).map(|id| StreamStart::After(Some(id))),
     });
-    let after = after.collect::<Result<_, Refused>>()?;
-    let key = others.remove(0);
-    let act = match reader {
-        Some(reader) => StreamAct::ReadGroup { others, after, count, reader, needs_ack },
-        None => StreamAct::Read { others, after, count },
+    let starts = starts.collect::<Result<Vec<_>, Refused>>()?;
+    let (key, after) = (others.remove(0), starts.iter().map(|start| start.waits_after()).collect());
+    let act: Act = match reader {
+        Some(reader) => StreamAct::ReadGroup { others, after, count, reader, needs_ack }.into(),
+        None if starts.contains(&StreamStart::LastEntry) => {
+            CompoundAct::ReadStreams { others, starts, count }.into()
+        }
+        None => StreamAct::Read { others, after, count }.into(),
     };
     match block_ms {
         Some(ms) => blocking(operation(key, act), (ms > 0).then_some(ms)),

@@ -99,6 +99,8 @@ impl Client {
 
 /// Commands whose example cannot succeed on a connection of its own.
 const ALWAYS_REFUSED: [&str; 5] = ["auth", "discard", "exec", "move", "swapdb"];
+/// These succeed only on a pair with an emulation.
+const NEED_EMULATION: [&str; 5] = ["asking", "cluster", "readonly", "readwrite", "sentinel"];
 /// The slave parses these, but the scripted servers keep no subscribers and cannot answer them.
 const NEED_SUBSCRIBERS: [&str; 4] = ["subscribe", "psubscribe", "ssubscribe", "pubsub"];
 
@@ -110,7 +112,11 @@ async fn every_command_of_the_table_has_an_example_that_succeeds() {
         (COMMANDS.iter().map(|it| it.name).collect(), vec![]);
     for words in examples() {
         missing.remove(words[0].as_str());
-        let may_fail = ALWAYS_REFUSED.iter().chain(&NEED_SUBSCRIBERS).any(|name| *name == words[0]);
+        let may_fail = ALWAYS_REFUSED
+            .iter()
+            .chain(&NEED_EMULATION)
+            .chain(&NEED_SUBSCRIBERS)
+            .any(|name| *name == words[0]);
         if client.fails(&words, Way::Direct).await && !may_fail {
             failing.push(shown(&words));
         }

@@ -25,6 +25,12 @@ fn all_keys(first: &Key, others: &[Bytes]) -> Vec<Key> {
 }
 
 impl<R: Rows> View<'_, R> {
+    /// Returns the id of the newest entry that has not been deleted.
+    pub(super) fn last_entry_id(&self, key: &Key) -> ActResult<Option<StreamId>, R> {
+        let Some(stream) = self.open_stream(key)? else { return Ok(None) };
+        Ok(self.entries_reversed(&stream, IdRange::first(1))?.first().map(|(id, _)| *id))
+    }
+
     pub(super) fn stream(&self, key: &Key, act: &StreamAct) -> ActResult<Value, R> {
         Ok(match act {
             StreamAct::Length => {

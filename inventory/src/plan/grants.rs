@@ -1,0 +1,72 @@
+//! Decides to which namespaces a slave's certificate grants access: those of its pairs, and the databases 1 to
+//! 15 of its Redis pairs.
+//!
+//! *Invariant:* `SELECT` does not reach a namespace that belongs to a pair of another slave or to a token.
+//! The slave itself enforces the passwords of its own pairs.
+
+use std::collections::BTreeSet;
+
+use dkc_base::ids::Namespace;
+use dkc_cluster::config::{Pair, Protocol};
+use dkc_cluster::meta::{TokenEnd, TokenView};
+
+use super::steps::ObservedNode;
+use crate::enrolled::views;
+use crate::model::{Inventory, NodeName};
+
+pub(super) fn pairs<'a>(inventory: &'a Inventory, node: &NodeName) -> &'a [Pair] {
+    match node {
+        NodeName::Slave(_, id) => inventory.slaves.get(id).map(|slave| &slave.pairs[..]).unwrap_or_default(),
+        NodeName::Server(..) => &[],
+    }
+}
+
+/// Returns the namespaces that the slave's certificate should have.
+pub(super) fn namespaces(inventory: &Inventory, place: &ObservedNode<'_>) -> BTreeSet<Namespace> {
+    let own = pairs(inventory, &place.node);
+    let databases = own.iter().flat_map(|pair| databases(inventory, place, pair));
+    databases.chain(own.iter().map(|pair| pair.namespace.clone())).collect()
+}
+
+/// Returns the namespaces of the slave's present certificate, if it has one that lists them.
+pub(super) fn present(place: &ObservedNode<'_>) -> Option<BTreeSet<Namespace>> {
+    place.facts.node(&place.node).certificate?.namespaces
+}
+
+/// Returns those of a pair's databases that nobody else has a claim to.
+fn databases(inventory: &Inventory, place: &ObservedNode<'_>, own: &Pair) -> BTreeSet<Namespace> {
+    let (cluster, mut databases) = (place.node.cluster(), BTreeSet::from_iter(own.other_databases()));
+    if databases.is_empty() {
+        return databases;
+    }
+    for slave in inventory.slaves.values().filter(|slave| slave.cluster == *cluster) {
+        // An open Redis port beside database 0 only exists to make that database available.
+        let has_first = slave.pairs.iter().any(|pair| pair.namespace == own.namespace);
+        let is_open = |pair: &Pair| {
+            pair.protocol == Protocol::Redis
+                && pair.password_sha256.is_none()
+                && !pair.listen.starts_with('/')
+        };
+        for pair in slave.pairs.iter().filter(|pair| !(has_first && is_open(pair))) {
+            databases.remove(&pair.namespace);
+        }
+    }
+    let mut reports = views(inventory, place.observed, cluster).peekable();
+    // If no server can list the tokens, an existing pair gains nothing.
+    if let (None, Some(present)) = (reports.peek(), present(place).filter(|it| it.contains(&own.namespace))) {
+        databases.retain(|database| present.contains(database));
+    }
+    for report in reports {
+        let of_tokens = report.tokens.iter().filter(|token| may_have_slaves(token)).map(|it| &it.namespaces);
+        let claims = of_tokens.chain(report.enrolled.values().map(|slave| &slave.namespaces));
+        for namespace in claims.filter(|claim| !claim.contains(&own.namespace)).flatten() {
+            databases.remove(namespace);
+        }
+    }
+    databases
+}
+
+/// Returns whether a token can have slaves, now or later, that the servers do not list as enrolled.
+fn may_have_slaves(token: &TokenView) -> bool {
+    token.end.is_none() || (token.is_reusable() && !matches!(token.end, Some(TokenEnd::Revoked(_))))
+}

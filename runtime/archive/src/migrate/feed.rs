@@ -1,0 +1,231 @@
+//! Receives the replication stream of one primary, as a replica does: after `PSYNC` comes a status line, then
+//! possibly a snapshot, and then commands.
+
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use dkc_base::ids::NodeAddress;
+use dkc_kv::rdb::file::{SaveFile, SavedKey};
+use dkc_resp::reply::spoken;
+
+use super::interface::{MigrateError, Options, Shell};
+use super::link::{Link, READ_BYTES, SILENCE_MAX, refusal};
+use super::spool::{Spool, SpoolReader};
+use super::state::Position;
+use crate::import::aof::{Command, Commands};
+
+/// The interval of the acknowledgements. A primary starts to send commands only after the first one that
+/// follows its snapshot.
+const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const LINE_MAX_BYTES: u64 = 1024;
+/// The length of the marker that ends a snapshot of unknown size.
+const END_MARKER_BYTES: usize = 40;
+/// The acknowledged offset until the primary has answered `PSYNC`.
+const NO_OFFSET: u64 = u64::MAX;
+
+/// The primary's answer to `PSYNC`.
+#[derive(Debug, PartialEq, Eq)]
+pub enum SyncKind {
+    /// A snapshot follows.
+    Full,
+    /// The stream continues at the requested position.
+    Continued,
+    /// The primary accepts no replica, for this reason.
+    Refused(String),
+}
+
+pub struct Feed {
+    address: NodeAddress,
+    spool: Arc<Spool>,
+    commands: Commands<BufReader<SpoolReader>>,
+    /// The position at which `commands` began.
+    start: Position,
+    /// The database that the stream has selected.
+    pub database: u64,
+    acknowledged: Arc<AtomicU64>,
+}
+
+impl Feed {
+    /// Asks for the stream after `position`, or for a snapshot. [`Feed::sync_kind`] reads the answer.
+    pub fn request(
+        address: &NodeAddress,
+        options: &Options,
+        position: Option<&Position>,
+    ) -> Result<Feed, MigrateError> {
+        let mut link = Link::open(address, options)?;
+        // A server that refuses these also refuses `PSYNC`, or needs none of them. Valkey sends expiring hash
+        // fields only to a replica that reports version 9.
+        link.ask(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
+        link.ask(&[b"REPLCONF", b"version", b"9.0.0"])?;
+        let start =
+            position.cloned().unwrap_or(Position { replication_id: "?".into(), offset: 0, database: 0 });
+        let next = position.map_or("-1".into(), |position| (position.offset + 1).to_string());
+        link.send(&dkc_resp::command(&[b"PSYNC", start.replication_id.as_bytes(), next.as_bytes()]))?;
+        let directory = options.state_file.parent().unwrap_or(Path::new("."));
+        let spool = Spool::create(directory).map_err(|error| {
+            MigrateError::Refused(format!("cannot write in {}: {error}", directory.display()))
+        })?;
+        let acknowledged = Arc::new(AtomicU64::new(NO_OFFSET));
+        std::thread::spawn({
+            let (spool, acknowledged) = (spool.clone(), acknowledged.clone());
+            move || {
+                spool.end(
+                    receive(link, &spool, &acknowledged).map_or_else(|error| error.to_string(), String::from),
+                )
+            }
+        });
+        let commands = Commands::new(BufReader::with_capacity(READ_BYTES, SpoolReader(spool.clone())), 0);
+        Ok(Feed { address: address.clone(), spool, commands, database: start.database, start, acknowledged })
+    }
+
+    /// Describes a failed read. It is temporary if the connection has ended.
+    fn failed(&self, why: impl std::fmt::Display) -> MigrateError {
+        match self.spool.end_reason() {
+            Some(why) => {
+                MigrateError::Temporary(format!("the replication from {} has ended: {why}", self.address))
+            }
+            None => MigrateError::Refused(format!(
+                "cannot read the replication stream of {}: {why}",
+                self.address
+            )),
+        }
+    }
+
+    /// Waits at most `time` for input, and returns whether there is some.
+    pub fn wait(&mut self, time: Duration) -> bool {
+        self.commands.is_in_transaction()
+            || !self.commands.input().buffer().is_empty()
+            || self.spool.wait(time)
+    }
+
+    /// Reads a line. The primary sends empty lines while it prepares a snapshot.
+    fn line(&mut self, shell: &dyn Shell) -> Result<String, MigrateError> {
+        let mut line = Vec::new();
+        while line.trim_ascii().is_empty() {
+            shell.check_stop()?;
+            if self.wait(POLL_INTERVAL) {
+                line.clear();
+                let read = self.commands.input().take(LINE_MAX_BYTES).read_until(b'\n', &mut line);
+                read.map_err(|error| self.failed(error))?;
+            }
+        }
+        Ok(spoken(line.trim_ascii()))
+    }
+
+    pub fn sync_kind(&mut self, shell: &dyn Shell) -> Result<SyncKind, MigrateError> {
+        let line = self.line(shell)?;
+        let kind = match line.split(' ').collect::<Vec<_>>()[..] {
+            ["+FULLRESYNC", id, offset] => {
+                let offset = offset.parse().map_err(|_| self.failed(&line))?;
+                (self.start, self.database) =
+                    (Position { replication_id: id.into(), offset, database: 0 }, 0);
+                SyncKind::Full
+            }
+            ["+CONTINUE"] => SyncKind::Continued,
+            // After a failover, the new primary continues the stream under a new id.
+            ["+CONTINUE", id] => {
+                self.start.replication_id = id.into();
+                SyncKind::Continued
+            }
+            _ => match refusal(&self.address, line.trim_start_matches('-')) {
+                MigrateError::Refused(why) => return Ok(SyncKind::Refused(why)),
+                error => return Err(error),
+            },
+        };
+        self.acknowledge();
+        Ok(kind)
+    }
+
+    /// Reads the snapshot that follows [`SyncKind::Full`], and passes each key to `visit`.
+    pub fn read_snapshot(
+        &mut self,
+        shell: &dyn Shell,
+        visit: &mut dyn FnMut(SavedKey) -> Result<(), MigrateError>,
+    ) -> Result<(), MigrateError> {
+        let head = self.line(shell)?;
+        if !head.starts_with('$') {
+            return Err(MigrateError::Temporary(format!("{} has not sent a snapshot: {head}", self.address)));
+        }
+        let mut file = SaveFile::new(self.commands.input());
+        let outcome = loop {
+            match file.next_key() {
+                Ok(Some(saved)) => visit(saved)?,
+                end => break end,
+            }
+        };
+        outcome.map_err(|why| self.failed(why))?;
+        if head.starts_with("$EOF:") {
+            let read = self.commands.input().read_exact(&mut [0; END_MARKER_BYTES]);
+            read.map_err(|error| self.failed(error))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the next command if it has begun to arrive.
+    pub fn next_command(&mut self) -> Result<Option<Command>, MigrateError> {
+        if !self.wait(Duration::ZERO) {
+            return Ok(None);
+        }
+        self.commands.next().map_err(|why| self.failed(why))
+    }
+
+    pub fn is_in_transaction(&self) -> bool {
+        self.commands.is_in_transaction()
+    }
+
+    /// Returns the offset at the end of the last command that was returned, or of its transaction.
+    pub fn offset(&self) -> u64 {
+        self.start.offset + self.commands.position()
+    }
+
+    pub fn position(&self) -> Position {
+        Position {
+            replication_id: self.start.replication_id.clone(),
+            offset: self.offset(),
+            database: self.database,
+        }
+    }
+
+    /// Tells the primary that all commands so far are stored. Its `WAIT` counts this replica.
+    pub fn acknowledge(&self) {
+        self.acknowledged.store(self.offset(), Ordering::Relaxed);
+    }
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        self.spool.end("it is no longer needed".into());
+    }
+}
+
+/// Copies the stream into the spool and sends acknowledgements, until the connection or the spool ends.
+fn receive(mut link: Link, spool: &Spool, acknowledged: &AtomicU64) -> io::Result<&'static str> {
+    link.socket.set_read_timeout(Some(POLL_INTERVAL))?;
+    let (mut buffer, mut heard, mut told) = (vec![0; READ_BYTES], Instant::now(), Instant::now());
+    while spool.end_reason().is_none() && heard.elapsed() < SILENCE_MAX {
+        match link.stream.read(&mut buffer) {
+            Ok(0) => return Ok("the server has closed the connection"),
+            Ok(count) => {
+                spool.write(&buffer[..count])?;
+                heard = Instant::now();
+            }
+            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
+            Err(error) => return Err(error),
+        }
+        let offset = acknowledged.load(Ordering::Relaxed);
+        if offset != NO_OFFSET && told.elapsed() >= ACKNOWLEDGE_INTERVAL {
+            link.stream.write_all(&dkc_resp::command(&[
+                b"REPLCONF",
+                b"ACK",
+                offset.to_string().as_bytes(),
+            ]))?;
+            link.stream.flush()?;
+            told = Instant::now();
+        }
+    }
+    Ok("the server is silent")
+}

@@ -1,0 +1,270 @@
+//! Runs the phases of one attempt: the copy, the comparison, and the wait until the source is idle.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use dkc_base::text::count;
+
+use super::compare::{Comparison, Finding};
+use super::feed::{Feed, SyncKind};
+use super::follow::Follower;
+use super::interface::{MigrateError, Report, SourceKey};
+use super::migration::Migration;
+use super::source::Source;
+
+/// The interval at which the position is saved and the lag is measured.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500);
+const WAIT: Duration = Duration::from_millis(20);
+/// The pause between two scans of a source that is still being written.
+const SCAN_PAUSE: Duration = Duration::from_millis(500);
+const PROGRESS_KEYS: u64 = 1000;
+/// The migration fails if an idle source still differs in this many comparisons in a row.
+const REPAIRS_MAX: u32 = 5;
+
+const SCAN_LIMITS: &str = "A scan reads each key at another moment and sees no later change. The result is \
+    complete only if the applications have stopped writing before the last scan begins";
+
+const STILL_DIFFERS: &str = "keys keep differing although the source is idle; check that no application writes \
+    to the namespace, and that its quota evicts no keys";
+
+pub fn run(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
+    let keys = migration.claim_all()?;
+    let follower = if migration.options.scans { None } else { synchronise(migration, keys)? };
+    let mut report = match follower {
+        Some(follower) => Replication { follower, checked: Instant::now() }.follow(migration)?,
+        None => scan(migration)?,
+    };
+    let now = Source::connect(migration.options, &migration.source.peers)?;
+    if now.layout != migration.source.layout {
+        return Err(resharded());
+    } else if now.addresses() != migration.source.addresses() {
+        // The old primary is idle only because the applications have left it.
+        return Err(MigrateError::Temporary("the source has a new primary".into()));
+    }
+    report.left_out = migration.left_out()?;
+    migration.state.remove()?;
+    Ok(report)
+}
+
+fn resharded() -> MigrateError {
+    MigrateError::StartOver("the slots of the source have moved".into())
+}
+
+/// Resumes the replication, or stores a snapshot of every shard. Returns `None` if the source accepts no
+/// replicas.
+fn synchronise(migration: &mut Migration<'_>, keys: u64) -> Result<Option<Follower>, MigrateError> {
+    let (shell, saved) = (migration.shell, migration.state.get().clone());
+    if !saved.positions.is_empty() && saved.layout != migration.source.layout {
+        return Err(resharded());
+    }
+    let addresses = migration.source.addresses();
+    let request = |(shard, address)| Feed::request(address, migration.options, saved.positions.get(shard));
+    let mut feeds = addresses.iter().enumerate().map(request).collect::<Result<Vec<_>, _>>()?;
+    let kinds = feeds.iter_mut().map(|feed| feed.sync_kind(shell)).collect::<Result<Vec<_>, _>>()?;
+    let offsets = migration.source.offsets();
+    let refusal =
+        kinds.iter().find_map(|kind| if let SyncKind::Refused(why) = kind { Some(why) } else { None });
+    let offsets = match (refusal, &offsets) {
+        (Some(why), _) | (None, Err(MigrateError::Refused(why))) => {
+            shell.warn(&format!("dkc cannot follow the source as a replica, and scans it instead: {why}"));
+            return Ok(None);
+        }
+        _ => offsets?,
+    };
+    if !kinds.contains(&SyncKind::Full) {
+        shell.say("resuming the interrupted migration");
+        return Ok(Some(Follower::new(feeds, offsets)));
+    }
+    if !saved.positions.is_empty() {
+        let why = "the source no longer has the changes since the interruption (raise its repl-backlog-size)";
+        if kinds.contains(&SyncKind::Continued) {
+            return Err(MigrateError::StartOver(why.into()));
+        }
+        shell.warn(&format!("{why}; the copy starts over"));
+    }
+    store_snapshots(migration, &mut feeds, keys)?;
+    Ok(Some(Follower::new(feeds, vec![0; offsets.len()])))
+}
+
+fn store_snapshots(migration: &mut Migration<'_>, feeds: &mut [Feed], keys: u64) -> Result<(), MigrateError> {
+    let (shell, layout, mut copied) = (migration.shell, migration.source.layout.clone(), 0);
+    migration.state.change(|state| state.positions.clear())?;
+    migration.state.get().claimed.iter().try_for_each(|database| migration.target.empty(*database))?;
+    shell.begin("copy", keys);
+    for feed in feeds.iter_mut() {
+        feed.read_snapshot(shell, &mut |saved| {
+            if migration.claim(saved.database)? {
+                migration.target.replace((saved.database, saved.key.clone()), Some(saved))?;
+                copied += 1;
+                if copied % PROGRESS_KEYS == 0 {
+                    shell.advance(copied, "keys".into());
+                }
+            }
+            Ok(())
+        })?;
+    }
+    migration.target.finish()?;
+    migration.state.change(|state| {
+        (state.layout, state.positions) = (layout, feeds.iter().map(Feed::position).collect())
+    })?;
+    shell.end(count(copied, "key"));
+    Ok(())
+}
+
+/// A follower with the time of its last checkpoint.
+struct Replication {
+    follower: Follower,
+    checked: Instant,
+}
+
+impl Replication {
+    fn follow(mut self, migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
+        let (shell, idle) = (migration.shell, migration.options.idle);
+        self.follower.take_changed();
+        self.compare(migration, None)?;
+        if self.follower.last_write.elapsed() < idle {
+            shell.say(&format!(
+                "dkc is in step with the source. Stop the applications' writes now; the migration ends {} after the last one",
+                humantime::format_duration(idle)
+            ));
+        }
+        let mut repairs = 0;
+        loop {
+            shell.begin("follow", 0);
+            while self.follower.last_write.elapsed() < idle || !self.catches_up_without_writes(migration)? {
+                self.step(migration, None)?;
+                self.follower.wait(WAIT);
+            }
+            shell.end(format!("{}; the source is idle", count(self.follower.commands, "change")));
+            let (last_write, changed) = (self.follower.last_write, self.follower.take_changed());
+            let is_equal =
+                changed.as_ref().is_some_and(HashSet::is_empty) || self.compare(migration, changed)?;
+            let is_idle =
+                self.catches_up_without_writes(migration)? && self.follower.last_write == last_write;
+            repairs = if is_idle { repairs + 1 } else { 0 };
+            if is_idle && !is_equal && repairs == REPAIRS_MAX {
+                return Err(MigrateError::Refused(STILL_DIFFERS.into()));
+            } else if is_idle && is_equal {
+                let claimed = migration.state.get().claimed.iter();
+                let keys = claimed.map(|database| migration.target.count(*database)).sum::<Result<_, _>>()?;
+                return Ok(Report { keys, repaired: self.follower.repaired, ..Report::default() });
+            }
+        }
+    }
+
+    /// Compares these keys, or all keys for `None`, while it follows the source. A key that changes meanwhile
+    /// is left to the next comparison. Returns whether all were equal. Otherwise the next comparison covers all
+    /// keys, because the cause may have affected others.
+    fn compare(
+        &mut self,
+        migration: &mut Migration<'_>,
+        keys: Option<HashSet<SourceKey>>,
+    ) -> Result<bool, MigrateError> {
+        let total = keys.as_ref().map_or_else(|| migration.claim_all(), |keys| Ok(keys.len() as u64))?;
+        migration.shell.begin("compare", total);
+        let (mut comparison, before) = (Comparison::new(migration, keys, true), self.follower.repaired);
+        let mut has_more = true;
+        while has_more || !self.follower.is_settled() {
+            // Following has priority, because most keys would seem to differ while the cluster lags.
+            if !self.step(migration, Some(comparison.compared.min(total)))? {
+                continue;
+            }
+            has_more = comparison.step(migration, &mut |_, finding| {
+                match finding {
+                    Finding::Differs(theirs) => self.follower.suspect(theirs.key, theirs.moment),
+                    Finding::Unread(key) => self.follower.copy_again(key),
+                }
+                Ok(())
+            })?;
+            if !has_more {
+                self.follower.wait(WAIT);
+            }
+        }
+        let differed = self.follower.repaired - before;
+        migration
+            .shell
+            .end(format!("{}, {differed} differed and were copied again", count(comparison.compared, "key")));
+        if differed > 0 {
+            self.follower.forget_changed();
+        }
+        Ok(differed == 0)
+    }
+
+    /// Applies the next commands, and now and then saves the position and reports the lag. Returns whether
+    /// all commands that have arrived are applied.
+    fn step(&mut self, migration: &mut Migration<'_>, compared: Option<u64>) -> Result<bool, MigrateError> {
+        migration.shell.check_stop()?;
+        let is_drained = self.follower.step(migration)?;
+        // The position is not valid while a key waits for its copy.
+        if self.checked.elapsed() >= CHECKPOINT_INTERVAL && !self.follower.has_stale() {
+            self.checked = Instant::now();
+            migration
+                .state
+                .change(|state| state.positions = self.follower.feeds.iter().map(Feed::position).collect())?;
+            let ends = migration.source.offsets()?;
+            let (changes, quiet_s) = (self.follower.commands, self.follower.last_write.elapsed().as_secs());
+            let text = format!("changes, lag {} bytes, last write {quiet_s} s ago", self.lag_bytes(&ends));
+            match compared {
+                Some(keys) => migration.shell.advance(keys, format!("keys; {changes} {text}")),
+                None => migration.shell.advance(changes, text),
+            }
+        }
+        Ok(is_drained)
+    }
+
+    /// Returns the bytes of commands that the cluster has yet to apply to reach these offsets.
+    fn lag_bytes(&self, ends: &[u64]) -> u64 {
+        self.follower.feeds.iter().zip(ends).map(|(feed, end)| end.saturating_sub(feed.offset())).sum()
+    }
+
+    /// Applies all commands that the source has executed so far. Returns whether none of them was a write.
+    fn catches_up_without_writes(&mut self, migration: &mut Migration<'_>) -> Result<bool, MigrateError> {
+        let (ends, last_write) = (migration.source.offsets()?, self.follower.last_write);
+        while self.lag_bytes(&ends) > 0 || self.follower.has_stale() {
+            self.follower.wait(WAIT);
+            self.step(migration, None)?;
+        }
+        Ok(self.follower.last_write == last_write)
+    }
+}
+
+/// Compares all keys and copies those that differ, until nothing has differed for the idle time.
+fn scan(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
+    let (shell, mut last_difference) = (migration.shell, Instant::now());
+    migration.state.change(|state| state.positions.clear())?;
+    shell.warn(SCAN_LIMITS);
+    let mut is_first = true;
+    loop {
+        let (total, mut copied) = (migration.claim_all()?, 0_u64);
+        shell.begin("scan", total);
+        let (mut comparison, began) = (Comparison::new(migration, None, false), Instant::now());
+        while comparison.step(migration, &mut |target, finding| {
+            let Finding::Differs(theirs) = finding else { return Ok(()) };
+            copied += u64::from(!target.replace(theirs.key, theirs.value)?);
+            Ok(())
+        })? {
+            migration.target.finish()?;
+            shell.check_stop()?;
+            shell.advance(comparison.compared.min(total), format!("keys, {copied} copied"));
+        }
+        shell.end(format!("{}, {copied} copied or deleted", count(comparison.compared, "key")));
+        if copied > 0 {
+            last_difference = Instant::now();
+        } else if began.saturating_duration_since(last_difference) >= migration.options.idle {
+            return Ok(Report { keys: comparison.compared, was_scanned: true, ..Report::default() });
+        }
+        if std::mem::take(&mut is_first) {
+            shell.say("the first copy is complete. Stop the applications' writes now; the scans repeat until nothing differs");
+        }
+        let left = if copied > 0 {
+            Duration::ZERO
+        } else {
+            migration.options.idle.saturating_sub(last_difference.elapsed())
+        };
+        let until = Instant::now() + left.max(SCAN_PAUSE);
+        while Instant::now() < until {
+            std::thread::sleep(WAIT);
+            shell.check_stop()?;
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! Finds the primaries of the source, and reads their keys with ordinary commands.
+
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use dkc_base::ids::NodeAddress;
+use dkc_kv::rdb::file::{SavedKey, decode_dump};
+use dkc_resp::reply::ServerReply;
+use dkc_resp::topology::{Topology, cluster_slot};
+
+use super::interface::{MigrateError, Options, SourceKey};
+use super::link::{Link, refusal};
+
+/// The most keys that one round trip reads. Their values wait in the source's memory, so a round trip has fewer
+/// keys if the previous values were large.
+const FETCH_KEYS: usize = 256;
+const FETCH_BYTES: usize = 16 * 1024 * 1024;
+const SCAN_COUNT: &[u8] = b"500";
+
+pub struct Source {
+    /// The primaries, called *shards*, in the order of their first slots.
+    shards: Vec<Shard>,
+    /// The last slot of each range, with the index of its shard.
+    pub layout: Vec<(u16, usize)>,
+    /// Whether the source has `PEXPIRETIME`. Otherwise expiry times are derived from this machine's clock.
+    pub has_exact_expiry: bool,
+    /// The other Sentinels or cluster nodes.
+    pub peers: Vec<NodeAddress>,
+    /// The number of keys for the next round trip.
+    fetch_keys: usize,
+}
+
+struct Shard {
+    link: Link,
+    database: u64,
+}
+
+/// A position in the replication stream of a shard.
+#[derive(Debug, Clone, Copy)]
+pub struct Moment {
+    pub shard: usize,
+    pub offset: u64,
+}
+
+/// The state of one key at the source.
+pub struct FetchedKey {
+    pub key: SourceKey,
+    /// `None` if the key does not exist.
+    pub value: Option<SavedKey>,
+    /// The value includes exactly the commands up to this moment.
+    pub moment: Moment,
+}
+
+pub fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+}
+
+/// Asks a server for the primaries. A server that is neither a Sentinel nor in a cluster names itself.
+fn topology(address: &NodeAddress, options: &Options) -> Result<Topology, MigrateError> {
+    let mut link = if options.sentinel.is_some() {
+        Link::connect(address, options)?
+    } else {
+        Link::open(address, options)?
+    };
+    match (&options.sentinel, &options.sentinel_password, &options.url.password) {
+        (Some(_), Some(password), _) => link.log_in(None, password)?,
+        // A Sentinel need not have the password of its master.
+        (Some(_), None, Some(password)) => drop(link.log_in(options.url.user.as_deref(), password)),
+        _ => {}
+    }
+    link.require(&[b"PING"])?;
+    let queries = Topology::queries(options.sentinel.as_deref());
+    let replies = queries.iter().map(|query| link.ask(query)).collect::<Result<Vec<_>, _>>()?;
+    match (Topology::of_replies(&replies, &address.host), &options.sentinel) {
+        (Some(Topology { is_failing_over: true, .. }), _) => {
+            Err(MigrateError::Temporary("the Sentinels are replacing their master".into()))
+        }
+        (Some(topology), _) => Ok(topology),
+        (None, Some(name)) => {
+            Err(MigrateError::Refused(format!("{address} is no Sentinel of a master named {name}")))
+        }
+        (None, None) => {
+            let info = link.require(&[b"INFO", b"server"])?;
+            let has_mode = |mode| info.text().unwrap_or_default().contains(mode);
+            if has_mode("_mode:sentinel") {
+                return Err(MigrateError::Refused(format!(
+                    "{address} is a Sentinel; name its master with --sentinel"
+                )));
+            } else if has_mode("_mode:cluster") {
+                return Err(MigrateError::Refused(format!(
+                    "{address} does not list its slots; allow CLUSTER SLOTS"
+                )));
+            }
+            let primaries = vec![(u16::MAX, address.clone())];
+            Ok(Topology { epoch: 0, primaries, is_failing_over: false, peers: Vec::new() })
+        }
+    }
+}
+
+impl Source {
+    /// Connects to all primaries. It asks `peers` if no address of the URL answers.
+    pub fn connect(options: &Options, peers: &[NodeAddress]) -> Result<Source, MigrateError> {
+        let mut found = Err(MigrateError::Stopped);
+        for address in options.url.addresses.iter().chain(peers) {
+            found = found.or_else(|_| topology(address, options));
+        }
+        let Topology { mut primaries, peers, .. } = found?;
+        primaries.sort();
+        let (mut shards, mut layout) = (Vec::<Shard>::new(), Vec::new());
+        for (last_slot, address) in primaries {
+            let index = shards.iter().position(|shard| shard.link.address == address).unwrap_or(shards.len());
+            if index == shards.len() {
+                shards.push(Shard { link: Link::open(&address, options)?, database: 0 });
+            }
+            layout.push((last_slot, index));
+        }
+        // Only a server that knows the command complains about its arguments.
+        let probe = shards[0].link.ask(&[b"PEXPIRETIME"])?;
+        let has_exact_expiry = matches!(probe, ServerReply::Error(why) if why.contains("wrong number"));
+        Ok(Source { shards, layout, has_exact_expiry, peers, fetch_keys: 1 })
+    }
+
+    pub fn addresses(&self) -> Vec<NodeAddress> {
+        self.shards.iter().map(|shard| shard.link.address.clone()).collect()
+    }
+
+    fn shard_of(&self, key: &[u8]) -> usize {
+        let slot = if self.shards.len() == 1 { 0 } else { cluster_slot(key) };
+        self.layout[self.layout.partition_point(|(last, _)| *last < slot).min(self.layout.len() - 1)].1
+    }
+
+    /// Returns the number of keys in each database that has any.
+    pub fn databases(&mut self) -> Result<BTreeMap<u64, u64>, MigrateError> {
+        let counts = |line: &str| {
+            let (database, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
+            Some((database.parse().ok()?, rest.split(',').next()?.parse::<u64>().ok()?))
+        };
+        let mut all = BTreeMap::new();
+        for shard in &mut self.shards {
+            let info = shard.link.require(&[b"INFO", b"keyspace"])?;
+            for (database, keys) in info.text().unwrap_or_default().lines().filter_map(counts) {
+                *all.entry(database).or_default() += keys;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns the number of function libraries, or 0 if the source does not tell.
+    pub fn libraries(&mut self) -> Result<usize, MigrateError> {
+        Ok(self.shards[0].link.ask(&[b"FUNCTION", b"LIST"])?.items().len())
+    }
+
+    /// Returns the current end of each shard's replication stream.
+    pub fn offsets(&mut self) -> Result<Vec<u64>, MigrateError> {
+        let offset = |Shard { link, .. }: &mut Shard| {
+            offset_in(&link.require(&[b"ROLE"])?).ok_or_else(|| refusal(&link.address, "no offset in ROLE"))
+        };
+        self.shards.iter_mut().map(offset).collect()
+    }
+
+    /// Returns a page of a database's keys, and the next cursor, which is `None` after the last page.
+    pub fn scan(
+        &mut self,
+        shard: usize,
+        database: u64,
+        cursor: &str,
+    ) -> Result<(Vec<Bytes>, Option<String>), MigrateError> {
+        let link = self.shards[shard].select(database)?;
+        let page = link.require(&[b"SCAN", cursor.as_bytes(), b"COUNT", SCAN_COUNT])?;
+        let [next, keys] = page.items() else {
+            return Err(refusal(&link.address, "an invalid page of SCAN"));
+        };
+        let name = |key: &ServerReply| if let ServerReply::Text(name) = key { name.clone() } else { None };
+        Ok((
+            keys.items().iter().filter_map(name).collect(),
+            next.text().filter(|next| *next != "0").map(str::to_owned),
+        ))
+    }
+
+    /// Reads keys with their values, and passes them to `visit` one by one. Without `needs_moments`, every
+    /// offset is 0.
+    pub fn fetch(
+        &mut self,
+        keys: impl IntoIterator<Item = SourceKey>,
+        needs_moments: bool,
+        visit: &mut dyn FnMut(FetchedKey) -> Result<(), MigrateError>,
+    ) -> Result<(), MigrateError> {
+        let mut groups: BTreeMap<(usize, u64), Vec<Bytes>> = BTreeMap::new();
+        for (database, name) in keys {
+            groups.entry((self.shard_of(&name), database)).or_default().push(name);
+        }
+        let ask_expiry: &[u8] = if self.has_exact_expiry { b"PEXPIRETIME" } else { b"PTTL" };
+        for ((shard, database), names) in groups {
+            let link = self.shards[shard].select(database)?;
+            let mut rest = &names[..];
+            while !rest.is_empty() {
+                let names = rest.split_off(..self.fetch_keys.min(rest.len())).unwrap_or_default();
+                self.fetch_keys = FETCH_KEYS.min(2 * self.fetch_keys);
+                // Each key has a transaction of its own, because a cluster allows only one slot in it.
+                let commands = |name| {
+                    let mut all: Vec<Vec<&[u8]>> =
+                        vec![vec![b"MULTI"], vec![b"DUMP", name], vec![ask_expiry, name]];
+                    all.extend(needs_moments.then(|| vec![&b"ROLE"[..]]));
+                    all.into_iter().chain([vec![&b"EXEC"[..]]]).map(|words| dkc_resp::command(&words))
+                };
+                link.send(&names.iter().flat_map(|name| commands(name)).collect::<Vec<_>>().concat())?;
+                let epoch_ms = if self.has_exact_expiry { 0 } else { now_ms() };
+                for name in names {
+                    (0..3 + usize::from(needs_moments)).try_for_each(|_| link.good_reply().map(drop))?;
+                    let replies = link.good_reply()?;
+                    if let [ServerReply::Text(Some(payload)), ..] = replies.items() {
+                        self.fetch_keys = self.fetch_keys.min(1 + FETCH_BYTES / (1 + payload.len()));
+                    }
+                    let key = (database, name.clone());
+                    let value =
+                        value_in(&replies, &key, epoch_ms).map_err(|why| refusal(&link.address, &why))?;
+                    let offset = replies.items().get(2).and_then(offset_in).unwrap_or(0);
+                    visit(FetchedKey { key, value, moment: Moment { shard, offset } })?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Shard {
+    fn select(&mut self, database: u64) -> Result<&mut Link, MigrateError> {
+        if self.database != database {
+            self.link.require(&[b"SELECT", database.to_string().as_bytes()])?;
+            self.database = database;
+        }
+        Ok(&mut self.link)
+    }
+}
+
+/// Reads the replication offset from the reply to `ROLE` of a primary or a replica.
+fn offset_in(role: &ServerReply) -> Option<u64> {
+    match role.items() {
+        [_, ServerReply::Integer(offset), _] | [_, _, _, _, ServerReply::Integer(offset)] => {
+            (*offset).try_into().ok()
+        }
+        _ => None,
+    }
+}
+
+/// Decodes the replies to `DUMP` and to the question for the expiry, which counts from `epoch_ms`.
+fn value_in(
+    replies: &ServerReply,
+    (database, key): &SourceKey,
+    epoch_ms: u64,
+) -> Result<Option<SavedKey>, String> {
+    match replies.items() {
+        [ServerReply::Text(None), ..] | [_, ServerReply::Integer(-2), ..] => Ok(None),
+        [ServerReply::Text(Some(payload)), ServerReply::Integer(time), ..] => {
+            let (content, field_expiries) =
+                decode_dump(payload).map_err(|_| "a DUMP that dkc cannot read")?;
+            let expires_at_ms = u64::try_from(*time).ok().map(|ms| epoch_ms + ms);
+            Ok(Some(SavedKey {
+                database: *database,
+                key: key.clone(),
+                content,
+                expires_at_ms,
+                field_expiries,
+            }))
+        }
+        [ServerReply::Error(why), ..] => Err(why.clone()),
+        _ => Err("an invalid reply to DUMP".into()),
+    }
+}
+
+/// A scan of all shards and of some databases.
+pub struct KeyScan {
+    /// The shards and databases that remain, last one first.
+    left: Vec<(usize, u64)>,
+    cursor: Option<String>,
+}
+
+impl KeyScan {
+    pub fn new(source: &Source, databases: impl Iterator<Item = u64>) -> KeyScan {
+        let left =
+            databases.flat_map(|database| (0..source.shards.len()).map(move |shard| (shard, database)));
+        KeyScan { left: left.collect(), cursor: None }
+    }
+
+    /// Returns the next keys, or `None` at the end. A key may be returned more than once.
+    pub fn next_page(&mut self, source: &mut Source) -> Result<Option<Vec<SourceKey>>, MigrateError> {
+        let Some(&(shard, database)) = self.left.last() else { return Ok(None) };
+        let (names, next) = source.scan(shard, database, self.cursor.as_deref().unwrap_or("0"))?;
+        self.cursor = next;
+        self.left.pop_if(|_| self.cursor.is_none());
+        Ok(Some(names.into_iter().map(|name| (database, name)).collect()))
+    }
+}

@@ -1,0 +1,97 @@
+//! Records the progress of a migration in a file, so that it can resume.
+//!
+//! *Invariant:* the cluster has the effect of every command up to a recorded position, and maybe of later
+//! ones.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
+
+use dkc_platform::durable_file;
+use serde::{Deserialize, Serialize};
+
+use super::interface::{MigrateError, Options};
+
+/// A position in the replication stream of one shard.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    pub replication_id: String,
+    pub offset: u64,
+    /// The database that the stream has selected there.
+    pub database: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct State {
+    /// The source, without its password.
+    source: String,
+    /// The databases whose namespaces the migration may overwrite.
+    pub claimed: BTreeSet<u64>,
+    /// The source's slot ranges at the time of the copy.
+    pub layout: Vec<(u16, usize)>,
+    /// The position of each shard. Empty until all snapshots are stored.
+    pub positions: Vec<Position>,
+}
+
+pub struct StateFile {
+    path: PathBuf,
+    state: State,
+    /// Whether this process has asked the operator about the namespaces that an earlier one has claimed.
+    pub is_confirmed: bool,
+    _lock: File,
+}
+
+impl StateFile {
+    /// Locks and reads the file. The state of a migration from another source is ignored.
+    pub fn open(options: &Options) -> Result<StateFile, MigrateError> {
+        let path = options.state_file.clone();
+        let failed = |error| MigrateError::Refused(format!("cannot use {}: {error}", path.display()));
+        let lock = File::create(path.with_extension("lock")).map_err(failed)?;
+        if lock.try_lock().is_err() {
+            return Err(MigrateError::Refused(format!(
+                "another migration into {} is running",
+                options.namespace
+            )));
+        }
+        let source = format!("{} {}", options.url, options.sentinel.as_deref().unwrap_or_default());
+        let saved = match fs::read(&path) {
+            Ok(bytes) => serde_json::from_slice(&bytes).ok(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => return Err(failed(error)),
+        };
+        let state = saved
+            .filter(|saved: &State| saved.source == source)
+            .unwrap_or(State { source, ..State::default() });
+        Ok(StateFile { path, state, is_confirmed: false, _lock: lock })
+    }
+
+    pub fn get(&self) -> &State {
+        &self.state
+    }
+
+    pub fn change(&mut self, change: impl FnOnce(&mut State)) -> Result<(), MigrateError> {
+        let before = self.state.clone();
+        change(&mut self.state);
+        if self.state == before {
+            return Ok(());
+        }
+        let text = serde_json::to_vec(&self.state).expect("the state is plain data");
+        durable_file::replace(&self.path, &text, crate::FILE_MODE).map_err(|error| self.failed(&error))
+    }
+
+    /// Forgets a finished migration. Applications now write to the namespaces, so another run must ask before
+    /// it overwrites them.
+    pub fn remove(&mut self) -> Result<(), MigrateError> {
+        match fs::remove_file(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed
+                .and_then(|()| durable_file::sync_directory_of(&self.path))
+                .map_err(|error| self.failed(&error)),
+        }
+    }
+
+    fn failed(&self, error: &io::Error) -> MigrateError {
+        MigrateError::Refused(format!("cannot write {}: {error}", self.path.display()))
+    }
+}

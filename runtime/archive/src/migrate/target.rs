@@ -1,0 +1,194 @@
+//! Reads and writes the cluster's side of a migration, in batches.
+
+use std::collections::BTreeMap;
+
+use bytes::BytesMut;
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::{Blob, ControlReply, ControlRequest, DataRequest, ExportedRecord, IMPORT_RECORDS};
+use dkc_kv::codec::{decode_reply, encode_command};
+use dkc_kv::operation::Act;
+use dkc_kv::rdb::file::SavedKey;
+use dkc_kv::{Command, KEY_MAX_BYTES, Key, Operation, Operations, Read, Reply, Value, Write};
+
+use super::interface::{MigrateError, Options, Shell, SourceKey};
+use crate::import::ImportLimits;
+use crate::import::saved::Converter;
+
+/// A request is sent when it reaches this size.
+const REQUEST_BYTES: usize = 2 * 1024 * 1024;
+
+/// The answers of a transaction, or the reason why it has changed nothing.
+pub type Answers = Result<Vec<Value>, String>;
+
+pub struct Target<'m> {
+    options: &'m Options,
+    shell: &'m dyn Shell,
+    /// The records and deletions that have not been sent yet. No key is in both.
+    records: Vec<ExportedRecord>,
+    records_database: u64,
+    records_bytes: usize,
+    deletions: Vec<SourceKey>,
+    /// The keys of the source that the cluster cannot store, with the reason.
+    pub left_out: BTreeMap<SourceKey, String>,
+}
+
+fn unexpected(reply: &ControlReply) -> MigrateError {
+    MigrateError::Refused(format!("unexpected reply of a server: {reply:?}"))
+}
+
+/// Combines operations on keys of one slot. The list must not be empty.
+pub fn transaction(namespace: Namespace, watched: Vec<(bytes::Bytes, u64)>, all: Vec<Operation>) -> Command {
+    let key = Key { namespace, bytes: all[0].key.clone() };
+    let operations = Box::new(Operations { key, watched: Some(watched), all });
+    if operations.is_write() {
+        Command::Write(Write::Operations(operations))
+    } else {
+        Command::Read(Read::Operations(operations))
+    }
+}
+
+impl<'m> Target<'m> {
+    pub fn new(options: &'m Options, shell: &'m dyn Shell) -> Target<'m> {
+        let (records, deletions, left_out) = Default::default();
+        Target { options, shell, records, records_database: 0, records_bytes: 0, deletions, left_out }
+    }
+
+    /// Returns the namespace of a database that moves.
+    pub fn namespace(&self, database: u64) -> Namespace {
+        self.options.namespace_of(database).expect("only databases that move reach the target")
+    }
+
+    pub fn count(&self, database: u64) -> Result<u64, MigrateError> {
+        match self
+            .shell
+            .ask(ControlRequest::Data(DataRequest::Count { namespace: self.namespace(database) }))?
+        {
+            ControlReply::Data(Reply::Count { records, .. }) => Ok(records),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Deletes all keys of a database.
+    pub fn empty(&self, database: u64) -> Result<(), MigrateError> {
+        let flush = Command::Write(Write::Flush { namespace: self.namespace(database), after_ms: 0 });
+        self.execute(&[flush])?
+            .into_iter()
+            .try_for_each(|answers| answers.map(drop))
+            .map_err(MigrateError::Refused)
+    }
+
+    /// Executes independent commands, and returns their answers in order.
+    pub fn execute(&self, commands: &[Command]) -> Result<Vec<Answers>, MigrateError> {
+        let (mut all, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for (index, command) in commands.iter().enumerate() {
+            let mut encoded = BytesMut::new();
+            encode_command(command, &mut encoded);
+            bytes += encoded.len();
+            batch.push(Blob::compact(&encoded));
+            if index + 1 == commands.len() || batch.len() == IMPORT_RECORDS || bytes >= REQUEST_BYTES {
+                bytes = 0;
+                match self.shell.ask(ControlRequest::Execute { commands: std::mem::take(&mut batch) })? {
+                    ControlReply::Executed(replies) => {
+                        all.extend(replies.into_iter().map(|reply| answers(&reply?)))
+                    }
+                    other => return Err(unexpected(&other)),
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Runs the same actions on each key.
+    pub fn on_each(&self, keys: &[SourceKey], acts: &[Act]) -> Result<Vec<Answers>, MigrateError> {
+        let command = |(database, key): &SourceKey| {
+            let all = acts.iter().map(|act| Operation { key: key.clone(), act: act.clone() });
+            transaction(self.namespace(*database), Vec::new(), all.collect())
+        };
+        self.execute(&keys.iter().map(command).collect::<Vec<_>>())
+    }
+
+    pub fn export(
+        &self,
+        database: u64,
+        cursor: Option<String>,
+    ) -> Result<(Vec<ExportedRecord>, Option<String>), MigrateError> {
+        let (namespace, prefix) = (self.namespace(database), Blob::Text(String::new()));
+        match self.shell.ask(ControlRequest::Export { namespace, prefix, cursor })? {
+            ControlReply::Exported { records, next } => Ok((records, next)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub fn limits(&self) -> ImportLimits {
+        ImportLimits { database: None, value_max_bytes: self.options.value_max_bytes, now_ms: 0 }
+    }
+
+    /// Replaces a key, or deletes it for `None` or for a value that the cluster cannot store. Returns whether
+    /// the key is left out. Call [`Target::finish`] before the key is used or replaced again.
+    pub fn replace(&mut self, key: SourceKey, value: Option<SavedKey>) -> Result<bool, MigrateError> {
+        let records = match value.map(|saved| self.limits().records(saved)) {
+            Some(Ok(records)) => records,
+            refused => {
+                self.deletions.extend((key.1.len() <= KEY_MAX_BYTES).then(|| key.clone()));
+                match refused.and_then(Result::err) {
+                    Some(why) => self.left_out.insert(key.clone(), why),
+                    None => self.left_out.remove(&key),
+                };
+                return Ok(self.left_out.contains_key(&key));
+            }
+        };
+        self.left_out.remove(&key);
+        for record in records {
+            if self.records.len() == IMPORT_RECORDS
+                || self.records_bytes >= REQUEST_BYTES
+                || self.records_database != key.0
+            {
+                self.send_records()?;
+            }
+            self.records_database = key.0;
+            self.records_bytes += record.size_bytes();
+            self.records.push(record);
+        }
+        Ok(false)
+    }
+
+    fn send_records(&mut self) -> Result<(), MigrateError> {
+        if self.records.is_empty() {
+            return Ok(());
+        }
+        self.shell.check_stop()?;
+        let (namespace, records) = (self.namespace(self.records_database), std::mem::take(&mut self.records));
+        self.records_bytes = 0;
+        self.shell.ask(ControlRequest::Import { namespace, records, keeps_existing: false }).map(drop)
+    }
+
+    /// Sends the replacements that are still buffered.
+    pub fn finish(&mut self) -> Result<(), MigrateError> {
+        self.send_records()?;
+        let (keys, delete) =
+            (std::mem::take(&mut self.deletions), crate::import::step::delete(&Default::default()).act);
+        self.on_each(&keys, &[delete])?
+            .into_iter()
+            .try_for_each(|answers| answers.map(drop))
+            .map_err(MigrateError::Refused)
+    }
+
+    /// Describes the keys that were left out, with one line for each reason.
+    pub fn describe_left_out(&self) -> Vec<String> {
+        let mut report = Converter::new(self.limits());
+        self.left_out.iter().for_each(|((_, key), why)| report.note(key, why.clone()));
+        report.left_out()
+    }
+}
+
+/// Decodes a reply. A transaction that was not run because of a watched key has no answers.
+fn answers(encoded: &Blob) -> Answers {
+    let encoded = encoded.to_bytes().map_err(|error| error.to_string())?;
+    match decode_reply(&encoded.into()).map_err(|error| error.to_string())? {
+        Reply::Value(Value::Array(answers)) => Ok(answers),
+        Reply::Value(Value::NilArray) | Reply::Done => Ok(Vec::new()),
+        Reply::Value(Value::Fault(fault)) => Err(fault.to_string()),
+        Reply::Value(Value::Error(why)) => Err(String::from_utf8_lossy(&why).into_owned()),
+        other => Err(format!("unexpected reply: {other:?}")),
+    }
+}

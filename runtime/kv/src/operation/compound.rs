@@ -1,0 +1,122 @@
+//! Defines the actions that are composed of simpler ones. Most commands since Redis 7.2 are of this kind.
+//!
+//! *Invariant:* a compound action never appears in the log. The leader evaluates every write that contains
+//! one, as it does for a script, and replicates only the simple writes that result. A new compound action
+//! therefore needs no new disk format, and does not prevent a rollback.
+//!
+//! *Invariant:* variants and fields are only added at the end, because postcard encodes them by position.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::stream::StreamId;
+use super::usage::{OtherKeys, Usage};
+use super::{Condition, SetAnswer};
+use crate::{Expiry, Feature};
+
+/// An action that the tablet carries out as several simple actions, atomically.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CompoundAct {
+    /// `SET` with `IFEQ`
+    SetIfEqual {
+        /// The new value.
+        value: Bytes,
+        /// The value that the key must have.
+        expected: Bytes,
+        /// The new expiry. `None` keeps the current one.
+        expiry: Option<Expiry>,
+        /// The form of the reply.
+        answer: SetAnswer,
+    },
+    /// `MSETEX`
+    SetMany {
+        /// The value of the first key.
+        value: Bytes,
+        /// Further keys and their values.
+        others: Vec<(Bytes, Bytes)>,
+        /// The condition that all keys must meet.
+        condition: Option<Condition>,
+        /// The new expiry of all keys. `None` keeps their current ones.
+        expiry: Option<Expiry>,
+    },
+    /// `HGETDEL`
+    TakeFields(Vec<Bytes>),
+    /// `HGETEX` with an option. `PERSIST` is [`Expiry::Never`].
+    GetFieldsAndExpire(Vec<Bytes>, Expiry),
+    /// `HSETEX`
+    SetFields {
+        /// The fields and their values.
+        pairs: Vec<(Bytes, Bytes)>,
+        /// The condition that all fields must meet.
+        condition: Option<Condition>,
+        /// The new expiry of all fields. `None` keeps their current ones.
+        expiry: Option<Expiry>,
+    },
+    /// `ZRANK` and `ZREVRANK` with `WITHSCORE`
+    RankWithScore {
+        /// The member to look up.
+        member: Bytes,
+        /// Whether to count from the highest score.
+        is_reverse: bool,
+    },
+    /// `HSCAN` with `NOVALUES`
+    ScanFields {
+        /// The cursor from the previous reply, or 0 to start.
+        after: u64,
+        /// The `COUNT` hint.
+        count: u32,
+    },
+    /// `XREAD` with the id `+` for at least one stream.
+    ReadStreams {
+        /// The keys after the first.
+        others: Vec<Bytes>,
+        /// Where to start in each stream.
+        starts: Vec<StreamStart>,
+        /// The maximum number of entries from each stream.
+        count: u64,
+    },
+}
+
+/// The position at which `XREAD` starts to read a stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StreamStart {
+    /// After this id. `None` is `$`, the end of the stream.
+    After(Option<StreamId>),
+    /// `+`, the last entry.
+    LastEntry,
+}
+
+impl StreamStart {
+    /// Returns the id after which a blocked client waits for entries. `None` is the end of the stream.
+    pub fn waits_after(self) -> Option<StreamId> {
+        match self {
+            StreamStart::After(id) => id,
+            StreamStart::LastEntry => None,
+        }
+    }
+}
+
+impl CompoundAct {
+    pub(super) fn usage(&self) -> Usage {
+        use CompoundAct::*;
+        match self {
+            SetIfEqual { .. } | SetMany { .. } | TakeFields(_) => Usage::write(Feature::Scripts),
+            GetFieldsAndExpire(..) | SetFields { .. } => Usage::write(Feature::Settings),
+            RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } => Usage::read(Feature::Scripts),
+        }
+    }
+
+    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
+        use CompoundAct::*;
+        match self {
+            SetMany { others, .. } => OtherKeys::paired(others),
+            ReadStreams { others, .. } => OtherKeys::list(others),
+            SetIfEqual { .. }
+            | TakeFields(_)
+            | GetFieldsAndExpire(..)
+            | SetFields { .. }
+            | RankWithScore { .. }
+            | ScanFields { .. } => OtherKeys::NONE,
+        }
+    }
+}

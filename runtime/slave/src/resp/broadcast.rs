@@ -1,0 +1,161 @@
+//! Implements `CLIENT TRACKING BCAST`. One task for each namespace polls the leader of every tablet for the
+//! keys that have changed, and passes them to the clients whose prefixes match.
+//!
+//! *Invariant:* a client gets an invalidation for every change after its `CLIENT TRACKING` was answered. If
+//! the slave cannot tell which keys have changed, it invalidates all of them.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dkc_base::ids::{Namespace, TabletId};
+use dkc_cluster::ring::{RingMap, slot_of};
+use dkc_kv::channels::{ChangePosition, ChangedKeys, LeaderQuery, LeaderQueryKind};
+use dkc_kv::codec::unpack;
+use dkc_kv::{Command, Key, Read, Reply, Value};
+use dkc_router::{RouteError, Router};
+use futures::future::{join_all, try_join_all};
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+
+use crate::tracked::InvalidationSink;
+
+/// The pause after a failed poll.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The broadcasts of one pair. Each lasts as long as a client uses it.
+#[derive(Default)]
+pub struct Broadcasts(tokio::sync::Mutex<HashMap<Namespace, Weak<Broadcast>>>);
+
+pub struct Broadcast {
+    receivers: Arc<Receivers>,
+    /// Dropping the set ends the task.
+    _task: JoinSet<()>,
+}
+
+/// The prefixes of a client, and the client.
+type Receiver = (Vec<Bytes>, Weak<dyn InvalidationSink>);
+
+#[derive(Default)]
+struct Receivers(Mutex<Vec<Receiver>>);
+
+/// The position of each tablet, by a key that routes a poll to it.
+type Positions = Vec<(Key, ChangePosition)>;
+
+impl Broadcasts {
+    /// Sends a client the changes of the keys with these prefixes, for as long as the result and `sink` exist.
+    pub async fn join(
+        &self,
+        router: &Router,
+        namespace: &Namespace,
+        prefixes: Vec<Bytes>,
+        sink: &Arc<dyn InvalidationSink>,
+    ) -> Result<Arc<Broadcast>, RouteError> {
+        let mut all = self.0.lock().await;
+        let broadcast = match all.get(namespace).and_then(Weak::upgrade) {
+            Some(broadcast) => broadcast,
+            None => {
+                let (receivers, mut task) = (Arc::<Receivers>::default(), JoinSet::new());
+                let positions = start(router, namespace).await?;
+                task.spawn(follow(router.clone(), namespace.clone(), positions, receivers.clone()));
+                Arc::new(Broadcast { receivers, _task: task })
+            }
+        };
+        all.insert(namespace.clone(), Arc::downgrade(&broadcast));
+        let mut receivers = broadcast.receivers.0.lock();
+        receivers.retain(|(_, sink)| sink.strong_count() > 0);
+        receivers.push((prefixes, Arc::downgrade(sink)));
+        drop(receivers);
+        Ok(broadcast)
+    }
+}
+
+impl Receivers {
+    /// Invalidates these keys, or all keys for `None`.
+    fn invalidate(&self, keys: Option<&[Bytes]>) {
+        for (prefixes, sink) in self.0.lock().iter() {
+            let Some(sink) = sink.upgrade() else { continue };
+            let is_wanted = |key: &&Bytes| prefixes.iter().any(|prefix| key.starts_with(prefix));
+            match keys {
+                Some(keys) => {
+                    keys.iter().filter(is_wanted).for_each(|key| sink.invalidate(Some(key.clone())))
+                }
+                None => sink.invalidate(None),
+            }
+        }
+    }
+}
+
+/// Returns one key for each tablet that holds a part of the namespace.
+fn routing_keys(ring: &RingMap, namespace: &Namespace) -> Vec<Key> {
+    let wanted = if namespace.tag().is_some() { 1 } else { ring.tablets.len() };
+    let mut keys: BTreeMap<TabletId, Bytes> = BTreeMap::new();
+    for name in (0_u32..).map(|number| Bytes::from(number.to_string())) {
+        keys.entry(ring.tablet_of_slot(slot_of(namespace, &name))).or_insert(name);
+        if keys.len() >= wanted {
+            break;
+        }
+    }
+    keys.into_values().map(|bytes| Key { namespace: namespace.clone(), bytes }).collect()
+}
+
+async fn poll(router: &Router, key: &Key, since: Option<ChangePosition>) -> Result<ChangedKeys, RouteError> {
+    let query = LeaderQuery { key: key.clone(), question: LeaderQueryKind::Changes(since) };
+    match router.execute(Command::Read(Read::Channels(Box::new(query)))).await? {
+        Reply::Value(Value::Text(packed)) => {
+            unpack(&packed, "changed keys").map_err(|bad| RouteError::Refused(bad.to_string()))
+        }
+        other => Err(RouteError::Refused(format!("unexpected reply: {other:?}"))),
+    }
+}
+
+/// Makes every tablet record its changes.
+async fn start(router: &Router, namespace: &Namespace) -> Result<Positions, RouteError> {
+    router.tablets().await?;
+    let ring = router.ring().borrow().clone();
+    let keys = ring.iter().flat_map(|ring| routing_keys(ring, namespace));
+    try_join_all(keys.map(|key| async move { poll(router, &key, None).await.map(|first| (key, first.next)) }))
+        .await
+}
+
+async fn follow(router: Router, namespace: Namespace, mut positions: Positions, receivers: Arc<Receivers>) {
+    let mut ring = router.ring();
+    loop {
+        let count = positions.len();
+        let tablets =
+            join_all(positions.iter().map(|(key, at)| follow_tablet(&router, key, *at, &receivers)));
+        // After a split, the new tablet needs a poll of its own. The polls of a one-slot namespace follow its
+        // slot by themselves.
+        let has_split = |ring: &Option<Arc<RingMap>>| {
+            namespace.tag().is_none() && ring.as_ref().is_some_and(|ring| ring.tablets.len() != count)
+        };
+        tokio::select! {
+            _ = tablets => return,
+            is_stopping = async { ring.wait_for(has_split).await.is_err() } => if is_stopping { return },
+        }
+        positions = loop {
+            let started = start(&router, &namespace).await;
+            receivers.invalidate(None);
+            match started {
+                Ok(positions) => break positions,
+                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+            }
+        };
+    }
+}
+
+async fn follow_tablet(router: &Router, key: &Key, mut position: ChangePosition, receivers: &Receivers) {
+    loop {
+        match poll(router, key, Some(position)).await {
+            Ok(ChangedKeys { next, keys }) => {
+                position = next;
+                receivers.invalidate(keys.as_deref());
+            }
+            Err(_) => {
+                receivers.invalidate(None);
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Answers `CLUSTER` and `SENTINEL` on a pair that emulates one of the two.
+//!
+//! Every slave can serve every key, so each names itself as the only primary, and its siblings as replicas
+//! and Sentinels. A client that loses its slave asks a sibling, and then uses that one. The slaves do not
+//! watch each other, so a sibling is always reported as healthy.
+
+use bytes::Bytes;
+use dkc_base::ids::NodeAddress;
+use dkc_cluster::config::Emulation;
+use dkc_kv::Value;
+use dkc_resp::ConnectionCommand;
+use dkc_resp::topology::{CLUSTER_SLOTS, cluster_slot};
+
+use super::{CommandResult, text};
+use crate::emulation::PairEmulation;
+
+/// Redis's own error, by which some clients recognise a standalone server.
+const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
+const NO_SENTINEL: &str =
+    "ERR unknown command 'sentinel'; to enable it for this pair: dkc modify pair --emulate sentinel:NAME";
+const LAST_SLOT: i64 = CLUSTER_SLOTS as i64 - 1;
+
+/// Derives a node id from an address, so that all siblings agree on it.
+fn id_of(address: &NodeAddress) -> String {
+    String::from_utf8_lossy(&dkc_script::digest(address.to_string().as_bytes())).into_owned()
+}
+
+fn host(address: &NodeAddress) -> Value {
+    text(address.host.as_str())
+}
+
+pub(super) fn cluster(emulation: &PairEmulation, command: &ConnectionCommand) -> CommandResult {
+    let nodes = emulation.addresses();
+    let own = nodes.first().filter(|_| emulation.is_cluster()).ok_or(NO_CLUSTER)?;
+    let slots = || vec![Value::Integer(0), Value::Integer(LAST_SLOT)];
+    Ok(match command.name {
+        "cluster|keyslot" => Value::Integer(cluster_slot(&command.words[0]).into()),
+        "cluster|myid" | "cluster|myshardid" => text(id_of(own)),
+        "cluster|info" => text(cluster_info(nodes.len())),
+        "cluster|nodes" => text(nodes.iter().map(|node| node_line(node, own)).collect::<String>()),
+        "cluster|slots" => {
+            let listed = |node: &NodeAddress| {
+                let port = Value::Integer(node.port.into());
+                Value::Array(vec![host(node), port, text(id_of(node)), Value::Map(Vec::new())])
+            };
+            Value::Array(vec![Value::Array(slots().into_iter().chain(nodes.iter().map(listed)).collect())])
+        }
+        "cluster|shards" => {
+            let nodes = Value::Array(nodes.iter().map(|node| shard_node(node, node == own)).collect());
+            Value::Array(vec![Value::fields([("slots", Value::Array(slots())), ("nodes", nodes)])])
+        }
+        // `ASKING`, `READONLY` and `READWRITE` have no effect.
+        _ => Value::OKAY,
+    })
+}
+
+fn cluster_info(nodes: usize) -> String {
+    format!(
+        "cluster_state:ok\r\ncluster_slots_assigned:{CLUSTER_SLOTS}\r\ncluster_slots_ok:{CLUSTER_SLOTS}\r\n\
+         cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{nodes}\r\ncluster_size:1\r\n\
+         cluster_current_epoch:1\r\ncluster_my_epoch:1\r\ncluster_stats_messages_sent:0\r\n\
+         cluster_stats_messages_received:0\r\n"
+    )
+}
+
+fn node_line(node: &NodeAddress, own: &NodeAddress) -> String {
+    let start = format!("{} {}:{}@{}", id_of(node), node.host.as_str(), node.port, node.port);
+    if node == own {
+        format!("{start} myself,master - 0 0 1 connected 0-{LAST_SLOT}\n")
+    } else {
+        format!("{start} slave {} 0 0 1 connected\n", id_of(own))
+    }
+}
+
+fn shard_node(node: &NodeAddress, is_own: bool) -> Value {
+    let port = || Value::Integer(node.port.into());
+    Value::fields([
+        ("id", text(id_of(node))),
+        ("port", port()),
+        ("tls-port", port()),
+        ("ip", host(node)),
+        ("endpoint", host(node)),
+        ("role", text(if is_own { "master" } else { "replica" })),
+        ("replication-offset", Value::Integer(0)),
+        ("health", text("online")),
+    ])
+}
+
+pub(super) fn sentinel(emulation: &PairEmulation, command: &ConnectionCommand) -> CommandResult {
+    let nodes = emulation.addresses();
+    let (Some(Emulation::Sentinel(name)), [own, siblings @ ..]) = (&emulation.kind, &nodes[..]) else {
+        return Err(NO_SENTINEL.into());
+    };
+    let is_known = command.words.first().is_none_or(|asked| asked == name);
+    let master = || {
+        let count = siblings.len().to_string();
+        let more =
+            [("config-epoch", "1"), ("num-slaves", &count), ("num-other-sentinels", &count), ("quorum", "1")];
+        instance(name, own, "master", &more)
+    };
+    let each = |flags, more: &[(&'static str, &str)]| {
+        Value::Array(siblings.iter().map(|node| instance(&node.to_string(), node, flags, more)).collect())
+    };
+    let port = own.port.to_string();
+    Ok(match command.name {
+        "sentinel|get-master-addr-by-name" if is_known => Value::Array(vec![host(own), text(port)]),
+        "sentinel|get-master-addr-by-name" => Value::NilArray,
+        _ if !is_known => return Err("ERR No such master with that name".into()),
+        "sentinel|myid" => text(id_of(own)),
+        "sentinel|master" => master(),
+        "sentinel|masters" => Value::Array(vec![master()]),
+        "sentinel|sentinels" => each("sentinel", &[]),
+        _ => {
+            let link =
+                [("master-link-status", "ok"), ("master-host", own.host.as_str()), ("master-port", &port)];
+            each("slave", &link)
+        }
+    })
+}
+
+/// Describes a master, replica or Sentinel. Sentinel reports numbers as strings.
+fn instance(name: &str, node: &NodeAddress, flags: &str, more: &[(&'static str, &str)]) -> Value {
+    let (port, id) = (node.port.to_string(), id_of(node));
+    let common =
+        [("name", name), ("ip", node.host.as_str()), ("port", &port), ("runid", &id), ("flags", flags)];
+    let field =
+        |(name, value): &(&'static str, &str)| (*name, Value::Text(Bytes::copy_from_slice(value.as_bytes())));
+    Value::fields(common.iter().chain(more).map(field))
+}

@@ -1,0 +1,114 @@
+//! Compares the commands that are newer than Redis 7.0 with Redis 8 and Valkey 9, using random arguments.
+//!
+//! The two servers disagree in places, such as the wording of errors. A reply must equal that of at least one
+//! of them. Errors only have to agree in their first word.
+
+use super::differential::{Random, commands};
+use super::redis::{Answers, Redis, Told, both, comparable, encode};
+use super::*;
+
+const SERVERS: [&str; 2] = [
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/redis/bin/redis-server"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/valkey/bin/valkey-server"),
+];
+
+/// The forms of commands. A word in angle brackets stands for one of its [`choices`].
+const FORMS: &[&str] = &[
+    "set <key> <value> <condition> <get> <expiry>",
+    "set <key> <value> ifeq <value> <get> <expiry>",
+    "msetex 1 <key> <value> <condition> <expiry>",
+    "msetex <count> <key> <value> <key> <value> <expiry> <condition>",
+    "hgetdel <key> <fields>",
+    "hgetex <key> <field-expiry> <fields>",
+    "hsetex <key> <field-condition> <expiry> fields 1 <field> <value>",
+    "hsetex <key> <expiry> <field-condition> fields <count> <field> <value> <field> <value>",
+    "hscan <key> 0 novalues",
+    "zrank <key> <field> withscore",
+    "zrevrank <key> <field> withscore",
+    "zrank <key> <field> <value>",
+    "xread streams <key> +",
+    "xread count 2 streams <key> <key> + 0",
+    "hset <key> <field> <value>",
+    "zadd <key> <count> <field>",
+    "xadd <key> <count>-* f v",
+    "del <key>",
+    "del <key> <key>",
+];
+const KEYS: [&str; 3] = ["{t}a", "{t}b", "{t}c"];
+
+fn choices(word: &str) -> Option<&'static [&'static str]> {
+    Some(match word {
+        "<key>" => &KEYS,
+        "<value>" => &["1", "2", "text"],
+        "<field>" => &["f", "g", "h"],
+        "<count>" => &["2", "2", "2", "2", "1", "3", "0"],
+        "<count>-*" => &["1-*", "2-*"],
+        "<get>" => &["", "get"],
+        "<condition>" => &["", "", "nx", "xx"],
+        "<field-condition>" => &["", "", "fnx", "fxx", "fnx fxx"],
+        "<expiry>" => &["", "", "keepttl", "exat 9000000000", "pxat 8000000000001", "exat 1", "ex x"],
+        "<field-expiry>" => &["", "persist", "exat 9000000000", "pxat 8000000000001", "exat 1", "px -1"],
+        "<fields>" => &["fields 1 f", "fields 2 f g", "fields 3 h g h", "fields 2 f", "fields 0"],
+        _ => return None,
+    })
+}
+
+fn command(random: &mut Random) -> Vec<String> {
+    let words: Vec<&str> = random.of(FORMS).split(' ').collect();
+    let chosen = words.into_iter().map(|word| choices(word).map_or(word, |all| random.of(all)));
+    chosen.flat_map(str::split_whitespace).map(str::to_owned).collect()
+}
+
+/// Runs a command, and then reads all that it may have changed.
+async fn outcome(side: &mut Answers, command: &[String]) -> Vec<Told> {
+    let reads = ["type #", "get #", "pexpiretime #", "hmget # f g h", "hpexpiretime # fields 3 f g h"];
+    let reads = KEYS.iter().flat_map(|key| reads.map(|read| read.replace('#', key)));
+    let reads: Vec<Vec<u8>> = reads.map(|read| encode(&Vec::from_iter(read.split(' ')))).collect();
+    side.stream.write_all(&[encode(command), reads.concat()].concat()).await.unwrap();
+    let mut all = Vec::new();
+    for _ in 0..=reads.len() {
+        all.push(match side.next().await {
+            Told::Line(line) if line.starts_with('-') => Told::Line(line.split(' ').take(1).collect()),
+            told if all.is_empty() => comparable(command, told),
+            told => told,
+        });
+    }
+    all
+}
+
+#[tokio::test]
+#[ignore = "needs Redis 8 and Valkey 9 from tests/install"]
+async fn newer_commands_are_answered_as_by_redis_8_and_valkey_9() {
+    let (_slave, _old, ours, _) = both().await;
+    let servers = SERVERS.map(|program| Redis::start_program(program, &[]));
+    let mut sides =
+        [ours, Answers::new(servers[0].connect().await), Answers::new(servers[1].connect().await)];
+    let (mut random, mut differences, mut agreed) = (Random(1), Vec::new(), 0);
+    let count = commands().min(3000);
+    for number in 0..count {
+        let command = command(&mut random);
+        let mut told = Vec::new();
+        for side in &mut sides {
+            if number == count / 2 {
+                side.ask(&[b"HELLO", b"3"]).await;
+            }
+            told.push(outcome(side, &command).await);
+        }
+        if told[0] != told[1] && told[0] != told[2] {
+            differences.push(format!(
+                "{command:?}\nours   {:?}\nredis  {:?}\nvalkey {:?}",
+                told[0], told[1], told[2]
+            ));
+        }
+        if told.iter().all(|it| *it == told[0]) {
+            agreed += 1;
+        } else {
+            for side in &mut sides {
+                side.ask(&[b"FLUSHALL"]).await;
+            }
+        }
+    }
+    differences.truncate(12);
+    assert!(differences.is_empty(), "{}", differences.join("\n\n"));
+    assert!(agreed > count * 3 / 4, "the servers agree on only {agreed} of {count} commands");
+}

@@ -1,0 +1,12 @@
+//! Runs dkc as the main process of a container: a complete store ([`serve`]) or a slave ([`sidecar`]).
+//!
+//! Both run in the foreground as any user, log to standard error, read their options from the environment,
+//! and write only below their directory. Neither uses an inventory.
+
+mod node;
+mod one_node;
+mod serve;
+mod sidecar;
+
+pub use serve::{ServeArguments, serve};
+pub use sidecar::{SidecarArguments, sidecar};

@@ -1,0 +1,155 @@
+//! Has the parts that `serve` and `sidecar` share: their listeners, running a node, and the readiness check.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use dkc_base::ids::Namespace;
+use dkc_cluster::config::{NodeConfig, Pair, Protocol, layout};
+use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus, SlaveStatus};
+use dkc_platform::{durable_file, fatal};
+use dkc_server::StartError;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use crate::cli::Failure;
+
+/// This file exists in the slave's directory while it waits for its applications to disconnect.
+pub const DRAINING: &str = "run/draining";
+const CONFIG_MODE: u32 = 0o640;
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A TCP port, or `off`.
+#[derive(Debug, Clone, Copy)]
+pub struct Port(Option<u16>);
+
+fn port(word: &str) -> Result<Port, String> {
+    match word.trim().parse() {
+        Ok(port @ 1..) => Ok(Port(Some(port))),
+        _ if word.trim().eq_ignore_ascii_case("off") => Ok(Port(None)),
+        _ => Err("expected a port from 1 to 65535, or off".into()),
+    }
+}
+
+/// The options of both commands.
+//
+// Kubernetes sets variables such as `DKC_REDIS_PORT` for its services, so these end with `_LISTEN`.
+#[derive(Debug, clap::Args)]
+pub struct CommonArguments {
+    /// Directory for all files; it is created if necessary
+    #[arg(long, value_name = "DIR", env = "DKC_DIR")]
+    pub dir: PathBuf,
+    /// Port for the Redis protocol, or off
+    #[arg(long, value_name = "PORT", env = "DKC_REDIS_LISTEN", default_value = "6379", value_parser = port)]
+    pub redis: Port,
+    /// Port for the memcached protocol, or off
+    #[arg(long, value_name = "PORT", env = "DKC_MEMCACHED_LISTEN", default_value = "11211", value_parser = port)]
+    pub memcached: Port,
+    /// Start nothing. Exit with 0 if the process in this directory is ready, and otherwise with 1
+    #[arg(long)]
+    pub check: bool,
+}
+
+impl CommonArguments {
+    /// Returns the pairs for the chosen ports, with the namespace for Redis and the one for memcached.
+    pub fn pairs(&self, ip: IpAddr, [redis, memcached]: [Namespace; 2]) -> Result<Vec<Pair>, Failure> {
+        let wanted = [(self.redis, Protocol::Redis, redis), (self.memcached, Protocol::Memcache, memcached)];
+        let pair = |(Port(port), protocol, namespace)| {
+            Some(Pair::new(SocketAddr::new(ip, port?).to_string(), protocol, namespace))
+        };
+        let pairs: Vec<Pair> = wanted.into_iter().filter_map(pair).collect();
+        if pairs.is_empty() { Err(invalid("--redis and --memcached are both off")) } else { Ok(pairs) }
+    }
+}
+
+pub fn invalid(message: impl std::fmt::Display) -> Failure {
+    Failure { message: message.to_string(), status: fatal::EXIT_CONFIG }
+}
+
+/// Returns a function for `map_err` that describes a failed write.
+pub fn unwritable(path: &Path) -> impl FnOnce(std::io::Error) -> Failure {
+    let path = path.display().to_string();
+    move |error| Failure {
+        message: format!(
+            "cannot write {path}: {error}; --dir must be on a volume that this user may write to"
+        ),
+        status: fatal::EXIT_DISK,
+    }
+}
+
+pub fn write_config(directory: &Path, config: &NodeConfig) -> Result<(), Failure> {
+    let (path, text) =
+        (directory.join(layout::CONFIG), format!("# Rewritten at every start.\n{}", config.to_yaml()));
+    durable_file::replace(&path, text.as_bytes(), CONFIG_MODE).map_err(unwritable(&path))
+}
+
+/// Sends a request to the node in this directory. Returns `None` if it does not answer.
+pub fn ask(directory: &Path, request: &ControlRequest, timeout: Duration) -> Option<ControlReply> {
+    let line = serde_json::to_string(request).ok()?;
+    serde_json::from_str(
+        &dkc_node::control::ask(&directory.join(layout::CONTROL_SOCKET), &line, timeout).ok()?,
+    )
+    .ok()
+}
+
+/// Returns the status of a slave, and whether it has a ring map.
+pub fn slave_status(directory: &Path) -> Option<(SlaveStatus, bool)> {
+    let ControlReply::Status(status) = ask(directory, &ControlRequest::STATUS, STATUS_TIMEOUT)? else {
+        return None;
+    };
+    let RoleStatus::Slave(slave) = status.role else { return None };
+    Some((slave, status.ring_version.0 > 0))
+}
+
+/// Implements `--check` for the slave in this directory.
+pub fn check(directory: &Path) -> Result<(), Failure> {
+    let why = match slave_status(directory) {
+        None => format!("nothing is serving in {}", directory.display()),
+        Some(_) if directory.join(DRAINING).exists() => "it is stopping".into(),
+        Some((slave, true)) if slave.servers.iter().any(|server| server.is_connected) => return Ok(()),
+        Some(_) => "it reaches no server".into(),
+    };
+    Err(Failure { message: format!("not ready: {why}"), status: 1 })
+}
+
+/// Runs a command as the whole program.
+pub fn main(command: impl FnOnce() -> Result<(), Failure>) -> ExitCode {
+    dkc_platform::crash::report_panics();
+    command().map_or_else(Failure::report, |()| ExitCode::SUCCESS)
+}
+
+/// A node that runs in this process.
+pub struct RunningNode {
+    stop: watch::Sender<bool>,
+    task: JoinHandle<Result<(), StartError>>,
+}
+
+impl RunningNode {
+    pub fn start(directory: &Path, config: NodeConfig) -> RunningNode {
+        let (stop, stopped) = watch::channel(false);
+        RunningNode {
+            stop,
+            task: tokio::spawn(crate::start::run_until(directory.to_owned(), config, stopped)),
+        }
+    }
+
+    /// Waits for `work`. Fails if the node ends first.
+    pub async fn during<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
+        tokio::select! {
+            done = work => Ok(done),
+            ended = &mut self.task => Err(match ended {
+                Ok(Err(error)) => error.into(),
+                _ => Failure { message: "the node has ended unexpectedly".into(), status: fatal::EXIT_BUG },
+            }),
+        }
+    }
+
+    pub async fn stop(self) -> Result<(), Failure> {
+        self.stop.send_replace(true);
+        Ok(self
+            .task
+            .await
+            .map_err(|error| Failure { message: error.to_string(), status: fatal::EXIT_BUG })??)
+    }
+}

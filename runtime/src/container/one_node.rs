@@ -1,0 +1,126 @@
+//! Creates the configuration and the certificates of a cluster that consists of one server and one slave in
+//! the same process.
+//!
+//! Every start creates a new certificate authority and discards its key, so nothing ever expires on disk.
+
+use std::fs::DirBuilder;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use dkc_base::ids::{ClusterId, MemberNo, NodeAddress, NodeId, NodeUuid, SlaveId};
+use dkc_cluster::certificate::{CertificateRole, Validity, holder_uri};
+use dkc_cluster::config::{
+    NODE_CONFIG_VERSION, NodeConfig, Pair, Parameters, Role, ServerEntry, ServerRole, SlaveRole, layout,
+};
+use dkc_net::certificates::params::{leaf_params, params};
+use dkc_platform::{clock, durable_file};
+use rcgen::{BasicConstraints, IsCa, Issuer, KeyPair};
+use uuid::Uuid;
+
+use super::node::{invalid, unwritable, write_config};
+use crate::cli::Failure;
+use crate::start::initialise;
+
+const CLUSTER: &str = "local";
+const CERTIFICATE_DAYS: i64 = 3650;
+const PRIVATE_MODE: u32 = 0o600;
+const PRIVATE_DIR_MODE: u32 = 0o700;
+/// The server's port. It is below the ports that Linux assigns to outgoing connections.
+const NODE_PORT: u16 = 28_020;
+/// The number of random addresses that are tried.
+const ADDRESSES_MAX: usize = 16;
+
+/// Returns the previous address if it is free, and otherwise a random one on loopback. Each store has an IP
+/// address of its own, so that several can run on one machine.
+fn free_address(previous: Option<&NodeAddress>) -> Result<NodeAddress, Failure> {
+    let random = || {
+        let [high, middle, low, ..] = *Uuid::new_v4().as_bytes();
+        SocketAddr::from((Ipv4Addr::new(127, high.max(1), middle, low.clamp(1, 254)), NODE_PORT)).to_string()
+    };
+    let mut all = previous
+        .map(NodeAddress::to_string)
+        .into_iter()
+        .chain(std::iter::repeat_with(random).take(ADDRESSES_MAX));
+    let free = all.find(|address| TcpListener::bind(address).is_ok());
+    free.and_then(|address| address.parse().ok())
+        .ok_or_else(|| invalid(format!("cannot listen on loopback port {NODE_PORT}")))
+}
+
+/// Returns the server's configuration. It keeps the identity of an earlier start in this directory.
+pub fn server_config(directory: &Path, parameters: Parameters) -> Result<NodeConfig, Failure> {
+    let earlier =
+        directory.join(layout::CONFIG).exists().then(|| dkc_node::config::read(directory)).transpose()?;
+    let previous = earlier.as_ref().and_then(|config| config.servers.first()).map(|server| &server.address);
+    let address = free_address(previous)?;
+    let (cluster_id, node_uuid) = match &earlier {
+        Some(config) => (config.cluster_id, config.node_uuid),
+        None => (ClusterId(Uuid::new_v4()), NodeUuid(Uuid::new_v4())),
+    };
+    let has_moved =
+        earlier.as_ref().is_some_and(|config| !config.moved.is_empty() || previous != Some(&address));
+    let (number, node_id) = (MemberNo(0), NodeId(1));
+    let role = ServerRole {
+        number,
+        node_id,
+        listen: address.clone(),
+        zone: None,
+        tablets: 1,
+        replicas: 1,
+        is_founder: true,
+    };
+    let config = NodeConfig {
+        version: NODE_CONFIG_VERSION,
+        cluster: CLUSTER.parse().map_err(invalid)?,
+        cluster_id,
+        node_uuid,
+        role: Role::Server(role),
+        moved: has_moved.then(|| (node_uuid, address.clone())).into_iter().collect(),
+        servers: vec![ServerEntry { number, node_id, node_uuid, address, zone: None }],
+        parameters,
+    };
+    NodeConfig::parse(&config.to_yaml(), "--parameter").map_err(invalid)
+}
+
+/// Returns the configuration of the server's slave.
+pub fn slave_config(server: &NodeConfig, pairs: Vec<Pair>) -> NodeConfig {
+    let node_uuid = NodeUuid(Uuid::from_u128(server.node_uuid.0.as_u128() ^ 1));
+    NodeConfig { node_uuid, role: Role::Slave(SlaveRole { id: SlaveId(0), pairs }), ..server.clone() }
+}
+
+/// Writes the directories of the nodes, and leaves their data as it is.
+pub fn write(nodes: [(&Path, &NodeConfig); 2]) -> Result<(), Failure> {
+    let no_certificate = |error| invalid(format!("cannot create a certificate: {error}"));
+    let validity = Validity::days(clock::certificate_now_s(), CERTIFICATE_DAYS);
+    let (mut authority, key) =
+        (params(validity).map_err(no_certificate)?, KeyPair::generate().map_err(no_certificate)?);
+    authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    authority.distinguished_name.push(rcgen::DnType::CommonName, "dkc serve");
+    let anchor = authority.self_signed(&key).map_err(no_certificate)?.pem();
+    let issuer = Issuer::new(authority, key);
+    for (directory, config) in nodes {
+        let role = if config.replicas().is_some() { CertificateRole::Server } else { CertificateRole::Slave };
+        // The slave's certificate names no namespaces, so it allows all of them.
+        let leaf = leaf_params(&[holder_uri(config.cluster_id, role, config.node_uuid)], &[], validity);
+        let key = KeyPair::generate().map_err(no_certificate)?;
+        let leaf = leaf.and_then(|leaf| leaf.signed_by(&key, &issuer)).map_err(no_certificate)?;
+        for name in [layout::TLS_DIR, layout::RUN_DIR] {
+            let path = directory.join(name);
+            DirBuilder::new()
+                .recursive(true)
+                .mode(PRIVATE_DIR_MODE)
+                .create(&path)
+                .map_err(unwritable(&path))?;
+        }
+        for (name, text) in
+            [(layout::TLS_CA, anchor.clone()), (layout::TLS_CERT, key.serialize_pem() + &leaf.pem())]
+        {
+            let path = directory.join(name);
+            durable_file::replace(&path, text.as_bytes(), PRIVATE_MODE).map_err(unwritable(&path))?;
+        }
+        // The configuration comes first, because the next start takes the identity from it.
+        write_config(directory, config)?;
+        initialise(directory, config.node_uuid)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,140 @@
+//! `dkc sidecar` runs a slave beside one application, such as in a Kubernetes pod.
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use dkc_base::ids::Namespace;
+use dkc_cluster::certificate::LEAF_DAYS;
+use dkc_cluster::config::{NodeConfig, Protocol, Role, layout};
+use dkc_node::directory_lock::DirectoryLock;
+use dkc_node::slave_error::SlaveError;
+use dkc_node::{config, logging};
+use dkc_platform::{confine, durable_file};
+use dkc_server::StartError;
+
+use super::node::{self, CommonArguments, DRAINING, RunningNode, invalid, unwritable};
+use crate::cli::{Failure, join_now, run_on_threads};
+use crate::join::{WantedPair, read_token};
+use crate::start::next_signal;
+
+/// It differs from the directories of `serve`, which may have run on the same volume.
+const SLAVE_DIR: &str = "sidecar";
+/// The file in the slave's directory that has the id of the token with which it joined.
+const TOKEN_ID: &str = "token-id";
+/// The drain ends after this time without clients. Some applications connect for each request.
+const QUIET_TIME: Duration = Duration::from_secs(2);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Run a slave in the foreground, beside an application in a container
+///
+/// The slave joins the cluster with a token, and listens on 127.0.0.1. We recommend a token from `token issue
+/// --reusable-for`, which any number of sidecars can share. After SIGTERM, the slave keeps serving until the
+/// application has closed its connections.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "EXAMPLES\n  sidecar --dir /data --token-file /run/secrets/dkc/token\n  sidecar --dir /data --check"
+)]
+pub struct SidecarArguments {
+    #[command(flatten)]
+    common: CommonArguments,
+    /// File with the token. A slave that is already in the directory stays, unless it has joined with another one
+    #[arg(long, value_name = "FILE", env = "DKC_TOKEN_FILE", default_value = "/run/secrets/dkc/token")]
+    token_file: PathBuf,
+    /// Namespace for the application (default: the token's first)
+    #[arg(long, value_name = "NS", env = "DKC_NAMESPACE")]
+    namespace: Option<Namespace>,
+    /// After SIGTERM, wait at most this long for the application to close its connections
+    #[arg(long, value_name = "SECONDS", env = "DKC_DRAIN_SECONDS", default_value_t = 20)]
+    drain_seconds: u32,
+}
+
+/// Runs `dkc sidecar` to its end.
+pub fn sidecar(arguments: SidecarArguments) -> ExitCode {
+    node::main(|| {
+        if arguments.common.check {
+            node::check(&arguments.common.dir.join(SLAVE_DIR))
+        } else {
+            run(&arguments)
+        }
+    })
+}
+
+fn run(arguments: &SidecarArguments) -> Result<(), Failure> {
+    let (common, directory) = (&arguments.common, arguments.common.dir.join(SLAVE_DIR));
+    let pairs = |namespace: &Namespace| {
+        common.pairs(Ipv4Addr::LOCALHOST.into(), [namespace.clone(), namespace.clone()])
+    };
+    // Check the options before they cost a use of the token.
+    pairs(&Namespace::default())?;
+    std::fs::create_dir_all(&common.dir).map_err(unwritable(&common.dir))?;
+    let wanted =
+        WantedPair { listen: None, protocol: Protocol::Redis, namespace: arguments.namespace.clone() };
+    join(&directory, &arguments.token_file, &wanted)?;
+    let mut config = config::read(&directory)?;
+    let Role::Slave(role) = &mut config.role else {
+        return Err(StartError::from(SlaveError::NotASlave).into());
+    };
+    let joined_for = role.pairs.first().map(|pair| pair.namespace.clone());
+    role.pairs = pairs(&wanted.namespace.or(joined_for).unwrap_or_default())?;
+    let config = NodeConfig::parse(&config.to_yaml(), layout::CONFIG).map_err(invalid)?;
+    node::write_config(&directory, &config)?;
+    // The file is left over if the previous process was stopped.
+    let _ = std::fs::remove_file(directory.join(DRAINING));
+    logging::begin(&config.parameters);
+    confine::begin();
+    let (role, drain_max) = (config.role.clone(), Duration::from_secs(arguments.drain_seconds.into()));
+    run_on_threads(&role, async {
+        let mut slave = RunningNode::start(&directory, config);
+        slave.during(wait_and_drain(&directory, drain_max)).await?;
+        slave.stop().await
+    })?
+}
+
+/// Joins the cluster, unless the directory has a slave of the same token whose certificate is still valid.
+fn join(directory: &Path, token_file: &Path, wanted: &WantedPair) -> Result<(), Failure> {
+    // Standard input can be read only once, and a slave that has joined needs no token.
+    let mounted =
+        token_file.is_file().then(|| read_token(token_file)).transpose()?.map(|token| token.id.to_string());
+    let (id_file, lifetime) = (directory.join(TOKEN_ID), Duration::from_secs(LEAF_DAYS as u64 * 24 * 3600));
+    let renewed = std::fs::metadata(directory.join(layout::TLS_CERT)).and_then(|file| file.modified());
+    let has_expired = renewed.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > lifetime));
+    let is_outdated =
+        |id: &String| has_expired || std::fs::read_to_string(&id_file).is_ok_and(|old| old != *id);
+    if mounted.as_ref().is_some_and(is_outdated) {
+        let _lock = DirectoryLock::take(&directory.join(layout::DAEMON_LOCK)).map_err(StartError::from)?;
+        std::fs::remove_dir_all(directory).map_err(unwritable(directory))?;
+    }
+    join_now(directory, token_file, wanted)?;
+    mounted.map_or(Ok(()), |id| {
+        durable_file::replace(&id_file, id.as_bytes(), 0o600).map_err(unwritable(&id_file))
+    })
+}
+
+/// Waits for a signal, and then for the applications to disconnect. A second signal ends the wait.
+async fn wait_and_drain(directory: &Path, drain_max: Duration) {
+    next_signal().await;
+    let second_signal = next_signal();
+    tracing::info!(seconds_max = drain_max.as_secs(), "waiting for applications to disconnect");
+    if let Err(error) = std::fs::write(directory.join(DRAINING), "") {
+        tracing::warn!(%error, "the readiness check does not show that the slave is stopping");
+    }
+    let drained = async {
+        let (mut quiet_since, mut operations) = (Instant::now(), None);
+        while quiet_since.elapsed() < QUIET_TIME {
+            let directory = directory.to_owned();
+            let status = tokio::task::spawn_blocking(move || node::slave_status(&directory)).await;
+            let idle = status.ok().flatten().filter(|(slave, _)| slave.client_connections == 0);
+            let before = std::mem::replace(&mut operations, idle.map(|(slave, _)| slave.operations));
+            if operations.is_none() || operations != before {
+                quiet_since = Instant::now();
+            }
+            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        _ = tokio::time::timeout(drain_max, drained) => {}
+        () = second_signal => {}
+    }
+}

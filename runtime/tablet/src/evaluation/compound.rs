@@ -1,0 +1,130 @@
+//! Carries out the compound actions that write, as sequences of simple actions.
+//!
+//! *Invariant (E1):* each action reads first, so a key of the wrong type gives an ordinary error. If a later
+//! write fails, the whole command is aborted and leaves no effects.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use dkc_kv::operation::{Act, CompoundAct, Condition, FieldAct, HashAct, KeyAct, SetAnswer, StringAct};
+use dkc_kv::{Expiry, Operation, Value};
+
+use super::ScriptAbort;
+
+/// The executor of the simple actions.
+pub trait SimpleActs {
+    /// Runs an operation. An error is returned as its answer.
+    fn run(&mut self, operation: Operation) -> Result<Value, ScriptAbort>;
+    /// Runs an operation, and aborts the command if it returns an error.
+    fn must_run(&mut self, operation: Operation) -> Result<Value, ScriptAbort>;
+}
+
+type Answer = Result<Value, ScriptAbort>;
+
+fn on(key: &Bytes, act: impl Into<Act>) -> Operation {
+    Operation { key: key.clone(), act: act.into() }
+}
+
+/// Carries out `act`, which is the action of `operation`.
+pub fn carry_out(acts: &mut impl SimpleActs, operation: &Operation, act: &CompoundAct) -> Answer {
+    let key = &operation.key;
+    match act {
+        CompoundAct::SetIfEqual { value, expected, expiry, answer } => {
+            match acts.run(on(key, StringAct::Get))? {
+                Value::Text(old) if old == *expected => {
+                    let (value, expiry, answer) = (value.clone(), *expiry, *answer);
+                    acts.run(on(key, StringAct::Set { value, condition: None, expiry, answer }))
+                }
+                Value::Text(_) if *answer != SetAnswer::Old => Ok(Value::Nil),
+                old_or_error => Ok(old_or_error),
+            }
+        }
+        CompoundAct::SetMany { value, others, condition, expiry } => {
+            if let Some(condition) = condition {
+                let names = others.iter().map(|(key, _)| key.clone()).collect();
+                let existing = acts.must_run(on(key, KeyAct::Exists { others: names }))?;
+                let wanted = if *condition == Condition::Present { others.len() + 1 } else { 0 };
+                if existing != Value::count(wanted) {
+                    return Ok(Value::Integer(0));
+                }
+            }
+            for set in operation.set_each(value, others, *expiry) {
+                acts.must_run(set)?;
+            }
+            Ok(Value::Integer(1))
+        }
+        CompoundAct::TakeFields(fields) => {
+            let mut values = get_then(acts, key, fields, HashAct::Delete { fields: fields.clone() }.into())?;
+            // A field that is named twice is gone the second time.
+            if let Value::Array(values) = &mut values {
+                let mut seen = BTreeSet::new();
+                let repeated = values.iter_mut().zip(fields).filter(|(_, field)| !seen.insert(*field));
+                repeated.for_each(|(value, _)| *value = Value::Nil);
+            }
+            Ok(values)
+        }
+        CompoundAct::GetFieldsAndExpire(fields, expiry) => {
+            let change = match expiry {
+                Expiry::Never => FieldAct::Persist,
+                expiry => FieldAct::Expire(*expiry, None),
+            };
+            get_then(acts, key, fields, Act::Fields(fields.clone(), change))
+        }
+        CompoundAct::SetFields { pairs, condition, expiry } => {
+            set_fields(acts, key, pairs, *condition, *expiry)
+        }
+        CompoundAct::RankWithScore { .. }
+        | CompoundAct::ScanFields { .. }
+        | CompoundAct::ReadStreams { .. } => acts.run(operation.clone()),
+    }
+}
+
+/// Returns the values of the fields, and applies `change` unless reading them has failed.
+fn get_then(acts: &mut impl SimpleActs, key: &Bytes, fields: &[Bytes], change: Act) -> Answer {
+    let values = acts.run(on(key, HashAct::GetMany { fields: fields.to_vec() }))?;
+    if matches!(values, Value::Array(_)) {
+        acts.must_run(on(key, change))?;
+    }
+    Ok(values)
+}
+
+fn set_fields(
+    acts: &mut impl SimpleActs,
+    key: &Bytes,
+    pairs: &[(Bytes, Bytes)],
+    condition: Option<Condition>,
+    expiry: Option<Expiry>,
+) -> Answer {
+    /// The reply of `HPEXPIRETIME` for a field that does not exist.
+    const NO_FIELD: Value = Value::Integer(-2);
+    let fields: Vec<Bytes> = pairs.iter().map(|(field, _)| field.clone()).collect();
+    let ask_times = FieldAct::Time { is_absolute: true, in_seconds: false };
+    let times = match acts.run(on(key, Act::Fields(fields.clone(), ask_times)))? {
+        Value::Array(times) => times,
+        error => return Ok(error),
+    };
+    let is_met = |wanted| times.iter().all(|time| (*time == NO_FIELD) == (wanted == Condition::Absent));
+    if !condition.is_none_or(is_met) {
+        return Ok(Value::Integer(0));
+    }
+    // `HSET` removes the expiry of the fields that it sets.
+    acts.must_run(on(key, HashAct::Set { pairs: pairs.to_vec(), says_okay: true }))?;
+    let mut expire =
+        |fields, expiry| acts.must_run(on(key, Act::Fields(fields, FieldAct::Expire(expiry, None))));
+    match expiry {
+        Some(Expiry::Never) => {}
+        Some(expiry) => drop(expire(fields, expiry)?),
+        None => {
+            let mut by_time: BTreeMap<u64, Vec<Bytes>> = BTreeMap::new();
+            for (field, time) in fields.into_iter().zip(times) {
+                if let Value::Integer(at_ms @ 0..) = time {
+                    by_time.entry(at_ms as u64).or_default().push(field);
+                }
+            }
+            for (at_ms, fields) in by_time {
+                expire(fields, Expiry::At(at_ms))?;
+            }
+        }
+    }
+    Ok(Value::Integer(1))
+}

@@ -1,0 +1,45 @@
+//! Implements the compound actions that only read. Those that write are in `evaluation/compound.rs`.
+
+use dkc_kv::operation::stream::StreamId;
+use dkc_kv::operation::{CompoundAct, HashAct, SortedSetAct, StreamAct, StreamStart};
+use dkc_kv::{Key, Value};
+
+use super::{ActResult, key_of, misrouted};
+use crate::Rows;
+use crate::view::View;
+
+impl<R: Rows> View<'_, R> {
+    pub(super) fn compound(&self, key: &Key, act: &CompoundAct) -> ActResult<Value, R> {
+        match act {
+            CompoundAct::RankWithScore { member, is_reverse } => {
+                let rank = SortedSetAct::Rank { member: member.clone(), is_reverse: *is_reverse };
+                let rank @ Value::Integer(_) = self.sorted_set(key, &rank)? else {
+                    return Ok(Value::NilArray);
+                };
+                let score = self.sorted_set(key, &SortedSetAct::Score { member: member.clone() })?;
+                Ok(Value::Array(vec![rank, score]))
+            }
+            CompoundAct::ScanFields { after, count } => {
+                let mut page = self.hash(key, &HashAct::Scan { after: *after, count: *count })?;
+                if let Value::Array(parts) = &mut page
+                    && let Some(Value::Array(pairs)) = parts.last_mut()
+                {
+                    *pairs = pairs.drain(..).step_by(2).collect();
+                }
+                Ok(page)
+            }
+            CompoundAct::ReadStreams { others, starts, count } => {
+                let after = |(name, start): (_, &StreamStart)| match start {
+                    StreamStart::After(id) => Ok(*id),
+                    StreamStart::LastEntry => {
+                        Ok(self.last_entry_id(&key_of(&key.namespace, name))?.and_then(StreamId::previous))
+                    }
+                };
+                let names = std::iter::once(&key.bytes).chain(others);
+                let after = names.zip(starts).map(after).collect::<ActResult<_, R>>()?;
+                self.stream(key, &StreamAct::Read { others: others.clone(), after, count: *count })
+            }
+            _ => misrouted(),
+        }
+    }
+}

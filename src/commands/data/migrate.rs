@@ -1,0 +1,384 @@
+//! `data migrate` moves the keys of a live Redis or Valkey into a namespace. The work is done by
+//! [`dkc_archive::migrate`] on a thread of its own. This file serves that thread's requests.
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc as blocking;
+use std::time::Duration;
+
+use dkc_archive::migrate::{self, MigrateError, Options, Report, Shell, SourceUrl};
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::control::{ControlReply, ControlRequest};
+use tokio::sync::mpsc;
+
+use super::server::{self, Server, word};
+use crate::arguments::parse_duration;
+use crate::error::{CommandError, Exit, codes};
+use crate::interrupt::Interrupt;
+use crate::session::Session;
+use crate::ui::numbers;
+
+/// Time allowed for one request, long enough for slow disks and a slow link.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The directory beside the inventory that holds the progress of migrations.
+const DIRECTORY: &str = "migrations";
+const PASSWORD_FILE_MAX_BYTES: u64 = 4096;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "The command copies all keys, follows the changes as a replica does, and compares both sides. When it says so, \
+                  stop the applications' writes. It then ends by itself, and you can point the applications at dkc. If it is \
+                  interrupted, run it again to resume, unless applications have switched.\n\n\
+                  Database N of the source becomes database N of the namespace. If the URL ends with /N, only that database \
+                  moves, into the namespace itself. A Redis Cluster is recognised by any of its nodes.\n\n\
+                  EXAMPLES\n  data migrate -n c0 --namespace {shop} --from redis://10.0.0.9\n  \
+                  data migrate -n c0 --from rediss://ann@cache.example:6380/2 --password-file redis.password\n  \
+                  data migrate -n c0 --from redis://10.0.0.7:26379,10.0.0.8:26379 --sentinel mymaster\n  \
+                  data migrate -n c0 --from redis://10.0.0.9 --keep-existing"
+)]
+pub struct Args {
+    /// The source: redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS
+    #[arg(long, value_name = "URL")]
+    pub from: String,
+    /// File whose first line is the source's password
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// With rediss://, trust the CA certificates in this file instead of the system's
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// The URL names Sentinels, separated by commas: use their master of this name
+    #[arg(long, value_name = "NAME")]
+    sentinel: Option<String>,
+    /// File with the Sentinels' password, if it differs from the master's
+    #[arg(long, value_name = "FILE", requires = "sentinel")]
+    sentinel_password_file: Option<PathBuf>,
+    /// End when the source has had no writes for this long
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
+    idle: Duration,
+    /// Scan the source repeatedly instead of connecting as a replica
+    #[arg(long)]
+    scan: bool,
+    /// Copy only the keys that a pair with an upstream has not fetched, written or deleted yet
+    #[arg(long, conflicts_with_all = ["scan", "idle"])]
+    keep_existing: bool,
+}
+
+impl Args {
+    /// Returns whether the URL must be kept out of logs. That holds for anything but a plain address.
+    pub fn may_have_password(&self) -> bool {
+        !self.from.contains("://") || !self.from.parse::<SourceUrl>().is_ok_and(|url| url.password.is_none())
+    }
+}
+
+/// A call from the migration's thread.
+enum Call {
+    Ask(Box<ControlRequest>, blocking::SyncSender<Result<ControlReply, MigrateError>>),
+    Confirm(String, blocking::SyncSender<Result<(), MigrateError>>),
+    Begin(&'static str, u64),
+    Advance(u64, String),
+    End(String),
+    Say(String),
+    Warn(String),
+}
+
+/// The thread's end of the channel. It reports `Stopped` once the command has been abandoned.
+struct Channel {
+    calls: mpsc::UnboundedSender<Call>,
+    interrupt: Interrupt,
+}
+
+impl Channel {
+    fn tell(&self, call: Call) {
+        // If the command was abandoned, the next `check_stop` ends the thread.
+        let _ = self.calls.send(call);
+    }
+
+    fn wait_for<T>(
+        &self,
+        call: impl FnOnce(blocking::SyncSender<Result<T, MigrateError>>) -> Call,
+    ) -> Result<T, MigrateError> {
+        let (answer, answered) = blocking::sync_channel(1);
+        self.tell(call(answer));
+        answered.recv().unwrap_or(Err(MigrateError::Stopped))
+    }
+}
+
+impl Shell for Channel {
+    fn ask(&self, request: ControlRequest) -> Result<ControlReply, MigrateError> {
+        self.wait_for(|answer| Call::Ask(Box::new(request), answer))
+    }
+
+    fn confirm_loss(&self, keys: &[(Namespace, u64)], is_resuming: bool) -> Result<(), MigrateError> {
+        let has = |(namespace, keys): &(Namespace, u64)| {
+            format!("namespace {namespace} has {}", numbers::count(*keys, "key"))
+        };
+        let keys = keys.iter().map(has).collect::<Vec<_>>().join(", ");
+        let warning = if is_resuming {
+            format!(
+                "{keys} from an interrupted migration. Resume only if no application has switched to dkc, because its writes would be lost"
+            )
+        } else {
+            format!("{keys}, which the migration deletes; --keep-existing keeps them")
+        };
+        self.wait_for(|answer| Call::Confirm(warning, answer))
+    }
+
+    fn check_stop(&self) -> Result<(), MigrateError> {
+        if self.interrupt.is_requested() || self.calls.is_closed() {
+            Err(MigrateError::Stopped)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn begin(&self, phase: &'static str, total: u64) {
+        self.tell(Call::Begin(phase, total));
+    }
+
+    fn advance(&self, done: u64, text: String) {
+        self.tell(Call::Advance(done, text));
+    }
+
+    fn end(&self, text: String) {
+        self.tell(Call::End(text));
+    }
+
+    fn say(&self, text: &str) {
+        self.tell(Call::Say(text.into()));
+    }
+
+    fn warn(&self, text: &str) {
+        self.tell(Call::Warn(text.into()));
+    }
+}
+
+pub async fn run(
+    session: &Session,
+    server: &mut Server,
+    cluster: &ClusterName,
+    args: Args,
+) -> Result<(), CommandError> {
+    let options = options(session, server, cluster, args)?;
+    check_no_upstream(session, cluster, &options)?;
+    if session.settings.dry_run {
+        return show_dry(session, options).await;
+    }
+    let directory = session.store.dir().join(DIRECTORY);
+    std::fs::create_dir_all(&directory).map_err(|error| cannot("create", &directory, &error))?;
+    session.store.keep_out_of_git(DIRECTORY)?;
+    let (keeps_existing, (calls, mut called)) = (options.keeps_existing, mpsc::unbounded_channel());
+    let channel = Channel { calls, interrupt: session.interrupt.clone() };
+    let thread = tokio::task::spawn_blocking(move || migrate::run(&options, &channel));
+    let mut requests =
+        Requests { session, server, cluster, is_connected: true, has_begun: false, failure: None };
+    let (progress, mut phase) = (session.ui.progress(session.settings.output), None);
+    while let Some(call) = called.recv().await {
+        // The thread waits for each answer, so sending it cannot fail.
+        match call {
+            Call::Ask(request, answer) => drop(answer.send(requests.ask(&request).await)),
+            Call::Confirm(warning, answer) => drop(answer.send(requests.confirm(&warning))),
+            Call::Begin(name, total) => {
+                phase.replace(name).inspect(|unfinished| progress.end(unfinished, "interrupted", false));
+                progress.begin(name, total);
+                requests.has_begun = true;
+            }
+            Call::Advance(done, text) => phase.iter().for_each(|name| progress.advance(name, done, &text)),
+            Call::End(text) => phase.take().iter().for_each(|name| progress.end(name, &text, true)),
+            Call::Say(text) => session.ui.say(&text),
+            Call::Warn(text) => session.ui.warn(&text),
+        }
+    }
+    phase.inspect(|unfinished| progress.end(unfinished, "interrupted", false));
+    match thread.await.map_err(|error| CommandError::bug(error.to_string()))? {
+        Ok(report) => finish(session, &requests.server.namespace, report, keeps_existing),
+        Err(error) => Err(requests.failure.unwrap_or_else(|| failed(error))),
+    }
+}
+
+/// Serves the thread's requests for the cluster and for the operator.
+struct Requests<'r> {
+    session: &'r Session,
+    server: &'r mut Server,
+    cluster: &'r ClusterName,
+    is_connected: bool,
+    has_begun: bool,
+    /// The error that has stopped the migration, if it arose on this side.
+    failure: Option<CommandError>,
+}
+
+impl Requests<'_> {
+    async fn ask(&mut self, request: &ControlRequest) -> Result<ControlReply, MigrateError> {
+        let temporary =
+            |why: String| MigrateError::Temporary(format!("{} does not answer: {why}", self.cluster));
+        if !self.is_connected {
+            let found = Server::find(self.session, self.cluster.clone(), self.server.namespace.clone()).await;
+            *self.server = found.map_err(|_| temporary("none of its servers can be reached".into()))?;
+        }
+        let reply = self.server.ask_unchecked(request, REQUEST_TIMEOUT).await;
+        self.is_connected = reply.is_ok();
+        match reply.map_err(|error| temporary(error.to_string()))? {
+            ControlReply::Error { message, is_outcome_unknown, is_unreachable }
+                if is_outcome_unknown || is_unreachable =>
+            {
+                Err(temporary(message))
+            }
+            reply => server::checked(self.cluster, reply).map_err(|error| self.stop(error.now(UNFINISHED))),
+        }
+    }
+
+    fn confirm(&mut self, warning: &str) -> Result<(), MigrateError> {
+        self.session.ui.warn(warning);
+        self.session
+            .confirm_word("This overwrites data.", self.cluster.as_str())
+            .map_err(|error| self.stop(if self.has_begun { error.now(UNFINISHED) } else { error }))
+    }
+
+    fn stop(&mut self, error: CommandError) -> MigrateError {
+        self.failure = Some(error);
+        MigrateError::Stopped
+    }
+}
+
+const UNFINISHED: &str =
+    "the source is unchanged, and the migration is not finished; do not switch the applications";
+
+fn failed(error: MigrateError) -> CommandError {
+    let error = match error {
+        MigrateError::Stopped => CommandError::new(&codes::INTERRUPTED, "interrupted"),
+        other => CommandError::new(&codes::MIGRATION, "the migration has failed").cause(other.to_string()),
+    };
+    error.now(UNFINISHED).next("run the same command again to resume, before any application switches")
+}
+
+fn finish(
+    session: &Session,
+    namespace: &Namespace,
+    report: Report,
+    keeps_existing: bool,
+) -> Result<(), CommandError> {
+    let keys = numbers::count(report.keys, "key");
+    if !report.left_out.is_empty() {
+        let error = CommandError::new(&codes::DATA_REFUSED, "a part of the source is left out")
+            .now("all other keys have moved; switch only if the applications do not need these");
+        return Err(report.left_out.into_iter().fold(error, CommandError::cause));
+    }
+    session.ui.say(&if keeps_existing {
+        format!("{keys} stored in namespace {namespace}. Its pairs no longer need their upstream: modify pair --reset upstream")
+    } else {
+        format!(
+            "both sides are equal: {keys}. If the applications have stopped writing, point them at namespace {namespace} now. \
+             Otherwise run this command again"
+        )
+    });
+    Ok(())
+}
+
+async fn show_dry(session: &Session, options: Options) -> Result<(), CommandError> {
+    let url = options.url.to_string();
+    let found = tokio::task::spawn_blocking(move || migrate::preview(&options))
+        .await
+        .map_err(|error| CommandError::bug(error.to_string()))?;
+    let unreadable = |error: MigrateError| {
+        CommandError::new(&codes::MIGRATION, format!("cannot read {url}"))
+            .cause(error.to_string())
+            .now("nothing changed")
+    };
+    let databases = found.map_err(unreadable)?;
+    for (database, namespace, keys) in &databases {
+        session.ui.say(&format!(
+            "would move {} of database {database} into namespace {namespace}",
+            numbers::count(*keys, "key")
+        ));
+    }
+    if databases.is_empty() {
+        session.ui.say(&format!("{url} has no keys to move"));
+    }
+    if session.settings.exit_code && !databases.is_empty() {
+        Err(CommandError::silent(Exit::Pending))
+    } else {
+        Ok(())
+    }
+}
+
+/// Refuses to overwrite a namespace that applications already use through a pair with an upstream, or to
+/// fill it from another database than that pair's.
+fn check_no_upstream(
+    session: &Session,
+    cluster: &ClusterName,
+    options: &Options,
+) -> Result<(), CommandError> {
+    let inventory = session.inventory()?;
+    let pairs =
+        inventory.slaves.values().filter(|slave| slave.cluster == *cluster).flat_map(|slave| &slave.pairs);
+    let mut fetching = pairs.filter(|pair| pair.upstream.is_some() && pair.namespace == options.namespace);
+    let Some(pair) = fetching.next() else { return Ok(()) };
+    if options.keeps_existing {
+        let database = pair.upstream_access.as_ref().and_then(|access| access.database).unwrap_or(0);
+        if options.url.database.unwrap_or(0) == u64::from(database) {
+            return Ok(());
+        }
+        let what = format!("the pair of namespace {} fetches from database {database}", options.namespace);
+        return Err(CommandError::new(&codes::REFUSED, what)
+            .now("nothing changed")
+            .next(format!("end the URL with /{database}")));
+    }
+    let what = format!(
+        "namespace {} has a pair with an upstream, so applications may already write to it",
+        options.namespace
+    );
+    Err(CommandError::new(&codes::REFUSED, what)
+        .now("nothing changed")
+        .next(format!("data migrate --from {} --keep-existing", word(&options.url.to_string()))))
+}
+
+fn options(
+    session: &Session,
+    server: &Server,
+    cluster: &ClusterName,
+    args: Args,
+) -> Result<Options, CommandError> {
+    let usage = |what: String| CommandError::new(&codes::USAGE, what).now("nothing changed");
+    let mut url: SourceUrl = args.from.parse().map_err(|why| usage(format!("invalid --from: {why}")))?;
+    if let Some(path) = &args.password_file {
+        // With a password file, a single word before the `@` can only be the user.
+        url.user = url.user.or(url.password.filter(|_| !args.from.contains("//:")));
+        url.password = Some(password(path)?);
+    }
+    if args.ca_file.is_some() && !url.has_tls {
+        return Err(usage("--ca-file needs a URL that starts with rediss://".into()));
+    }
+    Ok(Options {
+        url,
+        sentinel: args.sentinel,
+        sentinel_password: args.sentinel_password_file.as_deref().map(password).transpose()?,
+        ca_file: args.ca_file,
+        namespace: server.namespace.clone(),
+        value_max_bytes: server.value_max_bytes,
+        idle: args.idle,
+        scans: args.scan,
+        keeps_existing: args.keep_existing,
+        state_file: session
+            .store
+            .dir()
+            .join(DIRECTORY)
+            .join(format!("{cluster}-{}.json", hex::encode(server.namespace.as_str()))),
+    })
+}
+
+/// Reads the first line of a file.
+fn password(path: &Path) -> Result<String, CommandError> {
+    let mut bytes = Vec::new();
+    let read =
+        std::fs::File::open(path).and_then(|file| file.take(PASSWORD_FILE_MAX_BYTES).read_to_end(&mut bytes));
+    read.map_err(|error| cannot("read", path, &error))?;
+    let text = String::from_utf8_lossy(&crate::saved_text::plain(bytes)).into_owned();
+    let line = text.lines().next().filter(|line| !line.is_empty());
+    let empty = || CommandError::new(&codes::USAGE, format!("the first line of {} is empty", path.display()));
+    line.map(str::to_owned).ok_or_else(empty)
+}
+
+fn cannot(what: &str, path: &Path, error: &std::io::Error) -> CommandError {
+    CommandError::new(&codes::MIGRATION, format!("cannot {what} {}", path.display()))
+        .cause(error.to_string())
+        .now("nothing changed")
+}
