@@ -2,6 +2,7 @@
 
     connections.py PORT OTHER PLAIN     two slaves' pairs of one namespace with a {tag}, and a pair without one
 """
+import socket
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -57,10 +58,58 @@ def copies_are_invalidated() -> None:
     assert listener.read_response()[2] == [b"copied"]
 
 
+def changes_are_broadcast() -> None:
+    """The keys of a spread namespace are in several tablets."""
+    for port, writer in (ports[0], other), (ports[2], plain):
+        listener, number = sent(port, "subscribe", "__redis__:invalidate")
+        listener.read_response()
+        tracker, _ = sent(port, "client", "tracking", "on", "redirect", number, "bcast", "prefix", "cast:")
+        assert tracker.read_response() == b"OK"
+        missing = {f"cast:{number}".encode() for number in range(20)}
+        writer.mset({"not cast": 1, **dict.fromkeys(missing, 1)})
+        while missing:
+            [key] = listener.read_response()[2]
+            missing.remove(key)
+        writer.flushdb()
+        assert listener.read_response()[2] is None
+        tracker.send_command("select", 5)
+        assert tracker.read_response() == b"OK"
+        redis.Redis(port=port, db=5).set("cast:selected", 1)
+        while listener.read_response()[2] != [b"cast:selected"]:
+            pass
+
+
+def invalidations_are_redirected_to_resp3() -> None:
+    with socket.create_connection(("127.0.0.1", ports[0]), TIMEOUT_S) as listener, listener.makefile("rb") as lines:
+        listener.sendall(b"hello 3\r\necho end\r\nclient id\r\n")
+        while lines.readline() != b"end\r\n":
+            pass
+        reader, _ = sent(ports[0], "client", "tracking", "on", "redirect", int(lines.readline()[1:]))
+        reader.send_command("get", "pushed")
+        assert [reader.read_response(), reader.read_response()] == [b"OK", None]
+        other.set("pushed", 1)
+        push = b">2\r\n$10\r\ninvalidate\r\n*1\r\n$6\r\npushed\r\n"
+        assert lines.read(len(push)) == push
+
+
+def scripts_ask_about_the_server() -> None:
+    listener = other.pubsub()
+    listener.subscribe("heard")
+    assert listener.get_message(timeout=TIMEOUT_S)["type"] == "subscribe"
+    assert client.eval("return redis.call('pubsub', 'numsub', 'heard')", 0) == [b"heard", 1]
+    assert b"redis_version:" in client.eval("return redis.call('info', 'server')", 0)
+    assert client.exists(client.eval("return redis.call('randomkey')", 0))
+    assert client.info("replication")["connected_slaves"] == client.wait(0, 0)
+
+
 def monitor_and_pause() -> None:
     with client.monitor() as monitor:
         client.get("seen")
         assert monitor.next_command()["command"] == "GET seen"
+        assert client.eval("return redis.call('strlen', KEYS[1])", 1, "seen") == 0
+        assert monitor.next_command()["command"].startswith("EVAL")
+        called = monitor.next_command()
+        assert (called["client_type"], called["command"]) == ("lua", "strlen seen"), called
     client.client_pause(TIMEOUT_S * 1000, all=False)
     writer, _ = sent(ports[0], "incr", "paused")
     assert not writer.can_read(0.3) and client.get("paused") is None
@@ -169,6 +218,9 @@ def too_many_subscriptions() -> None:
 first_come_first_served()
 no_job_before_its_data()
 copies_are_invalidated()
+changes_are_broadcast()
+invalidations_are_redirected_to_resp3()
+scripts_ask_about_the_server()
 monitor_and_pause()
 without_a_tag()
 about_the_server()

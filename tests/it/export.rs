@@ -180,10 +180,18 @@ impl Redis {
 
     /// With these lines in its configuration.
     pub fn with(lines: &str) -> Redis {
+        Redis::of("redis-server", lines, None)
+    }
+
+    /// Starts this program, which first loads the RDB file if there is one.
+    pub fn of(program: &str, lines: &str, file: Option<&Path>) -> Redis {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("redis.conf"), lines).unwrap();
+        if let Some(file) = file {
+            fs::copy(file, directory.path().join("dump.rdb")).unwrap();
+        }
         let port = free_port();
-        let child = Command::new("redis-server")
+        let child = Command::new(program)
             .current_dir(&directory)
             .args(["redis.conf", "--port", &port.to_string(), "--bind", "127.0.0.1"])
             .args(lines.starts_with("sentinel").then_some("--sentinel"))

@@ -1,0 +1,168 @@
+//! `dkc serve` and `dkc sidecar`, as plain processes and from the OCI image.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::{Child, Stdio};
+
+use crate::applications::{LIMIT, ask};
+use crate::clients::runs;
+use crate::here::{Here, talk};
+use crate::support::lab::Lab;
+use crate::support::program::preinstall;
+use crate::support::shared::free_port;
+use crate::support::{wait_for, wait_for_slowly};
+
+/// `serve` or `sidecar` with a directory and ports of its own. It is killed when it is dropped.
+struct Foreground<'h> {
+    here: &'h Here,
+    line: String,
+    child: Child,
+    redis: String,
+    memcached: u16,
+}
+
+impl<'h> Foreground<'h> {
+    fn start(here: &'h Here, command: &str, directory: &str) -> Foreground<'h> {
+        let (redis, memcached) = (free_port().to_string(), free_port());
+        let line = format!("{command} --dir {}", here.stage.state().join(directory).display());
+        let mut program = here.stage.program();
+        program
+            .args(line.split(' '))
+            .env("DKC_REDIS_LISTEN", &redis)
+            .args(["--memcached", &memcached.to_string()]);
+        let child = program.stderr(Stdio::null()).spawn().unwrap();
+        let started = Foreground { here, line, child, redis, memcached };
+        wait_for("readiness", LIMIT, || started.is_ready().then_some(()));
+        started
+    }
+
+    fn is_ready(&self) -> bool {
+        self.here.run(&format!("{} --check", self.line)).status.success()
+    }
+
+    fn terminate(&self) {
+        runs("kill", &["-TERM", &self.child.id().to_string()]);
+    }
+}
+
+impl Drop for Foreground<'_> {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+#[test]
+fn serve_answers_both_protocols_and_keeps_its_data() {
+    let here = Here::bare(0);
+    let mut store = Foreground::start(&here, "serve", "store");
+    assert_eq!(
+        ["set a 1", "rename a b", "-n 7 incr n"].map(|line| ask(&store.redis, line)),
+        ["OK", "OK", "1"]
+    );
+    assert_eq!(talk(store.memcached, "set m 0 0 1\r\nx\r\nquit\r\n"), "STORED\r\n");
+    let second = here.run(&format!("{} --redis {} --memcached off", store.line, free_port()));
+    assert!(!second.status.success(), "a second process must not open the directory");
+    store.terminate();
+    assert!(store.child.wait().unwrap().success() && !store.is_ready());
+    // The first restart follows SIGTERM, and the second one SIGKILL.
+    for count in ["2", "3"] {
+        let store = Foreground::start(&here, "serve", "store");
+        assert_eq!(["get b", "-n 7 incr n"].map(|line| ask(&store.redis, line)), ["1", count]);
+        assert_eq!(talk(store.memcached, "get m\r\nquit\r\n"), "VALUE m 0 1\r\nx\r\nEND\r\n");
+    }
+}
+
+#[test]
+fn sidecars_share_a_token_drain_and_leave_nothing_behind() {
+    let here = Here::running(1);
+    let file = here.stage.state().join("token");
+    let issue = || {
+        let issued = here.run("token issue -n c0 --namespace {shop} --databases --reusable-for 400d --yes");
+        std::fs::write(&file, issued.stdout).unwrap();
+    };
+    issue();
+    let command = format!("sidecar --drain-seconds 600 --token-file {}", file.display());
+    let [mut first, second] = ["first", "second"].map(|name| Foreground::start(&here, &command, name));
+    assert_eq!([&first, &second].map(|slave| ask(&slave.redis, "-n 15 incr n")), ["1", "2"]);
+    let wait_for_listed = |count: usize| {
+        wait_for("the list of slaves", LIMIT, || {
+            (here.ok("status --short").matches("slave ").count() == count).then_some(())
+        });
+    };
+    wait_for_listed(2);
+
+    let mut application = TcpStream::connect(format!("127.0.0.1:{}", first.redis)).unwrap();
+    let mut increment = || {
+        application.write_all(b"incr drained\r\n").unwrap();
+        BufReader::new(std::io::Read::by_ref(&mut application)).lines().next().unwrap().unwrap()
+    };
+    assert_eq!(increment(), ":1");
+    first.terminate();
+    wait_for("the drain", LIMIT, || (!first.is_ready()).then_some(()));
+    assert_eq!(increment(), ":2");
+    application.shutdown(std::net::Shutdown::Write).unwrap();
+    application.read_to_end(&mut Vec::new()).unwrap();
+    assert!(first.child.wait().unwrap().success());
+    wait_for_listed(1);
+
+    // A container that restarts finds its directory.
+    let again = Foreground::start(&here, &command, "first");
+    assert_eq!(ask(&again.redis, "get drained"), "2");
+    drop(again);
+    wait_for_listed(1);
+    let list = here.ok("token list -n c0");
+    assert!(list.contains("unlimited") && list.contains("{shop}-1..15"), "{list}");
+    let id = list.split_whitespace().find(|word| word.parse::<uuid::Uuid>().is_ok()).expect("an id");
+    here.ok(&format!("token revoke -n c0 {id} --yes"));
+    wait_for("the revocation", LIMIT, || (!second.is_ready()).then_some(()));
+    assert_ne!(ask(&second.redis, "get drained"), "2");
+    let late = here.run(&format!("{command} --dir {}", here.stage.state().join("late").display()));
+    assert!(!late.status.success() && String::from_utf8_lossy(&late.stderr).contains("revoked"), "{late:?}");
+    drop(second);
+    issue();
+    assert_eq!(ask(&Foreground::start(&here, &command, "second").redis, "get drained"), "2");
+}
+
+#[test]
+#[ignore = "needs the right to mount: tests/lab/lab can mount"]
+fn the_image_runs_in_both_roles_without_privileges_on_a_read_only_root() {
+    let lab = Lab::up(1, &[]);
+    lab.dkc("register host --accept-new 10.77.0.11").ok();
+    lab.dkc("register cluster -n c0 --tablets 1 10.77.0.11").ok();
+    preinstall(&lab.path_on("h1", "/var/lib/dkc"));
+    lab.dkc("deploy --yes").ok();
+    lab.dkc("start cluster -n c0 --yes").ok();
+    let (project, program) = (env!("CARGO_MANIFEST_DIR"), env!("CARGO_BIN_EXE_dkc"));
+    let unpack = format!(
+        "set -e; cd /root; DKC_GZIP_LEVEL=1 {project}/packaging/build --program {program} --formats oci --to .
+        mkdir layout secret; tar -xf dkc-*.oci.tar -C layout; umoci unpack --image layout:latest bundle
+        cmp {project}/notices/crates.txt bundle/rootfs/usr/share/doc/dkc/notices/crates.txt
+        mkdir -m 1777 serve sidecar; {} token issue -n c0 --reusable-for 1d --yes > secret/token",
+        lab.dkc_line()
+    );
+    lab.sh("admin", &unpack).ok();
+    let sidecar = "USER=1234 /run/secrets/dkc=/root/secret";
+    for (role, options, command, user) in
+        [("serve", "", "", "65532"), ("sidecar", sidecar, "-- sidecar", "1234")]
+    {
+        let container = format!("{project}/tests/lab/container /root/bundle /data=/root/{role} {options}");
+        let lab = &lab;
+        std::thread::scope(|scope| {
+            let running =
+                scope.spawn(|| lab.sh("admin", &format!("timeout -s KILL 200 {container} {command}")));
+            wait_for_slowly("readiness", LIMIT, || {
+                let is_ready = lab.sh("admin", &format!("{container} -- {role} --check")).status == 0;
+                (is_ready || running.is_finished()).then_some(())
+            });
+            let used =
+                lab.sh("admin", "redis-cli incr n; printf 'version\\r\\nquit\\r\\n' | nc 127.0.0.1 11211");
+            let stopped = lab.sh("admin", &format!("pkill -TERM -u {user} -x dkc"));
+            let logged = running.join().unwrap().ok();
+            assert!(logged.stdout.is_empty() && !logged.stderr.is_empty(), "it logs to standard error");
+            used.ok().says("1\nVERSION");
+            stopped.ok();
+        });
+    }
+    lab.dkc("data print -n c0 n").ok().says("\"1\"");
+}
