@@ -234,7 +234,7 @@ fn exits_of(verb: &str) -> &'static [Exit] {
         ],
         "diff" => &[Unknown, Unreachable, Pending, Interrupted],
         "status" => &[Unknown, Unreachable, Pending, Degraded, NotServing, StatusUnknown, Interrupted],
-        "data" => &[Unknown, Unreachable, OutcomeUnknown, Interrupted],
+        "data" => &[Unknown, Refused, NotConfirmed, Unreachable, OutcomeUnknown, Interrupted],
         "bench" => &[Unknown, Unreachable, Interrupted],
         "userdata" => &[Unknown, Refused, Unreachable, Interrupted],
         "adopt" => &[Unknown, Refused, Busy, Unreachable],
@@ -281,7 +281,14 @@ pub fn exit_section(verb: &str) -> String {
     exits.sort();
     exits.dedup();
     let lines = exits.iter().map(|exit| format!("  {:>3}  {}\n", exit.number(), exit.meaning()));
-    format!("EXIT STATUS\n{}", lines.collect::<String>())
+    // These two run a node, and so they also have the daemon's exit statuses.
+    let of_node = match verb {
+        "serve" | "sidecar" => {
+            "   74  a file cannot be read or written\n   78  invalid configuration or token\n"
+        }
+        _ => "",
+    };
+    format!("EXIT STATUS\n{}{of_node}", lines.collect::<String>())
 }
 
 #[cfg(test)]

@@ -105,6 +105,8 @@ pub enum Role {
     Slave,
 }
 
+const DAY_S: u64 = 24 * 3600;
+
 fn parse_ttl(word: &str) -> Result<Duration, String> {
     let ttl = parse_duration(word)?;
     let is_allowed = (1..=u128::from(TOKEN_TTL_MAX_MS)).contains(&ttl.as_millis());
@@ -180,7 +182,11 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
     };
     let request = IssueTokenRequest {
         operation: operation::begin(session),
-        ttl: humantime::format_duration(ttl).to_string(),
+        ttl: match ttl.as_secs() / DAY_S {
+            // humantime's months and years are not whole days.
+            days @ 30.. => format!("{days} days"),
+            _ => humantime::format_duration(ttl).to_string(),
+        },
         cluster,
         token: new.clone(),
     };

@@ -94,7 +94,7 @@ assert other.flushdb() and other.dbsize() == 0 and client.exists("{p}a")
 # A namespace that the slave's certificate is not for is refused when it is selected, and the connection keeps its database.
 try:
     client.execute_command("SELECT", 2)
-    raise AssertionError("no pair has the namespace other-2")
+    raise AssertionError("the namespace other-2 belongs to a token")
 except redis.ResponseError as error:
     assert "register pair --id ID --namespace other-2" in str(error), error
 assert client.get("{p}a") == b"3"

@@ -82,12 +82,8 @@ fn clients_of_both_protocols_get_from_a_slave_what_they_expect() {
     check("set open 0 0 1\r\nx\r\n", "STORED\r\n");
     // The slave takes over all other pairs while it runs.
     here.ok(&format!("register pair --id 0 --protocol redis --namespace other --listen 127.0.0.1:{redis}"));
-    // A slave's certificate is for the namespaces of its pairs: this one is what `SELECT 1` of the other
-    // chooses.
-    here.ok(&format!(
-        "register pair --id 0 --protocol redis --namespace other-1 --listen 127.0.0.1:{}",
-        free_port()
-    ));
+    // This token keeps the pair from selecting database 2.
+    here.ok("token issue -n c0 --namespace other-2 --yes");
     // All keys of this one can change together.
     let together = free_port().to_string();
     here.ok(&format!(

@@ -10,7 +10,7 @@ use crate::here::{Here, talk};
 use crate::support::lab::Lab;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
-use crate::support::{wait_for, wait_for_slowly};
+use crate::support::{cluster, wait_for, wait_for_slowly};
 
 /// `serve` or `sidecar` with a directory and ports of its own. It is killed when it is dropped.
 struct Foreground<'h> {
@@ -63,6 +63,7 @@ fn serve_answers_both_protocols_and_keeps_its_data() {
     assert_eq!(talk(store.memcached, "set m 0 0 1\r\nx\r\nquit\r\n"), "STORED\r\n");
     let second = here.run(&format!("{} --redis {} --memcached off", store.line, free_port()));
     assert!(!second.status.success(), "a second process must not open the directory");
+    here.exits(&format!("{} --emulate cluster --announce 127.0.0.1", store.line), 2);
     store.terminate();
     assert!(store.child.wait().unwrap().success() && !store.is_ready());
     // The first restart follows SIGTERM, and the second one SIGKILL.
@@ -110,6 +111,11 @@ fn sidecars_share_a_token_drain_and_leave_nothing_behind() {
     let again = Foreground::start(&here, &command, "first");
     assert_eq!(ask(&again.redis, "get drained"), "2");
     drop(again);
+    let wrong = here.exits(
+        &format!("{command} --dir {} --namespace shop", here.stage.state().join("first").display()),
+        78,
+    );
+    assert!(wrong.contains("for namespace {shop} or {shop}-1..15, not shop"), "{wrong}");
     wait_for_listed(1);
     let list = here.ok("token list -n c0");
     assert!(list.contains("unlimited") && list.contains("{shop}-1..15"), "{list}");
@@ -155,12 +161,13 @@ fn the_image_runs_in_both_roles_without_privileges_on_a_read_only_root() {
                 let is_ready = lab.sh("admin", &format!("{container} -- {role} --check")).status == 0;
                 (is_ready || running.is_finished()).then_some(())
             });
-            let used =
-                lab.sh("admin", "redis-cli incr n; printf 'version\\r\\nquit\\r\\n' | nc 127.0.0.1 11211");
+            let redis = lab.sh("admin", "redis-cli incr n");
+            let memcached = cluster::talk(lab, "admin", 11211, "version\r\nquit\r\n");
             let stopped = lab.sh("admin", &format!("pkill -TERM -u {user} -x dkc"));
             let logged = running.join().unwrap().ok();
             assert!(logged.stdout.is_empty() && !logged.stderr.is_empty(), "it logs to standard error");
-            used.ok().says("1\nVERSION");
+            redis.prints("1");
+            assert!(memcached.starts_with("VERSION"), "{memcached}");
             stopped.ok();
         });
     }

@@ -36,6 +36,7 @@ fn clients_of_cluster_and_sentinel_move_to_a_sibling_when_their_slave_is_killed(
     }
     lab.sh("admin", &format!("{} tls show -n c0 --ca > /root/ca", lab.dkc_line())).ok();
     let environment = LIBRARIES.map(|(name, value)| format!("{name}={value}")).join(" ");
+    let environment = format!("{environment} PYTHONPATH={}/target/python/newer", env!("CARGO_MANIFEST_DIR"));
     let (lab, clients) = (&lab, concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients"));
     let has_counted = |password: &str, words: &str| {
         let line =

@@ -89,6 +89,7 @@ fn a_redis_under_writes_is_migrated_despite_a_kill_and_exported_again() {
     let [port] = slaves(&here, [("c0", "default")]);
     let (writer, line) = (write(&redis, 2), migrate(&redis, "--idle 2s"));
     assert!(here.ok(&format!("{line} --dry-run")).contains("of database 1 into namespace default-1"));
+    here.exits(&migrate(&redis, "--keep-existing"), 4);
     ask(&port, "set mine 1");
     assert!(here.exits(&line, 5).contains("--confirm c0"));
     assert_eq!(ask(&port, "dbsize"), "1");
@@ -113,6 +114,11 @@ fn a_redis_under_writes_is_migrated_despite_a_kill_and_exported_again() {
     let loaded = load("redis-server", &export(&here, "default", "rdb", 0));
     assert_equal(2, &port, &[&loaded]);
     assert_eq!(tell(&loaded, "fcall seven 0"), "7");
+
+    // The operator learns of a value that is too large before the downtime.
+    tell(&redis, "setrange huge 9999999 x");
+    let said = here.exits(&line, 1);
+    assert!(said.split("follow:").next().is_some_and(|early| early.contains("\"huge\"")), "{said}");
 }
 
 #[test]

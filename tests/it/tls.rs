@@ -108,6 +108,8 @@ fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(lab:
     assert_eq!(talk(lab, "h4", 7379, SELECT_AND_GET), "+OK\r\n$1\r\nv\r\n+OK\r\n");
 
     lab.dkc("unregister pair --id 0 --listen 127.0.0.1:6380").ok();
+    // Without a claim by somebody else, app-1 would remain database 1 of the other pair.
+    lab.dkc("token issue -n c0 --namespace app-1 --yes").ok();
     lab.dkc("deploy --yes").ok().says("revoke access to app-1 for earlier certificates of slave 0");
     let said = talk(lab, "h4", 6379, "SELECT 1\r\nSET k w\r\nQUIT\r\n");
     assert!(

@@ -167,6 +167,7 @@ fn a_verb_with_a_plan_has_its_command_its_transcript_and_its_manual_page() {
         "membership_lock",
         "staleness",
         "gate",
+        "grants",
         "header",
         "host_rules",
         "ring_rules",

@@ -354,7 +354,8 @@ pub(super) fn reload_access_step(
 ) {
     if steps.issues_certificate(&place.node)
         && grants::present(place).is_some_and(|present| present != grants::namespaces(inventory, place))
-        && change_of(inventory, place).is_some_and(|change| !change.reloads_pairs())
+        && change_of(inventory, place)
+            .is_some_and(|change| !change.reloads_pairs() && change.restart_needed.is_empty())
     {
         steps.node(phase, place, HostAction::ReloadCertificates { dir: place.dir() });
     }

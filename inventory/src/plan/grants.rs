@@ -1,5 +1,5 @@
-//! Decides to which namespaces a slave's certificate grants access: those of its pairs, and the databases 1 to
-//! 15 of its Redis pairs.
+//! Decides to which namespaces a slave's certificate grants access: those of its pairs, and the databases 1
+//! to 15 of its Redis pairs.
 //!
 //! *Invariant:* `SELECT` does not reach a namespace that belongs to a pair of another slave or to a token.
 //! The slave itself enforces the passwords of its own pairs.

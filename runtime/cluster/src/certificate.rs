@@ -121,7 +121,8 @@ pub fn namespaces_of_uris<'a>(
     Ok(bound)
 }
 
-/// Lists namespaces for people. The databases 1 to 15 of one namespace appear as the single item `NAME-1..15`.
+/// Lists namespaces for people. The databases 1 to 15 of one namespace appear as the single item
+/// `NAME-1..15`.
 pub fn abbreviated<'a>(namespaces: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     let mut names: Vec<String> = namespaces.into_iter().map(str::to_owned).collect();
     let stems: Vec<String> =

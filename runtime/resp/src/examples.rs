@@ -96,6 +96,7 @@ pub const EXAMPLES: &[&str] = &[
     "zremrangebyrank key1 0 1", "zremrangebyscore key1 1 2", "zrevrange key1 0 -1", "zrevrangebylex key1 + -",
     "zrevrangebyscore key1 2 1", "zrevrank key1 a", "zscan key1 0", "zscore key1 a", "zunion 2 key1 key2",
     "zunionstore key1 2 key2 key3 weights 1 2", "zrank key1 a withscore",
+    "zrevrank key1 a withscore",
 
     "geoadd key1 13 38 a", "geodist key1 a b km", "geohash key1 a", "geopos key1 a",
     "georadius key1 13 38 5 km store key2", "georadius_ro key1 13 38 5 km count 2 any",

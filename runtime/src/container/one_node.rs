@@ -79,7 +79,7 @@ pub fn server_config(directory: &Path, parameters: Parameters) -> Result<NodeCon
         servers: vec![ServerEntry { number, node_id, node_uuid, address, zone: None }],
         parameters,
     };
-    NodeConfig::parse(&config.to_yaml(), "--parameter").map_err(invalid)
+    NodeConfig::parse(&config.to_yaml(), "").map_err(|bad| invalid(format!("--parameter: {}", bad.what)))
 }
 
 /// Returns the configuration of the server's slave.

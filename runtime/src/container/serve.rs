@@ -50,11 +50,18 @@ pub struct ServeArguments {
     #[arg(long, value_name = "KIND", env = "DKC_EMULATE")]
     emulate: Option<Emulation>,
     /// With --emulate: the address at which clients reach the Redis port (default: the one it listens on)
-    #[arg(long, value_name = "HOST:PORT", env = "DKC_ANNOUNCE", requires = "emulate")]
+    #[arg(long, value_name = "HOST:PORT", env = "DKC_ANNOUNCE", requires = "emulate", value_parser = with_port)]
     announce: Option<NodeAddress>,
     /// Set a parameter of the cluster; repeatable
     #[arg(long, value_name = "NAME=VALUE")]
     parameter: Vec<String>,
+}
+
+/// Parses an address. It needs a port, because the default port of an address is that of servers.
+fn with_port(word: &str) -> Result<NodeAddress, String> {
+    let address = word.parse::<NodeAddress>().map_err(|error| error.to_string())?;
+    let has_port = word.trim().ends_with(&format!(":{}", address.port));
+    if has_port { Ok(address) } else { Err("expected a host and a port, such as dkc:6379".into()) }
 }
 
 /// Runs `dkc serve` to its end.

@@ -1,5 +1,6 @@
 //! `dkc sidecar` runs a slave beside one application, such as in a Kubernetes pod.
 
+use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -21,8 +22,9 @@ use crate::start::next_signal;
 
 /// It differs from the directories of `serve`, which may have run on the same volume.
 const SLAVE_DIR: &str = "sidecar";
-/// The file in the slave's directory that has the id of the token with which it joined.
-const TOKEN_ID: &str = "token-id";
+/// The file in the slave's directory that has the token's id and the namespace with which it joined.
+const JOINED_WITH: &str = "joined-with";
+const RECORD_MODE: u32 = 0o600;
 /// The drain ends after this time without clients. Some applications connect for each request.
 const QUIET_TIME: Duration = Duration::from_secs(2);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -39,7 +41,8 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct SidecarArguments {
     #[command(flatten)]
     common: CommonArguments,
-    /// File with the token. A slave that is already in the directory stays, unless it has joined with another one
+    /// File with the token. A slave that is already in the directory stays, unless it has joined with another
+    /// one
     #[arg(long, value_name = "FILE", env = "DKC_TOKEN_FILE", default_value = "/run/secrets/dkc/token")]
     token_file: PathBuf,
     /// Namespace for the application (default: the token's first)
@@ -68,7 +71,7 @@ fn run(arguments: &SidecarArguments) -> Result<(), Failure> {
     };
     // Check the options before they cost a use of the token.
     pairs(&Namespace::default())?;
-    std::fs::create_dir_all(&common.dir).map_err(unwritable(&common.dir))?;
+    fs::create_dir_all(&common.dir).map_err(unwritable(&common.dir))?;
     let wanted =
         WantedPair { listen: None, protocol: Protocol::Redis, namespace: arguments.namespace.clone() };
     join(&directory, &arguments.token_file, &wanted)?;
@@ -81,7 +84,7 @@ fn run(arguments: &SidecarArguments) -> Result<(), Failure> {
     let config = NodeConfig::parse(&config.to_yaml(), layout::CONFIG).map_err(invalid)?;
     node::write_config(&directory, &config)?;
     // The file is left over if the previous process was stopped.
-    let _ = std::fs::remove_file(directory.join(DRAINING));
+    let _ = fs::remove_file(directory.join(DRAINING));
     logging::begin(&config.parameters);
     confine::begin();
     let (role, drain_max) = (config.role.clone(), Duration::from_secs(arguments.drain_seconds.into()));
@@ -92,24 +95,29 @@ fn run(arguments: &SidecarArguments) -> Result<(), Failure> {
     })?
 }
 
-/// Joins the cluster, unless the directory has a slave of the same token whose certificate is still valid.
+/// Joins the cluster, unless the directory has a slave that can stay. The old slave is removed only after the
+/// new one has joined.
 fn join(directory: &Path, token_file: &Path, wanted: &WantedPair) -> Result<(), Failure> {
     // Standard input can be read only once, and a slave that has joined needs no token.
-    let mounted =
-        token_file.is_file().then(|| read_token(token_file)).transpose()?.map(|token| token.id.to_string());
-    let (id_file, lifetime) = (directory.join(TOKEN_ID), Duration::from_secs(LEAF_DAYS as u64 * 24 * 3600));
-    let renewed = std::fs::metadata(directory.join(layout::TLS_CERT)).and_then(|file| file.modified());
+    let token = token_file.is_file().then(|| read_token(token_file)).transpose()?;
+    let Some(token) = token else { return join_now(directory, token_file, wanted) };
+    let joined_with = format!("{} {}", token.id, wanted.namespace.as_ref().map_or("", Namespace::as_str));
+    let lifetime = Duration::from_secs(LEAF_DAYS as u64 * 24 * 3600);
+    let renewed = fs::metadata(directory.join(layout::TLS_CERT)).and_then(|file| file.modified());
     let has_expired = renewed.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > lifetime));
-    let is_outdated =
-        |id: &String| has_expired || std::fs::read_to_string(&id_file).is_ok_and(|old| old != *id);
-    if mounted.as_ref().is_some_and(is_outdated) {
+    let record = directory.join(JOINED_WITH);
+    if has_expired || fs::read_to_string(&record).is_ok_and(|before| before != joined_with) {
         let _lock = DirectoryLock::take(&directory.join(layout::DAEMON_LOCK)).map_err(StartError::from)?;
-        std::fs::remove_dir_all(directory).map_err(unwritable(directory))?;
+        let new = directory.with_extension("new");
+        // An interrupted start may have left it, with another token.
+        let _ = fs::remove_dir_all(&new);
+        join_now(&new, token_file, wanted)?;
+        fs::remove_dir_all(directory)
+            .and_then(|()| fs::rename(&new, directory))
+            .map_err(unwritable(directory))?;
     }
     join_now(directory, token_file, wanted)?;
-    mounted.map_or(Ok(()), |id| {
-        durable_file::replace(&id_file, id.as_bytes(), 0o600).map_err(unwritable(&id_file))
-    })
+    durable_file::replace(&record, joined_with.as_bytes(), RECORD_MODE).map_err(unwritable(&record))
 }
 
 /// Waits for a signal, and then for the applications to disconnect. A second signal ends the wait.
@@ -117,7 +125,7 @@ async fn wait_and_drain(directory: &Path, drain_max: Duration) {
     next_signal().await;
     let second_signal = next_signal();
     tracing::info!(seconds_max = drain_max.as_secs(), "waiting for applications to disconnect");
-    if let Err(error) = std::fs::write(directory.join(DRAINING), "") {
+    if let Err(error) = fs::write(directory.join(DRAINING), "") {
         tracing::warn!(%error, "the readiness check does not show that the slave is stopping");
     }
     let drained = async {

@@ -80,7 +80,7 @@ impl JoinError {
 }
 
 fn words(namespaces: &[Namespace]) -> String {
-    namespaces.iter().map(Namespace::to_string).collect::<Vec<_>>().join(" or ")
+    dkc_cluster::certificate::abbreviated(namespaces.iter().map(Namespace::as_str)).join(" or ")
 }
 
 /// Where a new slave listens for applications.

@@ -69,6 +69,11 @@ pub async fn run(
     args: Args,
 ) -> Result<(), CommandError> {
     let mut sink = Sink::open(session, args.to.as_deref())?;
+    if args.format == Form::Json
+        && args.to.as_ref().is_some_and(|path| path.extension() == Some("rdb".as_ref()))
+    {
+        session.ui.warn("this file gets lines of JSON; for an RDB file, add --format rdb");
+    }
     let audience = match args.format {
         Form::Json | Form::Redis | Form::Memcached => None,
         Form::Rdb => Some(Audience::Both),

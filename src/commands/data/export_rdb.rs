@@ -1,5 +1,5 @@
-//! Exports one moment of a namespace and its Redis databases as an RDB file. It reads a consistent snapshot, as
-//! a backup does.
+//! Exports one moment of a namespace and its Redis databases as an RDB file. It reads a consistent snapshot,
+//! as a backup does.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,6 +11,7 @@ use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord, Snapsho
 use dkc_inventory::model::NodeName;
 
 use super::export_sink::{Sink, warn_of_flags};
+use super::namespaces::note_miss;
 use super::server::{self, Server};
 use crate::archive::rdb_export::RdbExport;
 use crate::error::{CommandError, codes};
@@ -76,13 +77,16 @@ pub async fn run(
         Ok::<_, CommandError>(())
     };
     let copied = copied.await;
-    // A failure does not matter, because servers drop an idle snapshot by themselves.
+    // A failure does not matter, because servers drop an idle snapshot automatically.
     let _ = server.ask_control(&ControlRequest::EndCut { id: snapshot.id }, PAGE_TIMEOUT).await;
     copied?;
     let (end, report) = export.finish();
     sink.write(&end)?;
     sink.finish()?;
     progress.iter().for_each(|progress| progress.end(&task, &numbers::count(report.keys, "key"), true));
+    if report.keys == 0 {
+        note_miss(session, cluster, &namespace);
+    }
     warn_of_flags(session, report.with_flags);
     match report.without_field_expiry {
         (0, _) => Ok(()),

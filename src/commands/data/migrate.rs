@@ -118,7 +118,7 @@ impl Shell for Channel {
                 "{keys} from an interrupted migration. Resume only if no application has switched to dkc, because its writes would be lost"
             )
         } else {
-            format!("{keys}, which the migration deletes; --keep-existing keeps them")
+            format!("{keys}, which the migration deletes")
         };
         self.wait_for(|answer| Call::Confirm(warning, answer))
     }
@@ -243,11 +243,15 @@ const UNFINISHED: &str =
     "the source is unchanged, and the migration is not finished; do not switch the applications";
 
 fn failed(error: MigrateError) -> CommandError {
+    let next = match error {
+        MigrateError::Refused(_) => "remove the cause, and then run the command again",
+        _ => "run the same command again to resume, before any application switches",
+    };
     let error = match error {
         MigrateError::Stopped => CommandError::new(&codes::INTERRUPTED, "interrupted"),
         other => CommandError::new(&codes::MIGRATION, "the migration has failed").cause(other.to_string()),
     };
-    error.now(UNFINISHED).next("run the same command again to resume, before any application switches")
+    error.now(UNFINISHED).next(next)
 }
 
 fn finish(
@@ -311,7 +315,19 @@ fn check_no_upstream(
     let pairs =
         inventory.slaves.values().filter(|slave| slave.cluster == *cluster).flat_map(|slave| &slave.pairs);
     let mut fetching = pairs.filter(|pair| pair.upstream.is_some() && pair.namespace == options.namespace);
-    let Some(pair) = fetching.next() else { return Ok(()) };
+    let pair = match fetching.next() {
+        Some(pair) => pair,
+        None if options.keeps_existing => {
+            let what = format!(
+                "--keep-existing needs a pair with an upstream, and namespace {} has none",
+                options.namespace
+            );
+            return Err(CommandError::new(&codes::REFUSED, what)
+                .now("nothing changed")
+                .next("omit --keep-existing"));
+        }
+        None => return Ok(()),
+    };
     if options.keeps_existing {
         let database = pair.upstream_access.as_ref().and_then(|access| access.database).unwrap_or(0);
         if options.url.database.unwrap_or(0) == u64::from(database) {

@@ -123,7 +123,10 @@ impl Comparison {
             self.seen.insert(self.seen.hasher().hash_one((database, &saved.key)));
         }
         self.databases.pop_if(|_| self.cursor.is_none());
-        Ok(keys.into_iter().map(|saved| ((database, saved.key.clone()), Some(saved))).collect())
+        Ok(keys
+            .into_iter()
+            .map(|saved| ((database, saved.key.clone()), Some(SavedKey { database, ..saved })))
+            .collect())
     }
 }
 

@@ -287,8 +287,8 @@ impl Follower {
         }
     }
 
-    /// Executes the waiting commands. Each round sends one transaction for each slot, which keeps the order of
-    /// the commands on a key.
+    /// Executes the waiting commands. Each round sends one transaction for each slot, which keeps the order
+    /// of the commands on a key.
     fn replay(&mut self, migration: &Migration<'_>) -> Result<(), MigrateError> {
         let mut queues: BTreeMap<(u64, SlotId), VecDeque<Replay>> = BTreeMap::new();
         for replay in self.replays.drain(..) {

@@ -56,7 +56,16 @@ impl Link {
         let socket = connect(address).map_err(failed)?;
         let plain = socket.try_clone().map_err(failed)?;
         let stream: Box<dyn Stream> = if options.url.has_tls {
-            let tls = tls(address, options.ca_file.as_deref()).map_err(MigrateError::Refused)?;
+            let mut tls = tls(address, options.ca_file.as_deref()).map_err(MigrateError::Refused)?;
+            // A Redis without TLS never answers the handshake.
+            socket.set_read_timeout(Some(CONNECT_MAX)).map_err(failed)?;
+            tls.complete_io(&mut &socket).map_err(|error| match error.kind() {
+                io::ErrorKind::WouldBlock => {
+                    failed(io::Error::other("no answer to TLS; if the port has no TLS, use redis://"))
+                }
+                _ => failed(error),
+            })?;
+            socket.set_read_timeout(Some(SILENCE_MAX)).map_err(failed)?;
             Box::new(rustls::StreamOwned::new(tls, plain))
         } else {
             Box::new(plain)

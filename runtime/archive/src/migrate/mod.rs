@@ -7,8 +7,8 @@
 //!
 //! The migration connects to each primary as a replica, stores its snapshot, and replays its commands. If it
 //! cannot be sure that a replay gives the right value, it copies that key again instead. Meanwhile it
-//! compares both sides. It ends when the source has been idle for a while and the two are equal. If the source
-//! refuses replicas, only the comparison runs, and it copies every key that differs.
+//! compares both sides. It ends when the source has been idle for a while and the two are equal. If the
+//! source refuses replicas, only the comparison runs, and it copies every key that differs.
 //!
 //! *Invariant:* a command is replayed at most once. After an interruption, each command that may have been
 //! applied already causes a copy of its keys.

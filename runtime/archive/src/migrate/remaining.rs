@@ -1,8 +1,8 @@
 //! Copies the keys that a pair with an upstream has not fetched yet, while applications use the namespace.
 //!
-//! *Invariant:* as in the slave (`runtime/slave/src/upstream/`), a value is stored only if neither its key nor
-//! the key's mark exists, and the log entry that stores it checks both. So it never replaces a later write
-//! and never revives a deleted key.
+//! *Invariant:* as in the slave (`runtime/slave/src/upstream/`), a value is stored only if neither its key
+//! nor the key's mark exists, and the log entry that stores it checks both. So it never replaces a later
+//! write and never revives a deleted key.
 
 use bytes::Bytes;
 use dkc_base::text::count;

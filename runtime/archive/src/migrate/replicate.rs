@@ -46,6 +46,15 @@ pub fn run(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
     Ok(report)
 }
 
+/// Names the keys that cannot move, before the operator stops the applications.
+fn warn_of_left_out(migration: &Migration<'_>) {
+    migration
+        .target
+        .describe_left_out()
+        .iter()
+        .for_each(|line| migration.shell.warn(&format!("left out: {line}")));
+}
+
 fn resharded() -> MigrateError {
     MigrateError::StartOver("the slots of the source have moved".into())
 }
@@ -122,6 +131,7 @@ impl Replication {
         let (shell, idle) = (migration.shell, migration.options.idle);
         self.follower.take_changed();
         self.compare(migration, None)?;
+        warn_of_left_out(migration);
         if self.follower.last_write.elapsed() < idle {
             shell.say(&format!(
                 "dkc is in step with the source. Stop the applications' writes now; the migration ends {} after the last one",
@@ -153,8 +163,8 @@ impl Replication {
     }
 
     /// Compares these keys, or all keys for `None`, while it follows the source. A key that changes meanwhile
-    /// is left to the next comparison. Returns whether all were equal. Otherwise the next comparison covers all
-    /// keys, because the cause may have affected others.
+    /// is left to the next comparison. Returns whether all were equal. Otherwise the next comparison covers
+    /// all keys, because the cause may have affected others.
     fn compare(
         &mut self,
         migration: &mut Migration<'_>,
@@ -254,6 +264,7 @@ fn scan(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
             return Ok(Report { keys: comparison.compared, was_scanned: true, ..Report::default() });
         }
         if std::mem::take(&mut is_first) {
+            warn_of_left_out(migration);
             shell.say("the first copy is complete. Stop the applications' writes now; the scans repeat until nothing differs");
         }
         let left = if copied > 0 {

@@ -12,8 +12,8 @@ use dkc_resp::topology::{Topology, cluster_slot};
 use super::interface::{MigrateError, Options, SourceKey};
 use super::link::{Link, refusal};
 
-/// The most keys that one round trip reads. Their values wait in the source's memory, so a round trip has fewer
-/// keys if the previous values were large.
+/// The most keys that one round trip reads. Their values wait in the source's memory, so a round trip has
+/// fewer keys if the previous values were large.
 const FETCH_KEYS: usize = 256;
 const FETCH_BYTES: usize = 16 * 1024 * 1024;
 const SCAN_COUNT: &[u8] = b"500";

@@ -175,6 +175,30 @@ fn the_oldest_dead_token_makes_room_and_living_ones_never_do() {
 }
 
 #[test]
+fn a_reusable_token_admits_slaves_for_a_year_and_the_state_does_not_grow() {
+    let mut state = founded(3);
+    let reusable = NewToken { uses: TOKEN_USES_UNLIMITED, ttl_ms: 366 * DAY_MS, ..token(0) };
+    let command = MetaCommand::IssueReusableToken { token: reusable, now_ms: ISSUED_MS };
+    assert_eq!(words(&state.apply(&command)), "done");
+    let before = state.encode();
+    assert_eq!((before[0], MetaState::decode(&before)), (8, Ok(state.clone())));
+    // One pod starts every five minutes.
+    for pod in 1..=365 * 24 * 12 {
+        let now_ms = ISSUED_MS + pod * HOUR_MS / 12;
+        let redeem = MetaCommand::RedeemToken { id: id(0), hash: hash(0), slave: slave(pod + 100), now_ms };
+        assert!(matches!(state.apply(&redeem), MetaReply::Enrolled { .. }), "{pod}");
+    }
+    assert_eq!(state.encode(), before);
+    assert!(redeem(&mut state, 0, 5, ISSUED_MS + 367 * DAY_MS).contains("expired"));
+
+    // It stays revocable after its expiry, because its slaves still run.
+    (1..TOKENS_MAX as u64).for_each(|n| assert_eq!(issue(&mut state, token(n)), "done"));
+    assert!(issue(&mut state, token(TOKENS_MAX as u64)).contains("revoke some"));
+    assert_eq!(words(&state.apply(&MetaCommand::RevokeToken { id: id(0), by: String::new() })), "done");
+    assert!(MetaView::of(&state).unwrap().revoked.contains_key(&NodeUuid(id(0).0)));
+}
+
+#[test]
 fn a_state_with_tokens_is_read_back_whole_or_not_at_all_and_shows_no_hash() {
     let mut state = issued(token(1));
     redeem(&mut state, 1, 5, ISSUED_MS);

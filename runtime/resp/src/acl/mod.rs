@@ -15,13 +15,11 @@ use dkc_kv::channels::Topic;
 pub use selector::MissingPermission;
 use selector::Selector;
 
-pub use crate::command::CATEGORIES;
+pub use crate::command::{ALWAYS_ALLOWED, CATEGORIES};
 use crate::command::{Request, whole_name};
 
 /// The user that logs in with the pair's own password. It has all permissions.
 pub const DEFAULT: &str = "default";
-/// The commands that need neither a login nor a permission.
-pub const ALWAYS_ALLOWED: [&str; 4] = ["auth", "hello", "quit", "reset"];
 /// The maximum size of a user's rules. Every command is checked against them, and every script call carries
 /// them.
 const RULES_MAX_BYTES: usize = 16 * 1024;

@@ -7,7 +7,9 @@ use dkc_kv::glob::matches;
 
 use super::row::{Access, CommandInfo, KeyFlags, READ, REPLACE};
 use super::{COMMANDS, Refused, SYNTAX, find_whole, rows};
-use crate::acl::ALWAYS_ALLOWED;
+
+/// The commands that need neither a login nor a permission.
+pub const ALWAYS_ALLOWED: [&str; 4] = ["auth", "hello", "quit", "reset"];
 
 /// Where the search for a command's keys begins.
 #[derive(Clone, Copy)]
@@ -140,7 +142,7 @@ fn flags(command: &CommandInfo, specs: &[KeySpec]) -> Value {
         |(_, begin, find): &KeySpec| matches!((begin, find), (Begin::Index(_), Find::Range { .. }));
     let all = [
         ("write", is_in("write")),
-        ("readonly", is_in("read")),
+        ("readonly", is_in("read") || command.access == Access::RunsReader),
         ("denyoom", command.access == Access::Grows),
         ("admin", is_in("admin")),
         ("pubsub", is_in("pubsub")),

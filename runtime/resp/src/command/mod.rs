@@ -34,7 +34,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 pub use channels::Subscription;
 pub use connection::{ConnectionCommand, Replies};
-pub use describe::{command_docs, command_info, command_list};
+pub use describe::{ALWAYS_ALLOWED, command_docs, command_info, command_list};
 use dkc_kv::channels::LeaderQueryKind;
 use dkc_kv::glob::matches;
 use dkc_kv::operation::{Act, NamespaceAct, Operation, Script};

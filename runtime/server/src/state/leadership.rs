@@ -164,7 +164,9 @@ impl Leadership {
                 return;
             }
             if Instant::now() >= until || led.iter().all(|group| !self.may_have_successor(group)) {
-                tracing::warn!(groups = led.len(), "leadership not transferred in time");
+                if led.iter().any(|group| group.voters().len() > 1) {
+                    tracing::warn!(groups = led.len(), "leadership not transferred in time");
+                }
                 return;
             }
             self.offer().await;

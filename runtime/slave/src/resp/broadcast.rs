@@ -44,7 +44,8 @@ struct Receivers(Mutex<Vec<Receiver>>);
 type Positions = Vec<(Key, ChangePosition)>;
 
 impl Broadcasts {
-    /// Sends a client the changes of the keys with these prefixes, for as long as the result and `sink` exist.
+    /// Sends a client the changes of the keys with these prefixes, for as long as the result and `sink`
+    /// exist.
     pub async fn join(
         &self,
         router: &Router,
@@ -126,7 +127,7 @@ async fn follow(router: Router, namespace: Namespace, mut positions: Positions, 
         let tablets =
             join_all(positions.iter().map(|(key, at)| follow_tablet(&router, key, *at, &receivers)));
         // After a split, the new tablet needs a poll of its own. The polls of a one-slot namespace follow its
-        // slot by themselves.
+        // slot automatically.
         let has_split = |ring: &Option<Arc<RingMap>>| {
             namespace.tag().is_none() && ring.as_ref().is_some_and(|ring| ring.tablets.len() != count)
         };

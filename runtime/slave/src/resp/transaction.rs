@@ -254,8 +254,8 @@ impl Resp {
         if let Some(operation) = queued.operation() {
             if self.transaction.is_sealed {
                 return self.refused(
-                    "ERR in a transaction SELECT, and commands on all keys of several slots, \
-                     stand before or after all commands on keys",
+                    "ERR in a transaction, SELECT and commands that cover several slots, such as KEYS, \
+                     must come before or after all commands on keys",
                 );
             }
             let before =
