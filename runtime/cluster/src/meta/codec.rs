@@ -100,7 +100,7 @@ impl MetaState {
     /// Returns the lowest format version that can represent this state. Earlier releases can therefore read
     /// the state until a newer feature is used.
     pub fn format_version(&self) -> u8 {
-        if self.tokens.has_reusable() {
+        if self.has_reusable_tokens {
             STATE_WITH_REUSABLE_TOKENS
         } else if self.replica_change.is_some() {
             STATE_WITH_REPLICA_CHANGE
@@ -178,6 +178,7 @@ impl MetaState {
         let (revoked, mut rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
         state.revoked = revoked;
         state.has_planned_merge = version >= STATE_WITH_PLANS;
+        state.has_reusable_tokens = version >= STATE_WITH_REUSABLE_TOKENS;
         if version >= STATE_WITH_SPLITS {
             (state.splits, rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
         }

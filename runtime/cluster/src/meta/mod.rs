@@ -102,6 +102,9 @@ pub struct MetaState {
     /// encoded as a field. It raises the state's format version, from which decoding restores it.
     #[serde(skip)]
     has_planned_merge: bool,
+    /// Whether the log may contain an `IssueReusableToken`. It is stored like `has_planned_merge`.
+    #[serde(skip)]
+    has_reusable_tokens: bool,
     /// Present once the log may contain a `SetReplicas`. It is appended to the encoded state from then on.
     #[serde(skip)]
     replica_change: Option<ReplicaChange>,
@@ -124,6 +127,7 @@ impl Default for MetaState {
             splits: Splits::default(),
             tokens: Tokens::default(),
             has_planned_merge: false,
+            has_reusable_tokens: false,
             replica_change: None,
         }
     }

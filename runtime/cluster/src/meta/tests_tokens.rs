@@ -178,6 +178,9 @@ fn the_oldest_dead_token_makes_room_and_living_ones_never_do() {
 fn a_reusable_token_admits_slaves_for_a_year_and_the_state_does_not_grow() {
     let mut state = founded(3);
     let reusable = NewToken { uses: TOKEN_USES_UNLIMITED, ttl_ms: 366 * DAY_MS, ..token(0) };
+    let refused = MetaCommand::IssueReusableToken { token: token(0), now_ms: ISSUED_MS };
+    assert_ne!(words(&state.apply(&refused)), "done");
+    assert_eq!(state.format_version(), 8, "earlier releases cannot read the log");
     let command = MetaCommand::IssueReusableToken { token: reusable, now_ms: ISSUED_MS };
     assert_eq!(words(&state.apply(&command)), "done");
     let before = state.encode();

@@ -158,10 +158,6 @@ impl Token {
 }
 
 impl Tokens {
-    pub(super) fn has_reusable(&self) -> bool {
-        self.tokens.values().any(|token| token.new.is_reusable())
-    }
-
     fn expire(&mut self, now_ms: u64) {
         for token in self.tokens.values_mut() {
             if token.end.is_none() && token.expires_at_ms() <= now_ms {

@@ -81,6 +81,7 @@ impl From<&MetaView> for MetaState {
             // A view contains no tokens, and membership changes do not need them.
             tokens: Tokens::default(),
             has_planned_merge: false,
+            has_reusable_tokens: false,
             replica_change: ReplicaChange::pending_in(ring),
         }
     }
