@@ -37,8 +37,8 @@ const PASSWORD_FILE_MAX_BYTES: u64 = 4096;
                   data migrate -n c0 --from redis://10.0.0.9 --keep-existing"
 )]
 pub struct Args {
-    /// The source: redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS
     #[arg(long, value_name = "URL")]
+    #[arg(help = "The source: redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS")]
     pub from: String,
     /// File whose first line is the source's password
     #[arg(long, value_name = "FILE")]
