@@ -56,9 +56,10 @@ fn clients_of_cluster_and_sentinel_move_to_a_sibling_when_their_slave_is_killed(
             (all_work || running.iter().any(|client| client.is_finished())).then_some(())
         });
         // The supervisor dies too, so the slave does not come back.
-        lab.sh("h2", "pkill -9 -u dkc; ! pgrep -u dkc -r R,S").ok();
+        lab.sh("h2", "cd /var/lib/dkc/c0-slave2/run; kill -9 $(head -qn 1 dkcd.pid daemon.lock)").ok();
         lab.sh("admin", "touch /root/killed").ok();
     });
+    assert!(lab.sh("admin", "redis-cli -h 10.77.0.12 -p 7000 ping").stderr.contains("Connection refused"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Runs dkc as the main process of a container: a complete store ([`serve`]) or a slave ([`sidecar`]).
+//! Runs dkc as the main process of a container: a complete store ([`serve()`]) or a slave ([`sidecar()`]).
 //!
 //! Both run in the foreground as any user, log to standard error, read their options from the environment,
 //! and write only below their directory. Neither uses an inventory.
