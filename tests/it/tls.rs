@@ -110,7 +110,9 @@ fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(lab:
     lab.dkc("unregister pair --id 0 --listen 127.0.0.1:6380").ok();
     // Without a claim by somebody else, app-1 would remain database 1 of the other pair.
     lab.dkc("token issue -n c0 --namespace app-1 --yes").ok();
-    lab.dkc("deploy --yes").ok().says("revoke access to app-1 for earlier certificates of slave 0");
+    lab.dkc("deploy --yes")
+        .ok()
+        .says("revoke access to app-1, app-1-1..15 for earlier certificates of slave 0");
     let said = talk(lab, "h4", 6379, "SELECT 1\r\nSET k w\r\nQUIT\r\n");
     assert!(
         said.starts_with("-ERR database 1 is the namespace app-1, which this slave may not use"),
