@@ -16,12 +16,15 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
     lab.dkc("bench -n c0").exits(1).says("it is not founded").says("start cluster -n c0");
     lab.dkc("deploy --yes").ok();
     lab.dkc("start cluster -n c0 --yes").ok();
+    // The admin host sees this machine's /tmp, which other tests use at the same time.
+    let dkc = format!("TMPDIR=/root {}", lab.dkc_line());
+    let bench = |options: &str| lab.sh("admin", &format!("{dkc} bench {options} {LOAD}"));
     let nothing_is_left = || {
-        lab.sh("admin", "ls -d /tmp/dkc-bench-* 2>/dev/null; pgrep -af '[d]kcd run' || true").prints("");
+        lab.sh("admin", "ls -d /root/dkc-bench-* 2>/dev/null; pgrep -af '[d]kcd run' || true").prints("");
     };
 
     // No slave at all: one for this run.
-    let ran = lab.dkc(&format!("bench {LOAD}")).ok();
+    let ran = bench("").ok();
     assert!(ran.stdout.contains("\"target\": \"c0 (own slave)\""), "{}", ran.stdout);
     assert!(
         !ran.stdout.contains("\"operations\": 0,") && ran.stdout.contains("\"errors\": 0,"),
@@ -31,9 +34,8 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
     nothing_is_left();
     lab.dkc("data print -n c0 bench:0").ok().says("xxx");
 
-    let ran = lab.dkc(&format!("bench --idle-slaves 30 {LOAD}")).ok();
+    let ran = bench("--idle-slaves 30").ok();
     ran.says("30 idle slaves follow the ring of c0");
-    let dkc = lab.dkc_line();
     lab.sh("admin", &format!("ulimit -n 200; {dkc} bench --idle-slaves 150 {LOAD}"))
         .exits(1)
         .says("they need 250 open files, and this user may have 200");
@@ -42,11 +44,11 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
     // One on another host: the load runs there.
     lab.dkc("register slave --cluster c0 --host 10.77.0.12").ok();
     lab.dkc("register pair --id 0 --listen 127.0.0.1:11211").ok();
-    lab.dkc(&format!("bench {LOAD}")).exits(1).says("slave 0 on 10.77.0.12").says("status slave");
+    bench("").exits(1).says("slave 0 on 10.77.0.12").says("status slave");
     lab.dkc("deploy --yes").ok();
-    lab.dkc(&format!("bench {LOAD}")).exits(1).says("refused").says("is it deployed and running?");
+    bench("").exits(1).says("refused").says("is it deployed and running?");
     lab.dkc("start slave --id 0 --yes").ok();
-    let ran = lab.dkc(&format!("bench {LOAD}")).ok();
+    let ran = bench("").ok();
     assert!(ran.stdout.contains("\"target\": \"slave 0 on 10.77.0.12\""), "{}", ran.stdout);
     assert!(
         !ran.stdout.contains("\"operations\": 0,") && ran.stdout.contains("\"errors\": 0,"),
@@ -56,18 +58,18 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
 
     // Its host is silent: no other one is guessed, and the way out is named.
     lab.run(&["freeze", "h2"]).ok();
-    lab.dkc(&format!("bench {LOAD}")).exits(7).says("no host with a slave answers").says("--own-slave");
-    let own = lab.dkc(&format!("bench --own-slave {LOAD}")).ok();
+    bench("").exits(7).says("no host with a slave answers").says("--own-slave");
+    let own = bench("--own-slave").ok();
     assert!(own.stdout.contains("own slave"), "{}", own.stdout);
     lab.run(&["thaw", "h2"]).ok();
 
     // Without the cluster's key nothing can be signed, and without servers nothing can be reached.
     lab.sh("admin", "mv /root/inventory/authority/c0/ca.key /root/ca.key").ok();
-    lab.dkc(&format!("bench --own-slave {LOAD}")).exits(1).says("no ca.key in").says("no request was sent");
+    bench("--own-slave").exits(1).says("no ca.key in").says("no request was sent");
     lab.sh("admin", "mv /root/ca.key /root/inventory/authority/c0/ca.key").ok();
     lab.dkc("stop slave --id 0 --yes").ok();
     lab.dkc("stop cluster -n c0 --yes").ok();
-    lab.dkc(&format!("bench --own-slave {LOAD}")).exits(1).says("server 0 at 10.77.0.11:8020");
+    bench("--own-slave").exits(1).says("server 0 at 10.77.0.11:8020");
     nothing_is_left();
 }
 
