@@ -87,7 +87,7 @@ fn load(program: &str, file: &Path) -> Redis {
 fn a_redis_under_writes_is_migrated_despite_a_kill_and_exported_again() {
     let (here, redis) = (Here::registered(1), Redis::with(SOURCE));
     let [port] = slaves(&here, [("c0", "default")]);
-    let (writer, line) = (write(&redis, 2), migrate(&redis, "--idle 2s"));
+    let (writer, line) = (write(&redis, 2), migrate(&redis, "--idle 5s"));
     assert!(here.ok(&format!("{line} --dry-run")).contains("of database 1 into namespace default-1"));
     here.exits(&migrate(&redis, "--keep-existing"), 4);
     ask(&port, "set mine 1");
@@ -141,7 +141,7 @@ fn a_cluster_a_sentinel_and_a_redis_without_psync_are_migrated() {
         wait_for("the cluster", LIMIT, || tell(node, "cluster info").contains("state:ok").then_some(()));
     }
     let writers = nodes.iter().map(|node| write(node, 1)).collect();
-    migrate_under_writes(&here, &migrate(&nodes[0], "--idle 2s"), writers, || {
+    migrate_under_writes(&here, &migrate(&nodes[0], "--idle 5s"), writers, || {
         tell(&nodes[0], "-c set last 1");
         wait_for("the change", LIMIT, || (ask(&spread, "get last") == "1").then_some(()));
     });
@@ -153,7 +153,7 @@ fn a_cluster_a_sentinel_and_a_redis_without_psync_are_migrated() {
     here.ok(&migrate(&sentinel, "--namespace {watched} --sentinel main --idle 1s"));
     assert_equal(1, &watched, &[&old]);
 
-    let line = migrate(&managed, "--namespace scanned --idle 2s");
+    let line = migrate(&managed, "--namespace scanned --idle 5s");
     let said = migrate_under_writes(&here, &line, vec![write(&managed, 1)], || {
         wait_until_followed(&managed, &scanned)
     });
@@ -183,7 +183,7 @@ fn data_moves_from_and_to_redis_8_and_valkey_9() {
         let source = Redis::of(program, SOURCE, None);
         let expire = |key: &str| tell(&source, &format!("hsetex {key} exat 9000000000 fields 1 f v"));
         expire("before");
-        let line = migrate(&source, &format!("--namespace {name} --idle 2s"));
+        let line = migrate(&source, &format!("--namespace {name} --idle 5s"));
         migrate_under_writes(&here, &line, vec![write(&source, 1)], || {
             wait_until_followed(&source, port);
             expire("during");
