@@ -160,7 +160,7 @@ fn a_cluster_a_sentinel_and_a_redis_without_psync_are_migrated() {
     assert!(said.contains("scan"), "{said}");
     assert_equal(1, &scanned, &[&managed]);
 
-    // What an application has done through the pair must survive.
+    // The migration must not overwrite a key that was set through the pair, or restore a deleted one.
     tell(&old, "mset changed old deleted old");
     ["set changed new", "del deleted"].iter().for_each(|line| drop(ask(&fetching, line)));
     assert!(here.exits(&migrate(&old, "--namespace rest"), 4).contains("--keep-existing"));

@@ -1,5 +1,5 @@
-//! Decides to which namespaces a slave's certificate grants access: those of its pairs, and the databases 1
-//! to 15 of its Redis pairs.
+//! Decides which namespaces a slave's certificate allows. It allows the namespace of each pair, and the
+//! databases 1 to 15 of each Redis pair.
 //!
 //! *Invariant:* `SELECT` does not reach a namespace that belongs to a pair of another slave or to a token.
 //! The slave itself enforces the passwords of its own pairs.
@@ -28,12 +28,13 @@ pub(super) fn namespaces(inventory: &Inventory, place: &ObservedNode<'_>) -> BTr
     databases.chain(own.iter().map(|pair| pair.namespace.clone())).collect()
 }
 
-/// Returns the namespaces of the slave's present certificate, if it has one that lists them.
+/// Returns the namespaces in the slave's installed certificate. Returns `None` if there is no certificate, or
+/// if it does not restrict namespaces.
 pub(super) fn present(place: &ObservedNode<'_>) -> Option<BTreeSet<Namespace>> {
     place.facts.node(&place.node).certificate?.namespaces
 }
 
-/// Returns those of a pair's databases that nobody else has a claim to.
+/// Returns the pair's databases 1 to 15, without the ones that belong to another pair or to a token.
 fn databases(inventory: &Inventory, place: &ObservedNode<'_>, own: &Pair) -> BTreeSet<Namespace> {
     let (cluster, mut databases) = (place.node.cluster(), BTreeSet::from_iter(own.other_databases()));
     if databases.is_empty() {

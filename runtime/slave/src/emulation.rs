@@ -27,7 +27,7 @@ impl PairEmulation {
         };
     }
 
-    /// Returns the pair's own address, followed by those of its siblings.
+    /// Returns the pair's own address, followed by its siblings' addresses.
     pub fn addresses(&self) -> Vec<NodeAddress> {
         self.addresses.lock().clone()
     }

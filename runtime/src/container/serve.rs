@@ -57,7 +57,7 @@ pub struct ServeArguments {
     parameter: Vec<String>,
 }
 
-/// Parses an address. It needs a port, because the default port of an address is that of servers.
+/// Parses `HOST:PORT`. The port is required, because [`NodeAddress`] would default to the servers' port.
 fn with_port(word: &str) -> Result<NodeAddress, String> {
     let address = word.parse::<NodeAddress>().map_err(|error| error.to_string())?;
     let has_port = word.trim().ends_with(&format!(":{}", address.port));

@@ -2,8 +2,7 @@
 //! other kinds for its own rows, such as the applied index, which are not part of the tablet's state.
 //!
 //! ```text
-//! system   1 's'                                       → format, u64 clock_ms, u64 session_clock_ms, u64
-//! version,
+//! system   1 's'                                       → format, u64 clock_ms, u64 session_clock_ms, u64 version,
 //!                                                        u32 epoch
 //!          1 'n' namespace                             → format, u64 records, u64 bytes, u64 flushed_version, u64 flush_at_ms,
 //!                                                        and where either is used: key events, u64 evicted
@@ -16,8 +15,7 @@
 //!          1 'w'                                       → format, data row at which the sweep continues (absent = no sweep)
 //! session  2 u64 session                               → see `sessions`
 //! expiry   3 u64 expires_at_ms, then as the data row   → nothing
-//! data     4 u16 slot, u8 length, namespace, key       → format, u32 flags, u64 version, u64 expires_at_ms
-//! (0 = never),
+//! data     4 u16 slot, u8 length, namespace, key       → format, u32 flags, u64 version, u64 expires_at_ms (0 = never),
 //!                                                        u64 modified_at_ms (with `dkc_kv::Recache` in its two highest bits), value
 //!          of a collection or a paged string           → its head; see `head`, also for the kinds 5 and 6
 //! ```

@@ -133,7 +133,7 @@ impl Comparison {
 /// A key with its value in the cluster, if it has one.
 type OurKey = (SourceKey, Option<SavedKey>);
 
-/// Returns those of the source's keys that the cluster lacks, except for keys that are known to be left out.
+/// Returns the given keys that do not exist in the cluster. It skips keys that the cluster cannot store.
 fn missing(target: &Target<'_>, mut keys: Vec<SourceKey>) -> Result<Vec<OurKey>, MigrateError> {
     keys.retain(|key| !target.left_out.contains_key(key));
     let answers = target.on_each(&keys, &[KeyAct::Exists { others: Vec::new() }.into()])?;

@@ -17,8 +17,8 @@ use super::spool::{Spool, SpoolReader};
 use super::state::Position;
 use crate::import::aof::{Command, Commands};
 
-/// The interval of the acknowledgements. A primary starts to send commands only after the first one that
-/// follows its snapshot.
+/// The time between two `REPLCONF ACK` commands. After it has sent a snapshot, a primary waits for one before
+/// it sends any commands.
 const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const LINE_MAX_BYTES: u64 = 1024;

@@ -20,7 +20,7 @@ pub struct Options {
     pub sentinel: Option<String>,
     /// The password of the Sentinels, if it differs from the master's.
     pub sentinel_password: Option<String>,
-    /// The trusted CA certificates. `None` selects those of the system.
+    /// The file with the trusted CA certificates. With `None`, the system's certificates are trusted.
     pub ca_file: Option<PathBuf>,
     /// The namespace of the source's database 0, or of the only database that the URL names.
     pub namespace: Namespace,

@@ -238,7 +238,8 @@ impl Replication {
     }
 }
 
-/// Compares all keys and copies those that differ, until nothing has differed for the idle time.
+/// Scans both sides repeatedly and copies each key that differs. Returns once the scans have found no
+/// difference for the duration of `--idle`.
 fn scan(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
     let (shell, mut last_difference) = (migration.shell, Instant::now());
     migration.state.change(|state| state.positions.clear())?;

@@ -43,8 +43,8 @@ pub struct Pair {
     /// If set, the pair answers the clients of Redis Cluster or Sentinel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub emulate: Option<Emulation>,
-    /// The addresses that an emulation reports: the pair's own, and then those of its siblings. A deploy
-    /// derives them from the inventory. If the list is empty, the pair reports `listen`.
+    /// The addresses that an emulation reports. The pair's own address is first, and its siblings follow. A
+    /// deploy derives them from the inventory. If the list is empty, the pair reports `listen`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub announce: Vec<NodeAddress>,
 }

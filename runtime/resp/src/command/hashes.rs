@@ -81,7 +81,7 @@ fn field_time_ms(words: &mut Words<'_>, unit_ms: u64) -> Result<u64, Refused> {
     Some(time.saturating_mul(unit_ms)).filter(|ms| *ms <= FIELD_TIME_MAX_MS).ok_or_else(|| words.bad_expiry())
 }
 
-/// The arguments of `HGETEX` and `HSETEX`. As in Redis 8, the options may stand before or after the fields.
+/// The arguments of `HGETEX` and `HSETEX`. As in Redis 8, options may come before or after the fields.
 #[derive(Default)]
 struct FieldArguments {
     /// The names of the fields. For `HSETEX`, each is followed by its value.

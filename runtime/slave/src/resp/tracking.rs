@@ -122,7 +122,7 @@ impl Resp {
             .map_or(&[], |(prefixes, _)| prefixes)
     }
 
-    /// Subscribes to the changes of keys with these prefixes, in addition to those of earlier calls.
+    /// Starts `BCAST` invalidations for these prefixes. Prefixes from an earlier `CLIENT TRACKING` are kept.
     async fn join_broadcast(
         &self,
         mut prefixes: Vec<Bytes>,

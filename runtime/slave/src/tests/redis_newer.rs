@@ -1,7 +1,7 @@
 //! Compares the commands that are newer than Redis 7.0 with Redis 8 and Valkey 9, using random arguments.
 //!
-//! The two servers disagree in places, such as the wording of errors. A reply must equal that of at least one
-//! of them. Errors only have to agree in their first word.
+//! Redis and Valkey sometimes reply differently, so dkc's reply must match Redis's or Valkey's. Errors are
+//! compared by their code, such as `WRONGTYPE`.
 
 use super::differential::{Random, commands};
 use super::redis::{Answers, Redis, Told, both, comparable, encode};

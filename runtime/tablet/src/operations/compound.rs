@@ -1,4 +1,4 @@
-//! Implements the compound actions that only read. Those that write are in `evaluation/compound.rs`.
+//! Implements the read-only compound actions. Compound writes are in `evaluation/compound.rs`.
 
 use dkc_kv::operation::stream::StreamId;
 use dkc_kv::operation::{CompoundAct, HashAct, SortedSetAct, StreamAct, StreamStart};
