@@ -385,11 +385,7 @@ fn add_slaves(
             cluster: name.clone(),
             host: Some(node.host.clone()),
             node_uuid: node.config.node_uuid,
-            pairs: role
-                .pairs
-                .iter()
-                .map(|pair| dkc_cluster::config::Pair { announce: Vec::new(), ..pair.clone() })
-                .collect(),
+            pairs: node.config.registered_pairs(),
             deployed: node.digest(),
         };
         after.slaves.insert(role.id, slave);

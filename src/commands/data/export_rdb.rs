@@ -8,7 +8,7 @@ use std::time::Duration;
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::config::DATABASES;
 use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord, SnapshotPart};
-use dkc_inventory::model::NodeName;
+use dkc_inventory::model::{Inventory, NodeName};
 
 use super::export_sink::{Sink, warn_of_flags};
 use super::namespaces::note_miss;
@@ -26,6 +26,7 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A consistent snapshot that the servers keep.
 struct Snapshot<'s> {
     session: &'s Session,
+    inventory: Inventory,
     cluster: &'s ClusterName,
     id: u64,
     parts: Vec<SnapshotPart>,
@@ -45,10 +46,11 @@ pub async fn run(
     if let Some(progress) = &progress {
         progress.begin(&task, server.count().await?);
     }
+    let inventory = session.inventory()?;
     let mut snapshot =
         match server.ask_control(&ControlRequest::Cut { id: new_snapshot_id() }, SNAPSHOT_LIMIT).await? {
             ControlReply::Cut { id, parts, .. } => {
-                Snapshot { session, cluster, id, parts, clients: BTreeMap::new() }
+                Snapshot { session, inventory, cluster, id, parts, clients: BTreeMap::new() }
             }
             other => return Err(CommandError::bug(format!("unexpected reply to a snapshot: {other:?}"))),
         };
@@ -107,7 +109,7 @@ impl Snapshot<'_> {
         namespace: &Namespace,
         mut take: impl FnMut(Vec<ExportedRecord>) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
-        let inventory = self.session.inventory()?;
+        let inventory = &self.inventory;
         let lost = |why: String| {
             let error = CommandError::new(&codes::DATA_REFUSED, "the snapshot cannot be read").cause(why);
             error.now("nothing changed").next("run the export again")
@@ -122,7 +124,7 @@ impl Snapshot<'_> {
             let client = match self.clients.entry(keeper.clone()) {
                 Entry::Occupied(open) => open.into_mut(),
                 Entry::Vacant(entry) => {
-                    entry.insert(server::open(self.session, &inventory, &keeper).await.map_err(world_error)?)
+                    entry.insert(server::open(self.session, inventory, &keeper).await.map_err(world_error)?)
                 }
             };
             let mut cursor = None;

@@ -10,10 +10,11 @@ use dkc_kv::Value;
 use dkc_kv::operation::stream::StreamPart;
 use dkc_kv::operation::{Content, KeyAct};
 use dkc_kv::rdb::file::{SavedKey, decode_dump};
+use dkc_platform::clock::now_ms;
 
 use super::interface::{MigrateError, SourceKey};
 use super::migration::Migration;
-use super::source::{FetchedKey, KeyScan, now_ms};
+use super::source::{FetchedKey, KeyScan};
 use super::target::Target;
 use crate::whole_keys::KeyAssembler;
 

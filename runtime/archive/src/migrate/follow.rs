@@ -15,11 +15,12 @@ use bytes::Bytes;
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::operation::{Act, CompoundAct, KeyAct};
 use dkc_kv::{OPERATIONS_ROOM_BYTES, Operation, Value};
+use dkc_platform::clock::now_ms;
 
 use super::feed::Feed;
 use super::interface::{MigrateError, SourceKey};
 use super::migration::Migration;
-use super::source::{Moment, now_ms};
+use super::source::Moment;
 use super::target::transaction;
 use crate::import::replay::targets;
 use crate::import::step::{Step, name_of, steps};

@@ -68,10 +68,6 @@ pub enum MigrateError {
 pub struct Report {
     /// The number of keys that were compared, or that were stored with `keeps_existing`.
     pub keys: u64,
-    /// The number of keys that the comparisons found different and copied again.
-    pub repaired: u64,
-    /// Whether the source was scanned instead of followed.
-    pub was_scanned: bool,
     /// The data that is not in the cluster, with a line for each reason.
     pub left_out: Vec<String>,
 }

@@ -36,7 +36,7 @@ pub fn copy(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
         migration.shell.advance(seen.min(total), format!("keys, {} stored", batch.stored));
     }
     migration.shell.end(format!("{}, {} stored", count(seen, "key"), batch.stored));
-    Ok(Report { keys: batch.stored, left_out: migration.left_out()?, ..Report::default() })
+    Ok(Report { keys: batch.stored, left_out: migration.left_out()? })
 }
 
 fn mark_of(key: &[u8]) -> Option<Bytes> {

@@ -157,7 +157,7 @@ impl Replication {
             } else if is_idle && is_equal {
                 let claimed = migration.state.get().claimed.iter();
                 let keys = claimed.map(|database| migration.target.count(*database)).sum::<Result<_, _>>()?;
-                return Ok(Report { keys, repaired: self.follower.repaired, ..Report::default() });
+                return Ok(Report { keys, ..Report::default() });
             }
         }
     }
@@ -262,7 +262,7 @@ fn scan(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
         if copied > 0 {
             last_difference = Instant::now();
         } else if began.saturating_duration_since(last_difference) >= migration.options.idle {
-            return Ok(Report { keys: comparison.compared, was_scanned: true, ..Report::default() });
+            return Ok(Report { keys: comparison.compared, ..Report::default() });
         }
         if std::mem::take(&mut is_first) {
             warn_of_left_out(migration);

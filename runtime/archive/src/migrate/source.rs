@@ -1,11 +1,11 @@
 //! Finds the primaries of the source, and reads their keys with ordinary commands.
 
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use dkc_base::ids::NodeAddress;
 use dkc_kv::rdb::file::{SavedKey, decode_dump};
+use dkc_platform::clock::now_ms;
 use dkc_resp::reply::ServerReply;
 use dkc_resp::topology::{Topology, cluster_slot};
 
@@ -50,10 +50,6 @@ pub struct FetchedKey {
     pub value: Option<SavedKey>,
     /// The value includes exactly the commands up to this moment.
     pub moment: Moment,
-}
-
-pub fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
 /// Asks a server for the primaries. A server that is neither a Sentinel nor in a cluster names itself.

@@ -56,27 +56,27 @@ fn key_specs(command: &CommandInfo) -> Vec<KeySpec> {
         ]
     };
     let unknown = |flags| (flags, Begin::Unknown, Find::Unknown);
-    match (command.name, command.keys) {
-        ("lmpop" | "zmpop" | "sintercard" | "zintercard" | "zdiff" | "zinter" | "zunion", _) => {
+    match command.name {
+        "lmpop" | "zmpop" | "sintercard" | "zintercard" | "zdiff" | "zinter" | "zunion" => {
             vec![(first, Index(1), COUNTED)]
         }
-        ("blmpop" | "bzmpop" | "eval" | "eval_ro" | "evalsha" | "evalsha_ro" | "fcall" | "fcall_ro", _) => {
+        "blmpop" | "bzmpop" | "eval" | "eval_ro" | "evalsha" | "evalsha_ro" | "fcall" | "fcall_ro" => {
             vec![(first, Index(2), COUNTED)]
         }
-        ("zdiffstore" | "zinterstore" | "zunionstore", _) => {
+        "zdiffstore" | "zinterstore" | "zunionstore" => {
             vec![(first, Index(1), ONE), (others, Index(2), COUNTED)]
         }
-        ("msetex", _) => vec![(first, Index(1), Find::Counted { step: 2 })],
-        ("xread", _) => vec![(first, Keyword("STREAMS", 1), streams)],
-        ("xreadgroup", _) => vec![(first, Keyword("STREAMS", 4), streams)],
-        ("georadius", _) => stores(6),
-        ("georadiusbymember", _) => stores(5),
-        ("geosearchstore", _) => vec![(REPLACE, Index(1), ONE), (READ, Index(2), ONE)],
-        ("sort", _) => vec![(READ, Index(1), ONE), unknown(READ), unknown(REPLACE)],
-        ("sort_ro", _) => vec![(READ, Index(1), ONE), unknown(READ)],
-        ("set" | "bitfield", _) => vec![("RW access update variable_flags", Index(1), ONE)],
-        (_, _) if !command.subcommands.is_empty() => Vec::new(),
-        (name, _) => {
+        "msetex" => vec![(first, Index(1), Find::Counted { step: 2 })],
+        "xread" => vec![(first, Keyword("STREAMS", 1), streams)],
+        "xreadgroup" => vec![(first, Keyword("STREAMS", 4), streams)],
+        "georadius" => stores(6),
+        "georadiusbymember" => stores(5),
+        "geosearchstore" => vec![(REPLACE, Index(1), ONE), (READ, Index(2), ONE)],
+        "sort" => vec![(READ, Index(1), ONE), unknown(READ), unknown(REPLACE)],
+        "sort_ro" => vec![(READ, Index(1), ONE), unknown(READ)],
+        "set" | "bitfield" => vec![("RW access update variable_flags", Index(1), ONE)],
+        _ if !command.subcommands.is_empty() => Vec::new(),
+        name => {
             let (at, last, step) = positions(command);
             let (first, others) = if is_sharded(name) { ("not_key", "not_key") } else { (first, others) };
             let from =

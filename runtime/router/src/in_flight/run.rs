@@ -249,5 +249,5 @@ fn is_compound(command: &Command) -> bool {
     else {
         return false;
     };
-    operations.all.iter().any(|operation| matches!(operation.act, Act::Compound(_)))
+    operations.has(|act| matches!(act, Act::Compound(_)))
 }
