@@ -101,6 +101,8 @@ pub enum Command {
     #[command(subcommand)]
     Backup(backup::Args),
     Restore(restore::Args),
+    #[command(subcommand)]
+    Standby(standby::Args),
     Recover(recover::Args),
     Bench(bench::Args),
     Playground(playground::Args),

@@ -43,6 +43,7 @@ impl Command {
             Command::Token(args) if args.is_changing() => Effect::Remote,
             Command::Data(args) if args.is_changing() => Effect::Remote,
             Command::Backup(args) if args.is_changing() => Effect::Remote,
+            Command::Standby(args) if args.is_changing() => Effect::Remote,
             Command::Restore(_)
             | Command::Recover(_)
             | Command::Join(_)
@@ -81,6 +82,7 @@ impl Command {
             | Command::Ring(_)
             | Command::Data(_)
             | Command::Backup(_)
+            | Command::Standby(_)
             | Command::Bench(_)
             | Command::Pull(_)
             | Command::Logs(_)
@@ -161,6 +163,7 @@ impl Command {
             | Command::Metrics(_)
             | Command::Ring(_)
             | Command::Backup(_)
+            | Command::Standby(_)
             | Command::Restore(_)
             | Command::Recover(_)
             | Command::Push(_)
@@ -227,6 +230,7 @@ pub async fn dispatch(session: &mut Session, command: Command) -> Result<(), Com
         Command::Data(args) => data::run(session, args).await,
         Command::Backup(args) => backup::run(session, args).await,
         Command::Recover(args) => recover::run(session, args).await,
+        Command::Standby(args) => standby::run(session, args).await,
         Command::Restore(args) => restore::run(session, args).await,
         Command::Bench(args) => bench::run(session, args).await,
         Command::Playground(args) => playground::run(session, args).await,
@@ -281,7 +285,7 @@ mod tests {
         tls rotate; tls revoke --slave 0; authority export --to f; authority import --from f; token issue
         token revoke 0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a01; join --token f; adopt slave --id 0; fetch h; fetch; resume; playground down
         playground list; repair skip --tablet 0 --entry 1; repair rebuild --tablet 0 --no 1; prometheus --to d
-        data migrate --from redis://h";
+        data migrate --from redis://h; backup follow; standby create -n c0 --as c1; standby promote -n c1; standby remove -n c1";
     /// Commands that act at once and therefore refuse `--dry-run`.
     const REFUSE: &str = "
         data; data set k v; data rm k; data rename k l; data incr k; data decr k; data touch k; data export --to f
@@ -293,6 +297,7 @@ mod tests {
     const READ: &str = "
         show host; show cluster; show slave; show pair; show instance; show config; list host; list cluster; list slave; list pair
         list instance; list config; list namespace; show namespace; history; check; trust show; diff config; status; top; metrics; ring version; plan show
+        standby status; data watch
         plan list; tls show; token list; userdata --token f; logs; symbolize; data print k; data attr k; data history k
         data sub list k; data queue length q; data queue dump q; data keyqueue length q; data keyqueue dump q; data cas get k
         data keys; data count; data export; backup list; backup show b; backup verify b; backup schedule list; backup key f

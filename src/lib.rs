@@ -63,6 +63,7 @@ mod dispatch;
 pub mod error;
 pub mod interrupt;
 mod legacy_words;
+pub mod moment;
 pub mod observe;
 pub mod operation;
 mod passphrase;

@@ -65,7 +65,10 @@ pub fn unknown_slaves(
 
 /// Merges the token reports of all servers that answered. Returns `None` if there is no report.
 pub fn tokens(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Option<TokensView> {
-    views(inventory, observed, cluster).cloned().reduce(merged)
+    let mut view = views(inventory, observed, cluster).cloned().reduce(merged)?;
+    // The servers of a standby or a primary enrol like slaves, but serve no applications.
+    view.enrolled.retain(|_, slave| !dkc_cluster::feed::is_link(dkc_base::ids::NodeUuid(slave.token.0)));
+    Some(view)
 }
 
 /// Returns the token report of each server that answered.

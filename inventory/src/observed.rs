@@ -389,6 +389,19 @@ impl HostView {
 }
 
 impl ObservedState {
+    /// Returns a running slave's report on the partner of its cluster.
+    pub fn partner_link(&self, slave: &NodeName) -> Option<dkc_cluster::feed::PartnerLink> {
+        match &self.node(slave)?.status.as_ref()?.role {
+            dkc_cluster::control::RoleStatus::Slave(said) => said.partner,
+            dkc_cluster::control::RoleStatus::Server(_) => None,
+        }
+    }
+
+    /// Returns whether a running slave sends its commands to another cluster than its own.
+    pub fn uses_partner(&self, slave: &NodeName) -> bool {
+        self.partner_link(slave).is_some_and(|link| link.is_used)
+    }
+
     /// Returns a host's facts, or `None` if the host did not answer or was not queried.
     pub fn facts(&self, host: &HostAddress) -> Option<&HostFacts> {
         self.hosts.get(host)?.facts()

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeId, TabletId};
 use dkc_cluster::control::{MetaView, NodeStatus, RoleStatus, ServerStatus};
+use dkc_cluster::feed::{ClusterRole, ConsumerStatus, StandbyStatus};
 use dkc_cluster::meta::MoveState;
 use dkc_cluster::ring::{
     Assignment, MemberAction, Node, PlaceNode, RingMap, ServiceState, members_after, placement_after,
@@ -191,6 +192,36 @@ impl<'a> RingFacts<'a> {
         }
         let without = self.statuses.iter().map(|s| s.tablets_without_leader.len()).min().unwrap_or(0);
         (without > 0).then(|| leaderless(without))
+    }
+
+    /// Returns the cluster's role and partner, if it has a partner.
+    pub fn standby(&self) -> Option<&'a StandbyStatus> {
+        self.statuses
+            .iter()
+            .filter_map(|status| status.feed.standby.as_ref())
+            .max_by_key(|status| status.generation)
+    }
+
+    /// Returns a warning for a plan that takes a paired cluster away.
+    pub(crate) fn partner_words(&self, cluster: &ClusterName) -> Option<String> {
+        let StandbyStatus { role, partner, .. } = self.standby()?;
+        let effect = match role {
+            ClusterRole::Primary => {
+                format!("{partner} does not take over, and slaves of {partner} may be using {cluster}")
+            }
+            ClusterRole::Standby | ClusterRole::Fenced => {
+                format!("{partner} keeps serving, without a standby")
+            }
+        };
+        Some(format!("{cluster} is paired with {partner}: {effect}"))
+    }
+
+    /// Returns the consumers of the change feed, each as reported by the server that heard from it last.
+    pub fn consumers(&self) -> Vec<&'a ConsumerStatus> {
+        let mut all: Vec<_> = self.statuses.iter().flat_map(|status| &status.feed.consumers).collect();
+        all.sort_by_key(|consumer| (&consumer.name, consumer.silent_ms));
+        all.dedup_by_key(|consumer| &consumer.name);
+        all
     }
 
     /// Returns whether any server reports a Raft group without a leader, which may only be a brief election.

@@ -76,6 +76,22 @@ groups:
         annotations:
           summary: "the last backup of {{ $labels.cluster }} is {{ $value | humanizeDuration }} old"
           description: "Check the job that takes the backups. See: dkc backup list"
+      - alert: DkcFollowerBehind
+        expr: min by (cluster, consumer) (dkc_feed_lag_seconds) > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.consumer }} is {{ $value | humanizeDuration }} behind {{ $labels.cluster }}"
+          description: "A disaster would now lose the writes of that time. See: dkc status cluster"
+      - alert: DkcStandbyBehind
+        expr: max by (cluster) (dkc_standby_lag_seconds) > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the standby {{ $labels.cluster }} is {{ $value | humanizeDuration }} behind its primary"
+          description: "The primary is down, or the standby cannot reach it or keep up. See: dkc standby status"
       - alert: DkcLogCannotWrite
         expr: dkc_log_trouble == 1
         for: 10s

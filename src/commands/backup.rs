@@ -2,27 +2,34 @@
 //! existing backups.
 
 pub mod create;
+mod follow;
 mod key;
 mod parameters;
 mod parent;
 mod prune;
 mod schedule;
 mod source;
+mod systemd;
+pub mod windows;
 
 use std::path::{Path, PathBuf};
 
+use dkc_base::ids::ClusterName;
 use dkc_kv::VALUE_MAX_BYTES_DEFAULT;
 use serde::Serialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use self::create::CreateArgs;
+use self::follow::FollowArgs;
 use self::key::KeyArgs;
 use self::prune::PruneArgs;
 use self::schedule::ScheduleArgs;
 pub use self::source::{CheckedBackup, Source};
+use crate::archive::continuous::{self, Run};
 use crate::archive::{self, ArchiveError, Backup, BackupLocation, Manifest, RecordCounts, Selection};
 use crate::error::{CommandError, codes};
+use crate::moment;
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
 
@@ -41,7 +48,9 @@ use crate::ui::{Format, Listing, numbers};
 pub enum Args {
     /// Write a backup of a running cluster
     Create(CreateArgs),
-    /// List backups
+    /// Back up every change as it happens, so that restore --at can return to any moment
+    Follow(FollowArgs),
+    /// List backups, and the moments that restore --at can restore
     List {
         #[command(flatten)]
         at: Location,
@@ -54,7 +63,7 @@ pub enum Args {
                       EXAMPLES\n  backup verify before-upgrade\n  backup verify nightly --from /mnt/backups --identity key.txt"
     )]
     Verify(VerifyArgs),
-    /// Delete a backup
+    /// Delete a backup, or the changes of a continuous backup (CLUSTER.changes)
     Delete(ExistingBackupArgs),
     /// Delete the backups that no --keep option retains
     Prune(PruneArgs),
@@ -102,7 +111,7 @@ impl Args {
     pub fn is_changing(&self) -> bool {
         match self {
             Args::Schedule(args) => args.is_changing(),
-            _ => matches!(self, Args::Create(_) | Args::Delete(_) | Args::Prune(_)),
+            _ => matches!(self, Args::Create(_) | Args::Follow(_) | Args::Delete(_) | Args::Prune(_)),
         }
     }
 }
@@ -110,6 +119,7 @@ impl Args {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     match args {
         Args::Create(args) => create::run(session, args).await,
+        Args::Follow(args) => follow::run(session, &args).await,
         Args::List { at } => list(session, &at),
         Args::Show(existing) => show(session, &existing),
         Args::Verify(args) => verify(session, &args),
@@ -121,7 +131,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// Default location of backups, relative to the inventory's directory.
-const DEFAULT_DIRECTORY: &str = "backups";
+pub const DEFAULT_DIRECTORY: &str = "backups";
 
 /// Returns the given backup location or the default one. A local path is made absolute, because an operation
 /// may be resumed from another working directory.
@@ -153,7 +163,7 @@ pub fn text_of(path: &Path) -> Result<String, CommandError> {
 }
 
 /// Converts a path to an absolute one, for a resumed operation or a timer that has another working directory.
-fn absolute_text(path: &Path) -> Result<String, CommandError> {
+pub fn absolute_text(path: &Path) -> Result<String, CommandError> {
     text_of(&std::path::absolute(path).map_err(|error| CommandError::bug(error.to_string()))?)
 }
 
@@ -194,31 +204,43 @@ struct BackupRow<'a> {
     description: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     trouble: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    window: Option<Window>,
+}
+
+/// The first and the last moment that a continuous backup can restore.
+#[derive(Serialize)]
+struct Window {
+    from: String,
+    to: String,
 }
 
 fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
     let location = location(session, at.from.as_ref())?;
     let mut listing =
         Listing::new(&["backup", "cluster", "time", "records", "bytes", "description", "trouble"]);
-    for (name, read) in archive::list(&location).map_err(archive_error)? {
+    let backups = archive::list(&location).map_err(archive_error)?;
+    for (name, read) in &backups {
         let listed = match &read {
             Ok(manifest) => BackupRow {
-                backup: &name,
+                backup: name,
                 cluster: manifest.cluster.to_string(),
                 time: time_of(manifest.taken_at_ms),
                 records: manifest.records(),
                 bytes: manifest.bytes(),
                 description: &manifest.description,
                 trouble: None,
+                window: None,
             },
             Err(error) => BackupRow {
-                backup: &name,
+                backup: name,
                 cluster: String::new(),
                 time: String::new(),
                 records: 0,
                 bytes: 0,
                 description: "",
                 trouble: Some(error.to_string()),
+                window: None,
             },
         };
         let row = vec![
@@ -233,8 +255,41 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
         ];
         listing.push(row, listed);
     }
+    for cluster in continuous::followed_clusters(&location).map_err(archive_error)? {
+        list_windows(&mut listing, &cluster, windows::runs(&location, &cluster, &backups));
+    }
     session.show(Format::Table, &listing);
     Ok(())
+}
+
+/// Adds a row for each window of a continuous backup, or one row that says why there is none.
+fn list_windows(listing: &mut Listing, cluster: &ClusterName, runs: Result<Vec<Run>, ArchiveError>) {
+    let backup = &continuous::directory_name(cluster);
+    let mut push = |time: String, window: Option<Window>, trouble: Option<String>| {
+        let words = |window: &Window| format!("any moment from {} to {}", window.from, window.to);
+        let (cluster, description) = (cluster.to_string(), &window.as_ref().map(words).unwrap_or_default());
+        let row = [backup, &cluster, &time, "", "", description, trouble.as_deref().unwrap_or_default()]
+            .map(str::to_owned);
+        listing.push(
+            row.to_vec(),
+            BackupRow { backup, cluster, time, records: 0, bytes: 0, description, trouble, window },
+        );
+    };
+    match runs.map(|runs| runs.iter().filter_map(Run::window).collect::<Vec<_>>()) {
+        Ok(windows) if windows.is_empty() => {
+            push(String::new(), None, Some("it has no base backup yet".into()))
+        }
+        Ok(windows) => {
+            for (from_ms, to_ms) in windows {
+                push(
+                    time_of(to_ms),
+                    Some(Window { from: moment::text(from_ms), to: moment::text(to_ms) }),
+                    None,
+                );
+            }
+        }
+        Err(error) => push(String::new(), None, Some(error.to_string())),
+    }
 }
 
 fn show(session: &Session, existing: &ExistingBackupArgs) -> Result<(), CommandError> {
@@ -271,6 +326,10 @@ fn verify(session: &Session, args: &VerifyArgs) -> Result<(), CommandError> {
 
 fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), CommandError> {
     let location = location(session, existing.at.from.as_ref())?;
+    let followed = continuous::followed_clusters(&location).map_err(archive_error)?;
+    if followed.iter().any(|cluster| continuous::directory_name(cluster) == existing.backup) {
+        return windows::delete(session, &location.join(&existing.backup), &existing.backup);
+    }
     let place = location.join(&existing.backup);
     let store = place.open().map_err(archive_error)?;
     // A damaged backup may be deleted, but a directory that is not a backup may not.
@@ -282,6 +341,7 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
         Err(error) => error.to_string(),
     };
     let by = archive::dependants(&location, &existing.backup).map_err(archive_error)?;
+    windows::warn_if_first_base(session, &location, &existing.backup);
     if !by.is_empty() {
         return Err(archive_error(ArchiveError::Needed { path: place.shown(), by }));
     }
@@ -297,7 +357,12 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
 
 /// Opens the backup `name`. Only its manifest is read.
 pub fn open(session: &Session, name: &str, from: Option<&BackupLocation>) -> Result<Backup, CommandError> {
-    Backup::open(&location(session, from)?.join(name)).map_err(archive_error)
+    Backup::open(&location(session, from)?.join(name)).map_err(|error| match error {
+        ArchiveError::NoBackup { .. } if name.ends_with(".changes") => {
+            archive_error(error).next("a continuous backup is read with: restore --at TIME")
+        }
+        error => archive_error(error),
+    })
 }
 
 /// Unlocks the backup with the `--identity` file, if one was given.

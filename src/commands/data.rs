@@ -20,6 +20,7 @@ mod server;
 mod sub;
 mod user;
 mod values;
+mod watch;
 
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ use dkc_kv::{Command, Expiry, Key, Reply, StoreMode, Value, Write};
 use outcome::{print, print_done, print_number, print_outcome};
 pub use prompt::keys_with_prefix;
 use sealed::{DecryptArgs, EncryptArgs};
-use server::Server;
+pub use server::Server;
 pub use sub::TREE_KEYS_MAX;
 use values::{Style, ValueArgs};
 
@@ -207,6 +208,8 @@ pub enum DataCommand {
     Import(import::Args),
     /// Move the keys of a running Redis or Valkey, and follow its changes until the applications switch
     Migrate(migrate::Args),
+    /// Print every change of the namespace as a line of JSON, until Ctrl-C
+    Watch(watch::Args),
     #[command(subcommand)]
     User(user::UserCommand),
 }
@@ -225,6 +228,7 @@ impl Args {
                 | DataCommand::Attr { .. }
                 | DataCommand::History { .. }
                 | DataCommand::Count
+                | DataCommand::Watch(_)
                 | DataCommand::User(user::UserCommand::List)
                 | DataCommand::Export { .. },
             ) => false,
@@ -291,6 +295,7 @@ async fn run_command(
         DataCommand::Export(args) => export::run(session, server, cluster, args).await,
         DataCommand::Import(args) => import::run(session, server, cluster, args, is_namespace_chosen).await,
         DataCommand::Migrate(args) => migrate::run(session, server, cluster, args).await,
+        DataCommand::Watch(args) => watch::run(session, cluster, &server.namespace, args).await,
         DataCommand::Keys { prefix, limit } => keys::list(session, server, prefix, limit).await,
         DataCommand::User(command) => user::run(session, server, command).await,
         DataCommand::Sub(command) => sub::run(session, server, command).await,

@@ -96,6 +96,7 @@ pub(super) const TASKS: &[(&str, &[(&str, &str)])] = &[
             ("data", "data set -n c0 test-key test-value"),
             ("backup", "backup create -n c0 --name before-upgrade"),
             ("restore", "restore -n c1 --backup before-upgrade"),
+            ("standby", "standby create -n c0 --as c1 10.1.0.11:8020"),
             ("recover", "recover -n c0 --dry-run"),
             ("bench", "bench -n c0 --clients 64"),
         ],
@@ -220,8 +221,8 @@ fn exits_of(verb: &str) -> &'static [Exit] {
         "exec" | "push" | "pull" | "logs" | "trust" => &[Unknown, NotConfirmed, Unreachable, Interrupted],
         "check" | "deploy" | "apply" | "launch" | "start" | "stop" | "restart" | "destroy" | "resume"
         | "playground" | "grow" | "shrink" | "replace" | "rescue" | "upgrade" | "detach" | "attach"
-        | "autoscale" | "plan" | "ring" | "tls" | "token" | "join" | "backup" | "restore" | "recover"
-        | "repair" => &[
+        | "autoscale" | "plan" | "ring" | "tls" | "token" | "join" | "backup" | "restore" | "standby"
+        | "recover" | "repair" => &[
             Unknown,
             Refused,
             NotConfirmed,

@@ -1,7 +1,10 @@
-//! `restore` loads the records of a backup into an empty cluster of any size, or into a new cluster that the
-//! same plan creates.
+//! `restore` loads the records of a backup or of a past moment into an empty cluster of any size, into a new
+//! cluster that the same plan creates, or into a cluster that is in use.
 
-use dkc_base::ids::{Namespace, NodeAddress};
+mod at;
+mod live;
+
+use dkc_base::ids::{ClusterName, Namespace, NodeAddress};
 use dkc_inventory::edit::{self, RegisterCluster};
 use dkc_inventory::plan::{self, RestoreRequest, Target};
 use uuid::Uuid;
@@ -12,10 +15,14 @@ use super::register::parse_config;
 use crate::archive::{self, BackupLocation, Selection};
 use crate::arguments::{NamedCluster, NewShape};
 use crate::error::{CommandError, codes};
+use crate::moment::{self, Moment};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 
-/// Store the records of a backup in an empty cluster, or in a new one
+/// Stands for the backup that `--at` computes.
+const NO_BACKUP: &str = "none";
+
+/// Store the records of a backup or of a past moment in a new, empty or live cluster
 ///
 /// With HOST:PORT…, one plan registers, installs and starts a new cluster on these servers, and restores the
 /// records before any of its slaves start. Without them, the cluster must be running and empty. Its name,
@@ -24,6 +31,12 @@ use crate::session::Session;
 /// The whole backup is checked before anything changes, and the records are counted at the end. To continue
 /// an interrupted restore, use resume or run the same command again. An encrypted backup needs the key of one
 /// of its recipients. Connect applications only after the restore has finished.
+///
+/// With --into-live, the cluster may be in use. The selected keys get their earlier values, and all other
+/// keys stay as they are. The values that are replaced are first saved in a backup that undoes the restore.
+///
+/// With --at, the records come from a continuous backup (backup follow). dkc chooses the last known state of
+/// the cluster that is not later than TIME, and prints its time. backup list shows the available moments.
 ///
 /// Parameters, such as quotas, are not changed. The plan lists those that the backed-up cluster had and this
 /// one lacks, with the command that sets them.
@@ -34,7 +47,10 @@ use crate::session::Session;
     mut_arg("config", |arg| arg.requires("servers")),
     after_help = "EXAMPLES\n  restore -n c1 --backup before-upgrade\n  restore -n c1 --backup nightly --from /mnt/backups 10.0.0.14:8020 10.0.0.15:8020\n  \
                   restore -n c1 --backup nightly --namespace users --dry-run\n  restore -n c1 --backup nightly --prefix user: --prefix session:\n  \
-                  restore -n c1 --backup nightly --identity key.txt"
+                  restore -n c1 --backup nightly --identity key.txt\n  \
+                  restore -n c0 --into-live --backup nightly --key user:42\n  \
+                  restore -n c0 --into-live --at '10 minutes ago' --namespace app --as-namespace app-before\n  \
+                  restore -n c1 --at '2026-12-24 14:30' --of c0 10.0.0.14:8020"
 )]
 pub struct Args {
     #[command(flatten)]
@@ -44,8 +60,17 @@ pub struct Args {
     #[arg(value_name = "HOST:PORT", add = crate::complete::hosts())]
     pub servers: Vec<NodeAddress>,
     /// The backup's name
-    #[arg(long, value_name = "BACKUP", value_parser = archive::check_name)]
+    #[arg(long, value_name = "BACKUP", value_parser = archive::check_name, required_unless_present = "at",
+        default_value = NO_BACKUP, hide_default_value = true)]
     pub backup: String,
+    /// Restore this moment of a continuous backup: '10 minutes ago', 14:30, an RFC 3339 time or latest
+    #[arg(long, value_name = "TIME", value_parser = moment::parse, conflicts_with = "backup", allow_hyphen_values = true)]
+    pub at: Option<Moment>,
+    /// The cluster whose continuous backup --at uses, if the place has several
+    #[arg(long = "of", value_name = "CLUSTER", requires = "at")]
+    pub source: Option<ClusterName>,
+    #[command(flatten)]
+    pub live: live::LiveArgs,
     /// Where backups are: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
     /// inventory)
     #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse)]
@@ -62,8 +87,33 @@ pub struct Args {
     pub shape: NewShape,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let Args { of, servers, backup, from, namespace, prefix, key, shape } = args;
+pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
+    if args.servers.is_empty() && !session.inventory()?.clusters.contains_key(&args.of.name) {
+        // The usual suggestion of a similar name would point at a cluster that is in use.
+        let error = CommandError::new(
+            &codes::UNKNOWN_NAME,
+            format!("restore: cluster {} is not registered", args.of.name),
+        );
+        let advice = format!("to create it, name its servers: {} HOST:PORT…", session.line);
+        return Err(error.now("nothing changed").next(if args.live.into_live {
+            "list cluster".into()
+        } else {
+            advice
+        }));
+    }
+    let Some(moment) = args.at else { return restore(session, args).await };
+    let computed = at::compute(session, &args, moment)?;
+    (args.backup, args.from) = (computed.name.clone(), None);
+    let outcome = restore(session, args).await;
+    computed.discard(session, outcome.is_ok());
+    outcome
+}
+
+async fn restore(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    if args.live.into_live {
+        return live::run(session, &args).await;
+    }
+    let Args { of, servers, backup, from, namespace, prefix, key, shape, .. } = args;
     let selection = Selection { namespace: namespace.as_ref(), prefixes: &prefix };
     let source = Source { backup: &backup, from: from.as_ref(), key: &key, selection }.open(session)?;
     let cluster = of.name;
@@ -78,15 +128,6 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         // does not cause a refusal.
         let edited = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)?;
         return launch::carry_out(session, "restore", &cluster, edited, Some(records)).await;
-    }
-    if !session.inventory()?.clusters.contains_key(&cluster) {
-        // The usual suggestion of a similar name would point at a cluster that is in use.
-        return Err(CommandError::new(
-            &codes::UNKNOWN_NAME,
-            format!("restore: cluster {cluster} is not registered"),
-        )
-        .now("nothing changed")
-        .next(format!("to create it, name its servers: {} HOST:PORT…", session.line)));
     }
     let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
     let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("restore"))?;

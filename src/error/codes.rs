@@ -295,8 +295,11 @@ codes! {
         "A certificate is needed, but the key of the cluster's certificate authority is not next to this machine's inventory. A founded cluster trusts only one authority, so dkc never creates another. Bring it back with `authority import`, or work from the machine that has it.",
         "クラスタの認証局の鍵がこのマシンのインベントリの隣にないため、証明書を発行できません。創設済みのクラスタは一つの認証局だけを信頼するので、代わりの認証局が作られることはありません。`authority import` で戻すか、鍵のあるマシンで作業してください。";
     NOT_EMPTY = inventory, Refused,
-        "A restore needs an empty cluster, because its records would mix with those that are there. Restore into a new cluster, or remove the records first.",
-        "リストア先のクラスタは空でなければなりません。既存のレコードと混ざるためです。新しいクラスタにリストアするか、先にレコードを削除してください。";
+        "A restore needs an empty cluster, because its records would mix with those that are there. Restore into a new cluster, or bring keys back with `restore --into-live`.",
+        "リストア先のクラスタは空でなければなりません。既存のレコードと混ざるためです。新しいクラスタにリストアするか、`restore --into-live` でキーを戻してください。";
+    STANDBY = inventory, Refused,
+        "The roles of the two clusters do not allow this. A primary has at most one standby, and only the primary accepts writes. `standby status` shows the roles, and the error says what to do.",
+        "2 つのクラスタの役割がこの操作を許しません。プライマリが持てるスタンバイは 1 つで、書き込みを受け付けるのはプライマリだけです。役割は `standby status` で確認でき、対処はエラーに示されます。";
     TIMEOUTS = inventory, Refused,
         "During a rolling restart, servers with the old and the new election timeouts run together. With these values, a leader could answer a read from its lease after a new leader was elected. Change the timeouts in two steps, or restart all servers at once.",
         "サーバを 1 台ずつ再起動する間、リーダーとフォロワーの選出タイムアウトが異なります。この値では、別のリーダーが選出された後に古いリーダーがリースで読み出しに応答するおそれがあります。2 段階に分けて変更するか、全サーバを同時に再起動してください。";

@@ -73,6 +73,7 @@ impl Store {
     /// Git repository.
     pub fn keep_out_of_git(&self, directory: &str) -> Result<(), CommandError> {
         let path = self.dir().join(directory).join(".gitignore");
+        files::make_private_dir(&self.dir().join(directory))?;
         if path.exists() { Ok(()) } else { files::replace(&path, "*\n") }
     }
 

@@ -177,6 +177,11 @@ impl Ui {
         }
     }
 
+    /// Returns whether the reader of standard output is gone.
+    pub fn is_output_closed(&self) -> bool {
+        self.inner.stdout_failure.lock().is_some()
+    }
+
     /// Clears the terminal before a refresh. Without a terminal, refreshes are appended.
     pub fn redraw(&self) {
         if self.is_stdout_terminal() {

@@ -2,7 +2,9 @@
 //! interrupted; and what is damaged, foreign or taken is refused before anything changes.
 
 mod client;
+mod moments;
 mod round_trip;
+mod standby;
 
 use std::collections::BTreeSet;
 use std::fs;

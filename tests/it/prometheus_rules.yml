@@ -18,6 +18,12 @@ tests:
       - { series: 'dkc_backup_timestamp_seconds{cluster="good",node="0"}', values: 1+0x340 }
       - { series: 'dkc_backup_timestamp_seconds{cluster="good",node="1"}', values: 50000+0x340 }
       - { series: 'dkc_backup_timestamp_seconds{cluster="cache"}', values: 0+0x340 }
+      # A server that missed the consumer's latest report does not raise the alert.
+      - { series: 'dkc_feed_lag_seconds{cluster="good",consumer="standby c1",node="0"}', values: 900+0x340 }
+      - { series: 'dkc_feed_lag_seconds{cluster="good",consumer="standby c1",node="1"}', values: 1+0x340 }
+      - { series: 'dkc_feed_lag_seconds{cluster="bad",consumer="standby c1",node="0"}', values: 900+0x340 }
+      - { series: 'dkc_standby_lag_seconds{cluster="good"}', values: 1+0x340 }
+      - { series: 'dkc_standby_lag_seconds{cluster="bad"}', values: 900+0x340 }
       # One server that does not know the leader is no outage, and another cluster's leader does not hide one.
       - { series: 'dkc_raft_leader{cluster="good",group="1",node="0"}', values: 0+0x340 }
       - { series: 'dkc_raft_leader{cluster="good",group="1",node="1"}', values: 2+0x340 }
@@ -31,4 +37,6 @@ tests:
           - { labels: '{alertname="DkcCertificateExpiring",cluster="bad"}', value: 1 }
           - { labels: '{alertname="DkcDiskFilling",cluster="bad"}', value: 1 }
           - { labels: '{alertname="DkcDiskNearlyFull",cluster="bad"}', value: 1 }
+          - { labels: '{alertname="DkcFollowerBehind",cluster="bad"}', value: 1 }
           - { labels: '{alertname="DkcNoLeader",cluster="bad"}', value: 1 }
+          - { labels: '{alertname="DkcStandbyBehind",cluster="bad"}', value: 1 }

@@ -11,6 +11,7 @@ use dkc_cluster::salvage::SalvagePart;
 use dkc_cluster::token::TokenId;
 use serde::{Deserialize, Serialize};
 
+use super::LiveRestoration;
 use super::cluster_state::failures;
 use super::restoration::Restoration;
 use crate::edit::counted;
@@ -455,6 +456,45 @@ pub enum ClusterAction {
         /// The number of server failures that the cluster must tolerate.
         failures: u32,
     },
+    /// Writes a backup that undoes a `RestoreLive` step. Once it is complete, repeating the step keeps it.
+    SaveReplaced {
+        /// The records that will be restored.
+        records: LiveRestoration,
+        /// The cluster that will change.
+        cluster: ClusterName,
+        /// The name of the new backup.
+        name: String,
+        /// Its directory.
+        directory: String,
+        /// The public keys of its recipients.
+        encrypt_to: Vec<String>,
+    },
+    /// Stores records of a backup in a cluster that is in use. Repeating it stores them again.
+    RestoreLive(LiveRestoration),
+    /// Gives this cluster and a primary the tokens with which they reach each other, and makes this cluster
+    /// the standby. A cluster that is the standby already keeps its copy.
+    BecomeStandby {
+        /// This cluster.
+        cluster: ClusterName,
+        /// The primary.
+        primary: ClusterName,
+        /// The primary's servers.
+        primary_endpoints: Vec<Endpoint>,
+        /// The operator, who is recorded as the issuer of the tokens.
+        by: String,
+    },
+    /// Waits until this standby has a complete copy and follows its primary.
+    WaitStandby,
+    /// Makes this standby the primary.
+    Promote {
+        /// Whether it does so without the old primary and its last writes.
+        is_forced: bool,
+    },
+    /// Makes this cluster forget its partner and accept writes.
+    Unpair {
+        /// This cluster.
+        cluster: ClusterName,
+    },
 }
 
 impl From<HostAction> for Action {
@@ -679,6 +719,23 @@ impl ClusterAction {
             ClusterAction::RestoreSalvaged { directory, .. } => {
                 format!("store and count the records of {directory}")
             }
+            ClusterAction::SaveReplaced { directory, .. } => {
+                format!("save the present values in {directory}")
+            }
+            ClusterAction::RestoreLive(LiveRestoration { from, .. }) => {
+                format!("store {} of {}", counted(from.records, "record"), from.directory)
+            }
+            ClusterAction::BecomeStandby { cluster, primary, .. } => {
+                format!("make {cluster} follow {primary}")
+            }
+            ClusterAction::WaitStandby => "wait until the standby has a complete copy".into(),
+            ClusterAction::Promote { is_forced: false } => {
+                "fence the primary, apply its last changes and accept writes".into()
+            }
+            ClusterAction::Promote { is_forced: true } => {
+                "accept writes, without waiting for the primary".into()
+            }
+            ClusterAction::Unpair { cluster } => format!("make {cluster} an independent cluster"),
             ClusterAction::Canary => format!("write and read back a key of every tablet through {first}"),
             ClusterAction::Merge { .. } => "merge: move data to its new replicas".into(),
             ClusterAction::MergeReplicas { .. } => "merge: add or remove replicas".into(),

@@ -1,10 +1,12 @@
 //! Plans `backup create`, a single step that does not change the cluster's data.
 
 use dkc_base::ids::ClusterName;
+use dkc_cluster::feed::ClusterRole;
 
 use super::header::endpoints;
 use super::steps::{Phase, Steps};
 use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal, Target};
+use crate::error_ids;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
 use crate::ring_facts::{RingFacts, amount};
@@ -82,6 +84,24 @@ pub(super) fn serving<'a>(
         Err(Refusal::not_serving(cluster, &why).into())
     } else {
         Ok(facts)
+    }
+}
+
+/// Like [`serving`], but also refuses a standby and a fenced cluster.
+pub(super) fn writable<'a>(
+    inventory: &Inventory,
+    observed: &'a ObservedState,
+    cluster: &ClusterName,
+) -> Result<RingFacts<'a>, PlanRefusals> {
+    let facts = serving(inventory, observed, cluster)?;
+    match facts.standby().filter(|status| status.role != ClusterRole::Primary) {
+        Some(status) => {
+            let what = format!("{cluster} accepts no writes, because {} is the primary", status.partner);
+            Err(Refusal::new(error_ids::STANDBY, what)
+                .advise([format!("standby status -n {cluster}")])
+                .into())
+        }
+        None => Ok(facts),
     }
 }
 

@@ -15,6 +15,7 @@ use crate::edit::forget_deployed;
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, ObservedState};
+use crate::ring_facts::RingFacts;
 
 /// The cluster or slave that `destroy` removes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -153,6 +154,8 @@ pub fn destroy(
             plan.danger = Danger::LosesData;
             plan.confirm = Some(format!("{name}@g{}", inventory.generation));
             plan.impact.push(format!("all data in {name} is lost"));
+            plan.impact
+                .extend(RingFacts::of(inventory, observed, name).and_then(|facts| facts.partner_words(name)));
             plan.impact.push(format!(
                 "{name} stays registered; deploy and start create it again, unregister cluster -n {name} removes the entry"
             ));

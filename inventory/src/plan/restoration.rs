@@ -23,6 +23,47 @@ pub struct Restoration {
     pub identity: Option<String>,
 }
 
+/// A restore into a cluster that is in use.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LiveRestoration {
+    /// The backup, and the selected namespace and prefixes.
+    pub from: Restoration,
+    /// The keys that are selected besides those with the prefixes.
+    pub keys: Vec<String>,
+    /// The namespace into which the selected namespace is restored, if it is another one.
+    pub as_namespace: Option<Namespace>,
+    /// The time of the plan, in milliseconds since the Unix epoch. Records that had expired are left out.
+    pub planned_at_ms: u64,
+}
+
+impl LiveRestoration {
+    /// Returns prefixes that select at least the wanted keys.
+    pub fn keys_and_prefixes(&self) -> Vec<String> {
+        [&self.keys[..], &self.from.prefixes].concat()
+    }
+
+    /// Returns whether a key of a selected namespace is wanted.
+    pub fn has(&self, key: &[u8]) -> bool {
+        self.keys.is_empty() && self.from.prefixes.is_empty()
+            || self.keys.iter().any(|wanted| wanted.as_bytes() == key)
+            || self.from.prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+    }
+
+    /// Returns whether a record with this expiry time had expired when the plan was made.
+    pub fn has_expired(&self, expires_at_ms: Option<u64>) -> bool {
+        expires_at_ms.is_some_and(|at_ms| at_ms <= self.planned_at_ms)
+    }
+
+    /// Returns the namespace into which a namespace of the backup is restored.
+    pub fn target_of(&self, namespace: &Namespace) -> Namespace {
+        match &self.as_namespace {
+            Some(other) if self.from.namespace.as_ref() == Some(namespace) => other.clone(),
+            Some(other) => other.settings(),
+            None => namespace.clone(),
+        }
+    }
+}
+
 impl Restoration {
     /// Returns whether both select the same records of the same backup, even if the backup or key file has
     /// moved.

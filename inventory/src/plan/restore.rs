@@ -1,17 +1,18 @@
-//! Plans `restore`, which stores the records of a backup in an empty cluster.
+//! Plans `restore`, which stores the records of a backup in an empty cluster, or in one that is in use.
 //!
 //! An interrupted restore leaves records behind. The journals of earlier operations distinguish that case
 //! from a cluster that applications use, so that the same command can be run again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_base::ids::ClusterName;
+use dkc_base::ids::{ClusterName, Namespace};
 
-use super::backup::{one_step, serving};
+use super::backup::{one_step, writable};
 use super::header::endpoints;
+use super::steps::{Phase, Steps};
 use super::{
-    Action, ClusterAction, Danger, Endpoint, HostAction, Operation, Plan, PlanRefusals, Refusal, Restoration,
-    Step,
+    Action, ClusterAction, Danger, Endpoint, HostAction, LiveRestoration, Operation, Plan, PlanRefusals,
+    Refusal, Restoration, Step,
 };
 use crate::edit::counted;
 use crate::error_ids;
@@ -49,11 +50,11 @@ pub fn restore(
     request: &RestoreRequest,
 ) -> Result<Plan, PlanRefusals> {
     let RestoreRequest { operation, cluster, records, past } = request;
-    let facts = serving(inventory, observed, cluster)?;
+    let facts = writable(inventory, observed, cluster)?;
     let earlier = EarlierRestore::of(past, records, &endpoints(inventory, observed, cluster));
     let present = present_records(&facts);
     if present > 0 && earlier != EarlierRestore::Begun {
-        return Err(refuse_not_empty(cluster, present, records).into());
+        return Err(refuse_not_empty(cluster, present).into());
     }
     let mut plan = Plan::new(inventory, operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);
@@ -67,6 +68,98 @@ pub fn restore(
     plan.undo = format!("destroy cluster -n {cluster}, then deploy and start it: it is empty again");
     one_step(&mut plan, inventory, observed, cluster, ClusterAction::Restore(records.clone()));
     Ok(plan)
+}
+
+/// The effect of a restore on one namespace of a cluster that is in use.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct KeyCounts {
+    /// The keys that the cluster does not have.
+    pub added: u64,
+    /// The keys that get the backup's value.
+    pub replaced: u64,
+    /// The keys that an undo deletes.
+    pub deleted: u64,
+}
+
+/// The arguments of `restore --into-live`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LiveRestoreRequest {
+    /// The operation's id and command line.
+    pub operation: Operation,
+    /// The cluster to restore into.
+    pub cluster: ClusterName,
+    /// The backup and the selection of its records.
+    pub records: LiveRestoration,
+    /// The effect on each namespace, as counted just now.
+    pub counts: BTreeMap<Namespace, KeyCounts>,
+    /// The name of the backup that saves the present values.
+    pub undo_name: String,
+    /// The directory of that backup.
+    pub undo_directory: String,
+    /// The public keys of its recipients.
+    pub encrypt_to: Vec<String>,
+    /// The earlier operations on this machine, newest first.
+    pub past: Vec<PastPlan>,
+}
+
+/// Plans a restore into a cluster that is in use.
+pub fn restore_live(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &LiveRestoreRequest,
+) -> Result<Plan, PlanRefusals> {
+    let LiveRestoreRequest {
+        operation,
+        cluster,
+        records,
+        counts,
+        undo_name,
+        undo_directory,
+        encrypt_to,
+        past,
+    } = request;
+    writable(inventory, observed, cluster)?;
+    let mut plan = Plan::new(inventory, operation, Danger::Disruptive);
+    for (namespace, KeyCounts { added, replaced, deleted }) in counts {
+        let deletes = if *deleted > 0 { format!(", deletes {deleted}") } else { String::new() };
+        let added = counted(*added, "key");
+        plan.impact.push(format!("namespace {namespace}: adds {added}, replaces {replaced}{deletes}"));
+    }
+    plan.impact.push("other keys stay as they are; applications see the keys change one by one".into());
+    plan.impact.extend(interrupted_live_restore(past, cluster));
+    let file = records.from.identity.as_deref().unwrap_or("FILE");
+    let identity = if encrypt_to.is_empty() { String::new() } else { format!(" --identity {file}") };
+    plan.undo = format!("restore -n {cluster} --into-live --backup {undo_name}{identity}");
+    let save = ClusterAction::SaveReplaced {
+        records: records.clone(),
+        cluster: cluster.clone(),
+        name: undo_name.clone(),
+        directory: undo_directory.clone(),
+        encrypt_to: encrypt_to.clone(),
+    };
+    let (mut steps, servers) = (Steps::default(), endpoints(inventory, observed, cluster));
+    steps.ring(Phase::Salvage, servers.clone(), save);
+    steps.ring(Phase::Restore, servers, ClusterAction::RestoreLive(records.clone()));
+    plan.steps = steps.numbered();
+    Ok(plan)
+}
+
+/// Returns a warning if the cluster's last restore stopped while it wrote keys. Another restore would save
+/// the values that it has written, not the original ones.
+fn interrupted_live_restore(past: &[PastPlan], of: &ClusterName) -> Option<String> {
+    let (last, name) =
+        past.iter().find_map(|past| match past.plan.steps.first()?.action.on_cluster()? {
+            ClusterAction::SaveReplaced { cluster, name, .. } if cluster == of && !past.done.is_empty() => {
+                Some((past, name))
+            }
+            _ => None,
+        })?;
+    let operation = &last.plan.operation;
+    (last.done.len() < last.plan.steps.len()).then(|| {
+        format!(
+            "the restore {operation} was interrupted; only the backup {name} has the values from before it"
+        )
+    })
 }
 
 /// Returns whether a cluster that is being launched still needs this restore. Refuses if the cluster has
@@ -88,7 +181,7 @@ pub(super) fn is_left(
             };
             match present_records(&facts) {
                 0 => Ok(true),
-                present => Err(refuse_not_empty(cluster, present, records)),
+                present => Err(refuse_not_empty(cluster, present)),
             }
         }
     }
@@ -132,7 +225,7 @@ impl EarlierRestore {
 
 /// Returns the number of records in the cluster. For each tablet, it takes the replica with the highest
 /// count.
-fn present_records(facts: &RingFacts<'_>) -> u64 {
+pub(super) fn present_records(facts: &RingFacts<'_>) -> u64 {
     let of_tablet = |tablet| {
         let replicas = facts.statuses.iter().flat_map(|status| &status.tablets);
         replicas.filter(|replica| replica.tablet == tablet).map(|replica| replica.records).max().unwrap_or(0)
@@ -141,15 +234,10 @@ fn present_records(facts: &RingFacts<'_>) -> u64 {
 }
 
 /// The cluster may be in use, so the advice never suggests removing its records.
-fn refuse_not_empty(cluster: &ClusterName, present: u64, wanted: &Restoration) -> Refusal {
-    let namespace = wanted.namespace.as_ref().map_or("NS".into(), ToString::to_string);
-    let prefix = if wanted.prefixes.is_empty() { "" } else { " --prefix TEXT" };
+fn refuse_not_empty(cluster: &ClusterName, present: u64) -> Refusal {
     let present = counted(present, "record");
     Refusal::new(error_ids::NOT_EMPTY, format!("{cluster} is not empty: it has {present}")).advise([
         "restore into a new cluster: launch cluster --backup BACKUP, or restore -n NEW --backup BACKUP HOST:PORT…".into(),
-        format!(
-            "to bring keys back into {cluster}, copy them from there: data export -n NEW --namespace {namespace}{prefix} \
-             --to FILE, then data import -n {cluster} --namespace {namespace} --keep-existing FILE"
-        ),
+        format!("to bring keys back into {cluster}, add --into-live: it saves the values that it replaces"),
     ])
 }

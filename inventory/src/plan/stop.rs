@@ -12,6 +12,7 @@ use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
+use crate::ring_facts::RingFacts;
 
 /// The arguments of `stop`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +73,9 @@ pub fn stop(
         plan.impact.extend(impact(&request.target, is_whole));
         if let (Target::Servers { cluster, .. }, true) = (&request.target, is_whole) {
             plan.impact.extend(joined_words(inventory, observed, cluster));
+            plan.impact.extend(
+                RingFacts::of(inventory, observed, cluster).and_then(|facts| facts.partner_words(cluster)),
+            );
         }
     }
     let stopped = running.iter().map(|place| &place.node);
@@ -107,6 +111,7 @@ fn slave_refusals(
         let node = NodeName::Slave(cluster.clone(), id);
         let Some(host) = inventory.host_of(&node) else { continue };
         match facts(observed, &host) {
+            Ok(_) if observed.uses_partner(&node) => {}
             Ok(facts) if is_up(&facts.node(&node)) => ids.push(id.to_string()),
             Ok(_) => {}
             Err(_) if allow_silent || inventory.deployed_of(&node).is_none() => {}

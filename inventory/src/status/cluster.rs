@@ -142,7 +142,11 @@ impl ClusterReport {
     /// which operations are running.
     pub fn verdict(&self) -> String {
         let name = &self.name;
+        let role = self.ring.as_ref().and_then(|ring| Some(ring.standby.as_ref()?.role));
         let served = match self.status {
+            _ if role == Some(dkc_cluster::feed::ClusterRole::Fenced) => {
+                format!("{name} is not serving: it is fenced")
+            }
             State::Running | State::Merging | State::Degraded => match self.tolerates {
                 Some(1) => format!("{name} is serving, and tolerates 1 more failure"),
                 Some(count) => format!("{name} is serving, and tolerates {count} more failures"),
@@ -357,6 +361,7 @@ mod tests {
             disk_free_bytes: 0,
             quotas: Vec::new(),
             replica_problems: Default::default(),
+            feed: Default::default(),
             trouble: None,
             merge: None,
             operation: None,

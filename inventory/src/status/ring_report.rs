@@ -3,6 +3,7 @@
 //! that dkc succeeds.
 
 use dkc_base::ids::{ClusterName, MemberNo};
+use dkc_cluster::feed::{ClusterRole, ConsumerStatus, StandbyStatus};
 use dkc_cluster::member::MemberState;
 use dkc_cluster::meta::Split;
 use serde::Serialize;
@@ -34,6 +35,12 @@ pub struct RingReport {
     /// The running membership operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationReport>,
+    /// The cluster's role and partner, if it has a standby or is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyStatus>,
+    /// The standby and the continuous backups that follow the cluster.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub consumers: Vec<ConsumerStatus>,
     /// Each member's state, such as `[SERVICE IN] [UP] [n/a] [Nothing] [NoSuspend]`.
     #[serde(skip)]
     pub states: Vec<(MemberNo, String)>,
@@ -83,6 +90,8 @@ impl RingReport {
                 holder: running.holder.clone(),
                 what: running.what.clone(),
             }),
+            standby: facts.standby().cloned(),
+            consumers: facts.consumers().into_iter().cloned().collect(),
             states: ring.nodes.iter().map(state).collect(),
             silent_s: ring.nodes.iter().filter_map(silent).collect(),
             tolerates: facts.tolerates(),
@@ -118,6 +127,20 @@ impl RingReport {
         words.extend(self.operation.as_ref().map(|running| format!("{}: {}", running.holder, running.what)));
         if self.is_merge_suspended {
             words.push("merges are suspended".into());
+        }
+        let lag = |lag_ms: Option<u64>| {
+            lag_ms.map_or("still copying".into(), |ms| format!("{} s behind", ms.div_ceil(1000)))
+        };
+        match self.standby.as_ref().map(|status| (status.role, &status.partner, status.lag_ms)) {
+            Some((ClusterRole::Standby, partner, lag_ms)) => {
+                words.push(format!("read-only standby of {partner}, {}", lag(lag_ms)))
+            }
+            Some((ClusterRole::Fenced, partner, _)) => words.push(format!("{partner} is the primary")),
+            _ => words.extend(
+                self.consumers
+                    .iter()
+                    .map(|it| format!("{} is {}", it.name, lag((!it.is_copying).then_some(it.lag_ms)))),
+            ),
         }
         words
     }

@@ -6,6 +6,7 @@
 
 mod cluster;
 mod distance;
+mod feed;
 mod node;
 mod out_of_date;
 mod replicas;
@@ -194,6 +195,7 @@ pub fn troubles_of(
     let slow: Vec<HealthProblem> = slow.into_iter().filter(|slow| !is_told(slow)).collect();
     found.extend(slow);
     found.extend(distance::far_apart(&look));
+    found.extend(feed::feed(&look));
     found.sort_by_key(|trouble| trouble.severity);
     found
 }

@@ -62,7 +62,10 @@ pub(super) fn server(look: &DiagnosisContext<'_>, node: &NodeName) -> Vec<Health
 /// Reports a server that uses more memory than `memory_bytes` plus the documented overhead.
 fn over_memory(look: &DiagnosisContext<'_>, status: &NodeStatus, said: &ServerStatus) -> Option<NodeProblem> {
     let (used_mib, budget_mib) = (status.memory_bytes >> 20, status.memory_max_bytes >> 20);
-    let allowed_mib = budget_mib + OVERHEAD_MIB + REPLICA_OVERHEAD_MIB * said.tablets.len() as u64;
+    let allowed_mib = budget_mib
+        + OVERHEAD_MIB
+        + REPLICA_OVERHEAD_MIB * said.tablets.len() as u64
+        + (said.feed.buffered_bytes >> 20);
     (budget_mib > 0 && used_mib > allowed_mib).then(|| {
         NodeProblem::new(
             format!("uses {used_mib} MiB of memory, and memory_bytes is {budget_mib} MiB"),

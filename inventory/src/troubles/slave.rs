@@ -40,6 +40,11 @@ pub(super) fn slave(look: &DiagnosisContext<'_>, id: SlaveId) -> Vec<HealthProbl
         .into_iter()
         .map(|(severity, ill)| ill.of(subject(), severity))
         .collect();
+    if let Some(link) = said.partner.filter(|link| link.is_used) {
+        found.extend(closed_pair(look, &node, said));
+        found.push(super::feed::switched(look, subject(), link));
+        return super::each_remedy_once(found);
+    }
     found.extend(links(look, &node, said));
     found.extend(closed_pair(look, &node, said));
     // An invalid certificate prevents all connections, so merge the two problems into one.

@@ -220,6 +220,7 @@ pub fn server_status(inventory: &Inventory, node: &NodeName, up: &[u32], leader:
             disk_free_bytes: 1,
             quotas: Vec::new(),
             replica_problems: Default::default(),
+            feed: Default::default(),
             trouble: None,
             merge: None,
             operation: None,
@@ -244,6 +245,7 @@ pub fn server_status(inventory: &Inventory, node: &NodeName, up: &[u32], leader:
 pub fn slave_status(inventory: &Inventory, node: &NodeName) -> NodeStatus {
     let NodeName::Slave(name, id) = node else { panic!("{node} is no slave") };
     let role = RoleStatus::Slave(SlaveStatus {
+        partner: None,
         id: *id,
         listeners: Vec::new(),
         servers: Vec::new(),

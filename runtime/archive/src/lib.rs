@@ -31,14 +31,17 @@
 //! 3. [`store`] hides the differences between the three kinds of location.
 //! 4. [`import::Files`] is the entry point of an import.
 //! 5. [`migrate`] explains how a live Redis is copied and followed.
+//! 6. [`continuous`] stores the change feed, and computes the state at a past moment from it.
 
 mod blocks;
 mod chunk;
 pub mod commands;
+pub mod continuous;
 mod finished;
 pub mod import;
 mod increment;
 pub mod lines;
+pub mod live;
 mod manifest;
 pub mod migrate;
 mod pieces;

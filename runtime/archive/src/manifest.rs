@@ -45,6 +45,12 @@ pub struct Manifest {
     /// The cluster's parameters that were set in the inventory. Backups of earlier releases have `None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parameters: Option<Overrides>,
+    /// The snapshot's position in the change feed, from which a continuous backup can continue it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<String>,
+    /// Whether the backup undoes a restore into a live cluster. Its expired records then delete their keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_undo: bool,
     /// The chunks, in the order in which they are restored.
     pub chunks: Vec<Chunk>,
 }
@@ -85,6 +91,31 @@ impl Manifest {
         let mut parameters = inventory.overrides_of(inventory.clusters.get(cluster)?);
         parameters.remove(UNRECORDED_PARAMETER);
         Some(parameters)
+    }
+
+    /// Returns an empty manifest for a backup that a restore derives from this one. Like the backup of a
+    /// recovery, it is never pruned and never becomes a parent.
+    pub fn derived(
+        &self,
+        name: &str,
+        description: String,
+        operation: &str,
+        encrypt_to: &[String],
+    ) -> Manifest {
+        Manifest {
+            format: Manifest::format_of(encrypt_to, None),
+            encrypted_to: encrypt_to.to_vec(),
+            name: name.into(),
+            description,
+            operation: operation.into(),
+            ring_version: RingVersion(0),
+            recovered: Vec::new(),
+            parent: None,
+            position: None,
+            is_undo: false,
+            chunks: Vec::new(),
+            ..self.clone()
+        }
     }
 
     pub fn read(store: &dyn Store) -> Result<Manifest, ArchiveError> {
@@ -197,6 +228,8 @@ mod tests {
             encrypted_to: Vec::new(),
             parent: None,
             parameters: Some([("quotas".into(), "a:1GB:lru".parse().unwrap())].into()),
+            position: None,
+            is_undo: false,
             chunks: vec![chunk("00000-00000.jsonl.zst", 4, 1), chunk("00000-00001.jsonl.zst", 3, 0)],
         }
     }

@@ -32,6 +32,9 @@ pub struct Candidate {
     pub needs: BTreeSet<String>,
 }
 
+/// The reason to keep a backup that the caller of [`decide`] holds.
+pub const HELD: &str = "needed by an unfinished one";
+
 /// The reasons to keep a backup. A backup without any reason is removed.
 pub type Reasons = Vec<String>;
 
@@ -41,7 +44,7 @@ pub fn decide(rules: &Rules, backups: &[Candidate], held: &BTreeSet<String>) -> 
     let mut reasons = by_rules(rules, backups);
     for (backup, why) in backups.iter().zip(&mut reasons) {
         if held.contains(&backup.name) {
-            why.push("needed by an unfinished one".into());
+            why.push(HELD.into());
         }
     }
     // Keep dependencies transitively, so that every kept backup can be restored.

@@ -18,14 +18,20 @@ impl Selection<'_> {
     /// Returns whether the chunk may contain selected records. Selecting a whole namespace includes its users
     /// and functions.
     pub fn is_in(&self, chunk: &Chunk) -> bool {
-        self.namespace.is_none_or(|only| {
-            *only == chunk.namespace || self.prefixes.is_empty() && only.settings() == chunk.namespace
-        })
+        self.has_namespace(&chunk.namespace)
+    }
+
+    pub fn has_namespace(&self, namespace: &Namespace) -> bool {
+        self.namespace
+            .is_none_or(|only| only == namespace || self.prefixes.is_empty() && only.settings() == *namespace)
     }
 
     pub fn has(&self, record: &ExportedRecord) -> bool {
-        let begins = |key: &[u8]| self.prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()));
-        self.prefixes.is_empty() || record.key.to_bytes().is_ok_and(|key| begins(&key))
+        self.prefixes.is_empty() || record.key.to_bytes().is_ok_and(|key| self.has_key(&key))
+    }
+
+    pub fn has_key(&self, key: &[u8]) -> bool {
+        self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
     }
 }
 

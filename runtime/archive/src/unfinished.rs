@@ -17,7 +17,9 @@ use dkc_platform::durable_file;
 use serde::{Deserialize, Serialize};
 
 use super::store::{self, Store};
-use super::{ArchiveError, BackupLocation, DIRECTORY_MODE, MANIFEST, Manifest, PART};
+use super::{
+    ArchiveError, BackupLocation, ChunkOptions, DIRECTORY_MODE, MANIFEST, Manifest, PART, TabletWriter,
+};
 
 const PROGRESS: &str = "progress.json";
 /// Maximum size of `progress.json`. It contains a manifest, so it has the same limit.
@@ -136,6 +138,23 @@ impl UnfinishedBackup {
         &*self.store
     }
 
+    /// Discards what was written, and returns the writer of a backup that does not come from a snapshot.
+    pub fn rewrite<'a>(&'a self, manifest: &'a Manifest) -> Result<TabletWriter<'a>, ArchiveError> {
+        self.begin_again()?;
+        self.save(&BackupProgress {
+            cut: 0,
+            parts: Vec::new(),
+            done: Vec::new(),
+            manifest: manifest.clone(),
+        })?;
+        let Manifest { cluster, encrypted_to: recipients, .. } = manifest;
+        TabletWriter::begin(
+            self.store(),
+            TabletId(0),
+            ChunkOptions { cluster, recipients, key: None, parent: None },
+        )
+    }
+
     /// Reads the saved progress. An invalid file is treated as missing.
     pub fn progress(&self) -> Result<Option<BackupProgress>, ArchiveError> {
         read_progress(self.store(), "")
@@ -225,6 +244,8 @@ mod tests {
             encrypted_to: Vec::new(),
             parent: None,
             parameters: None,
+            position: None,
+            is_undo: false,
             chunks: Vec::new(),
         };
         BackupProgress { cut: 7, parts: Vec::new(), done: vec![TabletId(2)], manifest }

@@ -116,11 +116,21 @@ pub enum Mutant {
     RunReordered,
     /// Only the first write of a retried run is looked up in its session, so the others are repeated.
     RunRepeated,
+    /// The change feed leaves out a log entry without reporting a gap.
+    FeedSkipsEntry,
+    /// The change feed delivers the log entries of a page in reverse order.
+    FeedReordered,
+    /// A marker is emitted after one round, although the servers have answered at different times.
+    MarkerTooEarly,
+    /// A planned promotion does not fence the old primary first, so both clusters accept writes.
+    TwoPrimaries,
+    /// A standby serves reads while it is between two markers.
+    StandbyReadsWhileApplying,
 }
 
 impl Mutant {
     /// All mutants, for simulations that activate each of them in turn.
-    pub const ALL: [Mutant; 55] = [
+    pub const ALL: [Mutant; 60] = [
         Mutant::AckBeforeFsync,
         Mutant::VoteNotPersisted,
         Mutant::AppliedOutsideBatch,
@@ -176,6 +186,11 @@ impl Mutant {
         Mutant::RetryWithoutSession,
         Mutant::RunReordered,
         Mutant::RunRepeated,
+        Mutant::FeedSkipsEntry,
+        Mutant::FeedReordered,
+        Mutant::MarkerTooEarly,
+        Mutant::TwoPrimaries,
+        Mutant::StandbyReadsWhileApplying,
     ];
 }
 

@@ -57,6 +57,7 @@
 pub mod certificate;
 pub mod config;
 pub mod control;
+pub mod feed;
 pub mod lineage;
 pub mod member;
 pub mod meta;

@@ -85,6 +85,9 @@ metrics! {
     TABLETS_WITHOUT_LEADER = "dkc_tablets_without_leader", Gauge, "Tablets of the cluster that have no leader or no quorum, as this server sees it.";
     FAILURES_TOLERATED = "dkc_failures_tolerated", Gauge, "Further servers that the cluster can lose and still accept writes, as this server sees it.";
     BACKUP_TIME = "dkc_backup_timestamp_seconds", Gauge, "Time of the last complete backup that this server knows of, or 0. Use the maximum over all servers.";
+    FEED_LAG = "dkc_feed_lag_seconds", Gauge, "Age of the newest state that a continuous backup or a standby has stored, by consumer. Use the minimum over all servers.";
+    FEED_BUFFER = "dkc_feed_buffer_bytes", Gauge, "Recent changes that the server keeps for consumers of the change feed, up to feed_buffer_bytes.";
+    STANDBY_LAG = "dkc_standby_lag_seconds", Gauge, "Age of the state that this standby cluster shows. Only one of its servers reports it.";
     CERTIFICATE_EXPIRY = "dkc_certificate_expiry_timestamp_seconds", Gauge, "Time at which a certificate expires: that of the node, of a server's issuer, or of the authority. Slaves report it too.";
     COMPARISONS = "dkc_replica_comparisons_total", Counter, "Comparisons of a tablet's replicas that this server has completed as the leader.";
 }

@@ -24,8 +24,10 @@ pub const STATE_FORMAT_TREES: u32 = 7;
 /// The state format that stores large strings in pages. A cluster switches to it automatically after an edit
 /// of a large string, once all its servers support it.
 pub const STATE_FORMAT_PAGED_STRINGS: u32 = 8;
+/// The state format of a cluster that has or had a standby, or is or was one.
+pub const STATE_FORMAT_STANDBY: u32 = 9;
 /// The newest format of the state store.
-pub const STATE_FORMAT_NEWEST: u32 = 8;
+pub const STATE_FORMAT_NEWEST: u32 = 9;
 
 /// The text that precedes the JSON of [`ProgramVersions`] in an executable, reversed. If it were not
 /// reversed, a search in the executable would find this constant too.
@@ -195,7 +197,7 @@ mod tests {
         assert_eq!(ProgramVersions::told_by(&told(&json)), Some(own));
         assert_eq!(
             json,
-            r#"{"release":"0.9.0","wire":[1,14],"state":[1,8],"log":[1,1],"meta":[1,8],"vocabulary":6}"#
+            r#"{"release":"0.9.0","wire":[1,15],"state":[1,9],"log":[1,1],"meta":[1,8],"vocabulary":7}"#
         );
         for silent in [&b""[..], b"#!/bin/sh\n", MARK_BACKWARDS, &told("{}"), &told("{\"release\":\"1\"")] {
             assert_eq!(ProgramVersions::told_by(silent), None);
@@ -224,8 +226,8 @@ mod tests {
         };
         check(1, 1, 1, None);
         check(4, 1, 4, None);
-        check(9, 1, 1, Some("the state on disk has format 9, and 0.9.0 reads 1 to 8"));
-        check(0, 1, 1, Some("the state on disk has format 0, and 0.9.0 reads 1 to 8"));
+        check(10, 1, 1, Some("the state on disk has format 10, and 0.9.0 reads 1 to 9"));
+        check(0, 1, 1, Some("the state on disk has format 0, and 0.9.0 reads 1 to 9"));
         check(2, 2, 1, Some("the Raft log on disk has format 2, and 0.9.0 reads 1"));
         check(2, 1, 9, Some("the meta state on disk has format 9, and 0.9.0 reads 1 to 8"));
     }

@@ -33,6 +33,7 @@ mod tag {
     pub const CHANNELS: u8 = 5;
     pub const EVICTED: u8 = 6;
     pub const EXPIRING: u8 = 7;
+    pub const STANDBY_STATE: u8 = 8;
     pub const STORE: u8 = 16;
     pub const DELETE: u8 = 17;
     pub const INCREMENT: u8 = 18;
@@ -45,6 +46,7 @@ mod tag {
     pub const WIN: u8 = 25;
     pub const EFFECTS: u8 = 26;
     pub const NOTIFY: u8 = 27;
+    pub const STANDBY: u8 = 28;
 
     pub const SET: u8 = 1;
     pub const ADD: u8 = 2;
@@ -163,6 +165,7 @@ fn encode_read(read: &Read, out: &mut BytesMut) {
             out.put_u8(tag::EXPIRING);
             put_namespace(namespace, out);
         }
+        Read::Standby => out.put_u8(tag::STANDBY_STATE),
         Read::Channels(inquiry) => {
             out.put_u8(tag::CHANNELS);
             put_bytes(&pack(inquiry), out);
@@ -240,6 +243,10 @@ pub fn encode_write(write: &Write, out: &mut BytesMut) {
             out.put_u8(tag::NOTIFY);
             put_namespace(namespace, out);
             events.encode(out);
+        }
+        Write::Standby(write) => {
+            out.put_u8(tag::STANDBY);
+            put_bytes(&pack(write), out);
         }
         Write::Win { key, version } => {
             out.put_u8(tag::WIN);
@@ -443,6 +450,7 @@ impl Reader<'_> {
             }),
             tag::COUNT => Command::Read(Read::Count { namespace: self.namespace()? }),
             tag::EXPIRING => Command::Read(Read::Expiring { namespace: self.namespace()? }),
+            tag::STANDBY_STATE => Command::Read(Read::Standby),
             tag::EVICTED => Command::Read(Read::Evicted { namespace: self.namespace()? }),
             tag::CHANNELS => Command::Read(Read::Channels(unpack(&self.bytes()?, "inquiry")?)),
             tag::EFFECTS => return Err(self.bad("effects are made by leaders")),
@@ -487,6 +495,7 @@ impl Reader<'_> {
                 expiry: self.option_expiry()?,
             },
             tag::NOTIFY => Write::Notify { namespace: self.namespace()?, events: KeyEvents::decode(self)? },
+            tag::STANDBY => Write::Standby(unpack(&self.bytes()?, "standby write")?),
             tag::WIN => Write::Win { key: self.key()?, version: self.u64()? },
             tag::EFFECTS => Write::Effects(Box::new(Effects {
                 index: self.u64()?,

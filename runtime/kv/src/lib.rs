@@ -40,9 +40,11 @@
 //! 3. [`value`] defines their replies and errors.
 //! 4. [`codec`] has the byte layout, and tests with the exact bytes that must stay readable.
 //! 5. [`channels`] describes the long-polling protocol for publish/subscribe and blocked clients.
+//! 6. [`change`] defines the content of the change feed, and [`standby`] the writes of a standby cluster.
 
 #![warn(missing_docs)]
 
+pub mod change;
 pub mod channels;
 pub mod codec;
 pub mod decimal;
@@ -58,6 +60,7 @@ pub mod quota;
 pub mod rdb;
 mod reader;
 mod recache;
+pub mod standby;
 pub mod value;
 
 use bytes::Bytes;
@@ -185,6 +188,8 @@ pub enum Read {
         /// The namespace to count.
         namespace: Namespace,
     },
+    /// Returns the tablet's packed [`standby::StandbyState`]. Only servers may send it.
+    Standby,
 }
 
 /// A command that goes through the log.
@@ -279,6 +284,8 @@ pub enum Write {
         /// The events to publish from now on.
         events: events::KeyEvents,
     },
+    /// Manages a standby cluster or its primary. Only servers may send it.
+    Standby(Box<standby::StandbyWrite>),
 }
 
 /// The arguments of [`Write::Adjust`].
@@ -319,7 +326,11 @@ impl Read {
             Read::Get { key } => Some(key),
             Read::Operations(operations) => Some(&operations.key),
             Read::Channels(inquiry) => Some(&inquiry.key),
-            Read::Scan { .. } | Read::Count { .. } | Read::Evicted { .. } | Read::Expiring { .. } => None,
+            Read::Scan { .. }
+            | Read::Count { .. }
+            | Read::Evicted { .. }
+            | Read::Expiring { .. }
+            | Read::Standby => None,
         }
     }
 }
@@ -336,6 +347,7 @@ impl Command {
                 | Read::Evicted { namespace }
                 | Read::Expiring { namespace },
             ) => namespace,
+            Command::Read(Read::Standby) => standby::staging(),
             Command::Read(Read::Channels(inquiry)) => &inquiry.key.namespace,
             Command::Write(write) => write.namespace(),
         }
@@ -403,6 +415,10 @@ impl Write {
                 operations.check_limits()?;
                 OPERATIONS_ROOM_BYTES
             }
+            // The primary has already accepted these values.
+            Write::Standby(_) => {
+                VALUE_MAX_BYTES_LIMIT.saturating_sub(value_max_bytes) + OPERATIONS_ROOM_BYTES
+            }
             _ => 0,
         };
         let bytes = self.value_bytes();
@@ -432,6 +448,7 @@ impl Write {
             Write::Effects(effects) => {
                 effects.operations.payload_bytes() + effects.answer.as_ref().map_or(0, Value::size_bytes)
             }
+            Write::Standby(write) => change::packed_bytes(write),
             _ => 0,
         }
     }
@@ -455,6 +472,7 @@ impl Write {
             | Write::Win { key, .. } => Some(key),
             Write::Operations(operations) => Some(&operations.key),
             Write::Effects(effects) => Some(&effects.operations.key),
+            Write::Standby(write) => write.key(),
             Write::Flush { .. } | Write::Notify { .. } => None,
         }
     }
@@ -472,6 +490,7 @@ impl Write {
             | Write::Win { key, .. } => &key.namespace,
             Write::Operations(operations) => &operations.key.namespace,
             Write::Effects(effects) => &effects.operations.key.namespace,
+            Write::Standby(_) => standby::staging(),
             Write::Flush { namespace, .. } | Write::Notify { namespace, .. } => namespace,
         }
     }
@@ -479,6 +498,7 @@ impl Write {
     /// Returns the feature that a server must support to decode and apply this write.
     pub fn feature(&self) -> Feature {
         match self {
+            Write::Standby(_) => Feature::Standby,
             Write::Notify { .. } => Feature::Settings,
             write if write.namespace().is_settings() => Feature::Settings,
             Write::Effects(effects) => effects.operations.feature().max(Feature::Scripts),
@@ -514,6 +534,7 @@ impl Write {
             Write::Increment { .. } | Write::Invalidate { .. } | Write::Win { .. } => true,
             Write::Adjust { adjustment, .. } => adjustment.initial.is_none(),
             Write::Operations(all) => !all.has(quota::may_grow),
+            Write::Standby(write) => !write.may_grow(),
             _ => false,
         }
     }
@@ -549,6 +570,8 @@ pub enum Feature {
     Trees,
     /// Large strings that are stored in pages. The leader enables this feature automatically, too.
     PagedStrings,
+    /// A cluster that has a standby or is one.
+    Standby,
 }
 
 /// The error for a command whose [`Feature`] some server does not support.

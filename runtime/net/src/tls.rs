@@ -189,6 +189,14 @@ impl Tls {
         }))
     }
 
+    /// Creates the value from certificates in memory, which are never reloaded. Both are in PEM, and `node`
+    /// has the key and the chain.
+    pub fn of_pem(identity: Identity, anchors: Vec<u8>, node: Vec<u8>) -> Result<Arc<Tls>, TlsError> {
+        let (directory, wire) = (PathBuf::new(), spoken());
+        let loaded = load(wire, &directory, identity, Files { anchors, node, key: None })?;
+        Ok(Arc::new(Tls { directory, identity, wire, loaded: RwLock::new(Some(Arc::new(loaded))) }))
+    }
+
     /// Loads the files without checking the node's own chain, so that tests can present an invalid one.
     #[cfg(test)]
     pub(super) fn load_unchecked(directory: &Path, identity: Identity) -> Result<Arc<Tls>, TlsError> {
@@ -264,7 +272,7 @@ impl Tls {
     }
 
     /// Returns the CA certificates that this node trusts, in PEM.
-    pub(crate) fn anchors(&self) -> Vec<u8> {
+    pub fn anchors(&self) -> Vec<u8> {
         self.current().files.anchors.clone()
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use dkc_base::ids::GroupId;
 use dkc_cluster::wire::{Answer, FRAME_MAX_BYTES, Kind, REPLY_BOUNDED_MAX_BYTES, encode_answers};
+use dkc_kv::standby::{FENCED, Mode, READ_ONLY};
 use dkc_kv::{Reply, Value};
 use dkc_net::{BulkPermit, NetError, Sender};
 use dkc_platform::activity::refused;
@@ -220,5 +221,14 @@ pub(super) fn bounded(answer: Answer, is_bounded: bool) -> Answer {
             Answer::TooLarge { bytes: reply.value_bytes() }
         }
         _ => answer,
+    }
+}
+
+/// Returns the answer to a write for a tablet whose cluster is not a primary.
+pub(crate) fn write_refusal(mode: Mode) -> Answer {
+    match mode {
+        Mode::Primary | Mode::Promoting => Answer::Busy,
+        Mode::Fenced => Answer::Refused(FENCED.into()),
+        Mode::Loading | Mode::Following | Mode::Applying => Answer::Refused(READ_ONLY.into()),
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dkc_cluster::config::{Parameters, ReadPolicy};
+use dkc_services::feed_buffer::FeedBuffer;
 use dkc_services::key_events::Outbox;
 use dkc_services::quotas::Quotas;
 use parking_lot::Mutex;
@@ -28,6 +29,8 @@ pub struct Tuning {
     pub leader_zone: Mutex<Option<String>>,
     /// Key events that wait to be published through another tablet.
     pub outbox: Arc<Outbox>,
+    /// The recent changes of all tablets, for the change feed.
+    pub feed: Arc<FeedBuffer>,
 }
 
 impl Tuning {
@@ -40,6 +43,7 @@ impl Tuning {
             quotas: Quotas::default(),
             leader_zone: Mutex::default(),
             outbox: Arc::default(),
+            feed: Arc::default(),
         };
         tuning.set(parameters);
         Arc::new(tuning)
@@ -50,6 +54,7 @@ impl Tuning {
         self.asks_majority.store(parameters.read == ReadPolicy::Index, Ordering::Relaxed);
         *self.leader_zone.lock() = parameters.zone_of_leaders().map(str::to_owned);
         self.quotas.set(parameters.quotas().unwrap_or_default());
+        self.feed.set_limit(parameters.feed_buffer_bytes);
         self.queue_max.store(parameters.tablet_queue_max as usize, Ordering::Relaxed);
         self.script_timeout_ms.store(parameters.script_timeout_ms, Ordering::Relaxed);
     }

@@ -43,6 +43,7 @@
 //! 4. `session.rs` assigns the sequence numbers that make retries safe.
 //! 5. `in_flight/run.rs` extends the retry logic to ordered commands.
 //! 6. `watch.rs` keeps a slave's ring map up to date.
+//! 7. `partner.rs` sends the commands to another cluster after a standby was promoted.
 
 mod batch;
 mod cached_reads;
@@ -50,6 +51,7 @@ mod in_flight;
 mod late_reply;
 mod latency;
 mod nearest_replica;
+mod partner;
 mod placement;
 mod read_batch;
 mod relay;
@@ -73,8 +75,8 @@ mod watch;
 
 use std::collections::HashSet;
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use batch::ReplyBatch;
@@ -212,6 +214,10 @@ pub(crate) struct Shared {
     relayed: RelayCounts,
     is_following: bool,
     cache: Option<Arc<dyn CachedReads>>,
+    /// The router that takes this one's commands, because its cluster is the primary now (`partner.rs`).
+    successor: RwLock<Weak<Shared>>,
+    /// Notified when a server answers that the cluster is fenced.
+    fenced: tokio::sync::Notify,
 }
 
 /// Routes commands to the servers of one cluster. It is cheap to clone, and its background tasks end when the
@@ -265,6 +271,8 @@ impl Router {
             relayed: RelayCounts::default(),
             is_following: options.is_following,
             cache: options.cache,
+            successor: RwLock::default(),
+            fenced: tokio::sync::Notify::new(),
         });
         if let Some(ring) = options.ring {
             shared.set_ring(ring);
@@ -308,10 +316,11 @@ impl Router {
     ) -> impl Future<Output = Vec<Result<Reply, RouteError>>> + use<> {
         let batch = ReplyBatch::new(calls.len(), admit);
         self.shared.operations.fetch_add(calls.len() as u64, Ordering::Relaxed);
-        let began = Instant::now();
-        let alone = |(index, call)| InFlightCommand::begin(&self.shared, call, began, batch.clone(), index);
+        let (began, successor) = (Instant::now(), self.shared.successor());
+        let shared = successor.as_ref().unwrap_or(&self.shared);
+        let alone = |(index, call)| InFlightCommand::begin(shared, call, began, batch.clone(), index);
         if read_batch::may_share(&calls) {
-            read_batch::send(&self.shared, calls, began, &batch).into_iter().for_each(alone)
+            read_batch::send(shared, calls, began, &batch).into_iter().for_each(alone)
         } else {
             calls.into_iter().enumerate().for_each(alone)
         }
@@ -334,13 +343,13 @@ impl Router {
     ) -> impl Future<Output = Vec<Result<Reply, RouteError>>> + use<> {
         let batch = ReplyBatch::new(commands.len(), admit);
         self.shared.operations.fetch_add(commands.len() as u64, Ordering::Relaxed);
-        InFlightCommand::begin_run(&self.shared, commands, &batch);
+        InFlightCommand::begin_run(&self.current(), commands, &batch);
         batch::all_done(batch)
     }
 
     /// Returns the current mapping of keys to tablets, or `None` while there is no ring map.
     pub fn placement(&self) -> Option<Placement> {
-        self.shared.view().map(Placement)
+        self.current().view().map(Placement)
     }
 
     /// Executes a command on every tablet, and returns the results in the order of the tablet ids. Waits for
@@ -365,15 +374,16 @@ impl Router {
     /// Returns all tablet ids in ascending order, so tablets from later splits come last. If there is no ring
     /// map yet, it waits for one, and fails at the request deadline or if this node's identity was revoked.
     pub async fn tablets(&self) -> Result<Vec<TabletId>, RouteError> {
-        let mut ring = self.shared.ring.subscribe();
+        let shared = self.current();
+        let mut ring = shared.ring.subscribe();
         if ring.borrow().is_none() {
-            self.shared.ask_for_first_ring();
+            shared.ask_for_first_ring();
         }
-        let (began, deadline) = (Instant::now(), self.shared.deadline());
+        let (began, deadline) = (Instant::now(), shared.deadline());
         let known = tokio::select! {
             biased;
             known = tokio::time::timeout(deadline, ring.wait_for(Option::is_some)) => known,
-            why = self.shared.is_revoked() => {
+            why = shared.is_revoked() => {
                 return Err(RouteError::Unreachable { after_ms: began.elapsed().as_millis() as u64, why });
             }
         };
@@ -384,10 +394,9 @@ impl Router {
                 tablets.sort();
                 Ok(tablets)
             }
-            _ => Err(RouteError::Unreachable {
-                after_ms: deadline.as_millis() as u64,
-                why: self.shared.no_ring(),
-            }),
+            _ => {
+                Err(RouteError::Unreachable { after_ms: deadline.as_millis() as u64, why: shared.no_ring() })
+            }
         }
     }
 
@@ -420,8 +429,13 @@ impl Router {
         self.shared.ring_wanted.notified().await;
     }
 
-    /// Returns a receiver for the current ring map and all later ones.
+    /// Returns a receiver for the current and all later ring maps of the cluster that now takes the commands.
     pub fn ring(&self) -> tokio::sync::watch::Receiver<Option<Arc<RingMap>>> {
+        self.current().ring.subscribe()
+    }
+
+    /// Like [`Router::ring`], for this router's own cluster even if it forwards its commands.
+    pub fn own_ring(&self) -> tokio::sync::watch::Receiver<Option<Arc<RingMap>>> {
         self.shared.ring.subscribe()
     }
 

@@ -34,6 +34,7 @@
 //! | `MergeDriver`, `SplitDriver` | moving replicas and splitting tablets |
 //! | `Persister`, `Hibernator`, `ReplicaChecks` | log purging, idle groups and replica comparison |
 //! | `ConsistentSnapshots` | consistent snapshots for backups and exports |
+//! | `Feed`, `Standby` | the change feed, and the role of a cluster that has a standby or is one |
 //! | `LockHeartbeats`, `OwnProgram` | heartbeats for the operation lock, and the executable for new slaves |
 //! | `Admission`, `Requests`, `Relays`, `NodePort` | connections and requests at the node port |
 //!
@@ -45,6 +46,8 @@
 //!   it. A dropped replica leaves a vote floor behind.
 //! - M6: a replica is dropped only after the meta group has confirmed that it is no longer needed.
 //! - B1: a backup reads all tablets as they were at one moment.
+//! - C2: every marker of the change feed is a state that the cluster really had.
+//! - C3, C4: a standby shows only such states, and a planned promotion loses no write.
 //! - Raft messages reach their group in the order in which they arrived on the connection.
 //! - Progress of merges and splits is stored in Raft groups, so another leader can continue after a crash.
 //!
@@ -65,6 +68,7 @@ mod consistent_snapshot;
 mod control;
 mod disk;
 mod drivers;
+mod feed;
 #[cfg(not(feature = "simulation"))]
 mod formats;
 mod lock_holders;
@@ -78,6 +82,7 @@ pub mod salvage;
 pub mod server;
 #[cfg(feature = "simulation")]
 pub mod simulated;
+mod standby;
 mod start;
 mod state;
 

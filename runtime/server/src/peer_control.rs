@@ -13,6 +13,7 @@ use crate::drivers::bootstrap::{BEGIN_META, Bootstrapper};
 use crate::drivers::gossip::Gossip;
 use crate::drivers::hibernation::Hibernator;
 use crate::drivers::replica_checks::ReplicaChecks;
+use crate::feed::Feed;
 use crate::roll_call::{ROLL_CALL, RollCallResponder};
 use crate::rollback_check::RollbackCheck;
 use crate::state::liveness::Liveness;
@@ -26,6 +27,7 @@ pub struct PeerControl {
     pub liveness: Arc<Liveness>,
     pub gossip: Arc<Gossip>,
     pub cuts: Arc<ConsistentSnapshots>,
+    pub feed: Arc<Feed>,
     pub loads: Arc<ServerLoads>,
     pub standing: Arc<RollbackCheck>,
     pub clocks: Arc<Clocks>,
@@ -49,6 +51,9 @@ impl PeerControl {
             return answer;
         }
         if let Some(answer) = self.cuts.answer(body).await {
+            return answer;
+        }
+        if let Some(answer) = self.feed.answer(body).await {
             return answer;
         }
         if let Some(answer) = self.replica_checks.answer(body).await {

@@ -200,6 +200,7 @@ impl RunningServer {
             let evicting = keep_quotas(&tuning.quotas, of.replicas(), through.clone());
             futures::future::join(evicting, publish_key_events(&tuning.outbox, through)).await;
         }));
+        tasks.spawn(of_this_node(server.standby().clone().run(router.clone())));
         Ok(RunningServer { server, router, tasks })
     }
 }

@@ -19,6 +19,7 @@
 //!
 //!  applied entry ───────► pubsub, wait_queues ──────────► wakes waiting queries
 //!                ├──────► tracking ─────────────────────► invalidations to slaves
+//!                ├──────► feed_buffer ──────────────────► changes for backups and standbys
 //!                └──────► key_events ───────────────────► events for other tablets
 //! ```
 //!
@@ -30,6 +31,7 @@
 //! - A script blocks only the writes of its own tablet, and only for a limited time.
 //! - A write never waits for a slave. A slow slave gets a gap or a full invalidation instead.
 //! - A slave that has cached a value is notified when the value changes.
+//! - (C1) A consumer of the change feed gets every change after its position, or is notified of a gap.
 //! - A wait queue only decides which client is woken. The pop itself is an ordinary write.
 //!
 //! # Where to start reading
@@ -41,6 +43,8 @@
 //! 5. [`space`] decides whether a write may add data.
 
 pub mod changed_keys;
+pub mod feed_buffer;
+pub mod feed_gate;
 mod host;
 pub mod key_events;
 pub mod leader_query;

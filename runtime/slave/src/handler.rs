@@ -68,6 +68,8 @@ impl Handler for Slave {
                 | ControlRequest::CutPage { .. }
                 | ControlRequest::CutPageOf { .. }
                 | ControlRequest::Execute { .. }
+                | ControlRequest::Feed { .. }
+                | ControlRequest::ExportKeys { .. }
                 | ControlRequest::EndCut { .. }
                 | ControlRequest::BackupDone { .. }
                 | ControlRequest::Replica { .. }
@@ -83,7 +85,7 @@ impl Handler for Slave {
 
 impl Slave {
     fn ring(&self) -> Option<std::sync::Arc<dkc_cluster::ring::RingMap>> {
-        self.router.ring().borrow().clone()
+        self.router.own_ring().borrow().clone()
     }
 
     /// Applies the dynamic parameters and the pairs from the configuration file. Returns once the new pairs
@@ -156,6 +158,7 @@ impl Slave {
 
     fn slave_status(&self) -> SlaveStatus {
         SlaveStatus {
+            partner: *self.partner.lock(),
             id: self.id,
             listeners: self.pairs.listeners(),
             servers: self.router.links(),

@@ -51,6 +51,7 @@
 //! 5. `pairs.rs` shows how listeners are opened, and how a reload replaces them.
 //! 6. `upstream/mod.rs` explains how keys migrate from an existing store.
 //! 7. `activity/mod.rs` finds the slow commands, hot keys and busy clients that `dkc top` shows.
+//! 8. `partner/mod.rs` makes the slave follow when a standby cluster is promoted.
 
 mod activity;
 mod admission;
@@ -70,6 +71,7 @@ mod memcache;
 mod memory;
 mod output;
 mod pairs;
+mod partner;
 mod protocol;
 mod read_cache;
 mod reported_counters;
@@ -91,6 +93,7 @@ use std::time::{Duration, Instant};
 use dkc_base::ids::{Namespace, NodeId, SlaveId};
 use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_cluster::control::ServerLink;
+use dkc_cluster::feed::PartnerLink;
 use dkc_cluster::metrics;
 use dkc_net::certificates::{Certificates, Signer};
 use dkc_net::{Alpn, Identity, NodeRole, Target, Tls};
@@ -132,6 +135,8 @@ pub(crate) struct Slave {
     pub timeouts: Arc<Timeouts>,
     pub connections_max: Arc<AtomicU32>,
     pub started: Instant,
+    /// The partner of the slave's cluster, once the slave has a certificate for it.
+    pub partner: parking_lot::Mutex<Option<PartnerLink>>,
 }
 
 impl Slave {
@@ -139,7 +144,7 @@ impl Slave {
     /// or the configured servers until there is a ring map. A certificate from a leaving server would be
     /// refused after that server's removal.
     fn servers(&self) -> Vec<Target> {
-        match &*self.router.ring().borrow() {
+        match &*self.router.own_ring().borrow() {
             Some(ring) => {
                 let target = |node: &dkc_cluster::ring::Node| Target {
                     address: node.address.clone(),
@@ -284,10 +289,14 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
         timeouts,
         connections_max,
         started: started_at,
+        partner: parking_lot::Mutex::default(),
     });
+    // This comes before the pairs serve, so that no command goes to a cluster that is no longer the primary.
+    let partner = partner::Follower::load(slave.clone(), own.clone());
     // At startup no write is in flight, and the pairs have nothing to wait for.
     slave.pairs.replace(&possible, sockets, Duration::ZERO, &async {}.boxed().shared());
     let mut tasks = serve(&slave);
+    tasks.spawn(of_this_node(partner.run()));
     let history = History::new(&slave.directory, slave.clone());
     tasks.spawn(of_this_node(history.clone().keep()));
     tasks.spawn(of_this_node(control::serve(control, history.clone())));

@@ -35,6 +35,8 @@ pub const FORMAT_WITH_SETTINGS: u32 = 6;
 pub const FORMAT_WITH_TREES: u32 = dkc_cluster::versions::STATE_FORMAT_TREES;
 /// The format after a tablet first allowed paged strings.
 pub const FORMAT_WITH_PAGED_STRINGS: u32 = dkc_cluster::versions::STATE_FORMAT_PAGED_STRINGS;
+/// The format after the first write of [`Feature::Standby`].
+pub const FORMAT_WITH_STANDBY: u32 = dkc_cluster::versions::STATE_FORMAT_STANDBY;
 /// The most characters of an unknown format version that an error message shows.
 const FORMAT_SHOWN_MAX: usize = 20;
 const FIRST_WORDS: &str = "dkcd state";
@@ -68,6 +70,7 @@ impl Catalog {
     pub fn format_version(&self) -> u32 {
         let is_shared = self.groups.values().any(|entry| entry.rows.is_some());
         match (self.feature, is_shared) {
+            (Feature::Standby, _) => FORMAT_WITH_STANDBY,
             (Feature::PagedStrings, _) => FORMAT_WITH_PAGED_STRINGS,
             (Feature::Trees, _) => FORMAT_WITH_TREES,
             (Feature::Scripts, _) => FORMAT_WITH_SCRIPTS,
@@ -100,6 +103,7 @@ impl Catalog {
             Feature::Settings => "settings\n",
             Feature::Trees => "trees\n",
             Feature::PagedStrings => "paged-strings\n",
+            Feature::Standby => "standby\n",
         });
         let checksum = crc32fast::hash(text.as_bytes());
         format!("{text}checksum {checksum:08x}\n")
@@ -111,7 +115,7 @@ impl Catalog {
             version
                 if version
                     .parse()
-                    .is_ok_and(|version| (FORMAT_VERSION..=FORMAT_WITH_PAGED_STRINGS).contains(&version)) =>
+                    .is_ok_and(|version| (FORMAT_VERSION..=FORMAT_WITH_STANDBY).contains(&version)) =>
             {
                 Catalog::parse_any(text, path)
             }
@@ -135,7 +139,7 @@ impl Catalog {
 
 pub(super) fn unknown_version(found: &str, path: &Path) -> StorageError {
     let found = found.chars().take(FORMAT_SHOWN_MAX).collect();
-    StorageError::Version { path: path.into(), found, known: FORMAT_WITH_PAGED_STRINGS }
+    StorageError::Version { path: path.into(), found, known: FORMAT_WITH_STANDBY }
 }
 
 /// Returns the format version from the catalog's first line.
@@ -164,6 +168,7 @@ fn parse_lines(body: &str) -> Option<Catalog> {
             ["settings"] => catalog.feature = Feature::Settings,
             ["trees"] => catalog.feature = Feature::Trees,
             ["paged-strings"] => catalog.feature = Feature::PagedStrings,
+            ["standby"] => catalog.feature = Feature::Standby,
             ["scripts"] => catalog.feature = Feature::Scripts,
             _ => return None,
         }

@@ -9,6 +9,7 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::number::{CounterError, CounterUpdate};
+use dkc_kv::standby::Mode;
 use dkc_kv::{
     Adjustment, Expiry, Feature, Initial, KEY_MAX_BYTES, Key, Recache, Record, Reply, StoreMode, Winner,
     Write, number,
@@ -57,7 +58,11 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     }
 
     /// Advances the replicated clock and the sessions' clock, and forgets idle sessions.
+    /// Both stand still unless the cluster is a primary.
     pub fn move_clock(&mut self, now_ms: u64) {
+        if self.tablet.mode() != Mode::Primary {
+            return;
+        }
         let state = &mut self.tablet.state;
         let step_ms = now_ms.saturating_sub(state.clock_ms);
         state.clock_ms += step_ms;
@@ -100,7 +105,13 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         if !self.is_here(&item.write) {
             return Verdict::Answer(Outcome::NotHere);
         }
-        self.tablet.sessions.check(item, self.tablet.state.session_clock_ms)
+        // The session comes first, so that a write from before a fence still gets its reply.
+        match (self.tablet.sessions.check(item, self.tablet.state.session_clock_ms), self.tablet.mode()) {
+            (Verdict::Apply, mode) if mode != Mode::Primary && !matches!(item.write, Write::Standby(_)) => {
+                Verdict::Answer(Outcome::NotPrimary(mode))
+            }
+            (verdict, _) => verdict,
+        }
     }
 
     /// Applies one item if it is admitted, and stores the outcome in its session. The first write that needs
@@ -110,7 +121,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
             return Ok(outcome);
         }
         let feature = item.write.feature();
-        if feature > self.tablet.feature.max(Feature::Recache) {
+        // A standby write records its feature itself, after it has started the layouts that it implies.
+        if feature > self.tablet.feature.max(Feature::Recache) && feature != Feature::Standby {
             self.tablet.feature = feature;
             self.changes.extend(feature_row(feature));
         }
@@ -128,6 +140,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
                 self.apply_effects(&effects.operations)?;
                 return Ok(effects.answer.clone().map(Reply::Value));
             }
+            Write::Standby(write) => return self.standby(write).map(Some),
             _ if write.key().is_some_and(|key| key.bytes.len() > KEY_MAX_BYTES) => Reply::TooLarge,
             Write::Operations(operations) => return self.operations(operations),
             _ => self.plain_write(write)?,
@@ -179,7 +192,9 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
                 self.flush(namespace, *after_ms);
                 Ok(Reply::Done)
             }
-            Write::Operations(_) | Write::Effects(_) => unreachable!("`write` carries out operations"),
+            Write::Operations(_) | Write::Effects(_) | Write::Standby(_) => {
+                unreachable!("`write` carries them out")
+            }
             Write::Invalidate { key, version, expiry } => self.invalidate(key, *version, *expiry),
             Write::Win { key, version } => self.win(key, *version),
         }

@@ -50,6 +50,7 @@
 //! 4. `head.rs` and `tree/mod.rs` explain how a collection is stored.
 //! 5. `operations/mod.rs` dispatches the Redis commands, and `operations/transaction.rs` rolls them back.
 //! 6. [`evaluation`] explains how scripts run on the leader alone.
+//! 7. `operations/feed/mod.rs` translates between rows and the change feed.
 
 #![warn(missing_docs)]
 
@@ -90,15 +91,17 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;
-use dkc_kv::codec::BadBytes;
+use dkc_kv::codec::{BadBytes, unpack};
 use dkc_kv::events::KeyEvents;
+use dkc_kv::standby::{Mode, StandbyState};
 use dkc_kv::{Feature, Key, Read, Reply, Write};
+pub use operations::feed::{Capture, Captured, has_feed_changes};
 pub use own_rows::{OwnRows, is_own, slot_in};
 use recount::Recount;
 pub use removal::{EXPIRE_PER_BATCH_MAX, SWEEP_PER_BATCH_MAX};
 use rows::{
     CONVERSION_ROW, FEATURE_ROW, KIND_ELEMENT, KIND_SESSION, KIND_SYSTEM, NamespaceState, PAGED_STRINGS_ROW,
-    RANGE_ROW, RECOUNT_ROW, STATE_ROW, SWEEP_ROW, State,
+    RANGE_ROW, RECOUNT_ROW, STANDBY_ROW, STATE_ROW, SWEEP_ROW, State,
 };
 use sessions::Sessions;
 pub use sessions::{KEEP_MIN_MS, REPLIES_PER_SESSION_MAX, SESSIONS_MAX};
@@ -147,6 +150,8 @@ pub enum Outcome {
     /// holds script effects that were evaluated for another log index (S1), or earlier commands used up its
     /// memory budget.
     NotHere,
+    /// The write was never applied, because the tablet is in this mode and serves no writes.
+    NotPrimary(Mode),
 }
 
 /// Read access to a tablet's rows as they were before the batch. The storage implements it, and so does a
@@ -218,6 +223,8 @@ pub struct Tablet {
     absent_watches: watches::AbsentWatches,
     /// The pub/sub messages and key events that the last batch published.
     published: Vec<PublishedMessage>,
+    /// `None` until the cluster gets a standby or becomes one.
+    standby: Option<StandbyState>,
 }
 
 impl Tablet {
@@ -254,6 +261,7 @@ impl Tablet {
             cursors: Default::default(),
             absent_watches: Default::default(),
             published: Vec::new(),
+            standby: None,
         };
         rows::try_scan_range(rows, &[KIND_SYSTEM], &[KIND_SESSION + 1], |row, value| match row.first() {
             Some(&KIND_SYSTEM) => tablet.load_system(row, &Bytes::copy_from_slice(value)).map(|()| true),
@@ -345,6 +353,8 @@ impl Tablet {
         } else if row == CONVERSION_ROW {
             self.feature = self.feature.max(Feature::Trees);
             self.convert_from = Some(rows::decode_sweep(value)?).filter(|from| !from.is_empty());
+        } else if row == STANDBY_ROW {
+            (self.feature, self.standby) = (Feature::Standby, Some(unpack(value, "standby row")?));
         } else if row == SWEEP_ROW {
             self.sweep_from = Some(rows::decode_sweep(value)?);
         } else if let Some(namespace) = NamespaceState::namespace_of(row) {
@@ -404,6 +414,10 @@ impl Tablet {
             } else {
                 context.item(item)?
             });
+            // A promotion starts the clock, which the next items of this entry must see.
+            if matches!(item.write, Write::Standby(_)) {
+                context.move_clock(batch.now_ms);
+            }
         }
         Ok((outcomes, context.finish()))
     }
@@ -427,7 +441,7 @@ impl Tablet {
         reply: &Reply,
         now_ms: u64,
     ) -> Result<bool, R::Error> {
-        if self.expiry_not_before_ms.is_none_or(|at| at > now_ms) {
+        if self.expiry_not_before_ms.is_none_or(|at| at > now_ms) || self.mode() != Mode::Primary {
             return Ok(false);
         }
         let is_key_overdue = |key: &Key| read::is_key_overdue(self, &self.own(rows), key, now_ms);
@@ -458,12 +472,24 @@ impl Tablet {
             || self.convert_from.is_some();
         let sweep = is_more.then_some(self.state.clock_ms);
         let flush = self.namespaces.values().map(|n| n.flush_at_ms).filter(|&at| at != 0).min();
-        [sweep, flush, self.expiry_not_before_ms].into_iter().flatten().min()
+        let next = [sweep, flush, self.expiry_not_before_ms].into_iter().flatten().min();
+        next.filter(|at| self.mode() == Mode::Primary || *at <= self.state.clock_ms)
+    }
+
+    /// Returns which requests of applications the tablet serves. The tablet itself refuses only writes, so
+    /// that a backup can read it in any mode.
+    pub fn mode(&self) -> Mode {
+        self.standby.as_ref().map_or(Mode::Primary, |state| state.settings.mode)
+    }
+
+    /// Returns the state that concerns a standby, if the cluster has ever had one or been one.
+    pub fn standby(&self) -> Option<&StandbyState> {
+        self.standby.as_ref()
     }
 
     /// Returns the namespaces for which the tablet has a state row, in sorted order.
     pub fn namespaces(&self) -> impl Iterator<Item = &Namespace> {
-        self.namespaces.keys()
+        self.namespaces.keys().filter(|namespace| namespace.as_str() != dkc_kv::standby::STAGING)
     }
 
     /// Returns the number of records and their size in bytes, summed over all namespaces.

@@ -13,6 +13,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dkc_kv::Key;
+use dkc_kv::change::Attributes;
 use dkc_kv::codec::BadBytes;
 
 use crate::Rows;
@@ -142,6 +143,13 @@ pub struct Edit {
     key_row: KeyRow,
     header: RecordHeader,
     draft: Draft,
+}
+
+impl Edit {
+    /// Replaces the flags, the expiry time and the recache state that the string would otherwise keep.
+    pub fn set_attributes(&mut self, Attributes { flags, expires_at_ms, recache }: Attributes) {
+        self.header = RecordHeader { flags, expires_at_ms, recache, ..self.header };
+    }
 }
 
 enum Draft {

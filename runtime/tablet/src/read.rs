@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
-use dkc_kv::{Key, Read, Reply};
+use dkc_kv::codec::pack;
+use dkc_kv::{Key, Read, Reply, Value};
 
 use crate::budget::Meter;
 use crate::head::due_ms;
@@ -31,6 +32,7 @@ pub fn read<R: Rows>(tablet: &Tablet, rows: &R, read: &Read) -> Result<Reply, R:
             bytes: 0,
         }),
         Read::Expiring { namespace } => Ok(tablet.census.read(rows, namespace)?.to_reply()),
+        Read::Standby => Ok(Reply::Value(Value::Text(pack(&tablet.standby.clone().unwrap_or_default())))),
         Read::Count { namespace } => {
             Ok(match (crate::recount::ahead(tablet, rows, namespace)?, tablet.namespaces.get(namespace)) {
                 (Some(exact), _) => Reply::Count { records: exact.records, bytes: exact.bytes },

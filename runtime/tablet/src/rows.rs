@@ -2,21 +2,28 @@
 //! other kinds for its own rows, such as the applied index, which are not part of the tablet's state.
 //!
 //! ```text
-//! system   1 's'                                       → format, u64 clock_ms, u64 session_clock_ms, u64 version,
+//! system   1 's'                                       → format, u64 clock_ms, u64 session_clock_ms, u64
+//! version,
 //!                                                        u32 epoch
-//!          1 'n' namespace                             → format, u64 records, u64 bytes, u64 flushed_version, u64 flush_at_ms,
+//!          1 'n' namespace                             → format, u64 records, u64 bytes, u64
+//!          flushed_version, u64 flush_at_ms,
 //!                                                        and where either is used: key events, u64 evicted
-//!          1 'r'                                       → format, u16 first slot, u16 last slot, u32 since epoch (absent: never split)
-//!          1 'c'                                       → see `recount` (absent: the counts are exact)
-//!          1 'f'                                       → see `feature_row`
-//!          1 'p'                                       → nothing (absent = the tablet does not use paged strings yet)
-//!          1 'v'                                       → format, data row at which the conversion to trees continues
-//!                                                        (empty = done; absent = the tablet does not use trees yet)
-//!          1 'w'                                       → format, data row at which the sweep continues (absent = no sweep)
+//!          1 'r'                                       → format, u16 first slot, u16 last slot, u32 since
+//!          epoch (absent: never split) 1 'c'                                       → see `recount` (absent:
+//!          the counts are exact) 1 'f'                                       → see `feature_row` 1 'p'
+//!          → nothing (absent = the tablet does not use paged strings yet) 1 'v'
+//!          → format, data row at which the conversion to trees continues
+//!                                                        (empty = done; absent = the tablet does not use
+//!                                                        trees yet)
+//!          1 'w'                                       → format, data row at which the sweep continues
+//!          (absent = no sweep) 1 'y'                                       → a packed
+//!          `dkc_kv::standby::StandbyState` (absent = never paired)
 //! session  2 u64 session                               → see `sessions`
 //! expiry   3 u64 expires_at_ms, then as the data row   → nothing
-//! data     4 u16 slot, u8 length, namespace, key       → format, u32 flags, u64 version, u64 expires_at_ms (0 = never),
-//!                                                        u64 modified_at_ms (with `dkc_kv::Recache` in its two highest bits), value
+//! data     4 u16 slot, u8 length, namespace, key       → format, u32 flags, u64 version, u64 expires_at_ms
+//! (0 = never),
+//!                                                        u64 modified_at_ms (with `dkc_kv::Recache` in its
+//!                                                        two highest bits), value
 //!          of a collection or a paged string           → its head; see `head`, also for the kinds 5 and 6
 //! ```
 //!
@@ -55,6 +62,8 @@ pub const SWEEP_ROW: &[u8] = &[KIND_SYSTEM, b'w'];
 pub const CONVERSION_ROW: &[u8] = &[KIND_SYSTEM, b'v'];
 /// Present once the tablet may store strings in pages. Releases that cannot read them refuse this row.
 pub const PAGED_STRINGS_ROW: &[u8] = &[KIND_SYSTEM, b'p'];
+/// Present once the cluster has had a standby or was one. Releases without standbys refuse this row.
+pub const STANDBY_ROW: &[u8] = &[KIND_SYSTEM, b'y'];
 /// The key of the row that holds the tablet's slots. It exists only after a split.
 pub const RANGE_ROW: &[u8] = &[KIND_SYSTEM, b'r'];
 /// The key of the row that holds the progress of a recount after a split.
@@ -85,12 +94,12 @@ pub const ROW_OVERHEAD_BYTES: u64 = 48;
 
 /// Returns the row that records that the tablet has used a feature, or `None` for the features before
 /// `Feature::Scripts`. The row travels with Raft snapshots, so that a release can detect state that it does
-/// not support. Trees and paged strings each have a further row.
+/// not support. Trees, paged strings and standbys each have a further row.
 pub fn feature_row(feature: Feature) -> Option<(Vec<u8>, Option<Bytes>)> {
     let value: &[u8] = match feature {
         Feature::Basic | Feature::Recache => return None,
         Feature::Scripts => &[],
-        Feature::Settings | Feature::Trees | Feature::PagedStrings => &[1],
+        Feature::Settings | Feature::Trees | Feature::PagedStrings | Feature::Standby => &[1],
     };
     Some((FEATURE_ROW.to_vec(), Some(Bytes::from_static(value))))
 }

@@ -20,12 +20,13 @@ use dkc_base::ids::{NodeId, TabletId};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::{REPLICAS_MAX, SlotId};
-use dkc_kv::codec::{BadBytes, Reader};
+use dkc_kv::codec::{BadBytes, Reader, pack};
+use dkc_kv::standby::StandbyState;
 
 use crate::recount::Recount;
 use crate::rows::{
-    FORMAT, KIND_DATA, NamespaceState, PAGED_STRINGS_ROW, RANGE_ROW, RECOUNT_ROW, STATE_ROW, SWEEP_ROW,
-    State, check_format, conversion_row, encode_sweep, feature_row,
+    FORMAT, KIND_DATA, NamespaceState, PAGED_STRINGS_ROW, RANGE_ROW, RECOUNT_ROW, STANDBY_ROW, STATE_ROW,
+    SWEEP_ROW, State, check_format, conversion_row, encode_sweep, feature_row,
 };
 use crate::{Changes, Tablet};
 
@@ -162,6 +163,10 @@ impl Tablet {
         }
         if self.uses_paged_strings() {
             rows.insert(PAGED_STRINGS_ROW.to_vec(), Some(Bytes::new()));
+        }
+        if let Some(state) = &self.standby {
+            let state = StandbyState { order: Bytes::new(), note: Bytes::new(), ..state.clone() };
+            rows.insert(STANDBY_ROW.to_vec(), Some(pack(&state)));
         }
         if self.sweep_from.is_some() {
             rows.insert(SWEEP_ROW.to_vec(), Some(encode_sweep(&[KIND_DATA])));

@@ -40,6 +40,7 @@ mod shared;
 mod slave;
 mod split;
 #[cfg(not(feature = "simulation"))]
+mod standby;
 mod stored_collections;
 mod stranger;
 mod supervision;

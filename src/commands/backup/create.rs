@@ -10,7 +10,9 @@ use time::OffsetDateTime;
 use time::macros::format_description;
 
 use self::retry::RetryArgs;
-use super::{DEFAULT_DIRECTORY, archive_error, from_words, location, parent, place_text, text_of, words};
+use super::{
+    DEFAULT_DIRECTORY, absolute_text, archive_error, from_words, location, parent, place_text, text_of, words,
+};
 use crate::archive::{self, ArchiveError, Backup, BackupLocation, seal};
 use crate::arguments::{CLUSTER, OfCluster};
 use crate::error::{CommandError, codes};
@@ -21,7 +23,7 @@ use crate::session::Session;
 const RECIPIENTS_FILE: &str = "backup-recipients.txt";
 /// File in the inventory's directory with the key that incremental backups use to recognise unchanged blocks.
 /// If it is lost, no data is lost, but the next backup is a full one.
-const BLOCKS_KEY_FILE: &str = "backup-blocks.key";
+pub const BLOCKS_KEY_FILE: &str = "backup-blocks.key";
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -62,7 +64,7 @@ pub struct CreateArgs {
     pub retry: RetryArgs,
 }
 
-// The options that `backup create` and `backup schedule` share.
+// The options that `backup create`, `backup schedule` and `backup follow` share.
 #[derive(Debug, Clone, clap::Args)]
 pub struct HowArgs {
     /// Where the backup goes: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
@@ -78,6 +80,26 @@ pub struct HowArgs {
     /// Store only the changes since the cluster's newest backup in that place; the first backup is a full one
     #[arg(long)]
     pub incremental: bool,
+}
+
+impl HowArgs {
+    /// Returns these options as arguments for a command that runs in another working directory.
+    pub fn words(&self, session: &Session) -> Result<Vec<String>, CommandError> {
+        let mut words = Vec::new();
+        if self.to.is_some() {
+            words.extend(["--to".into(), place_text(&location(session, self.to.as_ref())?)?]);
+        }
+        for recipient in &self.encrypt_to {
+            let word = match recipient {
+                EncryptTo::Recipient(recipient) => recipient.clone(),
+                EncryptTo::File(path) => absolute_text(path)?,
+            };
+            words.extend(["--encrypt-to".into(), word]);
+        }
+        words.extend(self.unencrypted.then(|| "--unencrypted".into()));
+        words.extend(self.incremental.then(|| "--incremental".into()));
+        Ok(words)
+    }
 }
 
 /// A value of `--encrypt-to`: an age recipient, or a file that lists recipients.
@@ -170,13 +192,18 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
 
 /// Returns the recipients from `--encrypt-to`. Without that option or `--unencrypted`, they come from
 /// [`RECIPIENTS_FILE`], if it exists.
-fn recipients(session: &Session, how: &HowArgs) -> Result<Vec<String>, CommandError> {
+pub fn recipients(session: &Session, how: &HowArgs) -> Result<Vec<String>, CommandError> {
     let default = session.store.dir().join(RECIPIENTS_FILE);
     if how.encrypt_to.is_empty() && !how.unencrypted && default.symlink_metadata().is_ok() {
         EncryptTo::all(&[EncryptTo::File(default)])
     } else {
         EncryptTo::all(&how.encrypt_to)
     }
+}
+
+/// Returns the recipients of a backup that another command makes.
+pub fn default_recipients(session: &Session) -> Result<Vec<String>, CommandError> {
+    recipients(session, &HowArgs { to: None, encrypt_to: Vec::new(), unencrypted: false, incremental: false })
 }
 
 /// Returns the location of a new backup called `name`, as a string for a plan. Fails if the name is taken.

@@ -2,17 +2,19 @@
 //! decisions. This module prints them, asks for confirmation and deletes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use dkc_base::ids::ClusterName;
 use serde::Serialize;
 
-use super::{Location, archive_error, location, time_of};
-use crate::archive::retention::{Candidate, Rules, decide};
+use super::{Location, archive_error, location, time_of, windows};
+use crate::archive::continuous::{self, SegmentName};
+use crate::archive::retention::{Candidate, HELD, Rules, decide};
 use crate::archive::{self, ArchiveError, BackupEntry, Manifest};
 use crate::arguments::OnlyCluster;
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
-use crate::ui::{Format, Listing};
+use crate::ui::{Format, Listing, numbers};
 
 /// The word that `--confirm` expects. It is fixed so that a timer can pass it.
 pub const CONFIRM: &str = "prune";
@@ -20,7 +22,7 @@ pub const CONFIRM: &str = "prune";
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "A backup stays if any rule keeps it. Days, ISO weeks and months are those of UTC; those without a backup do not count. Each cluster \
-                  counts by itself. Backups that cannot be read stay, and so do backups of a recovery.\n\n\
+                  counts by itself. Backups that cannot be read stay, and so do backups of a recovery or a restore. Every moment of a continuous backup stays restorable, unless --keep-window shortens it.\n\n\
                   EXAMPLES\n  backup prune --keep-last 7 --dry-run\n  backup prune -n c0 --from s3://backups/production --keep-daily 7 --keep-weekly 5 --keep-monthly 12\n  \
                   backup prune -n c0 --keep-daily 7 --confirm prune"
 )]
@@ -51,6 +53,9 @@ pub struct KeepArgs {
     /// Keep the newest backup of each of the last COUNT months that have one
     #[arg(long, value_name = "COUNT", default_value_t = 0, hide_default_value = true)]
     pub keep_monthly: usize,
+    /// Keep only this much of a continuous backup, such as 7d (default: all of it)
+    #[arg(long, value_name = "TIME", value_parser = crate::arguments::parse_duration)]
+    pub keep_window: Option<Duration>,
 }
 
 impl KeepArgs {
@@ -82,7 +87,10 @@ struct PruneDecision {
 pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     let rules = args.keep.rules();
     if rules == Rules::default() {
-        let what = "backup prune: no rule says what to keep, and everything would be removed";
+        let what = match args.keep.keep_window {
+            Some(_) => "backup prune: --keep-window needs a rule for the backups themselves",
+            None => "backup prune: no rule says what to keep, and everything would be removed",
+        };
         return Err(CommandError::new(&codes::USAGE, what).next("add --keep-last 7, or --keep-daily 7"));
     }
     let place = location(session, args.at.from.as_ref())?;
@@ -92,7 +100,21 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     let held = begun.iter().flat_map(|(_, manifest)| {
         manifest.needs().into_iter().chain(manifest.parent.as_deref()).map(str::to_owned)
     });
-    let mut judged = judge(&rules, found, only, &held.collect())?;
+    let (mut held, mut first_bases, mut segments) = (held.collect::<BTreeSet<_>>(), Vec::new(), Vec::new());
+    let followed = continuous::followed_clusters(&place).map_err(archive_error)?;
+    for cluster in followed.into_iter().filter(|cluster| only.is_none_or(|only| only == cluster)) {
+        let pruning = windows::prune(
+            &windows::runs(&place, &cluster, &found).map_err(archive_error)?,
+            args.keep.keep_window,
+        );
+        first_bases.extend(pruning.first_bases);
+        segments.extend((!pruning.removed.is_empty()).then_some((cluster, pruning.removed)));
+    }
+    held.extend(first_bases.iter().cloned());
+    let mut judged = judge(&rules, found, only, &held)?;
+    for one in judged.iter_mut().filter(|one| first_bases.contains(&one.backup)) {
+        one.why = one.why.replace(HELD, "a window of the continuous backup starts with it");
+    }
     judged.extend(judge_unfinished(begun, only, &judged));
     let removed: Vec<(String, bool)> = judged
         .iter()
@@ -100,8 +122,9 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
         .map(|one| (one.backup.clone(), one.is_unfinished))
         .collect();
     let all = judged.len();
+    judged.extend(segments.iter().map(|(cluster, names)| judge_segments(cluster, names)));
     show(session, judged);
-    if removed.is_empty() {
+    if removed.is_empty() && segments.is_empty() {
         session.ui.note_change(false);
         session.ui.say("backup prune: nothing to remove");
         return Ok(());
@@ -110,7 +133,8 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
         let is_pending = session.settings.exit_code;
         return if is_pending { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) };
     }
-    let question = format!("{} of {all} backups cannot be restored afterwards.", removed.len());
+    let moments = if segments.is_empty() { "" } else { " and the oldest moments" };
+    let question = format!("{} of {all} backups{moments} cannot be restored afterwards.", removed.len());
     session.confirm_word(&question, CONFIRM)?;
     for (name, is_unfinished) in removed {
         let backup = place.join(&name);
@@ -118,7 +142,26 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
         gone.map_err(archive_error)?;
         session.ui.say(&format!("{name} is deleted"));
     }
+    for (cluster, names) in segments {
+        let directory = continuous::directory_name(&cluster);
+        windows::remove_segments(&place.join(&directory), &names)?;
+        session.ui.say(&format!("{} of {directory} deleted", numbers::count(names.len(), "file")));
+    }
     Ok(())
+}
+
+/// Returns the row for the segments that a continuous backup loses.
+fn judge_segments(cluster: &ClusterName, names: &[SegmentName]) -> PruneDecision {
+    let taken_at_ms = names.last().map_or(0, |name| name.to_ms);
+    PruneDecision {
+        backup: continuous::directory_name(cluster),
+        cluster: cluster.to_string(),
+        time: time_of(taken_at_ms),
+        decision: "shorten",
+        why: "the changes up to this time are outside --keep-window".into(),
+        taken_at_ms,
+        is_unfinished: false,
+    }
 }
 
 const REMOVE: &str = "remove";

@@ -2,19 +2,18 @@
 //! has no scheduler of its own. The timer runs the same commands that an operator would type, with the same
 //! inventory and permissions.
 
-mod units;
+pub mod units;
 
-use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 use std::{fs, io};
 
 use dkc_base::ids::ClusterName;
-use dkc_platform::durable_file;
 use serde::Serialize;
 
 use self::units::{Schedule, UnitFiles};
-use super::create::{EncryptTo, HowArgs};
+use super::create::HowArgs;
 use super::prune::{self, KeepArgs};
+use super::systemd::{Units, UnitsArg, failed};
 use super::{absolute_text, location, place_text, text_of};
 use crate::archive::retention::Rules;
 use crate::arguments::{NamedCluster, OfCluster};
@@ -22,13 +21,8 @@ use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
-const UNIT_MODE: u32 = 0o644;
 /// With the default pause, the retries of an hourly backup end long before the next one is due.
 const RETRIES: u32 = 3;
-/// Directory of system units.
-const SYSTEM_UNITS: &str = "/etc/systemd/system";
-/// Directory of user units, relative to the user's configuration directory.
-const USER_UNITS: &str = "systemd/user";
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -77,14 +71,6 @@ pub enum Command {
     },
 }
 
-// The `--units` option of all schedule commands.
-#[derive(Debug, Clone, clap::Args)]
-pub struct UnitsArg {
-    /// Directory of the units, which are only written there, not enabled (default: systemd's own)
-    #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
-    pub units: Option<PathBuf>,
-}
-
 impl ScheduleArgs {
     pub fn is_changing(&self) -> bool {
         !matches!(self.command, Some(Command::List { .. }))
@@ -110,68 +96,11 @@ pub fn run(session: &Session, args: ScheduleArgs) -> Result<(), CommandError> {
     }
 }
 
-/// The directory of the unit files, and the systemd instance (system or user) that reads it.
-struct Units {
-    directory: PathBuf,
-    is_of_system: bool,
-    /// Whether dkc calls `systemctl`. False if the operator chose the directory with `--units`.
-    is_enabled: bool,
-}
-
-impl Units {
-    fn of(arg: &UnitsArg) -> Result<Units, CommandError> {
-        let is_of_system = nix::unistd::geteuid().is_root();
-        let directory = match (&arg.units, is_of_system) {
-            (Some(directory), _) => directory.clone(),
-            (None, true) => SYSTEM_UNITS.into(),
-            (None, false) => match (std::env::var_os("XDG_CONFIG_HOME"), std::env::var_os("HOME")) {
-                (Some(config), _) => PathBuf::from(config).join(USER_UNITS),
-                (None, Some(home)) => PathBuf::from(home).join(".config").join(USER_UNITS),
-                (None, None) => {
-                    return Err(CommandError::new(
-                        &codes::SCHEDULE,
-                        "there is no $HOME for the units of a user",
-                    ));
-                }
-            },
-        };
-        Ok(Units { directory, is_of_system, is_enabled: arg.units.is_none() })
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.directory.join(name)
-    }
-
-    /// Reads the cluster's unit files. Returns `None` if the cluster has no schedule.
-    fn read(&self, cluster: &ClusterName) -> Result<Option<UnitFiles>, CommandError> {
-        let text = |name: String| {
-            let path = self.path(&name);
-            match fs::read_to_string(&path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-                read => read.map(Some).map_err(|error| failed("read", &path, &error)),
-            }
-        };
-        let (timer, service) = (text(units::timer_name(cluster))?, text(units::service_name(cluster))?);
-        Ok(timer.map(|timer| units::read(&timer, &service.unwrap_or_default())))
-    }
-
-    fn systemctl(&self, words: &[&str]) -> Result<(), CommandError> {
-        let words: Vec<&str> = if self.is_of_system { Vec::new() } else { vec!["--user"] }
-            .into_iter()
-            .chain(words.iter().copied())
-            .collect();
-        let line = format!("systemctl {}", words.join(" "));
-        let why = match Process::new("systemctl").args(&words).output() {
-            Ok(output) if output.status.success() => return Ok(()),
-            Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-            Err(error) => error.to_string(),
-        };
-        Err(CommandError::new(&codes::SCHEDULE, format!("{line} failed")).cause(why))
-    }
-}
-
-fn failed(what: &str, path: &Path, error: &io::Error) -> CommandError {
-    CommandError::new(&codes::SCHEDULE, format!("cannot {what} {}: {error}", path.display()))
+/// Reads the cluster's unit files. Returns `None` if the cluster has no schedule.
+fn read(units: &Units, cluster: &ClusterName) -> Result<Option<UnitFiles>, CommandError> {
+    let (timer, service) =
+        (units.read(&units::timer_name(cluster))?, units.read(&units::service_name(cluster))?);
+    Ok(timer.map(|timer| units::read(&timer, &service.unwrap_or_default())))
 }
 
 fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
@@ -186,7 +115,7 @@ fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
     check_time(&every)?;
     let units = Units::of(&args.units)?;
     let inventory = absolute_text(session.store.dir())?;
-    if let Some(other) = units.read(&cluster)?.filter(|written| !units::is_of(written, &inventory)) {
+    if let Some(other) = read(&units, &cluster)?.filter(|written| !units::is_of(written, &inventory)) {
         let what = format!(
             "there is a schedule for a cluster {cluster} of another inventory: {}",
             other.environment
@@ -210,25 +139,13 @@ fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
         return Ok(());
     }
     session.confirm("Apply?")?;
-    fs::create_dir_all(&units.directory).map_err(|error| failed("create", &units.directory, &error))?;
     // Write the timer last, so that it never starts a service that does not exist.
-    for (name, text) in [(&service, schedule.service()), (&timer, schedule.timer())] {
-        let path = units.path(name);
-        let written = durable_file::replace(&path, text.as_bytes(), UNIT_MODE);
-        written.map_err(|error| failed("write", &path, &error))?;
-    }
+    units.write(&[(&service, schedule.service()), (&timer, schedule.timer())])?;
     if !units.is_enabled {
         session.ui.say(&format!("{timer} and {service} are written, but not enabled"));
         return Ok(());
     }
-    // Without the restart, a running timer would keep its old schedule.
-    let enabled = units
-        .systemctl(&["daemon-reload"])
-        .and_then(|()| units.systemctl(&["enable", &timer]))
-        .and_then(|()| units.systemctl(&["restart", &timer]));
-    enabled.map_err(|error| {
-        error.now("the units are written, but not enabled").next(format!("systemctl enable --now {timer}"))
-    })?;
+    units.enable(&timer)?;
     session.ui.say(&format!("{timer} is enabled: {every}"));
     Ok(())
 }
@@ -247,24 +164,13 @@ fn commands(
     };
     let mut create = line("create")?;
     let place = args.how.to.as_ref().map(|to| place_text(&location(session, Some(to))?)).transpose()?;
-    if let Some(place) = &place {
-        create.extend(["--to".into(), place.clone()]);
-    }
-    for recipient in &args.how.encrypt_to {
-        let word = match recipient {
-            EncryptTo::Recipient(recipient) => recipient.clone(),
-            EncryptTo::File(path) => absolute_text(path)?,
-        };
-        create.extend(["--encrypt-to".into(), word]);
-    }
-    if args.how.unencrypted {
-        create.push("--unencrypted".into());
-    }
-    if args.how.incremental {
-        create.push("--incremental".into());
-    }
+    create.extend(args.how.words(session)?);
     create.extend(["--retries".into(), RETRIES.to_string(), "--yes".into()]);
     let rules = args.keep.rules();
+    if rules == Rules::default() && args.keep.keep_window.is_some() {
+        let what = "backup schedule: --keep-window needs a rule for the backups themselves";
+        return Err(CommandError::new(&codes::USAGE, what).now("nothing changed").next("add --keep-daily 7"));
+    }
     if rules == Rules::default() {
         return Ok(vec![create]);
     }
@@ -282,6 +188,9 @@ fn commands(
         if count > 0 {
             prune.extend([option.into(), count.to_string()]);
         }
+    }
+    if let Some(window) = args.keep.keep_window {
+        prune.extend(["--keep-window".into(), format!("{}s", window.as_secs())]);
     }
     prune.extend(["--confirm".into(), prune::CONFIRM.into()]);
     Ok(vec![create, prune])
@@ -323,7 +232,7 @@ fn list(session: &Session, units: &Units) -> Result<(), CommandError> {
     clusters.sort();
     let mut listing = Listing::new(&["cluster", "every", "commands"]);
     for cluster in clusters {
-        let Some(UnitFiles { every, environment, commands }) = units.read(&cluster)? else { continue };
+        let Some(UnitFiles { every, environment, commands }) = read(units, &cluster)? else { continue };
         let row = vec![cluster.to_string(), every.clone(), commands.join("; ")];
         let unit = units.path(&units::timer_name(&cluster)).display().to_string();
         listing.push(row, ScheduleRow { cluster: cluster.to_string(), every, commands, environment, unit });
@@ -333,7 +242,7 @@ fn list(session: &Session, units: &Units) -> Result<(), CommandError> {
 }
 
 fn remove(session: &Session, units: &Units, cluster: &ClusterName) -> Result<(), CommandError> {
-    if units.read(cluster)?.is_none() {
+    if read(units, cluster)?.is_none() {
         let what = format!("there is no schedule for {cluster}");
         return Err(CommandError::new(&codes::UNKNOWN_NAME, what)
             .now("nothing changed")
@@ -345,20 +254,7 @@ fn remove(session: &Session, units: &Units, cluster: &ClusterName) -> Result<(),
         return Ok(());
     }
     session.confirm("Apply?")?;
-    let disabled = if units.is_enabled { units.systemctl(&["disable", "--now", &timer]) } else { Ok(()) };
-    for name in [timer, units::service_name(cluster)] {
-        let path = units.path(&name);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(failed("remove", &path, &error));
-            }
-            _ => {}
-        }
-    }
-    disabled.map_err(|error| error.now("the units are removed"))?;
-    if units.is_enabled {
-        units.systemctl(&["daemon-reload"]).map_err(|error| error.now("the units are removed"))?;
-    }
+    units.remove(&[&timer, &units::service_name(cluster)])?;
     session.ui.say(&format!("the schedule for {cluster} is removed"));
     Ok(())
 }

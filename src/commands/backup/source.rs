@@ -53,6 +53,10 @@ impl<'a> Source<'a> {
 }
 
 impl OpenedBackup<'_> {
+    pub fn backup(&self) -> &Backup {
+        &self.backup
+    }
+
     /// Reads the whole backup, and checks that the selected records fit into the cluster `into`.
     pub fn check(
         &self,

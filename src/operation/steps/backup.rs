@@ -12,7 +12,9 @@ use std::time::Duration;
 use dkc_base::ids::{ClusterName, Namespace, NodeId, TabletId};
 use dkc_cluster::control::{
     ControlReply, ControlRequest, DataRequest, ExportedContent, ExportedRecord, NodeStatus, RoleStatus,
+    SnapshotPart,
 };
+use dkc_cluster::feed::{FeedPosition, FeedReply, FeedRequest};
 use dkc_inventory::plan::{ClusterAction, Endpoint, Restoration};
 use dkc_kv::Reply;
 use dkc_kv::quota::Policy;
@@ -169,11 +171,29 @@ impl Servers<'_> {
             encrypted_to: backup.encrypt_to.to_vec(),
             parent: backup.parent.map(str::to_owned),
             parameters: Manifest::parameters_of(self.inventory, backup.cluster),
+            position: self.snapshot_position(cut, &parts).await.map(|position| position.to_word()),
+            is_undo: false,
             chunks: Vec::new(),
         };
         let progress = BackupProgress { cut, parts, done: Vec::new(), manifest };
         unfinished.save(&progress)?;
         Ok(progress)
+    }
+
+    /// Returns the snapshot's position in the change feed. Servers of earlier releases know none.
+    async fn snapshot_position(&self, cut: u64, parts: &[SnapshotPart]) -> Option<FeedPosition> {
+        let (keepers, request) = (self.keepers().await, FeedRequest::SnapshotPosition(cut).to_control());
+        let ask = async |(node, endpoint): (NodeId, &Endpoint)| {
+            let FeedReply::Positions(mut all) =
+                FeedReply::of_control(self.ask(endpoint, &request, ANSWER_LIMIT).await.ok()?)
+            else {
+                return None;
+            };
+            all.retain(|kept| parts.iter().any(|part| (part.tablet, part.node) == (kept.tablet, node)));
+            Some(all)
+        };
+        let answers = futures::future::join_all(keepers.into_iter().map(ask)).await;
+        FeedPosition::complete(answers.into_iter().flatten().flatten().collect())
     }
 
     async fn copy(
@@ -255,15 +275,7 @@ impl Servers<'_> {
     /// Verifies the selected data of the backup, stores its records, and checks the key counts. A piece of
     /// the backup that has changed since the verification is refused before its records are stored.
     pub async fn restore(&self, from: &Restoration) -> Result<(), StepError> {
-        let mut backup = Backup::open(&place(&from.directory)?)?;
-        if backup.manifest.digest() != from.digest {
-            return Err(StepError::Illegal(
-                "another backup is in this place than when the plan was made".into(),
-            ));
-        }
-        if let Some(identity) = &from.identity {
-            backup.unlock(Path::new(identity))?;
-        }
+        let backup = planned_backup(from)?;
         let selection = Selection { namespace: from.namespace.as_ref(), prefixes: &from.prefixes };
         self.restore_selected(&backup, selection).await
     }
@@ -283,7 +295,7 @@ impl Servers<'_> {
             checked.push((chunk, pieces));
         }
         let total = counted.values().map(|counted| counted.records).sum();
-        let mut restored = BatchImporter { steps: self, client: None, stored: 0, total };
+        let mut restored = BatchImporter::new(self, total);
         for (chunk, pieces) in checked {
             let mut reader = backup.chunk(chunk, Some(pieces))?;
             let (mut batch, mut batch_bytes) = (Vec::new(), 0);
@@ -343,13 +355,17 @@ impl Servers<'_> {
         Ok(())
     }
 
-    fn stop_if_asked(&self) -> Result<(), StepError> {
+    pub(super) fn stop_if_asked(&self) -> Result<(), StepError> {
         if self.interrupt.is_requested() { Err(StepError::Interrupted) } else { Ok(()) }
     }
 
     /// Returns the reply of the first server that answers. An error reply fails the request without trying
     /// another server.
-    async fn ask_any(&self, request: &ControlRequest, limit: Duration) -> Result<ControlReply, StepError> {
+    pub(super) async fn ask_any(
+        &self,
+        request: &ControlRequest,
+        limit: Duration,
+    ) -> Result<ControlReply, StepError> {
         let mut last = "none of its servers is reachable".to_owned();
         for endpoint in self.endpoints {
             match self.ask(endpoint, request, limit).await {
@@ -361,7 +377,7 @@ impl Servers<'_> {
         Err(StepError::Refused(last))
     }
 
-    async fn any_status(&self) -> Result<Box<NodeStatus>, StepError> {
+    pub(super) async fn any_status(&self) -> Result<Box<NodeStatus>, StepError> {
         match self.ask_any(&ControlRequest::STATUS, STATUS_LIMIT).await? {
             ControlReply::Status(status) => Ok(status),
             other => Err(unexpected("a status", &other)),
@@ -383,6 +399,18 @@ impl Servers<'_> {
     }
 }
 
+/// Opens and unlocks the backup that a plan names.
+pub(super) fn planned_backup(from: &Restoration) -> Result<Backup, StepError> {
+    let mut backup = Backup::open(&place(&from.directory)?)?;
+    if backup.manifest.digest() != from.digest {
+        return Err(StepError::Illegal("another backup is in this place than when the plan was made".into()));
+    }
+    if let Some(identity) = &from.identity {
+        backup.unlock(Path::new(identity))?;
+    }
+    Ok(backup)
+}
+
 /// Returns whether the batch can safely be sent twice. A batch that starts in the middle of a list would
 /// append its items twice. The restore must then start over, which replaces the list.
 fn is_repeatable(batch: &[ExportedRecord]) -> bool {
@@ -390,17 +418,25 @@ fn is_repeatable(batch: &[ExportedRecord]) -> bool {
 }
 
 /// Sends the batches of a restore to the cluster and tracks the progress.
-struct BatchImporter<'s, 'a> {
+pub(super) struct BatchImporter<'s, 'a> {
     steps: &'s Servers<'a>,
     client: Option<ControlClient>,
     stored: u64,
     total: u64,
 }
 
-impl BatchImporter<'_, '_> {
+impl<'s, 'a> BatchImporter<'s, 'a> {
+    pub(super) fn new(steps: &'s Servers<'a>, total: u64) -> Self {
+        BatchImporter { steps, client: None, stored: 0, total }
+    }
+
     /// Stores one batch. If an endpoint fails and the batch is repeatable, it is retried at the next
     /// endpoint.
-    async fn store(&mut self, namespace: &Namespace, records: Vec<ExportedRecord>) -> Result<(), StepError> {
+    pub(super) async fn store(
+        &mut self,
+        namespace: &Namespace,
+        records: Vec<ExportedRecord>,
+    ) -> Result<(), StepError> {
         let count = records.len() as u64;
         if count == 0 {
             return Ok(());

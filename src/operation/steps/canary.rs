@@ -9,6 +9,7 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
 use dkc_cluster::ring::{RingMap, slot_of};
 use dkc_inventory::plan::Endpoint;
+use dkc_kv::standby::{FENCED, LOADING, READ_ONLY};
 use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
 
 use super::StepError;
@@ -88,6 +89,8 @@ impl Servers<'_> {
                         return Err("a key was answered with another value".into());
                     }
                     ControlReply::Data(reply) => return Err(format!("a key was answered with {reply:?}")),
+                    // This refusal comes from the tablet's leader, so the server has reached it.
+                    ControlReply::Error { message, .. } if is_refused_by_role(&message) => break,
                     ControlReply::Error { message, .. } => return Err(message),
                     other => return Err(format!("unexpected reply to a data request: {other:?}")),
                 }
@@ -95,6 +98,11 @@ impl Servers<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns whether this is the refusal of a standby or a fenced cluster.
+fn is_refused_by_role(message: &str) -> bool {
+    [READ_ONLY, LOADING, FENCED].iter().any(|refusal| message.contains(refusal))
 }
 
 /// Returns one key for each tablet, or for at most [`KEYS_MAX`] evenly spaced tablets.
@@ -160,6 +168,7 @@ mod tests {
             operation: "op-00000001",
             endpoints: std::slice::from_ref(&endpoint),
             inventory: &inventory,
+            authority_dir: dir.path(),
             world: &World::new(Arc::new(NoAsker)),
             interrupt: &Interrupt::default(),
             on_words: &|_| {},

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::control::{ControlReply, ControlRequest, MetaView, NodeStatus};
+use dkc_cluster::feed::Order;
 use dkc_cluster::meta::{MemberChange, OperationId};
 use dkc_cluster::ring::{MemberAction, ServiceState};
 use dkc_inventory::plan::ClusterAction;
@@ -87,6 +88,17 @@ impl Servers<'_> {
                 };
                 self.merge(*operation, &is_done).await
             }
+            ClusterAction::SaveReplaced { records, cluster, name, directory, encrypt_to } => {
+                self.save_replaced(records, cluster, (name, directory), encrypt_to).await
+            }
+            ClusterAction::RestoreLive(records) => self.restore_live(records).await,
+            ClusterAction::BecomeStandby { cluster, primary, primary_endpoints, by } => {
+                self.become_standby(cluster, (primary, primary_endpoints), by).await
+            }
+            ClusterAction::WaitStandby => self.wait_standby().await,
+            ClusterAction::Promote { is_forced: false } => self.order(Order::Promote).await,
+            ClusterAction::Promote { is_forced: true } => self.order(Order::ForcePromote).await,
+            ClusterAction::Unpair { .. } => self.order(Order::Unpair).await,
             ClusterAction::Canary => self.canary().await,
             ClusterAction::WaitHealthy { failures } => self.wait_healthy(*failures).await,
         }

@@ -55,6 +55,7 @@ impl Execution<'_> {
             operation: &self.plan.operation,
             endpoints,
             inventory: self.inventory,
+            authority_dir: self.authority_dir,
             world: self.world,
             interrupt: self.interrupt,
             on_words: &|_| {},

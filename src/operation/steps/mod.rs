@@ -14,10 +14,12 @@ mod canary;
 mod certificates;
 mod cluster;
 mod host;
+mod live_restore;
 mod lock_heartbeat;
 mod salvage;
 mod servers;
 mod service;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -135,7 +137,7 @@ impl Execution<'_> {
         let action = match &step.action {
             Action::Host(action) => action,
             Action::Cluster { endpoints, action } => {
-                let Execution { inventory, world, interrupt, .. } = self;
+                let Execution { inventory, world, interrupt, authority_dir, .. } = self;
                 let operation = self.plan.operation.as_str();
                 let cluster = servers::Servers {
                     operation,
@@ -143,6 +145,7 @@ impl Execution<'_> {
                     inventory,
                     world,
                     interrupt,
+                    authority_dir,
                     on_words: &on_words,
                 };
                 return cluster.run(action).await;

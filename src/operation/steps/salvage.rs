@@ -176,6 +176,8 @@ fn begin(salvage: &SalvageStep<'_>, servers: usize, inventory: &Inventory) -> Ba
         encrypted_to: Vec::new(),
         parent: None,
         parameters: Manifest::parameters_of(inventory, salvage.cluster),
+        position: None,
+        is_undo: false,
         chunks: Vec::new(),
     };
     let parts = parts.map(|part| SnapshotPart { tablet: part.tablet, node: part.node }).collect();

@@ -1,5 +1,6 @@
 //! Connects a cluster step to the control sockets of the servers that the plan lists as its endpoints.
 
+use std::path::Path;
 use std::time::Duration;
 
 use dkc_cluster::control::{ControlReply, ControlRequest};
@@ -20,6 +21,8 @@ pub struct Servers<'a> {
     pub inventory: &'a Inventory,
     pub world: &'a World,
     pub interrupt: &'a Interrupt,
+    /// The directory of the certificate authorities.
+    pub authority_dir: &'a Path,
     /// Reports progress text to the operator.
     pub on_words: &'a (dyn Fn(&str) + Send + Sync),
 }

@@ -135,20 +135,20 @@ fn extreme_commands(random: &mut Random) -> Vec<Words> {
 }
 
 /// What clients of both protocols see of a namespace.
-struct Seen {
+pub struct Seen {
     keys: BTreeMap<Vec<u8>, Vec<Answer>>,
     flags: Vec<String>,
 }
 
 impl Seen {
-    fn through(redis: &mut Client, memcached_port: &str) -> Seen {
+    pub fn through(redis: &mut Client, memcached_port: &str) -> Seen {
         let mut memcached = Client::to(memcached_port);
         let flags = |number| memcached.memcached(format!("mg item{number} f s\r\n").as_bytes());
         Seen { keys: redis.everything(), flags: (0..MEMCACHED_KEYS).map(flags).collect() }
     }
 
     #[track_caller]
-    fn assert_equals(&self, wanted: &Seen) {
+    pub fn assert_equals(&self, wanted: &Seen) {
         let short = |text: String| text.chars().take(2000).collect::<String>();
         for key in self.keys.keys().chain(wanted.keys.keys()) {
             let (got, want) = (self.keys.get(key), wanted.keys.get(key));
@@ -165,7 +165,25 @@ impl Seen {
     }
 }
 
-fn fill(redis: &mut Client, memcached_port: &str) {
+/// Changes a few elements of each large key that [`fill`] has made.
+pub fn change_large_keys(redis: &mut Client) {
+    for words in [
+        words!["LSET", "large list", "5000", "changed"],
+        words!["LTRIM", "large list", "10", "-10"],
+        words!["SREM", "large set", "7"],
+        words!["ZINCRBY", "large zset", "0.5", "7"],
+        words!["HSET", "large hash", "7", "changed", "new", "field"],
+        words!["HPERSIST", "large hash", "FIELDS", "1", "0"],
+        words!["XACK", "large stream", "g", "1-0"],
+        words!["XDEL", "large stream", "3-0"],
+        words!["SETRANGE", [b"s", &[b'k'; KEY_MAX_BYTES - 1][..]].concat(), "70000", "changed"],
+        words!["DEL", "far"],
+    ] {
+        redis.ok(words);
+    }
+}
+
+pub fn fill(redis: &mut Client, memcached_port: &str) {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse::<u64>().expect("a number"));
     let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let commands: Vec<Words> = (1..=RANDOM_COMMANDS).map(|step| random.command(step)).collect();
@@ -224,7 +242,7 @@ fn random_and_extreme_data_survives_backup_and_restore_and_export_and_import() {
     wait_for("the expiry", LIMIT, || (source.ok(words!["EXISTS", "brief"]).text() == b"0").then_some(()));
 
     let said = here.exits("restore -n c0 --backup one --namespace default --prefix item --yes", 4);
-    assert!(said.contains("data import -n c0 --namespace default --keep-existing"), "{said}");
+    assert!(said.contains("add --into-live"), "{said}");
     assert!(!said.contains("remove") && !said.contains("data rm"), "{said}");
 
     let said = here.ok("restore -n c1 --backup one --yes");

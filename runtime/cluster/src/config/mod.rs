@@ -199,6 +199,8 @@ pub mod layout {
     pub const TLS_ISSUER_SHOWN: &str = "tls/issuer.crt";
     /// The directory for the Raft log and the state. If it is lost, only other replicas can restore the data.
     pub const DATA_DIR: &str = "data";
+    /// The directory in which a slave keeps its certificate for the partner of its cluster, in a `TLS_DIR`.
+    pub const PARTNER_DIR: &str = "data/partner";
     /// The file with the node's UUID, written by `dkcd init`. A node never starts on a data directory without
     /// it.
     pub const IDENTITY: &str = "data/identity";

@@ -267,6 +267,9 @@ parameters! {
         "Memory budget of one server: 6/16 for recent writes that are not yet in table files, 2/16 for the \
          block cache, 1/16 for the row cache, 1/16 for the newest log entries, 2/16 for writes that are not \
          yet durable, and the rest for everything else.";
+    feed_buffer_bytes: u64 = 64 * MIB, "bytes", number(MIB, 1024 * 1024 * MIB), Dynamic,
+        "Recent changes that one server keeps for a continuous backup, a standby or data watch, in addition to \
+         memory_bytes. A consumer that falls further behind must copy again. Unused while nobody follows.";
     persist_interval_ms: u64 = 60_000, "ms", number(100, 600_000), Dynamic,
         "Longest time before applied writes are flushed from memory to table files. Until then the Raft log \
          keeps them durable.";

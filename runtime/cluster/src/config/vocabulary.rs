@@ -65,6 +65,8 @@ const PAIR_SECOND: &[&str] = &["upstream", "staleness_max_ms", "cache", "passwor
 const PAIR_THIRD: &[&str] = &["upstream_access"];
 /// Fields of a pair that the fifth vocabulary added.
 const PAIR_FIFTH: &[&str] = &["old_password_sha256"];
+/// Fields of a pair that the sixth vocabulary added.
+const PAIR_SIXTH: &[&str] = &["emulate", "announce"];
 /// The sections inside a pair, each with its fields as of the third release. The second release has the same
 /// fields in the sections that it knows.
 const PAIR_SECTIONS: &[(&str, &[&str])] = &[
@@ -97,8 +99,10 @@ impl Vocabulary {
     pub const FOURTH: Vocabulary = Vocabulary(4);
     /// The vocabulary that added password rotation and the metrics address.
     pub const FIFTH: Vocabulary = Vocabulary(5);
+    /// The vocabulary that added the emulation of Redis Cluster and Sentinel.
+    pub const SIXTH: Vocabulary = Vocabulary(6);
     /// The vocabulary of this program.
-    pub const NEWEST: Vocabulary = Vocabulary(6);
+    pub const NEWEST: Vocabulary = Vocabulary(7);
 
     /// Returns whether this vocabulary includes `word`. `added` lists the words that each release added,
     /// oldest first.
@@ -114,7 +118,7 @@ impl Vocabulary {
         };
         let mut unknown = Vec::new();
         for name in names(pair) {
-            if !self.has(&[PAIR_FIRST, PAIR_SECOND, PAIR_THIRD, &[], PAIR_FIFTH], &name) {
+            if !self.has(&[PAIR_FIRST, PAIR_SECOND, PAIR_THIRD, &[], PAIR_FIFTH, PAIR_SIXTH], &name) {
                 unknown.push(name);
             } else if let Some((_, known)) = PAIR_SECTIONS.iter().find(|(section, _)| *section == name) {
                 let added = [*known, &[], &[], PAIR_SECTIONS_FOURTH];

@@ -13,6 +13,7 @@ use dkc_base::ids::{
 use dkc_kv::Reply;
 use serde::{Deserialize, Serialize};
 
+use crate::feed::{FeedStatus, PartnerLink};
 use crate::meta::{
     EnrolledSlave, MemberChange, MembershipOperation, Merge, NewToken, OperationId, TokenView,
 };
@@ -26,6 +27,7 @@ mod answer;
 mod blob;
 mod data;
 mod exported;
+mod feed;
 mod health;
 mod history;
 mod json;
@@ -250,6 +252,20 @@ pub enum ControlRequest {
         /// The commands, each encoded with [`dkc_kv::codec::encode_command`].
         commands: Vec<Blob>,
     },
+    /// Uses the change feed or manages a standby.
+    Feed {
+        /// A [`FeedRequest`](crate::feed::FeedRequest), packed with [`dkc_kv::codec::pack`].
+        request: Blob,
+    },
+    /// Like `Export`, but returns the listed keys. Absent keys are left out.
+    ExportKeys {
+        /// The namespace of the keys.
+        namespace: Namespace,
+        /// At most [`IMPORT_RECORDS`] distinct keys. They must be the same for every page.
+        keys: Vec<Blob>,
+        /// The `next` value of the previous page, or `None` for the first page.
+        cursor: Option<String>,
+    },
 }
 
 impl ControlRequest {
@@ -316,6 +332,8 @@ pub enum ControlReply {
     /// The reply to `Execute`. For each command, it has the reply in the encoding of
     /// [`dkc_kv::codec::encode_reply`], or the reason why the command was refused.
     Executed(Vec<Result<Blob, String>>),
+    /// The reply to `Feed`, which is a packed [`FeedReply`](crate::feed::FeedReply).
+    Feed(Blob),
     /// The reply to `Word` and `Metrics`.
     Text(String),
     /// The reply to `Meta`. It is `None` until this node knows that the cluster is bootstrapped.
@@ -592,6 +610,9 @@ pub struct ServerStatus {
     /// Replicas that have stopped or that differ from each other.
     #[serde(default, skip_serializing_if = "ReplicaProblems::is_empty")]
     pub replica_problems: ReplicaProblems,
+    /// The consumers of the change feed, and the state of a primary and its standby.
+    #[serde(default, skip_serializing_if = "FeedStatus::is_empty")]
+    pub feed: FeedStatus,
 }
 
 /// The logical size of a server's replicas, and the disk space that they use.
@@ -717,6 +738,9 @@ pub struct SlaveStatus {
     /// report this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reloads_pairs: bool,
+    /// The partner of the slave's cluster, once the slave is ready to follow its promotion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partner: Option<PartnerLink>,
 }
 
 /// The counters of a pair's upstream (an existing memcached or Redis) since the slave started.

@@ -159,6 +159,7 @@ fn the_json_of_a_status_never_changes() {
         ),
     );
     let slave = SlaveStatus {
+        partner: None,
         id: SlaveId(0),
         listeners: vec!["127.0.0.1:11211 (memcache)".into()],
         servers: vec![],

@@ -66,6 +66,7 @@ fn server() -> NodeStatus {
         disk_free_bytes: 2000,
         quotas: Vec::new(),
         replica_problems: Default::default(),
+        feed: Default::default(),
         trouble: Some("the disk\nis full".into()),
         merge: None,
         operation: None,
@@ -88,6 +89,7 @@ fn slave() -> NodeStatus {
         is_relayed: false,
     };
     status(RoleStatus::Slave(SlaveStatus {
+        partner: None,
         id: SlaveId(0),
         listeners: vec!["127.0.0.1:11211 (memcache)".into()],
         servers: vec![link(1, None), link(2, Some("connection refused"))],

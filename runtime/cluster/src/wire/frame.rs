@@ -53,7 +53,7 @@ pub enum BadFrame {
 
 impl Kind {
     /// All frame kinds.
-    pub const ALL: [Kind; 30] = [
+    pub const ALL: [Kind; 31] = [
         Kind::Hello,
         Kind::HelloAccepted,
         Kind::Refused,
@@ -84,6 +84,7 @@ impl Kind {
         Kind::ProgressQuery,
         Kind::ProgressIs,
         Kind::Run,
+        Kind::Feed,
     ];
 
     /// Returns the kind with this number, or `None` if this release does not know it.

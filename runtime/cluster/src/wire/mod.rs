@@ -30,7 +30,7 @@ pub use body::{
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
 /// The newest version of the protocol. The version covers frames, bodies and the meaning of each kind.
-pub const WIRE_VERSION: u8 = 14;
+pub const WIRE_VERSION: u8 = 15;
 /// The oldest supported version. It must include the previous release, so that a cluster can be upgraded one
 /// node at a time.
 pub const WIRE_VERSION_OLDEST: u8 = 1;
@@ -74,6 +74,8 @@ pub const WIRE_VERSION_REPLICAS: u8 = 13;
 pub const WIRE_VERSION_REUSABLE_TOKENS: u8 = 14;
 /// The first version with `Act::Compound` and `LeaderQueryKind::Changes`.
 pub const WIRE_VERSION_COMPOUND: u8 = WIRE_VERSION_REUSABLE_TOKENS;
+/// The first version with the change feed, `Kind::Feed` and `Feature::Standby`.
+pub const WIRE_VERSION_FEED: u8 = 15;
 /// The largest number of writes in one `Run`.
 pub const RUN_MAX: usize = 128;
 /// The largest number of reads in one `Reads`. Each value is at most `REPLY_BOUNDED_MAX_BYTES`, so the answer
@@ -99,6 +101,7 @@ pub fn first_version_with(feature: Feature) -> u8 {
         Feature::Settings => WIRE_VERSION_SETTINGS,
         Feature::Trees => WIRE_VERSION_TREES,
         Feature::PagedStrings => WIRE_VERSION_PAGED_STRINGS,
+        Feature::Standby => WIRE_VERSION_FEED,
     }
 }
 
@@ -175,6 +178,9 @@ pub enum Kind {
     /// A slave's `Run` of writes for one tablet. The `Answer` frame may answer only the first few writes, in
     /// which case the rest were not started. Since wire version 11.
     Run = 36,
+    /// A [`FeedRequest`](crate::feed::FeedRequest) from a slave or from the other cluster of a primary and
+    /// its standby. The `PeerAnswer` holds the reply. Since wire version 15.
+    Feed = 37,
 }
 
 /// A server's report on a Raft group for which a request is slow.

@@ -26,7 +26,7 @@ pub use issuer::CertificateError;
 use issuer::LeafIssuer;
 use parking_lot::Mutex;
 use rcgen::{CertificateSigningRequestParams, PublicKey, PublicKeyData};
-pub use renewal::Signer;
+pub use renewal::{NewKey, Signer};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};

@@ -41,6 +41,25 @@ impl Signer {
     }
 }
 
+/// A private key that has no certificate yet.
+pub struct NewKey(KeyPair);
+
+impl NewKey {
+    pub fn generate() -> Result<NewKey, CertificateError> {
+        Ok(NewKey(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?))
+    }
+
+    /// Returns a signing request in DER.
+    pub fn request(&self) -> Result<Vec<u8>, CertificateError> {
+        Ok(CertificateParams::default().serialize_request(&self.0)?.der().to_vec())
+    }
+
+    /// Returns the content of a node's certificate file, which is secret.
+    pub fn with_chain(&self, chain: &str) -> String {
+        self.0.serialize_pem() + chain
+    }
+}
+
 impl Certificates {
     pub(super) async fn renew(&self, signer: &Signer) -> Result<(), CertificateError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;

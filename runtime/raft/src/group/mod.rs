@@ -4,6 +4,7 @@
 //! The server keeps a group open while the ring map, or the membership of the meta group, assigns a replica
 //! to this node.
 
+mod feed_report;
 mod freshness;
 mod held_lease;
 mod idle;
@@ -44,6 +45,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+pub use self::feed_report::FeedReport;
 pub use self::members::Members;
 use crate::codec;
 use crate::election::promise::Promise;
@@ -216,6 +218,7 @@ impl Group {
     ) -> Result<Group, GroupError> {
         let id = log.group();
         let machine = Arc::new(machine);
+        machine.join_feed(&context.tuning.feed);
         context.clock.note_logged(machine.clock_ms());
         let (promise, floor) = restore_vote_limits(context, &machine, &log, vote_floor)
             .await

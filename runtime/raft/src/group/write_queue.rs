@@ -7,10 +7,13 @@
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, first_version_with};
+use dkc_kv::standby::Mode;
 use dkc_kv::{Feature, NOT_EVERYWHERE, Write};
+use dkc_tablet::Item;
 
 use super::Group;
 use crate::limits::BATCH_BYTES_MAX;
+use crate::respond::write_refusal;
 use crate::write::propose::{AdmittedWrite, QueuedWrite, size_bytes};
 use crate::write_budget::WriteReservation;
 
@@ -18,7 +21,7 @@ impl Group {
     /// Queues a write for the next entry. If the queue is full, the answer is `Busy` at once. Every replica
     /// must apply the entry, so a write is refused if a server's release is too old for it.
     pub fn write(&self, write: QueuedWrite) {
-        match self.admit(&write.item.write, 0) {
+        match self.admit(&write.item, 0) {
             Ok(room) => self.enqueue(AdmittedWrite { write, room, followers: Vec::new() }),
             Err(answer) => write.respond.send(answer),
         }
@@ -31,7 +34,7 @@ impl Group {
         for write in writes {
             bytes += size_bytes(&write.item.write);
             has_ended |= !run.is_empty() && bytes > BATCH_BYTES_MAX;
-            match if has_ended { Err(Answer::Busy) } else { self.admit(&write.item.write, run.len()) } {
+            match if has_ended { Err(Answer::Busy) } else { self.admit(&write.item, run.len()) } {
                 Ok(room) => run.push(AdmittedWrite { write, room, followers: Vec::new() }),
                 Err(answer) => {
                     has_ended = true;
@@ -51,14 +54,19 @@ impl Group {
     }
 
     /// Admits a write and reserves its memory, or returns the answer to send. The write is not admitted if
-    /// the replica has stopped, it has a script while scripts are off, a server is too old for it, or the
-    /// queue or the memory budget is full.
+    /// the replica has stopped, the cluster is not a primary, it has a script while scripts are off, a server
+    /// is too old for it, or the queue or the memory budget is full.
     ///
     /// `before` is the number of earlier writes of its run. They are not queued yet, but count towards the
     /// queue's limit.
-    fn admit(&self, write: &Write, before: usize) -> Result<WriteReservation, Answer> {
+    fn admit(&self, Item { write, is_retry, .. }: &Item, before: usize) -> Result<WriteReservation, Answer> {
         if let Some(answer) = self.answer_while_stopped() {
             return Err(answer);
+        }
+        // The tablet makes the same check. A retry must reach it, because its session may have the reply.
+        let mode = self.machine.mode();
+        if mode != Mode::Primary && !is_retry && !matches!(write, Write::Standby(_)) {
+            return Err(write_refusal(mode));
         }
         if write.has_script() && self.tuning.script_timeout().is_zero() {
             return Err(Answer::Refused("scripts are switched off: script_timeout_ms is 0".into()));

@@ -128,6 +128,9 @@ impl Applier {
     ) -> io::Result<Option<ApplyOutcome>> {
         let (machine, index, marker) = (&self.machine, entry.log_id.index, Marker::of(entry));
         machine.store.room().await;
+        if let Some(feed) = machine.feed() {
+            feed.admit(index).await;
+        }
         if backlog.to_skip.contains(&index) && backlog.skipped.insert(index) {
             dkc_platform::blocking::in_place(|| {
                 self.files.add(machine.group, index, &codec::encode_entry(entry))
@@ -210,6 +213,9 @@ impl Applier {
         let backlog = &mut *self.lock().await;
         if meta.last_log_id < self.machine.applied() {
             return Ok(false);
+        }
+        if let Some((feed, last)) = self.machine.feed().zip(meta.last_log_id) {
+            feed.admit(last.index).await;
         }
         let machine = self.machine.clone();
         let installing = dkc_platform::task::spawn_blocking(move || machine.install(&meta, data));

@@ -10,13 +10,14 @@
 
 mod applier;
 pub(crate) mod checksum;
+mod feed;
 pub(crate) mod marker;
 pub(crate) mod skipped;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 pub use applier::Applier;
 use bytes::Bytes;
@@ -27,16 +28,18 @@ use dkc_cluster::meta::{META_ROW, MemberChange, MetaCommand, MetaReply, MetaStat
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::channels::PublishedMessage;
 use dkc_kv::quota::Quota;
+use dkc_kv::standby::{Mode, StandbyState};
 use dkc_kv::{Feature, Read, Reply, Value, channels};
 use dkc_platform::blocking::LongRwLock;
 use dkc_platform::contain::catch;
+use dkc_services::feed_buffer::{FeedBuffer, ReplicaFeed};
 use dkc_services::pubsub::Channels;
 use dkc_services::tracking::Tracking;
 use dkc_services::wait_queues::WaitQueues;
 use dkc_storage::{Install, LongWorkPolicy, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows};
 use dkc_tablet::evaluation::{EvaluatedBatch, Evaluation, Leader, ScriptAbort};
 use dkc_tablet::eviction::{EvictionHand, Usage, Victims};
-use dkc_tablet::{Batch, Changes, EntryTerms, Layout, Outcome, Rows, Split, Tablet, rows};
+use dkc_tablet::{Batch, Capture, Changes, EntryTerms, Layout, Outcome, Rows, Split, Tablet, rows};
 use futures::{Stream, TryStreamExt};
 use openraft::impls::EmptyNode;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -46,6 +49,7 @@ use tokio::sync::watch;
 
 use crate::codec;
 use crate::machine::checksum::Checksum;
+use crate::machine::feed::FeedRecorder;
 use crate::respond::failed_read;
 use crate::snapshot::SnapshotData;
 use crate::types::{
@@ -148,6 +152,8 @@ pub struct ReadState {
     /// Whether a reply includes data that has expired according to the servers' clock, but not yet according
     /// to the log's clock.
     pub is_overdue: bool,
+    /// The tablet's mode, which decides whether applications may see the replies.
+    pub mode: Mode,
 }
 
 /// Where and why a replica has stopped applying entries.
@@ -178,6 +184,10 @@ pub struct Machine {
     feature: Mutex<Feature>,
     stop: Mutex<Option<Stop>>,
     pub(crate) checksum: Checksum,
+    /// Set when a tablet's group is opened. A replica that is only salvaged has none.
+    recorder: OnceLock<FeedRecorder>,
+    /// A copy of the tablet's standby state, which can be read without waiting for a slow entry.
+    standby: watch::Sender<Option<StandbyState>>,
 }
 
 /// The reason why a state could not be loaded or an entry could not be applied.
@@ -205,6 +215,7 @@ impl Machine {
             Kind::Tablet(_) => Arc::default(),
         };
         let channels = Channels::behind(state.tablet().map_or(0, Tablet::position));
+        let standby = watch::Sender::new(state.tablet().and_then(Tablet::standby).cloned());
         let (state, meta) = (LongRwLock::new(state), watch::channel(meta).0);
         let (tracking, feature) = (Tracking::new(group), Mutex::default());
         Ok(Machine {
@@ -220,6 +231,8 @@ impl Machine {
             events: Mutex::default(),
             stop: Mutex::default(),
             checksum: Checksum::default(),
+            recorder: OnceLock::new(),
+            standby,
         })
     }
 
@@ -228,6 +241,44 @@ impl Machine {
     }
     fn write_state(&self) -> RwLockWriteGuard<'_, State> {
         self.state.write()
+    }
+
+    /// Connects a tablet to the server's change feed. Call it before any entry is applied.
+    pub(crate) fn join_feed(&self, buffer: &Arc<FeedBuffer>) {
+        let state = self.read_state();
+        if let Some(tablet) = state.tablet() {
+            self.recorder.get_or_init(|| FeedRecorder::new(buffer.clone(), tablet, state.applied));
+        }
+    }
+
+    /// Returns the tablet's recent changes. The meta group has none.
+    pub fn feed(&self) -> Option<&ReplicaFeed> {
+        self.recorder.get().map(|recorder| &*recorder.feed)
+    }
+
+    /// Tells the change feed and the standby's driver about the new state. `capture` holds the changes that
+    /// led to it, if they are known.
+    fn report(&self, state: &State, capture: Option<Capture>) {
+        let (Some(tablet), Some(recorder)) = (state.tablet(), self.recorder.get()) else { return };
+        recorder.finish(tablet, &self.store, state.applied, capture);
+        if tablet.standby().is_some() && tablet.standby() != self.standby.borrow().as_ref() {
+            // Slaves must not answer from their caches once another cluster takes the writes.
+            if tablet.mode() == Mode::Fenced {
+                self.tracking.changed_all();
+            }
+            self.standby.send_replace(tablet.standby().cloned());
+        }
+    }
+
+    /// Subscribes to the state that concerns a standby. It is `None` unless the cluster has ever had a
+    /// partner.
+    pub fn standby(&self) -> watch::Receiver<Option<StandbyState>> {
+        self.standby.subscribe()
+    }
+
+    /// Returns which requests of applications the tablet serves.
+    pub fn mode(&self) -> Mode {
+        self.standby.borrow().as_ref().map_or(Mode::Primary, |state| state.settings.mode)
     }
 
     pub(crate) fn value_max_bytes(&self) -> usize {
@@ -327,7 +378,8 @@ impl Machine {
             Ok(found) => found,
             // The replica was dropped meanwhile.
             Err(StorageError::Dropped(_)) => {
-                ReadState { replies: vec![None], applied: None, last_slot: SlotId(0), is_overdue: false }
+                let (replies, mode) = (vec![None], Mode::Primary);
+                ReadState { replies, applied: None, last_slot: SlotId(0), is_overdue: false, mode }
             }
             Err(error) => dkc_platform::fatal::disk(&error),
         }
@@ -361,7 +413,13 @@ impl Machine {
                 break;
             }
         }
-        Ok(ReadState { replies, applied: state.applied, last_slot: *tablet.slots().end(), is_overdue })
+        Ok(ReadState {
+            replies,
+            applied: state.applied,
+            last_slot: *tablet.slots().end(),
+            is_overdue,
+            mode: tablet.mode(),
+        })
     }
 
     /// Returns the index of the next entry to apply.
@@ -523,7 +581,9 @@ impl Machine {
         let mut state = self.write_state();
         tracing::warn!(group = %self.group, index = entry.log_id.index, "entry skipped");
         state.applied = Some(entry.log_id);
-        Ok(self.store.commit(Changes::new(), codec::encode_log_id(Some(&entry.log_id)), None)?)
+        self.store.commit(Changes::new(), codec::encode_log_id(Some(&entry.log_id)), None)?;
+        self.report(&state, Some(Capture::default()));
+        Ok(())
     }
 
     /// Applies one entry of a tablet. Only panics in the tablet's own code are caught. A panic in the store,
@@ -543,7 +603,9 @@ impl Machine {
             }
             Payload::Normal(proposal) => match Split::decode(&proposal.0) {
                 Some(split) => {
-                    return self.split(state, entry, &split.map_err(StorageError::from)?);
+                    let outcome = self.split(state, entry, &split.map_err(StorageError::from)?)?;
+                    self.report(state, Some(Capture::default()));
+                    return Ok(outcome);
                 }
                 None => catch(|| self.carry_out(&mut state.kind, &proposal.0, entry.log_id.index))
                     .map_err(MachineError::Entry)??,
@@ -558,12 +620,15 @@ impl Machine {
             Payload::Normal(proposal) => Some(proposal.0.len()),
             Payload::Blank | Payload::Membership(_) => None,
         };
+        let recording = self.recorder.get().zip(state.tablet());
+        let capture = recording.and_then(|(recorder, tablet)| recorder.begin(tablet, &self.store, &changes));
         self.store.commit_entry(
             changes,
             codec::encode_log_id(Some(&entry.log_id)),
             membership,
             entry_bytes,
         )?;
+        self.report(state, capture);
         Ok(result)
     }
 
@@ -683,6 +748,7 @@ impl Machine {
             self.channels.skip_to(tablet.position());
         }
         self.tracking.changed_all();
+        self.report(&state, None);
         if let Kind::Meta(meta) = &state.kind {
             self.meta.send_replace(Arc::new((**meta).clone()));
         }

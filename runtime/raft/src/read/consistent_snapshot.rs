@@ -10,8 +10,11 @@
 
 use std::ops::RangeInclusive;
 
-use dkc_base::ids::Namespace;
+use dkc_base::ids::{Namespace, TabletId};
+use dkc_cluster::feed::{CopyCursor, CopyPage, CopyScope, TabletPosition};
 use dkc_cluster::ring::SlotId;
+use dkc_kv::change::Slots;
+use dkc_kv::standby::Mode;
 use dkc_kv::{Read, Reply};
 use dkc_storage::{StorageError, TabletSnapshot};
 use dkc_tablet::Tablet;
@@ -35,6 +38,7 @@ pub struct FrozenTablet {
 pub struct FrozenTabletReader {
     tablet: Tablet,
     snapshot: TabletSnapshot,
+    index: u64,
 }
 
 impl Group {
@@ -64,7 +68,9 @@ impl Group {
     pub async fn is_still(&self, cut: &FrozenTablet) -> bool {
         let is_still = self.leads_for_certain().await
             && self.machine.applied() == Some(cut.applied)
-            && !self.awaits_split(*cut.bounds.slots.end());
+            && !self.awaits_split(*cut.bounds.slots.end())
+            // A standby in these modes has a state that its primary never had.
+            && !matches!(self.machine.mode(), Mode::Loading | Mode::Applying);
         self.hold.release();
         is_still
     }
@@ -96,6 +102,11 @@ impl FrozenTablet {
         self.bounds.slots.clone()
     }
 
+    /// Returns the index of the last entry that the snapshot includes.
+    pub fn index(&self) -> u64 {
+        self.applied.index
+    }
+
     /// Takes a snapshot of a replica without any leadership check. Returns `None` if the replica has applied
     /// no entry.
     pub(crate) fn of(machine: &Machine) -> Result<Option<FrozenTablet>, StorageError> {
@@ -105,7 +116,7 @@ impl FrozenTablet {
 
     pub fn open(&self) -> Result<FrozenTabletReader, StorageError> {
         let tablet = Tablet::open(&self.snapshot, self.bounds.value_max_bytes, self.bounds.slots.clone())?;
-        Ok(FrozenTabletReader { tablet, snapshot: self.snapshot.clone() })
+        Ok(FrozenTabletReader { tablet, snapshot: self.snapshot.clone(), index: self.applied.index })
     }
 }
 
@@ -115,6 +126,17 @@ impl FrozenTabletReader {
         // the snapshot's own slots decide whether the key belongs to it.
         let reply = self.tablet.read(&self.snapshot, read, u32::MAX)?;
         Ok(reply.unwrap_or(Reply::NotFound))
+    }
+
+    /// Returns the snapshot's position in the change feed, and its approximate number of keys.
+    pub fn describe(&self, tablet: TabletId) -> (TabletPosition, u64) {
+        let slots = Slots { first: self.tablet.slots().start().0, last: self.tablet.slots().end().0 };
+        (TabletPosition { tablet, slots, index: self.index }, self.tablet.counted().0)
+    }
+
+    /// Reads keys as changes. See [`Tablet::copy`].
+    pub fn copy(&self, scope: &CopyScope, from: Option<&CopyCursor>) -> Result<CopyPage, StorageError> {
+        self.tablet.copy(&self.snapshot, scope, from)
     }
 
     /// Returns the tablet's namespaces in sorted order.

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::wire::Answer;
+use dkc_kv::standby::Mode;
 use openraft::raft::ReadPolicy as Policy;
 use tokio::time::Instant;
 
@@ -49,10 +50,10 @@ impl Group {
                 self.freshness.set(before);
             }
         }
-        let ReadState { mut replies, is_overdue, .. } =
+        let ReadState { mut replies, is_overdue, mode, .. } =
             self.machine.read_aside(std::iter::once(read.routed()), usize::MAX, self.clock.now_ms()).await;
         // Freshness is checked again after the read, because the process may have been paused in between.
-        if is_overdue || !self.is_fresh(staleness_max) {
+        if is_overdue || !matches!(mode, Mode::Primary | Mode::Following) || !self.is_fresh(staleness_max) {
             return None;
         }
         replies.pop().flatten().map(|reply| bounded(Answer::Reply(reply), read.reply_is_bounded))

@@ -33,6 +33,7 @@ use dkc_base::mutant::Mutant;
 use dkc_cluster::config::ReadPolicy;
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_cluster::wire::{Answer, Progress};
+use dkc_kv::standby::{FENCED, LOADING, Mode, STAGING};
 use dkc_kv::{Read, Reply};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ForwardReason, LinearizableReadError, RaftError};
@@ -79,6 +80,15 @@ pub struct QueuedRead {
 impl QueuedRead {
     pub(super) fn routed(&self) -> (&Read, u32) {
         (&self.read, self.epoch)
+    }
+
+    /// Returns the mode that applies to this read. A standby's driver reads its state and its staged changes
+    /// in any mode.
+    fn effective(&self, mode: Mode) -> Mode {
+        let is_drivers = || {
+            self.read == Read::Standby || self.read.key().is_some_and(|key| key.namespace.as_str() == STAGING)
+        };
+        if mode != Mode::Primary && is_drivers() { Mode::Primary } else { mode }
     }
 
     /// Returns whether the read may count as a use of its keys for LRU eviction. A slave's first `Get` of a
@@ -159,7 +169,7 @@ impl Group {
             self.tuning.quotas.note_read(&read.read, now_ms);
         }
         let routed = reads.iter().map(QueuedRead::routed);
-        let ReadState { replies, applied, last_slot, is_overdue } =
+        let ReadState { replies, applied, last_slot, is_overdue, mode } =
             self.machine.read_aside(routed, REPLIES_AT_ONCE_MAX_BYTES, now_ms).await;
         let leading_term = if mutant::is_active(Mutant::ReadWithoutLease) {
             applied.map_or(0, |applied| applied.leader_id.term)
@@ -173,9 +183,16 @@ impl Group {
                 Err(ReadRefusal::Overdue)
             }
             Some(LogId { leader_id, .. }) if leader_id.term == leading_term => {
-                let answer = |(reply, read): (Option<Reply>, &QueuedRead)| match reply {
-                    Some(reply) => bounded(Answer::Reply(reply), read.reply_is_bounded),
-                    None => Answer::NotHere { ring_version: self.ring_version.get() },
+                let answer = |(reply, read): (Option<Reply>, &QueuedRead)| match (reply, read.effective(mode))
+                {
+                    (None, _) => Answer::NotHere { ring_version: self.ring_version.get() },
+                    (_, Mode::Loading) => Answer::Refused(LOADING.into()),
+                    (_, Mode::Fenced) => Answer::Refused(FENCED.into()),
+                    // The router retries, and other reads of this connection do not wait meanwhile.
+                    (_, Mode::Applying) if !mutant::is_active(Mutant::StandbyReadsWhileApplying) => {
+                        Answer::Busy
+                    }
+                    (Some(reply), _) => bounded(Answer::Reply(reply), read.reply_is_bounded),
                 };
                 Ok(replies.into_iter().zip(reads).map(answer).collect())
             }

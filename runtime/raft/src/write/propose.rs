@@ -39,7 +39,7 @@ use crate::hibernate::Hibernation;
 use crate::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use crate::machine::{Machine, Raft};
 use crate::replication::transport::Transport;
-use crate::respond::{ReplySender, bounded};
+use crate::respond::{ReplySender, bounded, write_refusal};
 use crate::ring_version::RingVersionSource;
 use crate::types::{ApplyOutcome, LogId, Proposal, Types};
 use crate::write_budget::WriteReservation;
@@ -338,6 +338,7 @@ impl Proposer {
             Outcome::Reply(reply) => Answer::Reply(reply),
             Outcome::Unknown => large.map(Reply::Value).map_or(Answer::Unknown, Answer::Reply),
             Outcome::NoSession => Answer::NoSession,
+            Outcome::NotPrimary(mode) => write_refusal(mode),
             Outcome::NotHere => Answer::NotHere { ring_version: self.ring_version.get() },
         }
     }

@@ -11,6 +11,7 @@ use dkc_base::ids::{NodeId, NodeUuid, RingVersion, TabletId};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, ReadAny, Relay, Request, WIRE_VERSION_TRACKING};
+use dkc_kv::standby::FENCED;
 use dkc_kv::{Command, Read, Reply};
 use dkc_net::{Client, ExtensionLimits, Link, NetError, Receive};
 use dkc_platform::activity::refused;
@@ -114,6 +115,8 @@ enum LastError {
     NoLeader(NodeId),
     NotHere(NodeId),
     Busy(NodeId),
+    /// The cluster has refused the command because its standby was promoted.
+    Fenced,
     Slow(NodeId),
     Unknown(NodeId),
     BadAnswer(NodeId, String),
@@ -188,6 +191,14 @@ impl InFlightCommand {
     pub fn send(mut self: Box<Self>) {
         if let Some(outcome) = self.late_reply.as_ref().and_then(LateReply::take) {
             return self.finish(outcome);
+        }
+        // A tablet's id means nothing in another cluster, and a write that may have arrived must stay.
+        if self.failures > 0
+            && self.tablet.is_none()
+            && !self.may_have_arrived()
+            && let Some(successor) = self.shared.successor()
+        {
+            self.move_to(&successor);
         }
         let Some(view) = self.shared.view() else {
             self.shared.ask_for_first_ring();
@@ -375,6 +386,13 @@ impl InFlightCommand {
         match answer {
             Ok(Answer::Reply(reply)) => return NextStep::Done(Ok(reply)),
             Ok(Answer::TooLarge { bytes }) => return NextStep::Done(Err(RouteError::NoRoom { bytes })),
+            Ok(Answer::Refused(why)) if why == FENCED && self.shared.is_following => {
+                // A tablet refuses a retry only after it has found no earlier attempt in the session.
+                self.is_ambiguous = false;
+                self.followers.all.iter_mut().for_each(|follower| follower.is_ambiguous = false);
+                self.shared.fenced.notify_one();
+                self.last_error = LastError::Fenced;
+            }
             Ok(Answer::Refused(why)) if self.may_have_happened() => {
                 return NextStep::Done(Err(self.unknown(why)));
             }
@@ -415,8 +433,26 @@ impl InFlightCommand {
     /// Removes the session from this write and the later commands of its run, because the tablet's session
     /// table is full. New writes to the tablet also go without a session for `KEEP_MIN_MS`.
     fn leave_session(&mut self) {
-        self.followers.all.iter_mut().rev().for_each(|follower| follower.leave_session());
         self.state.iter().for_each(|state| state.note_crowded());
+        self.end_session();
+    }
+
+    fn may_have_arrived(&self) -> bool {
+        (self.is_ambiguous && self.is_write())
+            || self.followers.all.iter().any(|follower| follower.is_ambiguous)
+    }
+
+    /// Starts this command and the rest of its run afresh, in the cluster that is the primary now.
+    fn move_to(&mut self, successor: &Arc<Shared>) {
+        self.end_session();
+        self.followers.all.iter_mut().for_each(|follower| follower.move_to(successor));
+        (self.shared, self.state, self.late_reply) = (successor.clone(), None, None);
+        (self.began, self.failures, self.redirections) = (Instant::now(), 0, 0);
+        (self.is_ambiguous, self.last_error) = (false, LastError::None);
+    }
+
+    fn end_session(&mut self) {
+        self.followers.all.iter_mut().rev().for_each(|follower| follower.end_session());
         if let Some(session) = self.session.take() {
             session.finish(self.request.sequence);
         }
@@ -586,6 +622,7 @@ impl InFlightCommand {
             LastError::NoLeader(node) => format!("{} knows no leader", name(node)),
             LastError::NotHere(node) => format!("{} does not hold the tablet", name(node)),
             LastError::Busy(node) => format!("{TOO_SLOW}: {} is busy", name(node)),
+            LastError::Fenced => FENCED.into(),
             LastError::Slow(node) => format!("{TOO_SLOW}: {} is still working on it", name(node)),
             LastError::Unknown(node) => format!("{} does not know the outcome", name(node)),
             LastError::BadAnswer(node, why) => format!("{} sent an invalid reply: {why}", name(node)),

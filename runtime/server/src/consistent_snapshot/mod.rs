@@ -28,8 +28,10 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_cluster::control::SnapshotPart;
+use dkc_cluster::feed::TabletPosition;
 use dkc_cluster::ring::{RingMap, SLOTS};
 use dkc_cluster::wire::Kind;
+use dkc_kv::change::Slots;
 use dkc_raft::Transport;
 use dkc_raft::read::consistent_snapshot::{FrozenTablet, FrozenTabletReader};
 use parking_lot::Mutex;
@@ -284,14 +286,30 @@ impl ConsistentSnapshots {
         Ok(open)
     }
 
-    /// Periodically drops idle consistent snapshots and single-tablet snapshots, until `cuts` itself is
-    /// dropped.
+    /// Returns the positions in the change feed of the tablets that this server keeps of the snapshot `id`.
+    pub fn positions(&self, id: u64) -> Vec<TabletPosition> {
+        let position = |(tablet, cut): (&TabletId, &Arc<FrozenTablet>)| {
+            let slots = Slots { first: cut.slots().start().0, last: cut.slots().end().0 };
+            TabletPosition { tablet: *tablet, slots, index: cut.index() }
+        };
+        self.kept
+            .lock()
+            .iter()
+            .filter(|kept| kept.id == id)
+            .flat_map(|kept| &kept.tablets)
+            .map(position)
+            .collect()
+    }
+
+    /// Periodically drops idle consistent snapshots, single-tablet snapshots and the changes that no consumer
+    /// of the feed wants any more, until `cuts` itself is dropped.
     pub async fn keep_tidy(cuts: Weak<ConsistentSnapshots>) {
         loop {
             tokio::time::sleep(IDLE_POLL_INTERVAL).await;
             let Some(cuts) = cuts.upgrade() else { return };
             cuts.kept.lock().take_if(|kept| kept.used_at.elapsed() > IDLE_MAX);
             cuts.snapshots.drop_idle();
+            cuts.local.tuning().feed.stop_if_idle();
         }
     }
 }

@@ -48,11 +48,14 @@ pub struct SnapshotId {
     pub number: u64,
 }
 
+/// A snapshot that this server keeps, and its tablet.
+pub type LocalSnapshot = (TabletId, Arc<FrozenTabletReader>);
+
 pub struct Snapshots {
     replicas: Arc<Replicas>,
     transport: Arc<Transport>,
     /// The snapshots by number, each with the time of its last use.
-    kept: Mutex<BTreeMap<u64, (Arc<FrozenTabletReader>, Instant)>>,
+    kept: Mutex<BTreeMap<u64, (LocalSnapshot, Instant)>>,
 }
 
 impl Snapshots {
@@ -64,7 +67,12 @@ impl Snapshots {
     /// Returns `None` during an election, after a split that `ring` does not show yet, or if the leader runs
     /// a release without these snapshots.
     pub async fn take(&self, ring: &RingMap, key: &Key) -> Option<SnapshotId> {
-        let (place, slot) = (ring.route(key), slot_of(&key.namespace, &key.bytes));
+        self.take_slot(ring, slot_of(&key.namespace, &key.bytes)).await
+    }
+
+    /// Like [`Self::take`], for the tablet that has this slot.
+    pub async fn take_slot(&self, ring: &RingMap, slot: SlotId) -> Option<SnapshotId> {
+        let place = ring.place_of_slot(slot);
         let arguments = [place.tablet.0.to_be_bytes(), slot.0.to_be_bytes()].concat();
         let mut voters = place.voters.clone();
         voters.sort_by_key(|node| *node != place.preferred_leader);
@@ -88,6 +96,19 @@ impl Snapshots {
     /// anyway.
     pub async fn release(&self, id: SnapshotId) {
         self.ask(id, RELEASE, &[]).await;
+    }
+
+    /// Returns a snapshot that this server keeps, and restarts its idle timeout.
+    pub fn local(&self, number: u64) -> Option<LocalSnapshot> {
+        let mut kept = self.kept.lock();
+        let (snapshot, used_at) = kept.get_mut(&number)?;
+        *used_at = Instant::now();
+        Some(snapshot.clone())
+    }
+
+    /// Drops a snapshot that this server keeps. Returns `None` if it is gone already.
+    pub fn drop_local(&self, number: u64) -> Option<()> {
+        self.kept.lock().remove(&number).map(drop)
     }
 
     pub fn drop_idle(&self) {
@@ -118,7 +139,7 @@ impl Snapshots {
         let done = match *step {
             TAKE => self.take_here(number, arguments).await,
             READ => self.read_here(number, arguments).map(|reply| encode_reply(&reply, &mut answer)),
-            RELEASE => self.kept.lock().remove(&number).map(drop),
+            RELEASE => self.drop_local(number),
             _ => None,
         };
         Some(done.map_or_else(Bytes::new, |()| answer.freeze()))
@@ -126,7 +147,8 @@ impl Snapshots {
 
     async fn take_here(&self, number: u64, arguments: &[u8]) -> Option<()> {
         let ([tablet, slot], []) = arguments.as_chunks() else { return None };
-        let group = self.replicas.get(TabletId(u16::from_be_bytes(*tablet)).group())?;
+        let tablet = TabletId(u16::from_be_bytes(*tablet));
+        let group = self.replicas.get(tablet.group())?;
         let cut = group.snapshot_if_leader().await.ok()??;
         // A split may have moved the slot to another tablet before the requesting server's ring map shows it.
         if !cut.slots().contains(&SlotId(u16::from_be_bytes(*slot))) {
@@ -138,7 +160,7 @@ impl Snapshots {
             let oldest = *kept.iter().min_by_key(|(_, (_, used_at))| *used_at)?.0;
             kept.remove(&oldest);
         }
-        kept.insert(number, (open, Instant::now()));
+        kept.insert(number, ((tablet, open), Instant::now()));
         Some(())
     }
 
@@ -146,12 +168,7 @@ impl Snapshots {
         let Command::Read(read) = decode_command(&Bytes::copy_from_slice(arguments)).ok()? else {
             return None;
         };
-        let open = {
-            let mut kept = self.kept.lock();
-            let (open, used_at) = kept.get_mut(&number)?;
-            *used_at = Instant::now();
-            open.clone()
-        };
+        let (_, open) = self.local(number)?;
         blocking::in_place(|| open.read(&read)).ok()
     }
 }

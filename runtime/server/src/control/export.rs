@@ -86,6 +86,51 @@ impl ServerControl {
         }
     }
 
+    /// Answers [`dkc_cluster::control::ControlRequest::ExportKeys`].
+    pub async fn export_keys(
+        &self,
+        namespace: Namespace,
+        keys: &[Blob],
+        cursor: Option<&str>,
+    ) -> ControlReply {
+        let page = async {
+            let ExportPosition { at, within } =
+                cursor.map_or(Ok(ExportPosition::default()), ExportPosition::parse)?;
+            let key_of = |bytes: Bytes| Key { namespace: namespace.clone(), bytes };
+            if let Some(within) = within {
+                return Ok(self.next_part(&key_of(within.key.clone().into()), within).await?.into_page(at));
+            }
+            let mut keys =
+                keys.iter().map(|key| key.to_bytes().map(Bytes::from)).collect::<Result<Vec<_>, _>>()?;
+            let done = keys.iter().position(|key| data_row(&key_of(key.clone()))[1..] == at.after);
+            keys.drain(..done.map_or(0, |last| last + 1));
+            let (records, end) =
+                ExportSource::Now(&self.router).read_all(at.tablet, &namespace, keys).await?;
+            match end {
+                Some(end) => self.page_until(records, end).await,
+                None => Ok((records, None)),
+            }
+        };
+        match page.await {
+            Ok((records, next)) => ControlReply::Exported { records, next: next.map(|place| place.text()) },
+            Err(error) => failed(error),
+        }
+    }
+
+    /// Ends a page where the reading of live keys has stopped.
+    async fn page_until(
+        &self,
+        mut records: Vec<ExportedRecord>,
+        ReadStop { at, large }: ReadStop,
+    ) -> Result<Page, DataRequestError> {
+        let Some((key, _)) = large else { return Ok((records, Some(ExportPosition { at, within: None }))) };
+        // Discard the part that was just read from the live cluster, because all parts of a collection have
+        // to come from the same snapshot.
+        let (first, next) = self.first_part(&key, 0).await?.into_page(at);
+        records.extend(first);
+        Ok((records, next))
+    }
+
     async fn export_page(
         &self,
         namespace: &Namespace,
@@ -103,16 +148,9 @@ impl ServerControl {
                 return Ok((Vec::new(), None));
             };
             let wanted = scanned.keys.into_iter().filter(|key| key.starts_with(prefix)).collect();
-            let (mut records, end) = keys.read_all(scanned.tablet, namespace, wanted).await?;
-            if let Some(ReadStop { at, large }) = end {
-                let Some((key, _)) = large else {
-                    return Ok((records, Some(ExportPosition { at, within: None })));
-                };
-                // Discard the part that was just read from the live cluster, because all parts of a
-                // collection have to come from the same snapshot.
-                let (first, next) = self.first_part(&key, 0).await?.into_page(at);
-                records.extend(first);
-                return Ok((records, next));
+            let (records, end) = keys.read_all(scanned.tablet, namespace, wanted).await?;
+            if let Some(end) = end {
+                return self.page_until(records, end).await;
             }
             at = scanned.next;
             if !records.is_empty() {

@@ -10,9 +10,10 @@ mod snapshot;
 
 use std::sync::Arc;
 
-use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::control::{Blob, ControlReply, ControlRequest};
 use dkc_cluster::member::{ControlWord, status_text};
 use dkc_cluster::meta::MemberChange;
+use dkc_kv::codec::{pack, unpack};
 use dkc_node::config;
 use dkc_node::control::{Handler, reloaded};
 use dkc_router::Router;
@@ -59,6 +60,10 @@ impl Handler for ServerControl {
                     self.cut_page_of(id, tablet, namespace, cursor.as_deref()).await
                 }
                 ControlRequest::Execute { commands } => self.execute(&commands).await,
+                ControlRequest::Feed { request } => self.feed(&request).await,
+                ControlRequest::ExportKeys { namespace, keys, cursor } => {
+                    self.export_keys(namespace, &keys, cursor.as_deref()).await
+                }
                 ControlRequest::EndCut { id } => self.end_cut(id).await,
                 ControlRequest::Salvage | ControlRequest::SalvagePage { .. } | ControlRequest::EndSalvage => {
                     ControlReply::refusal("this server runs: only a stopped one is read for a recovery")
@@ -121,6 +126,15 @@ impl ServerControl {
         match self.server.founding().found().await {
             Ok(()) => ControlReply::Ok,
             Err(error) => ControlReply::refusal(error.to_string()),
+        }
+    }
+
+    async fn feed(&self, request: &Blob) -> ControlReply {
+        match request.to_bytes().ok().and_then(|request| unpack(&request, "request").ok()) {
+            Some(request) => {
+                ControlReply::Feed(Blob::compact(&pack(&self.server.standby().serve(request).await)))
+            }
+            None => ControlReply::refusal(dkc_kv::NOT_EVERYWHERE),
         }
     }
 

@@ -22,11 +22,13 @@ pub use connections::PortConnections;
 use dkc_base::ids::{GroupId, NodeId, NodeUuid};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
+use dkc_cluster::feed::FeedReply;
 use dkc_cluster::wire;
 use dkc_cluster::wire::{CertifyOutcome, Frame, Kind};
 use dkc_kv::Read;
+use dkc_kv::codec::{pack, unpack};
 use dkc_net::certificates::{Certificates, chain_until_s};
-use dkc_net::{Alpn, ConnectedSlaves, Connection, Sender, refusal_words};
+use dkc_net::{Alpn, ConnectedSlaves, Connection, Peer, Sender, refusal_words};
 use dkc_raft::Group;
 use dkc_raft::inbound::{messages, snapshots};
 use futures::StreamExt;
@@ -43,6 +45,7 @@ use tokio::time::Instant;
 use crate::disk::Disk;
 use crate::peer_control::PeerControl;
 use crate::rollback_check::RollbackCheck;
+use crate::standby::Standby;
 use crate::state::known_ring::KnownRing;
 use crate::state::leadership::Leadership;
 use crate::state::meta_group::MetaGroup;
@@ -63,6 +66,7 @@ type Work = BoxFuture<'static, ()>;
 pub struct NodePort {
     pub requests: Arc<Requests>,
     pub relays: Arc<Relays>,
+    pub standby: Arc<Standby>,
     pub admission: Arc<Admission>,
     pub certificates: Arc<Certificates>,
     pub slaves: ConnectedSlaves,
@@ -178,6 +182,9 @@ fn take_batch(
             }
             Kind::ProgressQuery if connection.sender.wire_version() >= wire::WIRE_VERSION_PROGRESS => {
                 port.requests.report_progress(frame.group, connection);
+            }
+            Kind::Feed if connection.sender.wire_version() >= wire::WIRE_VERSION_FEED => {
+                begin(work, feed(port.clone(), connection.peer.clone(), frame, connection.sender.clone()));
             }
             Kind::Certify => certify(port, frame, connection),
             Kind::RingWatch => begin(work, ring_watch(port.clone(), frame, connection.sender.clone())),
@@ -311,6 +318,14 @@ async fn ring_watch(port: Arc<NodePort>, frame: Frame, sender: Sender) {
         Some((kind, body)) => send(&sender, kind, frame.id, frame.group, &body),
         None => send(&sender, Kind::PeerAnswer, frame.id, frame.group, &[]),
     }
+}
+
+async fn feed(port: Arc<NodePort>, peer: Peer, frame: Frame, sender: Sender) {
+    let reply = match unpack(&frame.body, "request for the change feed") {
+        Ok(request) => port.standby.serve_peer(&peer, request).await,
+        Err(bad) => FeedReply::Refused(bad.to_string()),
+    };
+    send(&sender, Kind::PeerAnswer, frame.id, frame.group, &pack(&reply));
 }
 
 async fn read_index(port: Arc<NodePort>, frame: Frame, sender: Sender) {

@@ -14,8 +14,9 @@ use dkc_cluster::meta::middle_of;
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::wire;
 use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, Progress, ReadAny, Request, Run};
+use dkc_kv::standby::STAGING;
 use dkc_kv::{Command, Read, Write};
-use dkc_net::{Connection, Peer};
+use dkc_net::{Connection, NodeRole, Peer};
 use dkc_raft::{Group, QueuedRead, QueuedWrite, ReplySender};
 use dkc_tablet::Item;
 use tokio::time::Instant;
@@ -53,7 +54,9 @@ pub(super) fn permitted<T>(
 }
 
 fn check_namespace(peer: &Peer, namespace: &Namespace) -> Result<(), String> {
-    if peer.may_use(namespace) {
+    if namespace.as_str() == STAGING && peer.identity.role != NodeRole::Server {
+        Err(format!("the namespace {STAGING} is reserved for the servers of a standby"))
+    } else if peer.may_use(namespace) {
         Ok(())
     } else {
         Err(format!("this slave's certificate is not for namespace {namespace}; deploy the slave"))
@@ -116,7 +119,10 @@ impl Requests {
         let (sender, id) = (connection.sender.clone(), frame.group);
         let asked = wire::Reads::decode(frame.body).map_err(|error| Answer::Refused(error.to_string()));
         let is_permitted = |asked: &wire::Reads| {
-            asked.commands.iter().all(|command| connection.peer.may_use(command.namespace()))
+            asked
+                .commands
+                .iter()
+                .all(|command| check_namespace(&connection.peer, command.namespace()).is_ok())
         };
         let checked = asked.and_then(|asked| {
             // `Busy` makes the sender retry the reads one by one, so that only the forbidden ones are

@@ -49,6 +49,7 @@ impl Server {
         self.risk_metrics(&mut text);
         self.health_metrics(&mut text);
         self.quota_metrics(&mut text);
+        self.feed_metrics(&mut text);
         self.group_metrics(&mut text);
         text.end()
     }
@@ -94,6 +95,17 @@ impl Server {
         each(&metrics::QUOTA, |of| of.quota.bytes_max);
         each(&metrics::QUOTA_USED, |of| of.bytes);
         each(&metrics::QUOTA_EVICTED, |of| of.evicted);
+    }
+
+    fn feed_metrics(&self, text: &mut Text) {
+        text.sample(&metrics::FEED_BUFFER, "", self.feed.buffer.bytes());
+        for consumer in self.feed.consumers() {
+            let label = format!("{{consumer=\"{}\"}}", consumer.name);
+            text.gauge(&metrics::FEED_LAG, &label, consumer.lag_ms as f64 / 1e3);
+        }
+        if let Some(lag_ms) = self.standby.status().and_then(|status| status.lag_ms) {
+            text.seconds(&metrics::STANDBY_LAG, lag_ms);
+        }
     }
 
     /// Adds the disk latency, the clock offset, and the quality of the links to other servers.

@@ -39,6 +39,7 @@ use crate::drivers::replica_checks::ReplicaChecks;
 use crate::drivers::serviceout::take_out_the_overdue;
 use crate::drivers::split_driver::SplitDriver;
 use crate::drivers::token_sweep::keep_tokens_swept;
+use crate::feed::Feed;
 use crate::lock_holders::LockHeartbeats;
 use crate::measurements::HealthMonitor;
 use crate::node_port;
@@ -48,6 +49,7 @@ use crate::node_port::{
 use crate::peer_control::PeerControl;
 use crate::roll_call::{NodeHome, RollCallResponder};
 use crate::rollback_check::RollbackCheck;
+use crate::standby::Standby;
 use crate::state::known_ring::KnownRing;
 use crate::state::leadership::Leadership;
 use crate::state::liveness::Liveness;
@@ -94,6 +96,8 @@ pub struct Server {
     requests: Arc<Requests>,
     relays: Arc<Relays>,
     cuts: Arc<ConsistentSnapshots>,
+    feed: Arc<Feed>,
+    standby: Arc<Standby>,
     loads: Arc<ServerLoads>,
     standing: Arc<RollbackCheck>,
     clocks: Arc<Clocks>,
@@ -130,7 +134,8 @@ impl Server {
         let clock = Arc::new(AgreedClock::default());
         let clocks = Arc::new(Clocks::new(clock.clone(), transport.clone()));
         let measuring = HealthMonitor::new(local.clone(), disk.clone(), transport.clone(), clock.clone());
-        let context = group_context(&directory, &local, &ring, &transport, &takes_part, began, clock)?;
+        let context =
+            group_context(&directory, &local, &ring, &transport, &takes_part, began, clock.clone())?;
         let standing = RollbackCheck::new(
             local.clone(),
             disk.clone(),
@@ -155,7 +160,24 @@ impl Server {
         let founding = Bootstrapper::new(local.clone(), meta.clone(), replicas.clone(), transport.clone());
         let requests = Requests::new(local.clone(), ring.clone(), replicas.clone(), disk.clone());
         let relays = Relays::new(ring.clone(), replicas.clone(), transport.clone());
-        let cuts = ConsistentSnapshots::new(local.clone(), ring.clone(), replicas.clone(), transport.clone());
+        let cuts = Arc::new(ConsistentSnapshots::new(
+            local.clone(),
+            ring.clone(),
+            replicas.clone(),
+            transport.clone(),
+        ));
+        let feed = Arc::new(Feed {
+            ring: ring.clone(),
+            replicas: replicas.clone(),
+            transport: transport.clone(),
+            liveness: liveness.clone(),
+            cuts: cuts.clone(),
+            clock,
+            buffer: local.tuning().feed.clone(),
+            consumers: Default::default(),
+        });
+        let standby =
+            Arc::new(Standby::new(local.config().cluster.clone(), feed.clone(), certificates.clone()));
         let loads = Arc::new(ServerLoads::new(local.id(), transport.clone(), liveness.clone()));
         let gossip = Arc::new(Gossip::new(local.id(), liveness.clone(), loads.clone(), transport.clone()));
         let program = Arc::new(OwnProgram::new(meta.clone(), &directory));
@@ -175,7 +197,9 @@ impl Server {
             hibernator: Arc::new(hibernator),
             requests: Arc::new(requests),
             relays: Arc::new(relays),
-            cuts: Arc::new(cuts),
+            cuts,
+            feed,
+            standby,
             loads,
             standing: Arc::new(standing),
             clocks,
@@ -229,6 +253,7 @@ impl Server {
         let port = Arc::new(NodePort {
             requests: self.requests.clone(),
             relays: self.relays.clone(),
+            standby: self.standby.clone(),
             admission: admission.clone(),
             certificates: self.certificates.clone(),
             slaves: listener.connected_slaves(),
@@ -238,6 +263,7 @@ impl Server {
                 liveness: self.liveness.clone(),
                 gossip: self.gossip.clone(),
                 cuts: self.cuts.clone(),
+                feed: self.feed.clone(),
                 loads: self.loads.clone(),
                 standing: self.standing.clone(),
                 clocks: self.clocks.clone(),
@@ -368,6 +394,11 @@ impl Server {
 
     pub fn cuts(&self) -> &ConsistentSnapshots {
         &self.cuts
+    }
+
+    /// Returns the part that answers requests for the change feed and about the cluster's role.
+    pub fn standby(&self) -> &Arc<Standby> {
+        &self.standby
     }
 
     pub fn founding(&self) -> &Bootstrapper {

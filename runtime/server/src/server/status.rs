@@ -8,6 +8,7 @@ use dkc_cluster::control::{
     MemberView, NodeStatus, QuotaStatus, RequestCounters, RoleStatus, RollCallAnswer, ServerStatus,
     StateSize, TabletStatus, TokensView,
 };
+use dkc_cluster::feed::FeedStatus;
 use dkc_cluster::ring::{MemberAction, Node, RingMap, TabletPlace};
 use dkc_cluster::versions::{DiskFormats, LOG_FORMAT};
 use dkc_platform::resident::resident_bytes;
@@ -120,6 +121,11 @@ impl Server {
             },
             quotas: self.quotas(),
             replica_problems: self.replica_checks.problems(),
+            feed: FeedStatus {
+                consumers: self.feed.consumers(),
+                buffered_bytes: self.feed.buffer.bytes(),
+                standby: self.standby.status(),
+            },
         }
     }
 

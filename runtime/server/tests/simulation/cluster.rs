@@ -93,6 +93,11 @@ impl Cluster {
         Cluster::of(entries, tablets, parameters)
     }
 
+    /// Like [`Cluster::new`], on other hosts. Their numbers start after `before`.
+    pub fn second(founders: u32, tablets: u16, before: u32, parameters: Parameters) -> Cluster {
+        Cluster::of((before + 1..=before + founders).map(entry).collect(), tablets, parameters)
+    }
+
     /// Three servers so far from each other, with parameters that allow for so much.
     pub fn apart(round_trip: Duration, allowed_ms: u64) -> Cluster {
         let parameters = Parameters { round_trip_ms: allowed_ms, ..Parameters::default() };
@@ -173,7 +178,7 @@ impl Cluster {
 
     /// A host that never was a member.
     pub fn fresh(&self) -> ServerEntry {
-        let fresh = entry(self.members.borrow().len() as u32 + 1);
+        let fresh = entry(self.founders[0].number.0 + self.members.borrow().len() as u32);
         if self.founders[0].zone.is_some() { in_zone(fresh) } else { fresh }
     }
 

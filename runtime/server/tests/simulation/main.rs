@@ -27,6 +27,7 @@ mod relay;
 mod scale;
 mod scenario;
 mod stalls;
+mod standby;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -25,8 +25,13 @@ const NOT_NOTICED_YET: [Mutant; 3] =
     [Mutant::DropWithoutVoteFloor, Mutant::ReadWhileSplitting, Mutant::ValuesMovedOutOfTurn];
 
 /// The mutants that have a dedicated test for the scenario that exposes them. The tests are in `leases`,
-/// `clocks`, `catching_up`, `stalls`, `put_back`, `crowded` and `pauses`.
-const PLAYED: [Mutant; 16] = [
+/// `clocks`, `catching_up`, `stalls`, `put_back`, `crowded`, `pauses` and `standby`.
+const PLAYED: [Mutant; 21] = [
+    Mutant::FeedSkipsEntry,
+    Mutant::FeedReordered,
+    Mutant::MarkerTooEarly,
+    Mutant::TwoPrimaries,
+    Mutant::StandbyReadsWhileApplying,
     Mutant::RemovedLeaderLingers,
     Mutant::RingMapWaitsForDrops,
     Mutant::RetryWithoutSession,

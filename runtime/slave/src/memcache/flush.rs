@@ -34,7 +34,10 @@ pub(super) async fn flush_all(service: &Service<Memcache>, when: Expiry) -> Resu
 fn partly_done(error: RouteError) -> RouteError {
     match error {
         RouteError::Unreachable { after_ms, why } => RouteError::Unknown { after_ms, why },
-        RouteError::Refused(why) => RouteError::Unknown { after_ms: 0, why },
+        // Every tablet of a standby refuses.
+        RouteError::Refused(why) if why != dkc_kv::standby::READ_ONLY => {
+            RouteError::Unknown { after_ms: 0, why }
+        }
         other => other,
     }
 }

@@ -143,6 +143,7 @@ impl WriteKind {
             | Write::Operations(_)
             | Write::Effects(_)
             | Write::Win { .. }
+            | Write::Standby(_)
             | Write::Notify { .. } => WriteKind::Store,
         }
     }

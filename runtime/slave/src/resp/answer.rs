@@ -2,6 +2,7 @@
 
 use dkc_kv::operation::{ReplyAggregation, gathered};
 use dkc_kv::quota::NO_SPACE;
+use dkc_kv::standby::{LOADING, READ_ONLY};
 use dkc_kv::{Fault, Record, Reply, Value};
 use dkc_platform::clock;
 use dkc_resp::{write_array_head, write_bulk_head, write_error, write_value};
@@ -143,7 +144,10 @@ fn take(outcome: &mut Outcome) -> Outcome {
 pub(super) fn partly_done(error: RouteError) -> RouteError {
     match error {
         RouteError::Unreachable { after_ms, why } => RouteError::Unknown { after_ms, why },
-        RouteError::Refused(why) => RouteError::Unknown { after_ms: 0, why },
+        // Every tablet of a standby refuses.
+        RouteError::Refused(why) if why != dkc_kv::standby::READ_ONLY => {
+            RouteError::Unknown { after_ms: 0, why }
+        }
         other => other,
     }
 }
@@ -169,7 +173,10 @@ pub(super) fn words_of(error: &RouteError) -> String {
         RouteError::NoRoom { .. } => NO_ROOM.to_owned(),
         RouteError::Unreachable { .. } if error.is_too_slow() => format!("ERR {error}"),
         RouteError::Unreachable { .. } => format!("CLUSTERDOWN {error}"),
-        RouteError::Refused(why) if why.starts_with(NO_SPACE) => why.clone(),
+        // These refusals begin with the error code that Redis uses for them.
+        RouteError::Refused(why) if why.starts_with(NO_SPACE) || why == READ_ONLY || why == LOADING => {
+            why.clone()
+        }
         RouteError::Refused(_) => format!("ERR {error}"),
     }
 }

@@ -160,6 +160,7 @@ impl Store {
             Outcome::Reply(reply) => Answer::Reply(reply),
             Outcome::Unknown => Answer::Unknown,
             Outcome::NoSession => Answer::NoSession,
+            Outcome::NotPrimary(mode) => panic!("{mode:?}"),
             Outcome::NotHere => panic!("every tablet has all slots"),
         })
     }

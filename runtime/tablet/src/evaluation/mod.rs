@@ -188,6 +188,7 @@ impl Evaluation {
             census: Default::default(),
             recount: tablet.recount.clone(),
             published: Vec::new(),
+            standby: tablet.standby.clone(),
             cursors: Default::default(),
             absent_watches: tablet.absent_watches.copy_for(watched, tablet.position()),
             ..*tablet

@@ -15,6 +15,7 @@ mod conversion;
 mod dump;
 mod encoding;
 mod events;
+pub mod feed;
 mod field_expiry;
 mod field_order;
 mod geo;

@@ -243,14 +243,19 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(answer(taken, true))
     }
 
-    fn put_member(&mut self, open: &mut OpenCollection, member: &[u8], score: f64) -> ActResult<(), R> {
+    pub(super) fn put_member(
+        &mut self,
+        open: &mut OpenCollection,
+        member: &[u8],
+        score: f64,
+    ) -> ActResult<(), R> {
         if let Some(old) = self.put_element(open, member, &score.to_be_bytes())? {
             self.set_entry(open, &entry_key(BY_SCORE, &by_score(score_of(&old), member)), None)?;
         }
         self.set_entry(open, &entry_key(BY_SCORE, &by_score(score, member)), Some(&[]))
     }
 
-    fn remove_member(&mut self, open: &mut OpenCollection, member: &[u8]) -> ActResult<bool, R> {
+    pub(super) fn remove_member(&mut self, open: &mut OpenCollection, member: &[u8]) -> ActResult<bool, R> {
         let Some(old) = self.remove_element(open, member)? else { return Ok(false) };
         self.set_entry(open, &entry_key(BY_SCORE, &by_score(score_of(&old), member)), None)?;
         Ok(true)

@@ -120,6 +120,7 @@ fn replies(outcomes: Vec<Outcome>) -> Vec<Reply> {
         Outcome::Unknown => panic!("unknown"),
         Outcome::NotHere => panic!("not here"),
         Outcome::NoSession => panic!("no session"),
+        Outcome::NotPrimary(mode) => panic!("{mode:?}"),
     };
     outcomes.into_iter().map(reply).collect()
 }

@@ -206,7 +206,14 @@ impl Model {
             (Write::Touch { expiry, .. } | Write::GetAndTouch { expiry, .. }, Some(old)) => {
                 (Record { expires_at_ms: resolve(*expiry), ..old }, false)
             }
-            (Write::Flush { .. } | Write::Operations(_) | Write::Effects(_) | Write::Notify { .. }, _) => {
+            (
+                Write::Flush { .. }
+                | Write::Operations(_)
+                | Write::Effects(_)
+                | Write::Notify { .. }
+                | Write::Standby(_),
+                _,
+            ) => {
                 return Reply::Done;
             }
         };

@@ -87,6 +87,42 @@ impl Schedule<'_> {
     }
 }
 
+/// Renders the service that keeps `backup follow` running.
+pub fn follow_service(
+    cluster: &ClusterName,
+    inventory: &str,
+    command: &[String],
+    is_of_system: bool,
+) -> String {
+    let (user, target) = if is_of_system { ("User=root\n", "multi-user") } else { ("", "default") };
+    let words: Vec<String> = command.iter().map(|part| word(part, true)).collect();
+    format!(
+        "# Written by dkc. To remove it: backup follow -n {cluster} --uninstall\n\
+         [Unit]\n\
+         Description=Continuous backup of the dkc cluster {cluster}\n\
+         After=network-online.target\n\
+         Wants=network-online.target\n\
+         StartLimitIntervalSec=0\n\
+         \n\
+         [Service]\n\
+         {user}\
+         {ENVIRONMENT}{}\n\
+         # Variables of an S3 server, if backups go there.\n\
+         EnvironmentFile=-%E/dkc/backup-{cluster}.env\n\
+         {COMMAND}{}\n\
+         Restart=always\n\
+         RestartSec=5\n\
+         # Like Ctrl-C, this stores the last changes first.\n\
+         KillSignal=SIGINT\n\
+         NoNewPrivileges=yes\n\
+         \n\
+         [Install]\n\
+         WantedBy={target}.target\n",
+        environment(inventory),
+        words.join(" ")
+    )
+}
+
 fn environment(inventory: &str) -> String {
     word(&format!("DKC_INVENTORY={inventory}"), false)
 }

@@ -14,6 +14,7 @@ use dkc_kv::operation::StreamAct;
 use dkc_kv::operation::stream::{IdRange, StreamId};
 use dkc_kv::{Key, Value};
 use rows::{Group, entry_values, keyed};
+pub use transfer::stream_part_id;
 
 use super::{ActResult, key_of, misrouted};
 use crate::Rows;

@@ -1,20 +1,34 @@
 //! Exports and imports a whole stream with its groups, for exports, backups, `DUMP` and `RESTORE`.
+//! Also applies the changed parts of a stream on a standby.
 
 use bytes::Bytes;
+use dkc_kv::change::{Element, StreamPartId};
 use dkc_kv::codec::pack;
 use dkc_kv::operation::stream::{StreamId, StreamPage, StreamPart};
 use dkc_kv::{Fault, Key, Value};
 
-use super::rows::{Consumer, Group, PendingEntry, State, Stream, check_name, id_of, split_group};
+use super::rows::{Consumer, Group, PendingEntry, State, Stream, check_name, id_of, key_in, split_group};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{BY_CONSUMER, CONSUMER, ELEMENT, GROUP, REVERSED, STATE};
-use crate::operations::layout::entry_key;
+use crate::operations::layout::{OpenCollection, entry_key};
 use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
 use crate::view::View;
 
 /// A stream is exported in pieces. A piece ends once it has reached this size.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
+
+/// Identifies the part that an entry of a stream holds.
+pub fn stream_part_id(mark: u8, name: &[u8]) -> StreamPartId {
+    let ((group, rest), copy) = (split_group(name), Bytes::copy_from_slice);
+    match mark {
+        ELEMENT => StreamPartId::Entry(id_of(name)),
+        STATE => StreamPartId::State,
+        GROUP => StreamPartId::Group(copy(name)),
+        CONSUMER => StreamPartId::Consumer(copy(group), copy(rest)),
+        _ => StreamPartId::Pending(copy(group), id_of(rest)),
+    }
+}
 
 impl<R: Rows> View<'_, R> {
     pub(super) fn export_stream(&self, key: &Key, from: &[u8]) -> ActResult<Value, R> {
@@ -49,7 +63,12 @@ impl<R: Rows> View<'_, R> {
         Ok((parts.into_iter().collect::<ActResult<_, R>>()?, next))
     }
 
-    fn stream_part(&self, mark: u8, name: &[u8], value: &[u8]) -> ActResult<StreamPart<Bytes>, R> {
+    pub(in crate::operations) fn stream_part(
+        &self,
+        mark: u8,
+        name: &[u8],
+        value: &[u8],
+    ) -> ActResult<StreamPart<Bytes>, R> {
         Ok(match mark {
             ELEMENT => StreamPart::Entry { id: id_of(name), fields: self.decoded(value)? },
             STATE => {
@@ -106,40 +125,77 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.check_parts(parts)?;
         let mut stream = self.stream_or_new(key)?;
         for part in parts {
-            if let StreamPart::Consumer { group, .. } | StreamPart::Pending { group, .. } = part
-                && self.view().entry_value(&stream.open, &entry_key(GROUP, group))?.is_none()
-            {
-                self.put_group(&mut stream, group, Group::default())?;
-            }
-            match part.clone() {
-                StreamPart::Entry { id, fields } => self.put_entry(&mut stream, id, &fields)?,
-                StreamPart::State { last, added, deleted_max } => {
-                    stream.state = State {
-                        last: last.max(stream.state.last),
-                        added: added.max(stream.length()),
-                        deleted_max,
-                        ..stream.state
-                    };
-                }
-                StreamPart::Group { group, last, entries_read } => {
-                    self.put_group(&mut stream, &group, Group { last, entries_read })?
-                }
-                StreamPart::Consumer { group, consumer, seen_ms } => {
-                    self.change_consumer(&mut stream, &group, &consumer, &|consumer| {
-                        consumer.seen_ms = seen_ms
-                    })?
-                }
-                StreamPart::Pending { group, consumer, id, delivered_ms, deliveries } => {
-                    self.set_pending(
-                        &mut stream,
-                        &group,
-                        id,
-                        Some(PendingEntry { consumer, delivered_ms, deliveries }),
-                    )?;
-                }
-            }
+            self.import_part(&mut stream, part)?;
         }
         self.close_stream(stream)?;
         Ok(Value::OKAY)
+    }
+
+    fn import_part(&mut self, stream: &mut Stream, part: &StreamPart<Bytes>) -> ActResult<(), R> {
+        if let StreamPart::Consumer { group, .. } | StreamPart::Pending { group, .. } = part
+            && self.view().entry_value(&stream.open, &entry_key(GROUP, group))?.is_none()
+        {
+            self.put_group(stream, group, Group::default())?;
+        }
+        match part.clone() {
+            StreamPart::Entry { id, fields } => self.put_entry(stream, id, &fields)?,
+            StreamPart::State { last, added, deleted_max } => {
+                stream.state = State {
+                    last: last.max(stream.state.last),
+                    added: added.max(stream.length()),
+                    deleted_max,
+                    ..stream.state
+                };
+            }
+            StreamPart::Group { group, last, entries_read } => {
+                self.put_group(stream, &group, Group { last, entries_read })?
+            }
+            StreamPart::Consumer { group, consumer, seen_ms } => {
+                self.change_consumer(stream, &group, &consumer, &|consumer| consumer.seen_ms = seen_ms)?
+            }
+            StreamPart::Pending { group, consumer, id, delivered_ms, deliveries } => {
+                self.set_pending(
+                    stream,
+                    &group,
+                    id,
+                    Some(PendingEntry { consumer, delivered_ms, deliveries }),
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies changes from the change feed. The caller must write the head of the returned collection.
+    pub fn replay_stream(
+        &mut self,
+        open: OpenCollection,
+        elements: &[Element],
+    ) -> ActResult<OpenCollection, R> {
+        let state = self.view().typed(&open, &[STATE])?.unwrap_or_default();
+        let mut stream = Stream { open, state };
+        for element in elements {
+            match element {
+                // Unlike an import, this may lower the last id, as `XSETID` can.
+                &Element::StreamPart(StreamPart::State { last, added, deleted_max }) => {
+                    stream.state = State { last, added, deleted_max, ..stream.state };
+                }
+                Element::StreamPart(part) => self.import_part(&mut stream, part)?,
+                Element::RemoveStreamPart(StreamPartId::Entry(id)) => {
+                    drop(self.remove_entries(&mut stream, &[*id])?)
+                }
+                Element::RemoveStreamPart(StreamPartId::Group(group)) => {
+                    self.set_entry(&mut stream.open, &entry_key(GROUP, group), None)?;
+                }
+                Element::RemoveStreamPart(StreamPartId::Consumer(group, consumer)) => {
+                    self.set_entry(&mut stream.open, &key_in(CONSUMER, group, consumer), None)?;
+                }
+                Element::RemoveStreamPart(StreamPartId::Pending(group, id)) => {
+                    self.set_pending(&mut stream, group, *id, None)?;
+                }
+                _ => {}
+            }
+        }
+        self.set_entry(&mut stream.open, &[STATE], Some(&pack(&stream.state)))?;
+        Ok(stream.open)
     }
 }

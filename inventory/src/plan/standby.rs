@@ -1,0 +1,308 @@
+//! Plans `standby create`, `standby promote` and `standby remove`.
+//!
+//! The clusters themselves store who follows whom, so the inventory does not change and a plan holds no
+//! token.
+
+use dkc_base::ids::ClusterName;
+use dkc_cluster::feed::{ClusterRole, StandbyStatus};
+
+use super::backup::{one_step, serving};
+use super::header::endpoints;
+use super::restore::present_records;
+use super::{
+    Action, ClusterAction, Danger, Endpoint, LaunchRequest, Operation, Plan, PlanRefusals, Refusal, Step,
+    launch,
+};
+use crate::edit::counted;
+use crate::error_ids;
+use crate::model::{Inventory, NodeName};
+use crate::observed::ObservedState;
+use crate::ring_facts::{RingFacts, amount};
+
+/// The arguments of `standby create`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StandbyRequest {
+    /// The operation's id and command line.
+    pub operation: Operation,
+    /// The cluster to follow.
+    pub primary: ClusterName,
+    /// The cluster that becomes the standby.
+    pub standby: ClusterName,
+    /// The operator, for example `ann@admin1`.
+    pub holder: String,
+    /// The launch of the standby, if it is a new cluster.
+    pub launch: Option<LaunchRequest>,
+    /// The step that backs up a former primary, in case it has writes that the new primary lacks.
+    pub backup: ClusterAction,
+}
+
+fn refuse(what: String, advice: String) -> PlanRefusals {
+    Refusal::new(error_ids::STANDBY, what).advise([advice]).into()
+}
+
+/// Adds a step in a phase of its own.
+fn append(plan: &mut Plan, endpoints: &[Endpoint], action: ClusterAction) {
+    let Some(host) = endpoints.first().map(|endpoint| endpoint.host.clone()) else { return };
+    let (number, phase) = plan.steps.last().map_or((1, 1), |last| (last.number + 1, last.phase + 1));
+    let action = Action::Cluster { endpoints: endpoints.to_vec(), action };
+    plan.steps.push(Step { number, phase, host, node: None, action });
+}
+
+fn is_partner(inventory: &Inventory, status: &StandbyStatus, cluster: &ClusterName) -> bool {
+    inventory.clusters.get(cluster).is_some_and(|known| known.id == status.partner_id)
+}
+
+/// Plans to make a new cluster, an empty one or a former primary the standby.
+pub fn create_standby(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &StandbyRequest,
+) -> Result<Plan, PlanRefusals> {
+    let StandbyRequest { operation, primary, standby, holder, .. } = request;
+    let source = serving(inventory, observed, primary)?;
+    if let Some(StandbyStatus { partner, .. }) = source.standby().filter(|it| it.role != ClusterRole::Primary)
+    {
+        let what = format!("only a primary can have a standby, and the primary of {primary} is {partner}");
+        return Err(refuse(what, format!("standby status -n {primary}")));
+    }
+    if let Some(other) = source.standby().filter(|status| !is_partner(inventory, status, standby)) {
+        let what = format!("{primary} is already paired with {}", other.partner);
+        return Err(refuse(
+            what,
+            format!("a primary has one standby; to replace it: standby remove -n {primary}"),
+        ));
+    }
+    let target = RingFacts::of(inventory, observed, standby).and_then(|facts| facts.standby());
+    if source.standby().is_none() && target.is_some_and(|it| is_partner(inventory, it, primary)) {
+        let what = format!(
+            "{primary} no longer knows {standby}; if it was rebuilt, {standby} has the only copy of the data"
+        );
+        let advice = format!(
+            "to keep that data: standby remove -n {standby}; to discard it: destroy cluster -n {standby}"
+        );
+        return Err(refuse(what, advice));
+    }
+    check_value_limit(inventory, primary, standby)?;
+    let mut plan = match &request.launch {
+        Some(request) => launch(inventory, observed, request)?,
+        None => Plan::new(inventory, operation, Danger::Disruptive),
+    };
+    let launched = plan.steps.iter().rev().find_map(|step| match &step.action {
+        Action::Cluster { endpoints, .. } => Some(endpoints.clone()),
+        Action::Host(_) => None,
+    });
+    let servers = launched.unwrap_or_else(|| endpoints(inventory, observed, standby));
+    if request.launch.is_none() || RingFacts::of(inventory, observed, standby).is_some() {
+        let was_forced = source.standby().is_none_or(|status| status.was_forced);
+        if is_former_primary(inventory, &serving(inventory, observed, standby)?, request)? && was_forced {
+            plan.impact.push(format!(
+                "{standby} may have writes that {primary} never got; they are saved in a backup first"
+            ));
+            append(&mut plan, &servers, request.backup.clone());
+        }
+    }
+    let bytes = source.view.ring.tablets.iter().map(|place| source.tablet_bytes(place.tablet)).sum();
+    plan.impact.extend([
+        format!(
+            "{standby} copies what it lacks of the {} in {primary}, follows every change, and refuses writes",
+            amount(bytes)
+        ),
+        format!("the servers of both clusters and the slaves of {primary} must reach the servers of both"),
+        "neither cluster can be rolled back to a release without standby clusters afterwards".into(),
+    ]);
+    plan.undo = format!("standby remove -n {standby}");
+    let follow = ClusterAction::BecomeStandby {
+        cluster: standby.clone(),
+        primary: primary.clone(),
+        primary_endpoints: endpoints(inventory, observed, primary),
+        by: holder.clone(),
+    };
+    append(&mut plan, &servers, follow);
+    append(&mut plan, &servers, ClusterAction::WaitStandby);
+    Ok(plan)
+}
+
+fn check_value_limit(
+    inventory: &Inventory,
+    primary: &ClusterName,
+    standby: &ClusterName,
+) -> Result<(), PlanRefusals> {
+    let limit = |name| Some(inventory.parameters_of(inventory.clusters.get(name)?).ok()?.value_max_bytes);
+    match limit(primary).zip(limit(standby)) {
+        Some((needed, most)) if most < needed => Err(refuse(
+            format!("{primary} accepts values of {needed} bytes, but {standby} only of {most}"),
+            format!("give {standby} the parameter value_max_bytes={needed}"),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether the future standby is fenced. Refuses a cluster whose data would be lost.
+fn is_former_primary(
+    inventory: &Inventory,
+    facts: &RingFacts<'_>,
+    request: &StandbyRequest,
+) -> Result<bool, PlanRefusals> {
+    let StandbyRequest { primary, standby, .. } = request;
+    match facts.standby() {
+        Some(status) if !is_partner(inventory, status, primary) => Err(refuse(
+            format!("{standby} is already paired with {}", status.partner),
+            format!("standby status -n {standby}"),
+        )),
+        Some(status) if status.role == ClusterRole::Primary => Err(refuse(
+            format!(
+                "{standby} still accepts writes; the promoted cluster fences the other as soon as it reaches it"
+            ),
+            format!("standby status -n {primary}"),
+        )),
+        Some(status) => Ok(status.role == ClusterRole::Fenced),
+        None => match present_records(facts) {
+            0 => Ok(false),
+            present => {
+                let what = format!("{standby} is not empty: it has {}", counted(present, "record"));
+                let advice = format!("name a new cluster: standby create -n {primary} --as NEW HOST:PORT…");
+                Err(Refusal::new(error_ids::NOT_EMPTY, what).advise([advice]).into())
+            }
+        },
+    }
+}
+
+fn paired<'a>(
+    inventory: &Inventory,
+    observed: &'a ObservedState,
+    cluster: &ClusterName,
+) -> Result<&'a StandbyStatus, PlanRefusals> {
+    serving(inventory, observed, cluster)?.standby().ok_or_else(|| {
+        refuse(
+            format!("{cluster} is not paired with another cluster"),
+            format!("standby create -n {cluster} --as NEW HOST:PORT…"),
+        )
+    })
+}
+
+/// Plans to make a standby the primary. The plan is empty if the cluster is the primary already.
+pub fn promote_standby(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    operation: &Operation,
+    cluster: &ClusterName,
+    is_forced: bool,
+) -> Result<Plan, PlanRefusals> {
+    let status = paired(inventory, observed, cluster)?;
+    let partner = &status.partner;
+    let mut plan =
+        Plan::new(inventory, operation, if is_forced { Danger::LosesData } else { Danger::Disruptive });
+    match (status.role, status.moment_ms, &status.trouble) {
+        (ClusterRole::Primary, ..) => return Ok(Plan::new(inventory, operation, Danger::Read)),
+        (ClusterRole::Standby, None, _) => {
+            return Err(refuse(
+                format!("{cluster} has no complete copy yet"),
+                format!("standby status -n {cluster}"),
+            ));
+        }
+        _ if is_forced => {}
+        (ClusterRole::Fenced, ..) => {
+            let what = format!("{cluster} is fenced, and lacks the writes that {partner} has accepted since");
+            return Err(refuse(
+                what,
+                format!("let it catch up first: standby create -n {partner} --as {cluster}"),
+            ));
+        }
+        (_, _, None) if status.copied_percent.is_some() => {
+            let what = format!("{cluster} is still comparing its keys with those of {partner}");
+            return Err(refuse(what, format!("wait until it follows again: standby status -n {cluster}")));
+        }
+        (_, _, Some(trouble)) => {
+            let advice = format!(
+                "if {partner} is lost, accept the loss of its last writes: standby promote -n {cluster} --force"
+            );
+            return Err(refuse(format!("{cluster} cannot follow {partner}: {trouble}"), advice));
+        }
+        _ => {}
+    }
+    if is_forced && status.role == ClusterRole::Standby && status.trouble.is_none() {
+        plan.impact
+            .push(format!("{cluster} reports no problem with {partner}; without --force, no write is lost"));
+    }
+    if is_forced {
+        plan.confirm = Some(format!("{cluster}@g{}", inventory.generation));
+        plan.impact.push(match status.moment_ms.zip(status.lag_ms) {
+            Some((moment_ms, lag_ms)) => {
+                let moment = humantime::format_rfc3339_seconds(
+                    std::time::UNIX_EPOCH + std::time::Duration::from_millis(moment_ms),
+                );
+                format!(
+                    "writes that {partner} accepted after {moment}, {} s ago, will be missing",
+                    lag_ms / 1000
+                )
+            }
+            None => format!("writes that {partner} accepted since {cluster} was fenced will be missing"),
+        });
+        plan.impact.push(format!(
+            "{partner} may accept writes until {cluster} reaches and fences it; stop it if you can"
+        ));
+    } else {
+        plan.impact.push(format!(
+            "writes pause briefly, none is lost, and {partner} refuses all requests afterwards"
+        ));
+    }
+    plan.impact.push(format!("the slaves of {partner} switch to {cluster} automatically"));
+    plan.impact.push(format!("backups and data watch do not switch: set them up for {cluster}"));
+    for slave in stranded_slaves(inventory, observed, partner) {
+        plan.impact.push(format!("{slave} has not reached {cluster}, so it may not switch"));
+    }
+    plan.undo = format!("standby create -n {cluster} --as {partner}, then standby promote -n {partner}");
+    one_step(&mut plan, inventory, observed, cluster, ClusterAction::Promote { is_forced });
+    Ok(plan)
+}
+
+/// Returns the running slaves of a cluster that have no connection to its partner.
+fn stranded_slaves(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Vec<NodeName> {
+    let is_running = |node: &NodeName| observed.node(node).is_some_and(|view| view.status.is_some());
+    let is_stranded = |node: &NodeName| {
+        !node.is_server()
+            && is_running(node)
+            && !observed.partner_link(node).is_some_and(|link| link.is_reached)
+    };
+    inventory.nodes_of(cluster).into_iter().filter(is_stranded).collect()
+}
+
+/// Plans to separate a cluster from its partner. A partner that does not answer keeps its role.
+pub fn remove_standby(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    operation: &Operation,
+    cluster: &ClusterName,
+) -> Result<Plan, PlanRefusals> {
+    let own = paired(inventory, observed, cluster)?;
+    let partner = &own.partner;
+    let other = paired(inventory, observed, partner).ok();
+    let other =
+        other.filter(|status| is_partner(inventory, own, partner) && is_partner(inventory, status, cluster));
+    let mut plan = Plan::new(inventory, operation, Danger::Disruptive);
+    if other.is_none() {
+        plan.impact.push(format!("{partner} does not answer as its partner, and is not changed"));
+    }
+    let mut both: Vec<_> =
+        [(cluster, own)].into_iter().chain(other.map(|status| (partner, status))).collect();
+    both.sort_by_key(|(_, status)| status.role == ClusterRole::Primary);
+    for (name, status) in both {
+        if status.role == ClusterRole::Standby && status.moment_ms.is_none() {
+            plan.impact
+                .push(format!("{name} has no complete copy and stays unusable: destroy cluster -n {name}"));
+            continue;
+        }
+        plan.impact.push(match status.role {
+            ClusterRole::Primary => format!("{name} has no standby afterwards"),
+            _ => format!("{name} keeps its present data and accepts writes; every slave stays with the cluster that it uses now"),
+        });
+        append(
+            &mut plan,
+            &endpoints(inventory, observed, name),
+            ClusterAction::Unpair { cluster: name.clone() },
+        );
+    }
+    plan.impact.push("the link tokens stay valid; token list shows them, and token revoke ends them".into());
+    plan.undo = "standby create, with a new or an empty cluster".into();
+    Ok(plan)
+}

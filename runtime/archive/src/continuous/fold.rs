@@ -1,0 +1,310 @@
+//! Applies the changes up to a moment to a base, and writes the result as a backup.
+//!
+//! The changes are spread over temporary files by the hash of their key, and so are the base's records of
+//! those keys. Each file is then folded in memory. The other records of the base are copied. Memory therefore
+//! holds eight bytes for each changed key, and the values of one file.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Seek as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::SnapshotPage;
+use dkc_cluster::feed::FeedPosition;
+use dkc_cluster::ring::slot_of;
+use dkc_kv::Key;
+use dkc_kv::change::{Change, Edit, KeyValue, Slots};
+use dkc_kv::codec::{pack, unpack};
+use dkc_platform::durable_file;
+
+use super::records::{edit_of, records_of};
+use super::{Run, Segment, SegmentName};
+use crate::seal::Identities;
+use crate::store::Store;
+use crate::{ArchiveError, Backup, FILE_MODE, Selection, TabletWriter};
+
+const SPOOL_FILES: u64 = 128;
+/// The number of segments that are read at once, which hides the latency of a bucket or a host.
+const READERS: usize = 8;
+const READ_ATTEMPTS: u32 = 4;
+const READ_PAUSE: Duration = Duration::from_secs(1);
+
+/// The inputs of a restore to a moment.
+pub struct Fold<'a> {
+    /// One of the run's bases. It must be unlocked.
+    pub base: &'a Backup,
+    pub run: &'a Run,
+    /// The directory of the run's segments.
+    pub store: &'a dyn Store,
+    pub identities: Option<&'a Identities>,
+    pub selection: Selection<'a>,
+    /// The wanted moment, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// Is told the files that are done and their total. It returns false to stop.
+    pub on_progress: &'a dyn Fn(u64, u64) -> bool,
+}
+
+/// The outcome of a fold.
+#[derive(Debug, Default)]
+pub struct Folded {
+    /// The latest moment with a known state that is not after the wanted one.
+    pub moment_ms: u64,
+    /// The keys that are left out, because a change did not fit their value.
+    pub misfits: Vec<Key>,
+}
+
+/// The flushes of each namespace and range of slots, each with the number of the last one.
+#[derive(Default)]
+struct Flushes(BTreeMap<Namespace, BTreeMap<Slots, u64>>);
+
+impl Flushes {
+    /// Returns whether the change with this number was flushed later. The base has the number 0.
+    fn removes(&self, key: &Key, number: u64) -> bool {
+        self.0.get(&key.namespace).is_some_and(|ranges| {
+            let slot = slot_of(&key.namespace, &key.bytes).0;
+            ranges.iter().any(|(slots, last)| *last > number && slots.contains(slot))
+        })
+    }
+}
+
+/// Temporary files of numbered edits. They have no names, so no decrypted data outlives the process.
+struct Spool {
+    path: PathBuf,
+    files: Vec<BufWriter<File>>,
+}
+
+impl Spool {
+    fn new(directory: &Path) -> Result<Spool, ArchiveError> {
+        let path = directory.join(format!(".spool-{}", uuid::Uuid::new_v4()));
+        let open = |_| -> io::Result<_> {
+            durable_file::create_new(&path, FILE_MODE)?;
+            let file = File::options().read(true).write(true).open(&path);
+            fs::remove_file(&path)?;
+            Ok(BufWriter::new(file?))
+        };
+        let files = (0..SPOOL_FILES).map(open).collect::<Result<_, _>>();
+        Ok(Spool { files: files.map_err(ArchiveError::file("create", &path))?, path })
+    }
+
+    fn push(&mut self, number: u64, key: &Key, edit: &Edit) -> Result<(), ArchiveError> {
+        let (packed, file) =
+            (pack(&(number, key, edit)), &mut self.files[(key.fingerprint() % SPOOL_FILES) as usize]);
+        let written =
+            file.write_all(&(packed.len() as u64).to_le_bytes()).and_then(|()| file.write_all(&packed));
+        written.map_err(|source| ArchiveError::file("write", &self.path)(source))
+    }
+
+    /// Passes on the edits of the last file in their order, and closes it.
+    fn drain_last(&mut self, mut take: impl FnMut(u64, Key, Edit)) -> Result<(), ArchiveError> {
+        let Some(file) = self.files.pop() else { return Ok(()) };
+        let read = || -> io::Result<()> {
+            let mut from = BufReader::new(file.into_inner()?);
+            from.rewind()?;
+            while !from.fill_buf()?.is_empty() {
+                let mut length = [0; 8];
+                from.read_exact(&mut length)?;
+                let mut packed = vec![0; u64::from_le_bytes(length) as usize];
+                from.read_exact(&mut packed)?;
+                let (number, key, edit) = unpack(&packed, "edit").map_err(io::Error::other)?;
+                take(number, key, edit);
+            }
+            Ok(())
+        };
+        read().map_err(ArchiveError::file("read", &self.path))
+    }
+}
+
+/// The changes after the base, up to the moment.
+struct Later {
+    spool: Spool,
+    /// The fingerprints of the changed keys.
+    keys: HashSet<u64>,
+    flushes: Flushes,
+    count: u64,
+}
+
+impl Fold<'_> {
+    /// Writes the selected records. `scratch` is a local directory for temporary files.
+    pub fn write(&self, scratch: &Path, to: &mut TabletWriter<'_>) -> Result<Folded, ArchiveError> {
+        let segments = self.segments()?;
+        let total = (segments.len() + self.base.manifest.chunks.len()) as u64 + SPOOL_FILES;
+        let mut done = 0;
+        let mut advance = || {
+            done += 1;
+            let stopped =
+                || ArchiveError::file("read", &self.store.path(""))(io::ErrorKind::Interrupted.into());
+            (self.on_progress)(done, total).then_some(()).ok_or_else(stopped)
+        };
+        let mut later = Later {
+            spool: Spool::new(scratch)?,
+            keys: HashSet::new(),
+            flushes: Flushes::default(),
+            count: 0,
+        };
+        let moment_ms = self.spool_changes(segments, &mut later, &mut advance)?;
+        let mut earlier = self.copy_base(scratch, &later, to, &mut advance)?;
+        let mut misfits = Vec::new();
+        for _ in 0..SPOOL_FILES {
+            // `None` stands for a value that is unknown until a change replaces it.
+            let mut values: BTreeMap<(Namespace, bytes::Bytes), Option<KeyValue>> = BTreeMap::new();
+            let mut apply = |number, key: Key, edit: Edit| {
+                if later.flushes.removes(&key, number) {
+                    return;
+                }
+                let value =
+                    values.entry((key.namespace, key.bytes)).or_insert_with(|| Some(KeyValue::default()));
+                let mut next = value.take().unwrap_or_default();
+                *value = next.apply(edit).ok().map(|()| next);
+            };
+            earlier.drain_last(&mut apply)?;
+            later.spool.drain_last(&mut apply)?;
+            for ((namespace, bytes), value) in values {
+                match value {
+                    Some(value) => to.take(&SnapshotPage {
+                        namespace,
+                        records: records_of(&bytes, value.into_edits()),
+                        next: None,
+                    })?,
+                    None => misfits.push(Key { namespace, bytes }),
+                }
+            }
+            advance()?;
+        }
+        Ok(Folded { moment_ms, misfits })
+    }
+
+    fn position(&self) -> FeedPosition {
+        self.base.manifest.position.as_deref().and_then(FeedPosition::of_word).unwrap_or_default()
+    }
+
+    /// Returns the segments between the base and the moment.
+    fn segments(&self) -> Result<&[SegmentName], ArchiveError> {
+        let all = &self.run.segments;
+        let mut first = self.run.segments_before(&self.base.manifest);
+        if first > 0
+            && !all[first].open(self.store).is_ok_and(|opened| self.position().is_at_least(&opened.start))
+        {
+            first = 0;
+        }
+        Ok(&all[first..all.partition_point(|name| name.from_ms < self.at_ms).max(first)])
+    }
+
+    /// Returns the moment that the changes lead to.
+    fn spool_changes(
+        &self,
+        segments: &[SegmentName],
+        later: &mut Later,
+        advance: &mut dyn FnMut() -> Result<(), ArchiveError>,
+    ) -> Result<u64, ArchiveError> {
+        let (position, mut moment_ms) = (self.position(), self.base.manifest.taken_at_ms);
+        let mut previous_end = None;
+        for names in segments.chunks(READERS) {
+            for (name, segment) in names.iter().zip(self.read(names)) {
+                advance()?;
+                let Some(segment) = segment? else {
+                    (moment_ms, previous_end) = (moment_ms.max(name.to_ms.min(self.at_ms)), None);
+                    continue;
+                };
+                if previous_end.replace(segment.end().clone()).is_some_and(|end| end != segment.start) {
+                    return Err(name.damaged(self.store, "it does not continue the segment before it"));
+                }
+                for step in segment.steps.into_iter().take_while(|step| step.marker.time_ms <= self.at_ms) {
+                    moment_ms = moment_ms.max(step.marker.time_ms);
+                    for change in step.entries.into_iter().flat_map(|entry| position.later_changes(entry)) {
+                        self.spool(change, later)?;
+                    }
+                }
+            }
+        }
+        Ok(moment_ms)
+    }
+
+    /// Reads segments concurrently. An idle segment is not read, because it may have been replaced.
+    fn read(&self, names: &[SegmentName]) -> Vec<Result<Option<Segment>, ArchiveError>> {
+        let (store, identities) = (self.store, self.identities);
+        std::thread::scope(|scope| {
+            let read = |name: SegmentName| {
+                scope.spawn(move || {
+                    (!name.is_idle).then(|| read_patiently(name, store, identities)).transpose()
+                })
+            };
+            let readers: Vec<_> = names.iter().copied().map(read).collect();
+            readers
+                .into_iter()
+                .map(|reader| reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+                .collect()
+        })
+    }
+
+    fn spool(&self, change: Change, later: &mut Later) -> Result<(), ArchiveError> {
+        later.count += 1;
+        match change {
+            Change::Flush(namespace, slots) => {
+                later.flushes.0.entry(namespace).or_default().insert(slots, later.count);
+            }
+            Change::Key(key, edit)
+                if self.selection.has_namespace(&key.namespace) && self.selection.has_key(&key.bytes) =>
+            {
+                later.keys.insert(key.fingerprint());
+                later.spool.push(later.count, &key, &edit)?;
+            }
+            Change::Key(..) => {}
+        }
+        Ok(())
+    }
+
+    /// Copies the records that have not changed, and returns the others.
+    fn copy_base(
+        &self,
+        scratch: &Path,
+        later: &Later,
+        to: &mut TabletWriter<'_>,
+        advance: &mut dyn FnMut() -> Result<(), ArchiveError>,
+    ) -> Result<Spool, ArchiveError> {
+        let mut changed = Spool::new(scratch)?;
+        for chunk in &self.base.manifest.chunks {
+            advance()?;
+            if !self.selection.is_in(chunk) {
+                continue;
+            }
+            let malformed = || ArchiveError::Damaged {
+                path: self.base.place().shown(),
+                why: "a record is malformed".into(),
+            };
+            let mut reader = self.base.chunk(chunk, None)?;
+            let mut page =
+                SnapshotPage { namespace: chunk.namespace.clone(), records: Vec::new(), next: None };
+            while let Some((record, _)) = reader.next_record()? {
+                let bytes = record.key.to_bytes().map_err(|_| malformed())?.into();
+                let key = Key { namespace: chunk.namespace.clone(), bytes };
+                if !self.selection.has_key(&key.bytes) || later.flushes.removes(&key, 0) {
+                    continue;
+                }
+                if later.keys.contains(&key.fingerprint()) {
+                    changed.push(0, &key, &edit_of(&record).ok_or_else(malformed)?)?;
+                } else {
+                    page.records = vec![record];
+                    to.take(&page)?;
+                }
+            }
+        }
+        Ok(changed)
+    }
+}
+
+/// Repeats a read that fails, because a replay of thousands of files must survive a lost connection.
+fn read_patiently(
+    name: SegmentName,
+    store: &dyn Store,
+    identities: Option<&Identities>,
+) -> Result<Segment, ArchiveError> {
+    for _ in 1..READ_ATTEMPTS {
+        match name.read(store, identities) {
+            Err(ArchiveError::File { .. }) => std::thread::sleep(READ_PAUSE),
+            result => return result,
+        }
+    }
+    name.read(store, identities)
+}

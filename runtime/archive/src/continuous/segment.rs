@@ -1,0 +1,191 @@
+//! Reads and writes segments.
+//!
+//! A segment starts with a line of JSON, which is never encrypted, so that `backup follow` can continue
+//! without a secret key. The rest is a list of [`Step`]s, packed with postcard, compressed with zstd and
+//! optionally encrypted with age.
+
+use std::fmt;
+use std::io::{self, BufRead as _, BufReader, Read};
+
+use dkc_base::ids::ClusterId;
+use dkc_cluster::feed::{EntryChanges, FeedPosition, Marker};
+use dkc_kv::change::packed_bytes;
+use dkc_kv::codec::{pack, unpack};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::ArchiveError;
+use crate::seal::{self, EncryptingWriter, Identities};
+use crate::store::Store;
+
+const FORMAT: u32 = 1;
+const LEVEL: i32 = 3;
+const HEADER_MAX_BYTES: u64 = 4 * 1024 * 1024;
+const CHANGES_SUFFIX: &str = "changes";
+const IDLE_SUFFIX: &str = "idle";
+
+/// The changes that lead to a marker from the previous one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    pub marker: Marker,
+    pub entries: Vec<EntryChanges>,
+}
+
+impl Step {
+    /// Returns its size before compression.
+    pub fn size_bytes(&self) -> usize {
+        packed_bytes(self)
+    }
+}
+
+/// The facts in a segment's file name. They suffice to find the runs in a listing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SegmentName {
+    /// A random number that changes after every gap.
+    pub chain: u32,
+    /// The time of its last marker, in milliseconds since the Unix epoch.
+    pub to_ms: u64,
+    /// The time of the marker before its first change.
+    pub from_ms: u64,
+    /// Whether it has no changes.
+    pub is_idle: bool,
+}
+
+impl fmt::Display for SegmentName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let suffix = if self.is_idle { IDLE_SUFFIX } else { CHANGES_SUFFIX };
+        write!(f, "{:08x}-{:013}-{:013}.{suffix}", self.chain, self.from_ms, self.to_ms)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Header {
+    format: u32,
+    pub cluster_id: ClusterId,
+    start: String,
+    end: String,
+    encrypted_to: Vec<String>,
+    /// Covers the name, the other fields and the stored body.
+    sha256: String,
+}
+
+impl Header {
+    fn digest(&self, name: SegmentName, body: &[u8]) -> String {
+        let Header { cluster_id, start, end, encrypted_to, .. } = self;
+        let fields = format!("{name} {cluster_id} {start} {end} {}\n", encrypted_to.join(" "));
+        hex::encode(Sha256::new_with_prefix(fields).chain_update(body).finalize())
+    }
+}
+
+/// The content of a segment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Segment {
+    pub chain: u32,
+    pub cluster_id: ClusterId,
+    /// The marker before the first step.
+    pub start: Marker,
+    /// The steps, with rising times.
+    pub steps: Vec<Step>,
+}
+
+impl Segment {
+    /// Returns the last marker.
+    pub fn end(&self) -> &Marker {
+        self.steps.last().map_or(&self.start, |step| &step.marker)
+    }
+
+    pub fn name(&self) -> SegmentName {
+        let is_idle = self.steps.iter().all(|step| step.entries.is_empty());
+        SegmentName { chain: self.chain, from_ms: self.start.time_ms, to_ms: self.end().time_ms, is_idle }
+    }
+
+    /// Writes the segment durably.
+    pub fn write(&self, store: &dyn Store, recipients: &[String]) -> Result<(), ArchiveError> {
+        let name = self.name();
+        let encode = || -> io::Result<Vec<u8>> {
+            let mut body = EncryptingWriter::to(recipients, Vec::new())?;
+            zstd::stream::copy_encode(&pack(&self.steps)[..], &mut body, LEVEL)?;
+            let body = body.finish()?;
+            let mut header = Header {
+                format: FORMAT,
+                cluster_id: self.cluster_id,
+                start: self.start.position.to_word(),
+                end: self.end().position.to_word(),
+                encrypted_to: recipients.to_vec(),
+                sha256: String::new(),
+            };
+            header.sha256 = header.digest(name, &body);
+            Ok([&serde_json::to_vec(&header)?[..], b"\n", &body].concat())
+        };
+        let file = name.to_string();
+        store.replace(&file, &encode().map_err(ArchiveError::file("write", &store.path(&file)))?)
+    }
+}
+
+/// A segment whose first line has been read.
+pub(super) struct OpenedSegment {
+    pub header: Header,
+    pub start: FeedPosition,
+    pub end: FeedPosition,
+    body: BufReader<Box<dyn Read + Send>>,
+}
+
+impl SegmentName {
+    /// Parses a file name. Returns `None` for any other file.
+    pub fn parse(file: &str) -> Option<SegmentName> {
+        let [chain, from, to, suffix] = file.split(['-', '.']).collect::<Vec<_>>()[..] else { return None };
+        let name = SegmentName {
+            chain: u32::from_str_radix(chain, 16).ok()?,
+            from_ms: from.parse().ok()?,
+            to_ms: to.parse().ok()?,
+            is_idle: suffix == IDLE_SUFFIX,
+        };
+        (name.from_ms < name.to_ms && name.to_string() == file).then_some(name)
+    }
+
+    pub(super) fn damaged(self, store: &dyn Store, why: impl ToString) -> ArchiveError {
+        ArchiveError::Damaged { path: store.path(&self.to_string()), why: why.to_string() }
+    }
+
+    pub(super) fn open(self, store: &dyn Store) -> Result<OpenedSegment, ArchiveError> {
+        let (file, mut line) = (self.to_string(), Vec::new());
+        let path = store.path(&file);
+        let mut body =
+            BufReader::new(store.read(&file)?.ok_or_else(|| self.damaged(store, "it is missing"))?);
+        let read = (&mut body).take(HEADER_MAX_BYTES).read_until(b'\n', &mut line);
+        read.map_err(ArchiveError::file("read", &path))?;
+        let header: Header = serde_json::from_slice(&line).map_err(|error| self.damaged(store, error))?;
+        if header.format != FORMAT {
+            let why = format!("it has format {}, which needs a later release of dkc", header.format);
+            return Err(ArchiveError::NoAccess { path, why });
+        }
+        let positions = FeedPosition::of_word(&header.start).zip(FeedPosition::of_word(&header.end));
+        let (start, end) = positions.ok_or_else(|| self.damaged(store, "its positions are unreadable"))?;
+        Ok(OpenedSegment { header, start, end, body })
+    }
+
+    /// Reads and checks the segment.
+    pub fn read(self, store: &dyn Store, identities: Option<&Identities>) -> Result<Segment, ArchiveError> {
+        let OpenedSegment { header, start, mut body, .. } = self.open(store)?;
+        let (path, mut stored) = (store.path(&self.to_string()), Vec::new());
+        body.read_to_end(&mut stored).map_err(ArchiveError::file("read", &path))?;
+        if header.digest(self, &stored) != header.sha256 {
+            return Err(self.damaged(store, "it does not match its checksum"));
+        }
+        let identities = match (header.encrypted_to.is_empty(), identities) {
+            (true, _) => None,
+            (false, None) => return Err(ArchiveError::Locked { path, recipients: header.encrypted_to }),
+            (false, given) => given,
+        };
+        let opened =
+            seal::open(io::Cursor::new(stored), identities).map_err(|error| self.damaged(store, error))?;
+        let packed = zstd::decode_all(opened.ok_or(ArchiveError::WrongKey { path })?);
+        let packed = packed.map_err(|error| self.damaged(store, error))?;
+        Ok(Segment {
+            chain: self.chain,
+            cluster_id: header.cluster_id,
+            start: Marker { time_ms: self.from_ms, position: start },
+            steps: unpack(&packed, "segment").map_err(|error| self.damaged(store, error))?,
+        })
+    }
+}

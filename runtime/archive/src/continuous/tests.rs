@@ -1,0 +1,164 @@
+//! Tests the files of a continuous backup, and the choice of changes for a moment.
+
+use dkc_base::ids::{Namespace, TabletId};
+use dkc_cluster::control::SnapshotPage;
+use dkc_cluster::feed::{EntryChanges, FeedPosition, Marker, TabletPosition};
+use dkc_kv::Key;
+use dkc_kv::change::{Attributes, Change, Edit, Element, KeyValue, Kind, Slots};
+
+use super::records::{edit_of, records_of};
+use super::*;
+use crate::seal::{Identities, make_identity};
+use crate::{ArchiveError, Backup, BackupLocation, Manifest, Selection, UnfinishedBackup};
+
+const CLUSTER_ID: &str = "11111111-2222-4333-8444-555555555555";
+const EVERY_SLOT: Slots = Slots { first: 0, last: 16_383 };
+
+/// The marker after this log entry. Entry N is written in second N.
+fn marker(index: u64) -> Marker {
+    let position = FeedPosition(vec![TabletPosition { tablet: TabletId(0), slots: EVERY_SLOT, index }]);
+    Marker { time_ms: index * 1000, position }
+}
+
+fn key(name: &'static str) -> Key {
+    Key { namespace: Namespace::default(), bytes: name.into() }
+}
+
+fn set(name: &'static str) -> Change {
+    Change::Key(key(name), Edit::String(Attributes::default(), "v".into()))
+}
+
+fn push(index: u64) -> Change {
+    let elements = vec![Element::Insert(index, "e".into())];
+    Change::Key(
+        key("list"),
+        Edit::Collection { kind: Kind::List, is_new: index == 0, expires_at_ms: None, elements },
+    )
+}
+
+fn segment(after: u64, changes: Vec<Change>) -> Segment {
+    let step = |(index, change)| Step {
+        marker: marker(index),
+        entries: vec![EntryChanges { tablet: TabletId(0), index, changes: vec![change] }],
+    };
+    let steps = (after + 1..).zip(changes).map(step).collect();
+    Segment { chain: 7, cluster_id: CLUSTER_ID.parse().unwrap(), start: marker(after), steps }
+}
+
+/// Writes a backup with what `fill` puts in, as of this log entry.
+fn backup(place: &BackupLocation, index: u64, fill: impl FnOnce(&mut crate::TabletWriter<'_>)) -> Backup {
+    let manifest = serde_json::json!({
+        "format": 1, "name": "n", "cluster": "c0", "cluster_id": CLUSTER_ID, "release": "0.1.0", "operation": "op-1",
+        "servers": 1, "ring_version": 1, "taken_at_ms": index * 1000, "position": marker(index).position.to_word(), "chunks": []
+    });
+    let manifest: Manifest = serde_json::from_value(manifest).unwrap();
+    let unfinished = UnfinishedBackup::open(place, "op-1").unwrap().unwrap();
+    let mut writer = unfinished.rewrite(&manifest).unwrap();
+    fill(&mut writer);
+    let chunks = writer.finish().unwrap();
+    unfinished.finish(&Manifest { chunks, ..manifest }).unwrap();
+    Backup::open(place).unwrap()
+}
+
+#[test]
+fn a_moment_has_the_changes_after_its_base_exactly_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let place = BackupLocation::Directory(directory.path().into());
+    let store = place.join("c0.changes").open().unwrap();
+    segment(1, vec![push(0), set("a"), push(1)]).write(&*store, &[]).unwrap();
+    segment(4, vec![set("b"), Change::Flush(Namespace::default(), EVERY_SLOT), set("c"), push(1)])
+        .write(&*store, &[])
+        .unwrap();
+    // The first backup is older than the run, so it is no base.
+    backup(&place.join("old"), 0, |_| {});
+    std::fs::write(store.path(&segment(8, vec![set("d")]).name().to_string()), "damaged").unwrap();
+    let base = backup(&place.join("base"), 3, |writer| {
+        for change in [push(0), set("a")] {
+            let Change::Key(Key { namespace, bytes }, edit) = change else { unreachable!() };
+            writer
+                .take(&SnapshotPage { namespace, records: records_of(&bytes, vec![edit]), next: None })
+                .unwrap();
+        }
+    });
+    let [run] = &runs(&*store, &crate::list(&place).unwrap()).unwrap()[..] else { panic!("one run") };
+    assert_eq!(run.window(), Some((3_000, 8_000)));
+    for (at_ms, moment_ms, want, misfits) in [
+        (3_999, 3_000, r#"a "v", list ["e"]"#, 0),
+        (4_000, 4_000, r#"a "v", list ["e","e"]"#, 0),
+        (5_500, 5_000, r#"a "v", b "v", list ["e","e"]"#, 0),
+        (6_000, 6_000, "", 0),
+        (8_000, 8_000, r#"c "v""#, 1),
+    ] {
+        let selection = Selection::default();
+        let fold = Fold {
+            base: &base,
+            run,
+            store: &*store,
+            identities: None,
+            selection,
+            at_ms,
+            on_progress: &|_, _| true,
+        };
+        let state = backup(&place.join(&at_ms.to_string()), 0, |writer| {
+            let folded = fold.write(directory.path(), writer).unwrap();
+            assert_eq!((folded.moment_ms, folded.misfits.len()), (moment_ms, misfits));
+        });
+        let mut found = Vec::new();
+        for chunk in &state.manifest.chunks {
+            let mut reader = state.chunk(chunk, None).unwrap();
+            while let Some((record, _)) = reader.next_record().unwrap() {
+                let record = serde_json::json!(record);
+                let value = record["value"].to_string().replace(r#"{"text":"#, "").replace('}', "");
+                found.push(format!("{} {value}", record["key"]["text"].as_str().unwrap()));
+            }
+        }
+        found.sort();
+        assert_eq!(found.join(", "), want, "at {at_ms}");
+    }
+}
+
+#[test]
+fn a_segment_needs_its_key_and_no_changed_byte_goes_unnoticed() {
+    let directory = tempfile::tempdir().unwrap();
+    let (store, key_file) =
+        (BackupLocation::Directory(directory.path().into()).open().unwrap(), directory.path().join("key"));
+    let written = segment(1, vec![set("secret")]);
+    let (name, path) =
+        (written.name(), directory.path().join("00000007-0000000001000-0000000002000.changes"));
+    written.write(&*store, &[make_identity(&key_file).unwrap()]).unwrap();
+    assert!(matches!(name.read(&*store, None), Err(ArchiveError::Locked { .. })));
+    let identities = Identities::read(&key_file).unwrap();
+    assert_eq!(name.read(&*store, Some(&identities)).unwrap(), written);
+    let whole = std::fs::read(&path).unwrap();
+    for at in 0..whole.len() {
+        let mut changed = whole.clone();
+        changed[at] ^= 0x10;
+        for damaged in [&changed[..], &whole[..at]] {
+            std::fs::write(&path, damaged).unwrap();
+            assert!(name.read(&*store, Some(&identities)).is_err(), "byte {at}");
+        }
+    }
+}
+
+#[test]
+fn a_segment_of_format_1_stays_readable() {
+    let store =
+        BackupLocation::Directory(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/formats/changes-1").into())
+            .open()
+            .unwrap();
+    let wanted = segment(1, vec![push(0), set("a"), Change::Flush(Namespace::default(), EVERY_SLOT)]);
+    assert_eq!(wanted.name().read(&*store, None).unwrap(), wanted);
+}
+
+#[test]
+fn every_field_of_a_large_hash_keeps_its_expiry_time() {
+    let field = |number: u64| {
+        let name = bytes::Bytes::from(format!("{number:0>width$}", width = 1_000 + number as usize % 97));
+        [Element::Field(name.clone(), "v".into()), Element::FieldExpiry(name, Some(number + 1))]
+    };
+    let edits = Edit::of_elements(Kind::Hash, true, None, (0..2_000).flat_map(field));
+    assert!(edits.iter().any(|edit| matches!(edit, Edit::Collection { elements, .. } if matches!(elements[0], Element::FieldExpiry(..)))));
+    let mut value = KeyValue::default();
+    records_of(b"k", edits.clone()).iter().for_each(|record| value.apply(edit_of(record).unwrap()).unwrap());
+    assert!(value.into_edits() == edits);
+}

@@ -1,0 +1,142 @@
+//! Finds the runs of a continuous backup and the moments that they can restore.
+
+use std::collections::BTreeMap;
+
+use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_cluster::feed::{FeedPosition, Marker};
+
+use super::SegmentName;
+use crate::store::{self, Store};
+use crate::{ArchiveError, BackupEntry, BackupLocation, Manifest};
+
+const DIRECTORY_SUFFIX: &str = ".changes";
+/// A running `backup follow` replaces its last idle segment, so a listing may name one that is gone.
+const LISTINGS_MAX: u32 = 2;
+/// A backup and a marker take their times from different servers, which may disagree by less than this.
+const CLOCK_MARGIN_MS: u64 = 60_000;
+
+/// Returns the name of the directory with a cluster's segments.
+pub fn directory_name(cluster: &ClusterName) -> String {
+    format!("{cluster}{DIRECTORY_SUFFIX}")
+}
+
+/// Returns the clusters that have a continuous backup in this location.
+pub fn followed_clusters(place: &BackupLocation) -> Result<Vec<ClusterName>, ArchiveError> {
+    let folders = store::folders(&*place.open()?)?;
+    Ok(folders.iter().filter_map(|folder| folder.strip_suffix(DIRECTORY_SUFFIX)?.parse().ok()).collect())
+}
+
+/// Segments that follow each other without a gap.
+#[derive(Debug, Clone)]
+pub struct Run {
+    /// The segments, oldest first. There is at least one.
+    pub segments: Vec<SegmentName>,
+    pub cluster_id: ClusterId,
+    /// The time at which the first segment starts.
+    pub start_ms: u64,
+    /// The last marker.
+    pub end: Marker,
+    /// The backups that were taken since the run started, oldest first, each with its name.
+    pub bases: Vec<(String, Manifest)>,
+}
+
+impl Run {
+    /// Returns the first and the last moment that can be restored, or `None` if the run has no base.
+    pub fn window(&self) -> Option<(u64, u64)> {
+        let from_ms = self.bases.first()?.1.taken_at_ms;
+        Some((from_ms, self.end.time_ms.max(from_ms)))
+    }
+
+    /// Returns the newest base that is not later than this moment.
+    pub fn base_at(&self, at_ms: u64) -> Option<&(String, Manifest)> {
+        self.bases.iter().rfind(|(_, base)| base.taken_at_ms <= at_ms)
+    }
+
+    /// Returns the number of segments at the start that end well before this base. It does not need them.
+    pub fn segments_before(&self, base: &Manifest) -> usize {
+        let early = self.segments.partition_point(|name| name.to_ms + CLOCK_MARGIN_MS < base.taken_at_ms);
+        early.min(self.segments.len() - 1)
+    }
+}
+
+/// Returns the runs in a directory of segments, oldest first. `backups` are the backups next to it.
+pub fn runs(store: &dyn Store, backups: &[BackupEntry]) -> Result<Vec<Run>, ArchiveError> {
+    let list = || Ok(store.names()?.iter().filter_map(|name| SegmentName::parse(name)).collect::<Vec<_>>());
+    let (mut names, mut listings) = (list()?, 1);
+    loop {
+        match join(names.clone()).into_iter().map(|segments| describe(store, segments, backups)).collect() {
+            Err(ArchiveError::Damaged { .. }) if listings < LISTINGS_MAX => {
+                (names, listings) = (list()?, listings + 1)
+            }
+            // A damaged segment at the start or the end of a run only shortens that run.
+            Err(ArchiveError::Damaged { path, .. })
+                if names.iter().any(|it| path.ends_with(it.to_string())) =>
+            {
+                names.retain(|name| !path.ends_with(name.to_string()));
+            }
+            result => return result,
+        }
+    }
+}
+
+/// Joins the segments, from the newest backwards. A segment that overlaps a run of its chain is left out. An
+/// interrupted replacement or a second `backup follow` leaves such segments.
+fn join(mut names: Vec<SegmentName>) -> Vec<Vec<SegmentName>> {
+    names.sort_unstable_by(|a, b| b.cmp(a));
+    let mut by_end: BTreeMap<(u32, u64), SegmentName> =
+        names.iter().map(|it| ((it.chain, it.to_ms), *it)).collect();
+    let mut runs = Vec::new();
+    while let Some((_, last)) = by_end.pop_last() {
+        let mut run = vec![last];
+        while let Some(earlier) = run.last().and_then(|next| by_end.remove(&(next.chain, next.from_ms))) {
+            run.push(earlier);
+        }
+        run.reverse();
+        by_end.split_off(&(last.chain, run[0].from_ms));
+        runs.push(run);
+    }
+    runs.sort_by_key(|run| run.last().map(|last| last.to_ms));
+    runs
+}
+
+fn describe(
+    store: &dyn Store,
+    segments: Vec<SegmentName>,
+    backups: &[BackupEntry],
+) -> Result<Run, ArchiveError> {
+    let (first, last) = (segments[0], segments[segments.len() - 1]);
+    let (start, opened) = (first.open(store)?.start, last.open(store)?);
+    let (cluster_id, end) = (opened.header.cluster_id, Marker { time_ms: last.to_ms, position: opened.end });
+    // A cluster that is destroyed and deployed again keeps its id and repeats positions, so the time counts
+    // too.
+    let times = first.from_ms.saturating_sub(CLOCK_MARGIN_MS)..=last.to_ms + CLOCK_MARGIN_MS;
+    let is_base = |manifest: &Manifest| {
+        let position = manifest.position.as_deref().and_then(FeedPosition::of_word);
+        manifest.cluster_id == cluster_id
+            && times.contains(&manifest.taken_at_ms)
+            && position
+                .is_some_and(|position| position.is_at_least(&start) && end.position.is_at_least(&position))
+    };
+    let readable = backups.iter().filter_map(|(name, read)| Some((name, read.as_ref().ok()?)));
+    let mut bases: Vec<_> =
+        readable.filter(|(_, it)| is_base(it)).map(|(name, it)| (name.clone(), it.clone())).collect();
+    bases.sort_by_key(|(_, base)| base.taken_at_ms);
+    Ok(Run { segments, cluster_id, start_ms: first.from_ms, end, bases })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_segment_or_another_chain_ends_a_run() {
+        let runs = |all: &[(u32, u64, u64)]| -> Vec<Vec<(u64, u64)>> {
+            let name = |&(chain, from_ms, to_ms)| SegmentName { chain, from_ms, to_ms, is_idle: false };
+            let times = |run: Vec<SegmentName>| run.iter().map(|it| (it.from_ms, it.to_ms)).collect();
+            join(all.iter().map(name).collect()).into_iter().map(times).collect()
+        };
+        assert_eq!(runs(&[(1, 2, 3), (1, 1, 2), (1, 4, 5)]), [vec![(1, 2), (2, 3)], vec![(4, 5)]]);
+        assert_eq!(runs(&[(9, 1, 2), (1, 2, 3)]), [[(1, 2)], [(2, 3)]]);
+        assert_eq!(runs(&[(1, 1, 2), (1, 2, 3), (1, 2, 5), (1, 5, 6)]), [[(1, 2), (2, 5), (5, 6)]]);
+    }
+}

@@ -1,0 +1,68 @@
+//! Reports a tablet's applied entries to the change feed.
+//!
+//! *Invariant:* the feed never stops a replica. If the changes of an entry cannot be derived, consumers get a
+//! gap.
+
+use std::sync::Arc;
+
+use dkc_kv::change::Slots;
+use dkc_platform::contain::catch;
+use dkc_services::feed_buffer::{FeedBuffer, ReplicaFeed, ReplicaPosition};
+use dkc_storage::{LongWorkPolicy, StorageError, TabletStore, TimedRows};
+use dkc_tablet::{Capture, Changes, Tablet, has_feed_changes};
+
+use crate::types::LogId;
+
+/// A new large key is sent whole if it fills at most this fraction (1/n) of the buffer.
+const WHOLE_KEY_DIVISOR: u64 = 2;
+
+/// A replica's connection to the change feed.
+pub struct FeedRecorder {
+    pub feed: Arc<ReplicaFeed>,
+}
+
+fn position_of(tablet: &Tablet, applied: Option<LogId>) -> ReplicaPosition {
+    let slots = Slots { first: tablet.slots().start().0, last: tablet.slots().end().0 };
+    let (term, index) = applied.map_or((0, 0), |id| (id.leader_id.term, id.index));
+    ReplicaPosition { term, index, slots }
+}
+
+fn contained<T>(work: impl FnOnce() -> Result<T, StorageError>) -> Option<T> {
+    let result = catch(work).and_then(|result| result.map_err(|error| error.to_string()));
+    result.inspect_err(|why| tracing::error!(why, "changes not recorded; the change feed has a gap")).ok()
+}
+
+impl FeedRecorder {
+    pub fn new(buffer: Arc<FeedBuffer>, tablet: &Tablet, applied: Option<LogId>) -> FeedRecorder {
+        FeedRecorder { feed: ReplicaFeed::new(buffer, position_of(tablet, applied)) }
+    }
+
+    /// Derives the changes of an entry whose rows are not committed yet. `None` means that they stay unknown.
+    pub fn begin(&self, tablet: &Tablet, store: &TabletStore, changes: &Changes) -> Option<Capture> {
+        if !has_feed_changes(changes) {
+            return Some(Capture::default());
+        }
+        let rows = || TimedRows::new(store, LongWorkPolicy::LeaveRuntime);
+        self.feed.buffer.is_recording().then(|| contained(|| tablet.capture(&rows(), changes))).flatten()
+    }
+
+    /// Records the replica's new position, with the changes that led to it.
+    pub fn finish(
+        &self,
+        tablet: &Tablet,
+        store: &TabletStore,
+        applied: Option<LogId>,
+        capture: Option<Capture>,
+    ) {
+        let changes = capture.and_then(|capture| {
+            let rows = TimedRows::new(store, LongWorkPolicy::LeaveRuntime);
+            let bytes_max = self.feed.buffer.limit_bytes() / WHOLE_KEY_DIVISOR;
+            let changes = contained(|| tablet.finish_capture(&rows, capture, bytes_max))?;
+            if changes.is_none() {
+                tracing::warn!("a new key exceeds half of feed_buffer_bytes; the change feed has a gap");
+            }
+            changes
+        });
+        self.feed.advance(position_of(tablet, applied), changes);
+    }
+}

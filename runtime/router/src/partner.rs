@@ -1,0 +1,47 @@
+//! Lets a slave's router hand its commands to a router for the partner cluster, once that is the primary.
+//!
+//! A command that a fenced cluster refuses waits for the hand-over, within its deadline. The slave decides
+//! which cluster is the primary (`partner/` in `dkc-slave`).
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use dkc_base::ids::GroupId;
+use dkc_cluster::feed::{FeedReply, FeedRequest};
+use dkc_cluster::wire::{Kind, WIRE_VERSION_FEED};
+use dkc_kv::codec::{pack, unpack};
+
+use crate::{Router, Shared};
+
+impl Shared {
+    pub(crate) fn successor(&self) -> Option<Arc<Shared>> {
+        self.successor.read().upgrade()
+    }
+}
+
+impl Router {
+    pub(crate) fn current(&self) -> Arc<Shared> {
+        self.shared.successor().unwrap_or_else(|| self.shared.clone())
+    }
+
+    /// Makes `other` execute the commands that are given to this router, or ends that with `None`. The
+    /// caller must keep `other`, and must not let it forward its commands too.
+    pub fn forward_to(&self, other: Option<&Router>) {
+        *self.shared.successor.write() = other.map_or_else(Weak::new, |other| Arc::downgrade(&other.shared));
+    }
+
+    /// Completes when a server of this router's own cluster has answered that the cluster is fenced.
+    pub async fn is_fenced(&self) {
+        self.shared.fenced.notified().await;
+    }
+
+    /// Sends a request to a random connected server of this router's own cluster. Returns `None` if there is
+    /// none that knows the change feed, or if it does not answer in time.
+    pub async fn ask_feed(&self, request: &FeedRequest, timeout: Duration) -> Option<FeedReply> {
+        let connected = self.shared.peers.links().into_iter().filter_map(|link| link.answering());
+        let able: Vec<_> = connected.filter(|client| client.wire_version() >= WIRE_VERSION_FEED).collect();
+        let client = able.get(dkc_platform::random::unique_u64() as usize % able.len().max(1))?;
+        let answer = client.request(Kind::Feed, GroupId::META, &pack(request), timeout).await.ok()?;
+        unpack(&answer.body, "reply of the change feed").ok()
+    }
+}

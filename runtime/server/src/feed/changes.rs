@@ -1,0 +1,151 @@
+//! Collects the changes between two markers from the replicas that have recorded them.
+//!
+//! Tablets are read in the order of their ids, so the changes of a parent come before those of its child.
+
+use std::time::Duration;
+
+use dkc_base::ids::{Namespace, TabletId};
+use dkc_base::mutant::{self, Mutant};
+use dkc_cluster::feed::{ChangeCursor, ChangesRequest, EntryChanges, FeedReply};
+use dkc_kv::change::packed_bytes;
+use dkc_platform::task::spawn_blocking;
+use dkc_services::feed_buffer::{Missing, Page};
+use futures::{StreamExt, stream};
+use tokio::time::Instant;
+
+use super::Feed;
+use super::messages::{PeerReply, PeerRequest};
+
+/// A page ends with the tablet that brings it to this size.
+const PAGE_BYTES: usize = 4 * 1024 * 1024;
+/// The number of tablets that are read at once for the first page. Further pages use fewer, because the
+/// tablets that do not fit into a page are read in vain.
+const FIRST_AT_ONCE: usize = 16;
+const LATER_AT_ONCE: usize = 2;
+const READ_MAX: Duration = Duration::from_secs(3);
+/// How long a replica waits until it has applied the last entry that it is asked for.
+const CATCH_UP_MAX: Duration = Duration::from_millis(300);
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+impl Feed {
+    pub(super) async fn changes(
+        &self,
+        ChangesRequest { from, to, cursor, namespace }: ChangesRequest,
+    ) -> FeedReply {
+        let reached: std::collections::BTreeMap<TabletId, u64> =
+            from.0.iter().map(|part| (part.tablet, part.index)).collect();
+        let mut wanted = Vec::new();
+        for part in to.0.iter().filter(|part| cursor.is_none_or(|cursor| part.tablet >= cursor.tablet)) {
+            // A tablet that the consumer does not know yet comes from a split, which is its entry 0.
+            let index = reached.get(&part.tablet).map_or(1, |index| index.saturating_add(1));
+            let start = cursor.filter(|cursor| cursor.tablet == part.tablet);
+            wanted
+                .push((start.unwrap_or(ChangeCursor { tablet: part.tablet, index, offset: 0 }), part.index));
+        }
+        wanted.retain(|(start, last)| start.index <= *last);
+        wanted.sort_unstable_by_key(|(start, _)| start.tablet);
+
+        let reading =
+            stream::iter(wanted.clone()).map(|(start, last)| self.tablet_changes(start, last, &namespace));
+        let mut replies = reading.buffered(if cursor.is_some() { LATER_AT_ONCE } else { FIRST_AT_ONCE });
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for (start, _) in wanted {
+            if bytes >= PAGE_BYTES {
+                return FeedReply::Changes(entries, Some(start));
+            }
+            match replies.next().await {
+                Some(FeedReply::Changes(more, next)) => {
+                    bytes += packed_bytes(&more);
+                    entries.extend(more);
+                    if next.is_some() {
+                        return FeedReply::Changes(entries, next);
+                    }
+                }
+                Some(failure) => return failure,
+                None => break,
+            }
+        }
+        FeedReply::Changes(entries, None)
+    }
+
+    /// Asks the tablet's replicas in turn. It reports a gap only if a quorum lacks the changes and no replica
+    /// is about to have them, because a gap costs the consumer a new copy.
+    async fn tablet_changes(
+        &self,
+        start: ChangeCursor,
+        last: u64,
+        namespace: &Option<Namespace>,
+    ) -> FeedReply {
+        let Some(place) = self.ring.map().and_then(|ring| ring.place_of(start.tablet).cloned()) else {
+            return FeedReply::Unavailable(format!("this server does not know tablet {} yet", start.tablet));
+        };
+        let mut nodes: Vec<_> = place.replicas().collect();
+        nodes.sort_by_key(|node| (*node != self.replicas.node(), !self.liveness.is_up(*node)));
+        let request = PeerRequest::Changes(start, last, namespace.clone());
+        let (mut lacking, mut is_awaited, mut why) = (0, false, "no replica has them yet".to_owned());
+        for node in nodes {
+            match self.ask(node, &request, READ_MAX).await {
+                Ok(PeerReply::Feed(changes @ FeedReply::Changes(..))) => return changes,
+                Ok(PeerReply::Feed(FeedReply::Gap)) => lacking += usize::from(place.voters.contains(&node)),
+                Ok(PeerReply::Feed(other)) => (is_awaited, why) = (true, other.into_error()),
+                Ok(_) => {}
+                Err(error) => why = error.to_string(),
+            }
+        }
+        if lacking > place.voters.len() / 2 && !is_awaited {
+            return FeedReply::Gap;
+        }
+        FeedReply::Unavailable(format!("the changes of tablet {}: {why}", start.tablet))
+    }
+
+    /// Reads a page from this server's replica.
+    pub(super) async fn local_changes(
+        &self,
+        start: ChangeCursor,
+        last: u64,
+        namespace: Option<Namespace>,
+    ) -> PeerReply {
+        let Some(group) = self.replicas.get(start.tablet.group()) else { return PeerReply::NoReplica };
+        let (until, applied) =
+            (Instant::now() + CATCH_UP_MAX, group.machine.feed().map(|feed| feed.progress().1.index));
+        while group.machine.feed().is_some_and(|feed| feed.progress().1.index < last)
+            && Instant::now() < until
+        {
+            tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
+        }
+        let reading = spawn_blocking(move || {
+            let Some(feed) = group.machine.feed() else { return PeerReply::NoReplica };
+            PeerReply::Feed(match feed.page((start.index, start.offset), last) {
+                Ok(page) => decode(start.tablet, page, namespace.as_ref()),
+                // A replica that has stopped, or that waits for its first snapshot, will not record them.
+                Err(Missing::NotYet) if !group.machine.is_stopped() && feed.progress().1.term > 0 => {
+                    // One that is stuck, for example on a full disk, must not hide a gap forever.
+                    if applied == Some(feed.progress().1.index) {
+                        return PeerReply::NoReplica;
+                    }
+                    FeedReply::Unavailable("a replica is behind".into())
+                }
+                Err(_) => FeedReply::Gap,
+            })
+        });
+        reading.await.unwrap_or(PeerReply::NoReplica)
+    }
+}
+
+fn decode(tablet: TabletId, page: Page, namespace: Option<&Namespace>) -> FeedReply {
+    let mut entries: Vec<EntryChanges> = Vec::new();
+    for (index, captured) in page.changes {
+        let Ok(change) = captured.decode() else { return FeedReply::Gap };
+        if namespace.is_some_and(|only| only != change.namespace()) {
+            continue;
+        }
+        match entries.last_mut().filter(|entry| entry.index == index) {
+            Some(entry) => entry.changes.push(change),
+            None => entries.push(EntryChanges { tablet, index, changes: vec![change] }),
+        }
+    }
+    if mutant::is_active(Mutant::FeedReordered) {
+        entries.reverse();
+    }
+    FeedReply::Changes(entries, page.next.map(|(index, offset)| ChangeCursor { tablet, index, offset }))
+}

@@ -1,0 +1,175 @@
+//! Takes markers, which are positions of the change feed that the cluster really had at one moment.
+//!
+//! 1. The coordinating server asks all servers to record changes, and sees which of them answer.
+//! 2. These servers close their gates, so that they apply no further entries, and report each replica's
+//!    index.
+//! 3. They report again, and open their gates.
+//!
+//! *Invariant (C2):* if the highest index of every tablet is the same in both reports, then at a moment
+//! between them no server had made a later entry visible, and every entry up to these indexes was committed.
+//! A server that does not answer cannot be further than the tablet's leader, as long as a quorum is still in
+//! the leader's term. The marker checks that too.
+//!
+//! A marker writes no log entry and wakes no hibernating tablet. Clocks only give it a name.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dkc_base::ids::{NodeId, TabletId};
+use dkc_base::mutant::{self, Mutant};
+use dkc_cluster::feed::{ConsumerReport, FeedPosition, FeedReply, Marker, TabletPosition};
+use dkc_kv::NOT_EVERYWHERE;
+use dkc_platform::random;
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use super::messages::{PeerReply, PeerRequest, ReplicaReport};
+use super::{AskError, Feed};
+
+const ATTEMPTS_MAX: u32 = 4;
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(100);
+/// A server that needs longer for the first round takes no part in the marker.
+const PREPARE_MAX: Duration = Duration::from_secs(1);
+/// The bounds on the time after which a gate opens by itself. It normally opens after one round trip.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+pub const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+type Reports = BTreeMap<NodeId, Vec<ReplicaReport>>;
+
+impl Feed {
+    pub(super) async fn mark(&self, consumer: Option<ConsumerReport>) -> FeedReply {
+        let mut why = String::new();
+        for attempt in 0..ATTEMPTS_MAX {
+            match self.try_mark(consumer.clone(), attempt).await {
+                Ok(marker) => return marker,
+                Err(reason) => why = reason,
+            }
+            tokio::time::sleep(ATTEMPT_PAUSE).await;
+        }
+        FeedReply::Unavailable(format!("no consistent position: {why}"))
+    }
+
+    async fn try_mark(&self, consumer: Option<ConsumerReport>, attempt: u32) -> Result<FeedReply, String> {
+        let ring = self.ring.map().ok_or("this server knows no ring map yet")?;
+        let (prepare, began) = (&PeerRequest::Prepare(consumer), Instant::now());
+        let prepared = ring.nodes.iter().map(|node| async move {
+            (node.node_id, self.ask(node.node_id, prepare, PREPARE_MAX).await, began.elapsed())
+        });
+        let mut answered = Vec::new();
+        for (node, reply, took) in join_all(prepared).await {
+            match reply {
+                Ok(PeerReply::Feed(refusal @ FeedReply::Refused(_))) => return Ok(refusal),
+                Ok(_) => answered.push((took, node)),
+                Err(AskError::OldRelease) => return Ok(FeedReply::Refused(NOT_EVERYWHERE.into())),
+                Err(AskError::Silent(_)) => {}
+            }
+        }
+        // Every gate stays closed until the last server has answered, so an outlier is left out at first.
+        answered.sort_unstable();
+        if let Some((median, _)) = answered.get(answered.len() / 2).copied().filter(|_| attempt == 0) {
+            answered.retain(|(took, _)| *took <= median * 2 + PAUSE_MIN);
+        }
+        let slowest = answered.last().map_or(Duration::ZERO, |(took, _)| *took);
+        let nodes: Vec<NodeId> = answered.into_iter().map(|(_, node)| node).collect();
+        let limit = ((slowest * 2).max(PAUSE_MIN) * (1 << attempt)).min(PAUSE_MAX);
+        let (number, began) = (random::unique_u64(), Instant::now());
+        let first = self.round(&nodes, &PeerRequest::Close(number, limit.as_millis() as u32), limit).await;
+        let (time_ms, pause_ms) = (self.now_ms(), began.elapsed().as_millis() as u32);
+        let second = self.round(&nodes, &PeerRequest::Open(number), PREPARE_MAX).await;
+        let position =
+            position_of(&first, if mutant::is_active(Mutant::MarkerTooEarly) { &first } else { &second })?;
+        Ok(FeedReply::Marker(Marker { time_ms, position }, pause_ms))
+    }
+
+    async fn round(&self, nodes: &[NodeId], request: &PeerRequest, timeout: Duration) -> Reports {
+        let asking = nodes.iter().map(|node| async move {
+            match self.ask(*node, request, timeout).await {
+                Ok(PeerReply::Reports(reports)) => Some((*node, reports)),
+                _ => None,
+            }
+        });
+        join_all(asking).await.into_iter().flatten().collect()
+    }
+
+    pub(super) fn reports(&self) -> PeerReply {
+        let report = |group: std::sync::Arc<dkc_raft::Group>| {
+            let dkc_raft::group::FeedReport { index, slots, term, led_voters } = group.feed_report()?;
+            Some(ReplicaReport { tablet: group.id.tablet()?, index, slots, term, led_voters })
+        };
+        PeerReply::Reports(self.replicas.tablets().into_iter().filter_map(report).collect())
+    }
+}
+
+/// Returns the position that the two rounds prove, or the reason why they prove none.
+fn position_of(first: &Reports, second: &Reports) -> Result<FeedPosition, String> {
+    let mut highest_before = BTreeMap::new();
+    for report in first.values().flatten() {
+        let highest = highest_before.entry(report.tablet).or_insert(0);
+        *highest = report.index.max(*highest);
+    }
+    let mut tablets: BTreeMap<TabletId, BTreeMap<NodeId, &ReplicaReport>> = BTreeMap::new();
+    for (node, reports) in second {
+        for report in reports {
+            tablets.entry(report.tablet).or_default().insert(*node, report);
+        }
+    }
+    let mut parts = Vec::new();
+    for (tablet, replicas) in tablets {
+        let has_quorum = |leader: &ReplicaReport, voters: &Vec<NodeId>| {
+            let is_loyal =
+                |voter: &&NodeId| replicas.get(voter).is_some_and(|report| report.term <= leader.term);
+            voters.iter().filter(is_loyal).count() > voters.len() / 2
+        };
+        let leads = |report: &&ReplicaReport| {
+            !report.led_voters.is_empty() && report.led_voters.iter().all(|voters| has_quorum(report, voters))
+        };
+        // Of two replicas at the same index, one may not have finished applying a split.
+        let furthest =
+            replicas.values().max_by_key(|report| (report.index, std::cmp::Reverse(report.slots.last)));
+        let Some(furthest) = furthest.filter(|_| replicas.values().any(leads)) else {
+            return Err(format!("tablet {tablet} has no leader that a quorum confirms"));
+        };
+        if highest_before.get(&tablet) != Some(&furthest.index) {
+            return Err(format!("tablet {tablet} was written meanwhile, because a server answered slowly"));
+        }
+        parts.push(TabletPosition { tablet, slots: furthest.slots, index: furthest.index });
+    }
+    FeedPosition::complete(parts)
+        .ok_or_else(|| "a tablet is being split, or none of its servers answers".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_kv::change::Slots;
+
+    use super::*;
+
+    /// Builds the reports on one tablet with the voters 1 to 3, from node, index and term. Node 1 leads.
+    fn reports(replicas: &[(u64, u64, u64)]) -> Reports {
+        let report = |&(node, index, term): &(u64, u64, u64)| {
+            let led_voters = if node == 1 { vec![(1..=3).map(NodeId).collect()] } else { Vec::new() };
+            let slots = Slots { first: 0, last: 16_383 };
+            (NodeId(node), vec![ReplicaReport { tablet: TabletId(0), index, slots, term, led_voters }])
+        };
+        replicas.iter().map(report).collect()
+    }
+
+    #[test]
+    fn a_marker_needs_a_still_tablet_and_a_leader_with_its_quorum() {
+        let index = |first: &[_], second: &[_]| {
+            position_of(&reports(first), &reports(second)).ok().map(|at| at.0[0].index)
+        };
+        let calm = [(1, 7, 2), (2, 6, 2)];
+        assert_eq!(index(&calm, &calm), Some(7));
+        assert_eq!(index(&calm, &[(1, 7, 2), (2, 7, 2)]), Some(7), "a follower has caught up");
+        assert_eq!(
+            index(&[(1, 7, 2), (2, 8, 2)], &[(1, 7, 2), (2, 8, 2)]),
+            Some(8),
+            "a follower applies first"
+        );
+        assert_eq!(index(&calm, &[(1, 8, 2), (2, 6, 2)]), None, "the leader has moved");
+        assert_eq!(index(&calm, &[(1, 7, 2)]), None, "nodes 2 and 3 may have a new leader");
+        assert_eq!(index(&calm, &[(1, 7, 2), (2, 6, 3)]), None, "node 2 may have elected node 3");
+        assert_eq!(index(&calm, &[(2, 7, 2), (3, 7, 2)]), None, "the silent leader may be further");
+    }
+}

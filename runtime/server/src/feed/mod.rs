@@ -1,0 +1,145 @@
+//! Serves the change feed ([`dkc_cluster::feed`]). The server that a consumer asks collects the parts from
+//! the other servers, so a consumer needs a connection to only one of them.
+
+mod changes;
+mod consumers;
+mod copies;
+mod markers;
+mod messages;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consumers::Consumers;
+use dkc_base::ids::{GroupId, NodeId};
+use dkc_base::mutant::{self, Mutant};
+use dkc_cluster::feed::{ConsumerStatus, FeedReply, FeedRequest};
+use dkc_cluster::wire::Kind;
+use dkc_kv::codec::{pack, unpack};
+use dkc_kv::standby::Mode;
+use dkc_platform::clock::agreed::AgreedClock;
+use dkc_raft::Transport;
+use dkc_services::feed_buffer::FeedBuffer;
+use messages::{PREFIX, PeerReply, PeerRequest};
+
+use crate::consistent_snapshot::ConsistentSnapshots;
+use crate::state::known_ring::KnownRing;
+use crate::state::liveness::Liveness;
+use crate::state::replicas::Replicas;
+
+const FORGET_MAX: Duration = Duration::from_secs(2);
+
+/// The reason why another server gave no reply.
+#[derive(Debug, thiserror::Error)]
+enum AskError {
+    #[error("a server runs a release without the change feed")]
+    OldRelease,
+    #[error("{0}")]
+    Silent(String),
+}
+
+pub struct Feed {
+    pub ring: Arc<KnownRing>,
+    pub replicas: Arc<Replicas>,
+    pub transport: Arc<Transport>,
+    pub liveness: Arc<Liveness>,
+    pub cuts: Arc<ConsistentSnapshots>,
+    pub clock: Arc<AgreedClock>,
+    pub buffer: Arc<FeedBuffer>,
+    pub consumers: Consumers,
+}
+
+impl Feed {
+    pub fn now_ms(&self) -> u64 {
+        self.clock.now_ms()
+    }
+
+    pub fn consumers(&self) -> Vec<ConsumerStatus> {
+        self.consumers.statuses(self.now_ms())
+    }
+
+    /// Answers a consumer. Requests about the cluster's role are refused, because `Standby` answers them.
+    pub async fn serve(&self, request: FeedRequest) -> FeedReply {
+        match request {
+            FeedRequest::Mark(consumer) => self.mark(consumer).await,
+            FeedRequest::Changes(request) => self.changes(request).await,
+            FeedRequest::Forget(name) => {
+                let (request, ring) = (PeerRequest::Forget(name), self.ring.map());
+                let nodes = ring.iter().flat_map(|ring| &ring.nodes);
+                let telling: Vec<_> =
+                    nodes.map(|node| self.ask(node.node_id, &request, FORGET_MAX)).collect();
+                futures::future::join_all(telling).await;
+                FeedReply::Done
+            }
+            FeedRequest::SnapshotPosition(id) => FeedReply::Positions(self.cuts.positions(id)),
+            FeedRequest::OpenCopy(slot) => self.open_copy(slot).await,
+            FeedRequest::Copy(id, request) => self.use_copy(id, request).await,
+            _ => FeedReply::Refused("this is not a request for changes".into()),
+        }
+    }
+
+    async fn ask(
+        &self,
+        node: NodeId,
+        request: &PeerRequest,
+        timeout: Duration,
+    ) -> Result<PeerReply, AskError> {
+        if node == self.replicas.node() {
+            return Ok(self.carry_out(request.clone()).await);
+        }
+        let body = [PREFIX, &pack(request)].concat().into();
+        let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, body, timeout);
+        let silent = |why: String| AskError::Silent(format!("node {node}: {why}"));
+        let answer =
+            tokio::time::timeout(timeout, asking).await.map_err(|_| silent("no reply in time".into()))?;
+        let answer = answer.map_err(|error| silent(error.to_string()))?;
+        answer.strip_prefix(PREFIX).and_then(|reply| unpack(reply, "reply").ok()).ok_or(AskError::OldRelease)
+    }
+
+    /// Answers another server's request about the feed. Returns `None` for other messages.
+    pub async fn answer(&self, body: &[u8]) -> Option<Bytes> {
+        let request = unpack(body.strip_prefix(PREFIX)?, "request").ok()?;
+        Some([PREFIX, &pack(&self.carry_out(request).await)].concat().into())
+    }
+
+    async fn carry_out(&self, request: PeerRequest) -> PeerReply {
+        PeerReply::Feed(match request {
+            PeerRequest::Prepare(_) if self.is_standby() => FeedReply::Refused(
+                "this cluster is a standby and has no change feed; follow its primary".into(),
+            ),
+            PeerRequest::Prepare(consumer) => {
+                self.buffer.want();
+                consumer.inspect(|report| self.consumers.hear(report));
+                FeedReply::Done
+            }
+            PeerRequest::Close(marker, limit_ms) => {
+                if !mutant::is_active(Mutant::MarkerTooEarly) {
+                    self.buffer
+                        .gate
+                        .close(marker, Duration::from_millis(limit_ms.into()).min(markers::PAUSE_MAX));
+                }
+                return self.reports();
+            }
+            PeerRequest::Open(marker) => {
+                let reports = self.reports();
+                self.buffer.gate.open(marker);
+                return reports;
+            }
+            PeerRequest::Forget(name) => {
+                self.consumers.forget(&name);
+                FeedReply::Done
+            }
+            PeerRequest::Changes(start, last, namespace) => {
+                return self.local_changes(start, last, namespace).await;
+            }
+            PeerRequest::Copy(number, request) => self.local_copy(number, request).await,
+        })
+    }
+
+    /// A standby applies changes to its tablets at different times, so its markers would not be consistent.
+    fn is_standby(&self) -> bool {
+        let is_standby = |mode| matches!(mode, Mode::Loading | Mode::Following | Mode::Applying);
+        self.replicas.tablets().iter().any(|group| group.is_leader() && is_standby(group.machine.mode()))
+    }
+}

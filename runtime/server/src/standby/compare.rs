@@ -1,0 +1,247 @@
+//! Makes a standby equal to its primary by comparing their keys. This is the first copy, and also the repair
+//! after a gap in the feed.
+//!
+//! The primary's tablets are read one after another, each from a snapshot of its own. Only the keys of
+//! buckets whose digests differ are sent. Meanwhile the driver keeps reading the feed, and stages every
+//! change that is newer than its slot's snapshot. The copied keys followed by these changes give the state at
+//! one marker.
+//!
+//! A standby that has a consistent state keeps it, and keeps serving it, until all of that is staged. A
+//! standby without one applies the copied keys at once, so an interrupted first copy does not send them
+//! again.
+
+use dkc_cluster::feed::{
+    BUCKETS_MAX, CopyRequest, CopyScope, CopySource, FeedPosition, FeedReply, FeedRequest, Marker,
+    TabletPosition,
+};
+use dkc_cluster::ring::SLOTS;
+use dkc_kv::change::{Change, Slots};
+use dkc_kv::standby::StandbyAction;
+use tokio::time::Instant;
+
+use super::follow::{ATTEMPT_PAUSE, ATTEMPTS_MAX, patiently};
+use super::queue::{Queue, segments};
+use super::session::Session;
+
+/// The average number of keys in a bucket. One differing key makes the primary send its whole bucket.
+const BUCKET_KEYS: u64 = 4;
+const GAP: &str =
+    "the primary's changes came faster than this standby could store them; raise feed_buffer_bytes";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Primary,
+    Standby,
+}
+
+struct Comparison<'s, 'c> {
+    session: &'s mut Session<'c>,
+    /// The positions of the primary's snapshots so far.
+    floor: FeedPosition,
+    /// The marker up to which `changed` has the feed.
+    reached: Marker,
+    next_marker_at: Instant,
+    copied: Queue,
+    changed: Queue,
+    /// The primary's snapshot that is being compared.
+    source: Option<CopySource>,
+}
+
+impl Session<'_> {
+    pub async fn compare(&mut self) -> Result<(), String> {
+        let (reached, interval) = self.mark(None).await?;
+        self.staged = None;
+        self.tablets.write_each(&|_| Some(StandbyAction::ClearStaging)).await?;
+        let mut comparison = Comparison {
+            session: self,
+            floor: FeedPosition::default(),
+            reached,
+            next_marker_at: Instant::now() + interval,
+            copied: Queue::new(),
+            changed: Queue::new(),
+            source: None,
+        };
+        let mut slot = 0;
+        while u32::from(slot) < SLOTS {
+            comparison.session.context.activity.lock().copied_percent =
+                Some((u32::from(slot) * 100 / SLOTS) as u8);
+            slot = comparison.compare_tablet(slot).await?.last + 1;
+        }
+        while !comparison.reached.position.is_at_least(&comparison.floor) {
+            comparison.next_marker_at = Instant::now();
+            comparison.keep_up().await?;
+        }
+        let Comparison { copied, changed, reached, .. } = comparison;
+        self.commit(&[copied, changed], reached).await?;
+        self.context.activity.lock().copied_percent = None;
+        Ok(())
+    }
+}
+
+impl Comparison<'_, '_> {
+    async fn ask(&self, side: Side, request: &FeedRequest) -> Result<FeedReply, String> {
+        patiently(|| self.ask_once(side, request)).await
+    }
+
+    async fn ask_once(&self, side: Side, request: &FeedRequest) -> Result<FeedReply, String> {
+        match side {
+            Side::Primary => self.session.ask_partner(request).await,
+            Side::Standby => Ok(self.session.context.feed.serve(request.clone()).await),
+        }
+    }
+
+    /// Reads the feed if a marker is due, so that the primary's buffer does not overflow during a long copy.
+    async fn keep_up(&mut self) -> Result<(), String> {
+        if Instant::now() < self.next_marker_at {
+            return Ok(());
+        }
+        if let Some(source) = self.source {
+            self.ask(Side::Primary, &FeedRequest::Copy(source.id, CopyRequest::Describe)).await?;
+        }
+        // An election on the primary must not cost the whole comparison.
+        let mut marked = self.session.mark(Some(&self.reached.position)).await;
+        for _ in 1..ATTEMPTS_MAX {
+            if marked.is_err() {
+                tokio::time::sleep(ATTEMPT_PAUSE).await;
+                marked = self.session.mark(Some(&self.reached.position)).await;
+            }
+        }
+        let (marker, interval) = marked?;
+        if !self
+            .session
+            .fetch((&self.reached.position, &marker.position), &self.floor, &mut self.changed)
+            .await?
+        {
+            return Err(GAP.into());
+        }
+        (self.reached, self.next_marker_at) = (marker, Instant::now() + interval);
+        Ok(())
+    }
+
+    async fn open(&self, side: Side, slot: u16) -> Result<CopySource, String> {
+        match self.ask(side, &FeedRequest::OpenCopy(slot)).await? {
+            FeedReply::CopySource(source) => Ok(source),
+            other => Err(other.into_error()),
+        }
+    }
+
+    /// Compares the primary's tablet that has the slot `first`, from that slot on. Returns the slots done.
+    async fn compare_tablet(&mut self, first: u16) -> Result<Slots, String> {
+        let (source, position) = self.open_recent(first).await?;
+        let slots = position.slots;
+        self.floor.0.push(position);
+        self.source = Some(source);
+
+        let buckets = (source.records / BUCKET_KEYS).clamp(1, BUCKETS_MAX.into()) as usize;
+        let mut difference = vec![0; buckets];
+        let mut next = first;
+        while next <= slots.last {
+            let (own, part) = self.open_own(next, slots).await?;
+            self.add_digests(Side::Standby, own, part, &mut difference).await?;
+            next = self.close(Side::Standby, own, part).await;
+        }
+        let mut scope = CopyScope { slots, buckets: Vec::new(), is_for_deletion: false };
+        if difference.iter().any(|digest| *digest != 0) {
+            difference.iter_mut().for_each(|digest| *digest = digest.wrapping_neg());
+            self.add_digests(Side::Primary, source, slots, &mut difference).await?;
+            scope.buckets = difference.iter().map(|digest| *digest != 0).collect();
+        }
+        if scope.buckets.contains(&true) {
+            let mut next = first;
+            while next <= slots.last {
+                let (own, part) = self.open_own(next, slots).await?;
+                self.copy(
+                    Side::Standby,
+                    own,
+                    CopyScope { slots: part, is_for_deletion: true, ..scope.clone() },
+                )
+                .await?;
+                next = self.close(Side::Standby, own, part).await;
+            }
+        }
+        if scope.buckets.is_empty() || scope.buckets.contains(&true) {
+            self.copy(Side::Primary, source, scope).await?;
+        }
+        self.source = None;
+        self.close(Side::Primary, source, slots).await;
+        Ok(slots)
+    }
+
+    /// Takes a snapshot of the primary's tablet with the slot `first`. The changes of its slots up to
+    /// `reached` were dropped, so it must include them.
+    async fn open_recent(&self, first: u16) -> Result<(CopySource, TabletPosition), String> {
+        for _ in 0..ATTEMPTS_MAX {
+            let source = self.open(Side::Primary, first).await?;
+            let position =
+                TabletPosition { slots: Slots { first, ..source.position.slots }, ..source.position };
+            if FeedPosition(vec![position]).is_at_least(&self.reached.position) {
+                return Ok((source, position));
+            }
+            self.close(Side::Primary, source, position.slots).await;
+            tokio::time::sleep(ATTEMPT_PAUSE).await;
+        }
+        Err("a leader of the primary is behind its followers".into())
+    }
+
+    /// Takes a snapshot of the standby's own tablet with the slot `first`, and returns its part of `slots`.
+    async fn open_own(&self, first: u16, slots: Slots) -> Result<(CopySource, Slots), String> {
+        let own = self.open(Side::Standby, first).await?;
+        Ok((own, Slots { first, last: own.position.slots.last.min(slots.last) }))
+    }
+
+    /// Drops a snapshot, and returns the slot after `done`. A failure is harmless, because idle snapshots are
+    /// dropped anyway.
+    async fn close(&self, side: Side, source: CopySource, done: Slots) -> u16 {
+        let _ = self.ask_once(side, &FeedRequest::Copy(source.id, CopyRequest::Close)).await;
+        done.last + 1
+    }
+
+    async fn add_digests(
+        &mut self,
+        side: Side,
+        source: CopySource,
+        slots: Slots,
+        sums: &mut [u64],
+    ) -> Result<(), String> {
+        let mut cursor = None;
+        loop {
+            self.keep_up().await?;
+            let request = CopyRequest::Digest(slots, sums.len() as u32, cursor);
+            let (digests, next) = match self.ask(side, &FeedRequest::Copy(source.id, request)).await? {
+                FeedReply::Digests(digests, next) => (digests, next),
+                other => return Err(other.into_error()),
+            };
+            sums.iter_mut().zip(digests).for_each(|(sum, digest)| *sum = sum.wrapping_add(digest));
+            let Some(next) = next else { return Ok(()) };
+            cursor = Some(next);
+        }
+    }
+
+    async fn copy(&mut self, side: Side, source: CopySource, scope: CopyScope) -> Result<(), String> {
+        let mut cursor = None;
+        loop {
+            self.keep_up().await?;
+            let request = CopyRequest::Read(scope.clone(), cursor);
+            let page = match self.ask(side, &FeedRequest::Copy(source.id, request)).await? {
+                FeedReply::CopyPage(page) => page,
+                other => return Err(other.into_error()),
+            };
+            self.store(page.changes).await?;
+            let Some(next) = page.next else { return Ok(()) };
+            cursor = Some(next);
+        }
+    }
+
+    async fn store(&mut self, changes: Vec<Change>) -> Result<(), String> {
+        if self.session.note.marker.is_some() {
+            return self.copied.push(&self.session.tablets, changes).await;
+        }
+        for segment in segments(changes) {
+            let number = self.session.number_segments(1);
+            if !self.session.tablets.apply(number, &segment).await? {
+                return Err("a copied key does not fit its earlier parts".into());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,148 @@
+//! Brings a standby from one marker of its primary to the next.
+
+use std::time::Duration;
+
+use dkc_cluster::feed::{
+    ChangesRequest, ConsumerReport, FeedPosition, FeedReply, FeedRequest, Marker, marker_interval,
+};
+
+use tokio::sync::Notify;
+
+use super::queue::{Queue, Staged};
+use super::session::Session;
+
+/// A marker without changes is saved only this often.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The number of attempts at a request that a server cannot answer yet, for example during an election.
+pub const ATTEMPTS_MAX: u32 = 10;
+pub const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
+
+/// Returns the name under which a primary reports the lag of this standby.
+pub fn consumer_name(standby: &dkc_base::ids::ClusterName) -> String {
+    format!("standby {standby}")
+}
+
+/// Repeats a request that may succeed later.
+pub async fn patiently<Asking>(ask: impl Fn() -> Asking) -> Result<FeedReply, String>
+where
+    Asking: Future<Output = Result<FeedReply, String>>,
+{
+    for _ in 1..ATTEMPTS_MAX {
+        match ask().await {
+            Err(_) | Ok(FeedReply::Unavailable(_)) => tokio::time::sleep(ATTEMPT_PAUSE).await,
+            reply => return reply,
+        }
+    }
+    ask().await
+}
+
+impl Session<'_> {
+    /// Returns a marker of the primary that is not before `reached`, and the time to wait for the next one.
+    pub async fn mark(&self, reached: Option<&FeedPosition>) -> Result<(Marker, Duration), String> {
+        let stored_ms = self.note.marker.as_ref().map(|marker| marker.time_ms);
+        let report = ConsumerReport { name: consumer_name(&self.context.name), stored_ms };
+        match self.ask_partner(&FeedRequest::Mark(Some(report))).await? {
+            FeedReply::Marker(marker, pause_ms)
+                if reached.is_none_or(|it| marker.position.is_at_least(it)) =>
+            {
+                Ok((marker, marker_interval(pause_ms)))
+            }
+            FeedReply::Marker(..) => Err("the primary reports an earlier state than before".into()),
+            other => Err(other.into_error()),
+        }
+    }
+
+    /// Stages the changes between two positions that come after `floor`. Returns false if the feed has a gap.
+    pub async fn fetch(
+        &self,
+        (from, to): (&FeedPosition, &FeedPosition),
+        floor: &FeedPosition,
+        queue: &mut Queue,
+    ) -> Result<bool, String> {
+        let mut request =
+            ChangesRequest { from: from.clone(), to: to.clone(), cursor: None, namespace: None };
+        if from == to {
+            return Ok(true);
+        }
+        loop {
+            let entries;
+            let page = FeedRequest::Changes(request.clone());
+            (entries, request.cursor) = match patiently(|| self.ask_partner(&page)).await? {
+                FeedReply::Changes(entries, next) => (entries, next),
+                FeedReply::Gap => return Ok(false),
+                other => return Err(other.into_error()),
+            };
+            let changes = entries.into_iter().flat_map(|entry| floor.later_changes(entry)).collect();
+            queue.push(&self.tablets, changes).await?;
+            if request.cursor.is_none() {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Stages the changes up to a marker. Returns false for a gap. Unless it succeeds, `staged` is as before.
+    async fn stage_to(&self, marker: Marker, staged: &mut Staged) -> Result<bool, String> {
+        let (from, segments) = (&staged.marker.position, staged.queue.segments);
+        let fetched = self.fetch((from, &marker.position), from, &mut staged.queue).await;
+        if fetched == Ok(true) {
+            staged.marker = marker;
+        } else {
+            staged.queue.segments = segments;
+        }
+        fetched
+    }
+
+    /// Keeps staging the feed until `is_done` is notified. The primary's buffer would otherwise overflow
+    /// while a large batch is applied, and the comparison after that gap would build the next large batch.
+    pub async fn read_ahead(&self, is_done: &Notify) -> Option<Staged> {
+        let (mut staged, mut pause) = (Staged::after(self.note.marker.clone()?), marker_interval(0));
+        while tokio::time::timeout(pause, is_done.notified()).await.is_err() {
+            let marked = tokio::select! {
+                biased;
+                () = is_done.notified() => break,
+                marked = self.mark(Some(&staged.marker.position)) => marked,
+            };
+            let Ok((marker, interval)) = marked else { continue };
+            pause = interval;
+            if self.stage_to(marker, &mut staged).await == Ok(false) {
+                break;
+            }
+        }
+        Some(staged)
+    }
+
+    /// Applies the changes up to a new marker. Returns the time to wait for the next one, or `None` if the
+    /// keys must be compared instead.
+    pub async fn follow_once(&mut self) -> Result<Option<Duration>, String> {
+        let Some(reached) = self.note.marker.clone().filter(|_| !self.note.must_compare) else {
+            return Ok(None);
+        };
+        let mut staged = self.staged.take().unwrap_or_else(|| Staged::after(reached));
+        let marked = self.mark(Some(&staged.marker.position)).await;
+        let (marker, interval) = match marked {
+            Ok(marked) => marked,
+            Err(why) => {
+                self.staged = Some(staged);
+                return Err(why);
+            }
+        };
+        self.is_clean = false;
+        if !self.stage_to(marker, &mut staged).await? {
+            tracing::warn!(
+                "the primary no longer has the changes that this standby needs; comparing all keys"
+            );
+            self.note.must_compare = true;
+            self.save().await?;
+        } else if staged.queue.segments > 0 {
+            self.commit(&[staged.queue], staged.marker).await?;
+        } else {
+            self.note.marker = Some(staged.marker);
+            if self.saved_at.elapsed() > SAVE_INTERVAL {
+                self.save().await?;
+            }
+        }
+        self.is_clean = true;
+        Ok((!self.note.must_compare).then_some(interval))
+    }
+}

@@ -1,0 +1,120 @@
+//! Connects a server to its partner cluster.
+//!
+//! The server enrols there with the pairing's token, like a sidecar, and keeps the certificate only in
+//! memory. It enrols again for every new connection, so no certificate has to be renewed or distributed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_base::ids::{GroupId, NodeAddress, NodeId, RingVersion};
+use dkc_cluster::feed::{FeedReply, FeedRequest};
+use dkc_cluster::token::JoinToken;
+use dkc_cluster::wire::{Hello, Kind, WIRE_VERSION_FEED};
+use dkc_kv::codec::{pack, unpack};
+use dkc_net::{Alpn, Client, Identity, NodeRole, Target, Tls};
+use parking_lot::Mutex;
+
+/// The timeout of one request. The connection's pings detect a lost site much sooner.
+const REQUEST_MAX: Duration = Duration::from_secs(60);
+
+/// A server's connection to one server of the partner.
+#[derive(Default)]
+pub struct Link {
+    /// Held while connecting.
+    connecting: tokio::sync::Mutex<()>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The open connection, and the token with which it was made.
+    client: Option<(Client, dkc_cluster::token::TokenId)>,
+    /// The number of failures so far. It selects the server that is tried first.
+    failures: usize,
+    /// The token of the last connection, with the servers and authorities that the partner had then.
+    refreshed: Option<JoinToken>,
+}
+
+impl Link {
+    /// Sends a request. After a failure, the next request goes to another server.
+    pub async fn ask(&self, token: &JoinToken, request: &FeedRequest) -> Result<FeedReply, String> {
+        let client = self.client(token).await?;
+        let answer = client.request(Kind::Feed, GroupId::META, &pack(request), REQUEST_MAX).await;
+        let answer = answer.map_err(|error| format!("{}: {error}", client.address()));
+        let reply = answer.and_then(|answer| unpack(&answer.body, "reply").map_err(|bad| bad.to_string()));
+        if matches!(reply, Err(_) | Ok(FeedReply::Unavailable(_))) {
+            let mut state = self.state.lock();
+            (state.client, state.failures) = (None, state.failures + 1);
+        }
+        reply
+    }
+
+    /// Returns the token with the partner's servers and authorities as of the last connection.
+    pub fn refreshed(&self, token: &JoinToken) -> JoinToken {
+        self.state
+            .lock()
+            .refreshed
+            .clone()
+            .filter(|known| known.id == token.id)
+            .unwrap_or_else(|| token.clone())
+    }
+
+    async fn client(&self, token: &JoinToken) -> Result<Client, String> {
+        let _connecting = self.connecting.lock().await;
+        let open = self.state.lock().client.clone();
+        if let Some((client, _)) = open.filter(|(client, id)| client.is_open() && *id == token.id) {
+            return Ok(client);
+        }
+        let (token, mut why) = (self.refreshed(token), "the token names no server".to_owned());
+        for _ in &token.servers {
+            let address = &token.servers[self.state.lock().failures % token.servers.len()];
+            match connect(&token, address).await {
+                Ok((client, refreshed)) => {
+                    let mut state = self.state.lock();
+                    (state.client, state.refreshed) = (Some((client.clone(), token.id)), Some(refreshed));
+                    return Ok(client);
+                }
+                Err(error) => why = error,
+            }
+            self.state.lock().failures += 1;
+        }
+        Err(why)
+    }
+}
+
+async fn connect(token: &JoinToken, address: &NodeAddress) -> Result<(Client, JoinToken), String> {
+    let (tls, refreshed) = enrol(token, address).await?;
+    let Identity { cluster, node, .. } = tls.identity();
+    let release = env!("CARGO_PKG_VERSION").into();
+    let hello = Hello { cluster, node, node_id: NodeId(0), ring_version: RingVersion(0), release };
+    let target = Target { address: address.clone(), node: None };
+    let client = Client::connect(&tls, Alpn::Slave, &target, &hello).await;
+    match client.map_err(|error| format!("{address}: {error}"))? {
+        client if client.wire_version() >= WIRE_VERSION_FEED => Ok((client, refreshed)),
+        _ => Err(format!("{address} runs a release without the change feed")),
+    }
+}
+
+#[cfg(not(feature = "simulation"))]
+async fn enrol(token: &JoinToken, address: &NodeAddress) -> Result<(Arc<Tls>, JoinToken), String> {
+    let key = dkc_net::certificates::NewKey::generate().map_err(|error| error.to_string())?;
+    let request = key.request().map_err(|error| error.to_string())?;
+    let grant = dkc_net::enrol::enrol(token, address, &request).await.map_err(|error| error.to_string())?;
+    let servers = grant.enrolment.servers.iter().map(|node| node.address.clone());
+    let refreshed = JoinToken {
+        authorities: dkc_net::tls::fingerprints(&grant.anchors_pem)?,
+        servers: servers.take(dkc_cluster::token::TOKEN_SERVERS_MAX).collect(),
+        ..token.clone()
+    };
+    let identity = Identity { cluster: token.cluster, role: NodeRole::Slave, node: grant.enrolment.node };
+    let tls = Tls::of_pem(identity, grant.anchors_pem, key.with_chain(&grant.enrolment.chain).into());
+    Ok((tls.map_err(|error| error.to_string())?, refreshed))
+}
+
+/// A simulated node only claims its identity.
+#[cfg(feature = "simulation")]
+async fn enrol(token: &JoinToken, _: &NodeAddress) -> Result<(Arc<Tls>, JoinToken), String> {
+    let identity =
+        Identity { cluster: token.cluster, role: NodeRole::Slave, node: dkc_base::ids::NodeUuid(token.id.0) };
+    Ok((Tls::without_certificates(identity), token.clone()))
+}

@@ -1,0 +1,126 @@
+//! Stages changes in the standby's own tablets before they are applied.
+//!
+//! A standby cannot undo a change. It therefore applies a batch only once all of it is stored durably, so
+//! that it can finish the batch even if the primary and the driver are both lost.
+
+use std::collections::BTreeMap;
+
+use dkc_base::ids::Namespace;
+use dkc_cluster::feed::Marker;
+use dkc_kv::Key;
+use dkc_kv::change::{Change, Slots, packed_bytes};
+use dkc_kv::codec::pack;
+use dkc_kv::standby::staging;
+
+use super::note::Regions;
+use super::tablets::{Tablets, slots_of};
+
+/// The size of a segment, unless it has a single larger change. One segment is one write for each tablet.
+const SEGMENT_BYTES: usize = if cfg!(feature = "simulation") { 2 * 1024 } else { 1024 * 1024 };
+
+/// A sequence of staged segments.
+pub struct Queue {
+    pub id: u64,
+    pub segments: u32,
+    pub regions: Regions,
+}
+
+/// Changes that are staged but not committed, and the marker to which they lead.
+pub struct Staged {
+    pub queue: Queue,
+    pub marker: Marker,
+}
+
+impl Staged {
+    pub fn after(marker: Marker) -> Staged {
+        Staged { queue: Queue::new(), marker }
+    }
+}
+
+pub fn segment_key(queue: u64, number: u32) -> Key {
+    Key { namespace: staging().clone(), bytes: format!("{queue:x}:{number}").into() }
+}
+
+/// Divides changes into segments.
+pub fn segments(changes: Vec<Change>) -> Vec<Vec<Change>> {
+    let (mut segments, mut bytes) = (Vec::<Vec<Change>>::new(), 0);
+    for change in changes {
+        let more = packed_bytes(&change);
+        if segments.is_empty() || bytes + more > SEGMENT_BYTES {
+            segments.push(Vec::new());
+            bytes = 0;
+        }
+        bytes += more;
+        segments.last_mut().expect("a segment was added").push(change);
+    }
+    segments
+}
+
+/// Moves the flushes to the front, joins adjacent ones, and drops the changes that they make void.
+///
+/// A `FLUSHALL` arrives as one flush for each tablet of the primary. Joined, they cover whole tablets of the
+/// standby, which can then flush in constant time instead of deleting key by key.
+fn flushes_first(changes: Vec<Change>) -> Vec<Change> {
+    let (mut flushed, mut kept) = (BTreeMap::<Namespace, Vec<Slots>>::new(), Vec::new());
+    for change in changes.into_iter().rev() {
+        if let Change::Flush(namespace, slots) = change {
+            let ranges = flushed.entry(namespace).or_default();
+            let is_near = |range: &mut Slots| range.first <= slots.last + 1 && slots.first <= range.last + 1;
+            let join = |all: Slots, one: Slots| Slots {
+                first: all.first.min(one.first),
+                last: all.last.max(one.last),
+            };
+            let joined = ranges.extract_if(.., is_near).fold(slots, join);
+            ranges.push(joined);
+        } else if !flushed
+            .get(change.namespace())
+            .is_some_and(|all| all.iter().any(|it| it.covers(slots_of(&change))))
+        {
+            kept.push(change);
+        }
+    }
+    let flushes = flushed.into_iter().flat_map(|(namespace, ranges)| {
+        ranges.into_iter().map(move |slots| Change::Flush(namespace.clone(), slots))
+    });
+    flushes.chain(kept.into_iter().rev()).collect()
+}
+
+impl Queue {
+    pub fn new() -> Queue {
+        Queue { id: dkc_platform::random::unique_u64(), segments: 0, regions: Regions::default() }
+    }
+
+    pub async fn push(&mut self, tablets: &Tablets, changes: Vec<Change>) -> Result<(), String> {
+        changes.iter().for_each(|change| self.regions.add(slots_of(change)));
+        let mut staging = Vec::new();
+        for segment in segments(flushes_first(changes)) {
+            staging.push(tablets.stage(segment_key(self.id, self.segments), Some(pack(&segment))));
+            self.segments += 1;
+        }
+        futures::future::try_join_all(staging).await.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_kv::change::Edit;
+
+    use super::*;
+
+    #[test]
+    fn the_flushes_of_all_tablets_become_one_and_void_only_earlier_changes() {
+        let delete = |namespace: &str, key: &'static str| {
+            Change::Key(Key { namespace: namespace.parse().unwrap(), bytes: key.into() }, Edit::Delete)
+        };
+        let flush = |first, last| Change::Flush("a".parse().unwrap(), Slots { first, last });
+        let changes = vec![
+            delete("a", "before"),
+            delete("b", "other"),
+            flush(0, 99),
+            flush(200, 16_383),
+            flush(100, 199),
+            delete("a", "after"),
+        ];
+        assert_eq!(flushes_first(changes), [flush(0, 16_383), delete("b", "other"), delete("a", "after")]);
+    }
+}

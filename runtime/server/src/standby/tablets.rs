@@ -1,0 +1,168 @@
+//! Sends the driver's writes to the tablets of its own cluster, while these split and move.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dkc_base::ids::TabletId;
+use dkc_cluster::ring::{SlotId, slot_of};
+use dkc_kv::change::{Change, Slots};
+use dkc_kv::codec::unpack;
+use dkc_kv::standby::{Settings, StandbyAction, StandbyState, StandbyWrite};
+use dkc_kv::{Command, Key, Read, Reply, Value, Write};
+use dkc_router::Router;
+use futures::{StreamExt, TryStreamExt, stream};
+use tokio::time::Instant;
+
+/// The number of tablets that are written to at once.
+const AT_ONCE: usize = 64;
+/// How long the driver waits for a ring map that shows a split.
+const SPLIT_MAX: Duration = Duration::from_secs(10);
+const SPLIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The tablets, as one driver may write to them.
+pub struct Tablets {
+    router: Router,
+    pub epoch: u64,
+}
+
+/// Returns the slots that a change concerns.
+pub fn slots_of(change: &Change) -> Slots {
+    match change {
+        Change::Key(key, _) => {
+            let slot = slot_of(&key.namespace, &key.bytes).0;
+            Slots { first: slot, last: slot }
+        }
+        Change::Flush(_, slots) => *slots,
+    }
+}
+
+fn state_in(reply: Reply) -> Result<StandbyState, String> {
+    let Reply::Value(Value::Text(state)) = reply else { return Err("unexpected reply of a tablet".into()) };
+    unpack(&state, "state of the standby").map_err(|bad| bad.to_string())
+}
+
+impl Tablets {
+    /// Takes over from any earlier driver, and returns the state that it has left.
+    pub async fn claim(router: Router) -> Result<(Tablets, StandbyState), String> {
+        let mut tablets = Tablets { router, epoch: 0 };
+        let state = state_in(tablets.write_first(StandbyAction::Claim).await?)?;
+        tablets.epoch = state.epoch;
+        Ok((tablets, state))
+    }
+
+    /// Reads the state of the tablet with slot 0, including every write that it has acknowledged.
+    pub async fn state(router: Router) -> Result<StandbyState, String> {
+        let tablets = Tablets { router, epoch: 0 };
+        let tablet = tablets.ring().await?.tablet_of_slot(SlotId(0));
+        let reply = tablets.router.execute_on(tablet, Command::Read(Read::Standby)).await;
+        state_in(reply.map_err(|error| error.to_string())?)
+    }
+
+    /// Stores an order for the driver.
+    pub async fn order(router: Router, order: Bytes) -> Result<(), String> {
+        Tablets { router, epoch: 0 }.write_first(StandbyAction::Order(order)).await.map(drop)
+    }
+
+    async fn ring(&self) -> Result<std::sync::Arc<dkc_cluster::ring::RingMap>, String> {
+        self.router.tablets().await.map_err(|error| error.to_string())?;
+        self.router.ring().borrow().clone().ok_or_else(|| "no ring map".into())
+    }
+
+    /// Writes to the tablet with slot 0. A split never takes that slot away.
+    pub async fn write_first(&self, action: StandbyAction) -> Result<Reply, String> {
+        let tablet = self.ring().await?.tablet_of_slot(SlotId(0));
+        self.write(tablet, None, action).await
+    }
+
+    async fn write(
+        &self,
+        tablet: TabletId,
+        slots: Option<Slots>,
+        action: StandbyAction,
+    ) -> Result<Reply, String> {
+        let write = Write::Standby(Box::new(StandbyWrite { epoch: self.epoch, slots, action }));
+        match self.router.execute_on(tablet, Command::Write(write)).await {
+            Ok(Reply::Exists) => Err("another server has taken over".into()),
+            reply => reply.map_err(|error| error.to_string()),
+        }
+    }
+
+    pub async fn stage(&self, key: Key, segment: Option<Bytes>) -> Result<(), String> {
+        // The router ignores the tablet of a write that has a key.
+        self.write(TabletId(0), None, StandbyAction::Stage(key, segment)).await.map(drop)
+    }
+
+    pub async fn staged(&self, key: Key) -> Result<Vec<Change>, String> {
+        match self
+            .router
+            .execute(Command::Read(Read::Get { key }))
+            .await
+            .map_err(|error| error.to_string())?
+        {
+            Reply::Record(record) => unpack(&record.value, "staged changes").map_err(|bad| bad.to_string()),
+            _ => Err("staged changes are missing".into()),
+        }
+    }
+
+    /// Gives the settings to every tablet that `is_wanted` selects by its slots.
+    pub async fn set(
+        &self,
+        settings: &Settings,
+        is_wanted: &(dyn Fn(Slots) -> bool + Sync),
+    ) -> Result<(), String> {
+        self.write_each(&|slots| is_wanted(slots).then(|| StandbyAction::Set(settings.clone())))
+            .await
+            .map(drop)
+    }
+
+    /// Applies a segment. Returns false if a change did not fit the data.
+    pub async fn apply(&self, number: u64, segment: &[Change]) -> Result<bool, String> {
+        let concerned: Vec<Slots> = segment.iter().map(slots_of).collect();
+        let action = |slots: Slots| {
+            let all = (0..).zip(segment).zip(&concerned);
+            let own = all.filter(|(_, concerned)| concerned.common(slots).is_some());
+            let own: Vec<_> = own.map(|((place, change), _)| (place, change.clone())).collect();
+            (!own.is_empty()).then_some(StandbyAction::Apply(number, own))
+        };
+        self.write_each(&action).await
+    }
+
+    /// Writes to the tablets of all slots. `action` returns `None` for a tablet that needs no write. A tablet
+    /// that is split afterwards passes the result on to its child. Returns false if a change did not fit.
+    pub async fn write_each(
+        &self,
+        action: &(dyn Fn(Slots) -> Option<StandbyAction> + Sync),
+    ) -> Result<bool, String> {
+        let (mut done, mut fits, mut until) = (Vec::<Slots>::new(), true, None);
+        loop {
+            let ring = self.ring().await?;
+            let all = ring
+                .tablets
+                .iter()
+                .map(|it| (it.tablet, Slots { first: it.first_slot.0, last: it.last_slot.0 }));
+            let open: Vec<_> =
+                all.filter(|(_, slots)| !done.iter().any(|done| done.covers(*slots))).collect();
+            let writing = stream::iter(open).map(|(tablet, slots)| async move {
+                loop {
+                    let Some(action) = action(slots) else { return Ok((slots, Reply::Done)) };
+                    match self.write(tablet, Some(slots), action).await? {
+                        Reply::NotStored => {}
+                        reply => return Ok::<_, String>((slots, reply)),
+                    }
+                }
+            });
+            let replies: Vec<_> = writing.buffer_unordered(AT_ONCE).try_collect().await?;
+            fits &= replies.iter().all(|(_, reply)| *reply != Reply::WrongType);
+            if replies.iter().all(|(_, reply)| *reply != Reply::NotFound) {
+                return Ok(fits);
+            }
+            done.extend(
+                replies.into_iter().filter(|(_, reply)| *reply != Reply::NotFound).map(|(slots, _)| slots),
+            );
+            if Instant::now() > *until.get_or_insert_with(|| Instant::now() + SPLIT_MAX) {
+                return Err("the ring map does not show the split of a tablet yet".into());
+            }
+            tokio::time::sleep(SPLIT_POLL_INTERVAL).await;
+        }
+    }
+}

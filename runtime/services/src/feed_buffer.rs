@@ -1,0 +1,294 @@
+//! Keeps the recent changes of a server's replicas in memory, for the consumers of the change feed.
+//!
+//! Every replica records the same changes, so a consumer continues at another replica after a restart, an
+//! election or a move. Nothing is recorded unless a consumer has asked for a marker recently.
+//!
+//! *Invariant (C1):* a replica returns every change in a range of its log, or says that it lacks some.
+//!
+//! *Invariant:* the changes of all replicas together take at most `feed_buffer_bytes`. The oldest are dropped
+//! first, and a write never waits for a consumer.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use dkc_base::mutant::{self, Mutant};
+use dkc_kv::change::Slots;
+use dkc_tablet::Captured;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::feed_gate::FeedGate;
+
+/// A server stops recording after this long without a marker.
+const IDLE_MAX: Duration = Duration::from_secs(3600);
+/// The memory of one recorded entry apart from its changes.
+const ENTRY_BYTES: u64 = 128;
+/// A page ends with the change that brings it to this size.
+const PAGE_BYTES: usize = if cfg!(test) { 1024 } else { 2 * 1024 * 1024 };
+/// The number of log entries that one page covers at most.
+const PAGE_ENTRIES_MAX: usize = 16 * 1024;
+
+/// The state that all replicas of a server share.
+#[derive(Default)]
+pub struct FeedBuffer {
+    pub gate: FeedGate,
+    is_recording: AtomicBool,
+    limit_bytes: AtomicU64,
+    queue: Mutex<Queue>,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// The recorded entries of all replicas, oldest first, each with its index and size.
+    entries: VecDeque<(Weak<ReplicaFeed>, u64, u64)>,
+    bytes: u64,
+    wanted_at: Option<Instant>,
+}
+
+impl Queue {
+    fn shrink_to(&mut self, bytes_max: u64) {
+        while self.bytes > bytes_max
+            && let Some((replica, index, bytes)) = self.entries.pop_front()
+        {
+            self.bytes -= bytes;
+            replica.upgrade().inspect(|replica| replica.state.lock().forget_through(index));
+        }
+    }
+}
+
+impl FeedBuffer {
+    pub fn set_limit(&self, bytes: u64) {
+        self.limit_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    pub fn limit_bytes(&self) -> u64 {
+        self.limit_bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.queue.lock().bytes
+    }
+
+    /// Starts or prolongs the recording.
+    pub fn want(&self) {
+        let mut queue = self.queue.lock();
+        queue.wanted_at = Some(Instant::now());
+        self.is_recording.store(true, Ordering::SeqCst);
+    }
+
+    pub fn is_recording(&self) -> bool {
+        self.is_recording.load(Ordering::SeqCst)
+    }
+
+    /// Stops the recording and frees its memory if no consumer has come for a long time.
+    pub fn stop_if_idle(&self) {
+        let mut queue = self.queue.lock();
+        if queue.wanted_at.take_if(|at| at.elapsed() > IDLE_MAX).is_some() {
+            self.is_recording.store(false, Ordering::SeqCst);
+            queue.shrink_to(0);
+            queue.entries = VecDeque::new();
+        }
+    }
+}
+
+/// The log position and the slots of a replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReplicaPosition {
+    pub term: u64,
+    pub index: u64,
+    pub slots: Slots,
+}
+
+/// The recorded changes of one replica.
+pub struct ReplicaFeed {
+    pub buffer: Arc<FeedBuffer>,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// The last entry that has passed the gate. It is committed, and no later entry is visible here.
+    admitted: u64,
+    applied: ReplicaPosition,
+    /// `entries` has the changes of all applied entries after this index.
+    complete_after: u64,
+    entries: VecDeque<(u64, Arc<[Captured]>)>,
+}
+
+impl State {
+    fn forget_through(&mut self, index: u64) {
+        self.complete_after = self.complete_after.max(index);
+        while self.entries.pop_front_if(|(first, _)| *first <= index).is_some() {}
+    }
+}
+
+/// The reason why a replica cannot return a range of changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Missing {
+    /// It has not applied the last entry yet.
+    NotYet,
+    /// It has dropped some of the changes, or never recorded them.
+    Lost,
+}
+
+/// Recorded changes, each with the index of its entry.
+#[derive(Debug, Default)]
+pub struct Page {
+    pub changes: Vec<(u64, Captured)>,
+    /// The entry and the number of the change at which the next page starts.
+    pub next: Option<(u64, u32)>,
+}
+
+impl ReplicaFeed {
+    pub fn new(buffer: Arc<FeedBuffer>, applied: ReplicaPosition) -> Arc<ReplicaFeed> {
+        let state = State {
+            admitted: applied.index,
+            applied,
+            complete_after: applied.index,
+            entries: VecDeque::new(),
+        };
+        Arc::new(ReplicaFeed { buffer, state: Mutex::new(state) })
+    }
+
+    /// Waits at the server's gate. The replica must call this before it makes an entry visible.
+    pub async fn admit(&self, index: u64) {
+        if self.buffer.is_recording() {
+            self.buffer.gate.pass().await;
+        }
+        let mut state = self.state.lock();
+        state.admitted = state.admitted.max(index);
+    }
+
+    /// Returns the index of the last admitted entry, and the position of the last applied one.
+    pub fn progress(&self) -> (u64, ReplicaPosition) {
+        let state = self.state.lock();
+        (state.admitted, state.applied)
+    }
+
+    /// Records that the replica has reached a position. `changes` are the changes since the previous call, or
+    /// `None` if they are not known.
+    pub fn advance(self: &Arc<Self>, applied: ReplicaPosition, changes: Option<Vec<Captured>>) {
+        let is_skipped = mutant::is_active(Mutant::FeedSkipsEntry) && applied.index.is_multiple_of(16);
+        let mut state = self.state.lock();
+        state.applied = applied;
+        let Some(changes) = changes else { return state.forget_through(applied.index) };
+        if changes.is_empty() || is_skipped {
+            return;
+        }
+        let bytes = ENTRY_BYTES + changes.iter().map(|change| change.size_bytes() as u64).sum::<u64>();
+        state.entries.push_back((applied.index, changes.into()));
+        drop(state);
+        let mut queue = self.buffer.queue.lock();
+        queue.entries.push_back((Arc::downgrade(self), applied.index, bytes));
+        queue.bytes += bytes;
+        queue.shrink_to(self.buffer.limit_bytes());
+    }
+
+    /// Returns the first changes of the entries `first..=last`, without the first `offset` changes of entry
+    /// `first`. A change is left out if a later one in the page replaces its key.
+    pub fn page(&self, (first, offset): (u64, u32), last: u64) -> Result<Page, Missing> {
+        let state = self.state.lock();
+        if first <= state.complete_after {
+            return Err(Missing::Lost);
+        }
+        if state.applied.index < last {
+            return Err(Missing::NotYet);
+        }
+        let wanted = state.entries.range(state.entries.partition_point(|(index, _)| *index < first)..);
+        let mut entries: Vec<_> =
+            wanted.take_while(|(index, _)| *index <= last).take(PAGE_ENTRIES_MAX + 1).cloned().collect();
+        drop(state);
+        let mut next = entries.get(PAGE_ENTRIES_MAX).map(|(index, _)| (*index, 0));
+        entries.truncate(PAGE_ENTRIES_MAX);
+
+        let numbered = entries.iter().flat_map(|(index, changes)| {
+            let all = (0..).zip(changes.iter()).map(move |(number, change)| (*index, number, change));
+            all.skip(if *index == first { offset as usize } else { 0 })
+        });
+        let (mut kept, mut places, mut bytes) = (Vec::<Option<(u64, &Captured)>>::new(), HashMap::new(), 0);
+        for (index, number, change) in numbered {
+            if bytes >= PAGE_BYTES {
+                next = Some((index, number));
+                break;
+            }
+            match change {
+                Captured::Row(row, _) => {
+                    let replaced = places.insert(row, kept.len()).and_then(|place| kept[place].take());
+                    bytes -= replaced.map_or(0, |(_, replaced)| replaced.size_bytes());
+                }
+                // This may be an edit that builds on an earlier row, which must then stay.
+                Captured::Packed(_) => places.clear(),
+            }
+            bytes += change.size_bytes();
+            kept.push(Some((index, change)));
+        }
+        Ok(Page {
+            changes: kept.into_iter().flatten().map(|(index, change)| (index, change.clone())).collect(),
+            next,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    fn at(index: u64) -> ReplicaPosition {
+        ReplicaPosition { term: 1, index, slots: Slots { first: 0, last: 9 } }
+    }
+
+    fn row(key: &str, value_bytes: usize) -> Captured {
+        Captured::Row(key.as_bytes().into(), Some(vec![0; value_bytes].into()))
+    }
+
+    fn replicas(limit_bytes: u64) -> [Arc<ReplicaFeed>; 2] {
+        let buffer = Arc::<FeedBuffer>::default();
+        buffer.set_limit(limit_bytes);
+        buffer.want();
+        [(); 2].map(|()| ReplicaFeed::new(buffer.clone(), at(0)))
+    }
+
+    fn indexes(replica: &ReplicaFeed, first: u64, last: u64) -> Result<Vec<u64>, Missing> {
+        replica.page((first, 0), last).map(|page| page.changes.iter().map(|(index, _)| *index).collect())
+    }
+
+    #[test]
+    fn a_page_has_the_last_state_of_each_key_and_every_row_that_an_edit_builds_on() {
+        let [replica, _] = replicas(u64::MAX);
+        let changes = [row("a", 1), row("b", 1), row("a", 1), Captured::Packed(Bytes::new()), row("a", 1)];
+        (1..).zip(changes).for_each(|(index, change)| replica.advance(at(index), Some(vec![change])));
+        assert_eq!(indexes(&replica, 1, 5), Ok(vec![2, 3, 4, 5]));
+        assert_eq!(indexes(&replica, 1, 2), Ok(vec![1, 2]));
+        assert_eq!(indexes(&replica, 1, 6), Err(Missing::NotYet));
+    }
+
+    #[test]
+    fn a_large_entry_takes_several_pages() {
+        let [replica, _] = replicas(u64::MAX);
+        replica.advance(at(1), Some(["a", "b", "c"].map(|key| row(key, PAGE_BYTES / 2)).into()));
+        let first = replica.page((1, 0), 1).unwrap();
+        let second = replica.page(first.next.unwrap(), 1).unwrap();
+        assert_eq!((first.changes.len(), second.changes.len(), second.next), (2, 1, None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_oldest_changes_of_any_replica_make_room_and_leave_a_gap() {
+        let [quiet, busy] = replicas(10_000);
+        quiet.advance(at(1), Some(vec![row("a", 1)]));
+        (1..=100).for_each(|index| busy.advance(at(index), Some(vec![row("a", 500)])));
+        assert!(busy.buffer.bytes() <= 10_000);
+        assert_eq!((indexes(&quiet, 1, 1), indexes(&busy, 1, 100)), (Err(Missing::Lost), Err(Missing::Lost)));
+        assert_eq!(indexes(&busy, 99, 100), Ok(vec![100]));
+        quiet.advance(at(2), None);
+        quiet.advance(at(3), Some(Vec::new()));
+        assert_eq!((indexes(&quiet, 2, 3), indexes(&quiet, 3, 3)), (Err(Missing::Lost), Ok(Vec::new())));
+
+        tokio::time::advance(IDLE_MAX * 2).await;
+        busy.buffer.stop_if_idle();
+        assert_eq!((busy.buffer.bytes(), busy.buffer.is_recording()), (0, false));
+        assert_eq!(indexes(&busy, 99, 100), Err(Missing::Lost));
+    }
+}

@@ -1,0 +1,239 @@
+//! Makes the slave send its commands to whichever is the primary: its own cluster or that cluster's partner.
+//!
+//! When a primary gets a standby, it obtains a certificate of the standby for each of its slaves. The slave
+//! then stays connected to both clusters and asks both for their role. It does not depend on its own cluster
+//! to learn of a promotion, so it also follows after that cluster is lost. The slaves of a standby that has
+//! never been the primary get no such certificate, and keep reading from the standby.
+//!
+//! *Invariant:* the slave changes clusters only for a primary of a higher generation than any it has seen.
+
+mod saved;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_base::ids::NodeId;
+use dkc_cluster::config::{ServerEntry, layout};
+use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, PartnerLink, RoleView};
+use dkc_net::certificates::{Certificates, NewKey, Signer};
+use dkc_net::{Alpn, Identity, NodeRole, Target, Tls};
+use dkc_platform::task::of_this_node;
+use dkc_router::{CachedReads, Router, RouterOptions};
+use saved::SavedPartner;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::Slave;
+
+/// The interval at which a slave without a partner asks whether its cluster has got one.
+const ALONE_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval at which a slave asks both clusters for their roles.
+const PAIRED_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest interval, which applies while commands wait for a new primary.
+const URGENT_INTERVAL: Duration = Duration::from_millis(20);
+const ROLE_TIMEOUT: Duration = Duration::from_secs(1);
+const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(20);
+/// A slave that cannot reach the partner asks for a new certificate this often, because its own may have
+/// expired or the partner may have new servers.
+const SILENCE_MAX: Duration = Duration::from_secs(300);
+
+struct Partner {
+    saved: SavedPartner,
+    router: Router,
+    reached_at: Instant,
+    /// Renews the certificate.
+    _tasks: JoinSet<()>,
+}
+
+pub(crate) struct Follower {
+    slave: Arc<Slave>,
+    cache: Arc<dyn CachedReads>,
+    directory: PathBuf,
+    partner: Option<Partner>,
+    last_error: String,
+}
+
+async fn role_of(router: &Router) -> Option<RoleView> {
+    match router.ask_feed(&FeedRequest::Role, ROLE_TIMEOUT).await? {
+        FeedReply::Role(view) => Some(view),
+        _ => None,
+    }
+}
+
+impl Follower {
+    /// Continues with the partner that the slave had before its restart, if any.
+    pub fn load(slave: Arc<Slave>, cache: Arc<dyn CachedReads>) -> Follower {
+        let directory = slave.directory.join(layout::PARTNER_DIR);
+        let saved = SavedPartner::read(&directory).map_err(|error| error.to_string());
+        let mut follower = Follower { slave, cache, directory, partner: None, last_error: String::new() };
+        let opened = saved.and_then(|saved| saved.map_or(Ok(()), |saved| follower.open(saved)));
+        follower.log(opened);
+        follower
+    }
+
+    fn open(&mut self, saved: SavedPartner) -> Result<(), String> {
+        let identity = Identity { cluster: saved.cluster, role: NodeRole::Slave, node: saved.node };
+        let tls = Tls::load(&self.directory, identity).map_err(|error| error.to_string())?;
+        let router = Router::new(RouterOptions {
+            tls: tls.clone(),
+            alpn: Alpn::Slave,
+            node_id: NodeId(0),
+            servers: saved.servers.clone(),
+            ring: None,
+            deadline: self.deadline(),
+            is_following: true,
+            cache: Some(self.cache.clone()),
+        });
+        let ring = router.own_ring();
+        let signers = move || {
+            let ring = ring.borrow();
+            let nodes = ring.iter().flat_map(|ring| &ring.nodes).filter(|node| node.stays());
+            nodes.map(|node| Target { address: node.address.clone(), node: Some(node.uuid) }).collect()
+        };
+        let mut tasks = JoinSet::new();
+        let certificates = Certificates::new(tls, self.directory.clone());
+        tasks.spawn(of_this_node(certificates.keep(Signer::Servers(Box::new(signers)))));
+        let partner = Partner { saved, router, reached_at: Instant::now(), _tasks: tasks };
+        partner.direct(&self.slave.router);
+        self.partner = Some(partner);
+        Ok(())
+    }
+
+    fn deadline(&self) -> Duration {
+        Duration::from_millis(self.slave.in_use.config().parameters.request_deadline_ms)
+    }
+
+    fn log(&mut self, result: Result<(), String>) {
+        let error = result.err().unwrap_or_default();
+        if !error.is_empty() && error != self.last_error {
+            tracing::warn!(error, "not ready to follow a promotion of the standby");
+        }
+        self.last_error = error;
+    }
+
+    /// Never returns.
+    pub async fn run(mut self) {
+        // The first question waits until the router has connected.
+        let mut interval = PAIRED_INTERVAL;
+        loop {
+            let partner_is_fenced = async {
+                match &self.partner {
+                    Some(partner) => partner.router.is_fenced().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = tokio::time::sleep(interval) => {}
+                () = self.slave.router.is_fenced() => {}
+                () = partner_is_fenced => {}
+            }
+            let result = self.look().await;
+            self.log(result);
+            interval = if self.partner.is_some() { PAIRED_INTERVAL } else { ALONE_INTERVAL };
+            tokio::time::sleep(URGENT_INTERVAL).await;
+        }
+    }
+
+    async fn look(&mut self) -> Result<(), String> {
+        let asking_partner = async { role_of(&self.partner.as_ref()?.router).await };
+        let (home, other) = tokio::join!(role_of(&self.slave.router), asking_partner);
+        let deadline = self.deadline();
+        if let Some(partner) = &mut self.partner {
+            partner.router.set_deadline(deadline);
+            let before = partner.saved.clone();
+            partner.choose(&self.slave, home, other);
+            let SavedPartner { cluster, is_used, .. } = partner.saved;
+            *self.slave.partner.lock() = Some(PartnerLink { cluster, is_reached: other.is_some(), is_used });
+            if partner.saved != before {
+                let (saved, directory) = (partner.saved.clone(), self.directory.clone());
+                on_disk(move || saved.write(&directory)).await?;
+            }
+        }
+        let Some(home) = home else { return Ok(()) };
+        let (granted, known) = (self.slave.granted.lock().clone(), self.partner.as_ref());
+        let is_used = known.is_some_and(|partner| partner.saved.is_used);
+        let is_same = known.map(|partner| partner.saved.cluster) == home.partner;
+        let is_usable = |partner: &Partner| {
+            partner.saved.namespaces == granted && partner.reached_at.elapsed() < SILENCE_MAX
+        };
+        match home.partner {
+            // A slave that uses a cluster stays there when that cluster ends the pairing.
+            _ if is_used && !is_same => Ok(()),
+            None if known.is_some() => {
+                (self.partner, *self.slave.partner.lock()) = (None, None);
+                let directory = self.directory.clone();
+                on_disk(move || saved::remove(&directory)).await
+            }
+            Some(_) if is_same && !known.is_some_and(is_usable) => self.obtain(home).await,
+            Some(_) if !is_same && home.role != ClusterRole::Standby => self.obtain(home).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Asks the slave's own cluster for a certificate of the partner, and connects with it.
+    async fn obtain(&mut self, home: RoleView) -> Result<(), String> {
+        let known = self.partner.as_mut().filter(|partner| Some(partner.saved.cluster) == home.partner);
+        // A fenced cluster has the generation of its successor.
+        let own_generation = home.generation.saturating_sub(u64::from(home.role == ClusterRole::Fenced));
+        let (generation, is_used) = known.map_or((own_generation, false), |partner| {
+            partner.reached_at = Instant::now();
+            (partner.saved.generation, partner.saved.is_used)
+        });
+        let namespaces = self.slave.granted.lock().clone();
+        let key = NewKey::generate().map_err(|error| error.to_string())?;
+        let request = key.request().map_err(|error| error.to_string())?;
+        let request = FeedRequest::PartnerCertificate(request.into(), namespaces.clone());
+        let certificate = match self.slave.router.ask_feed(&request, CERTIFICATE_TIMEOUT).await {
+            Some(FeedReply::Certificate(certificate)) => certificate,
+            other => return Err(other.map_or_else(|| "no server has answered".into(), FeedReply::into_error)),
+        };
+        let servers = certificate.servers.iter().map(ServerEntry::from).collect();
+        let (cluster, node) = (certificate.cluster, certificate.node);
+        let saved = SavedPartner { cluster, node, namespaces, servers, generation, is_used };
+        let (written, directory) = (saved.clone(), self.directory.clone());
+        on_disk(move || {
+            saved::write_certificates(&directory, &certificate.anchors, &key.with_chain(&certificate.chain))?;
+            written.write(&directory)
+        })
+        .await?;
+        tracing::info!(%cluster, "ready to follow a promotion of the partner cluster");
+        self.open(saved)
+    }
+}
+
+async fn on_disk(work: impl FnOnce() -> std::io::Result<()> + Send + 'static) -> Result<(), String> {
+    let done = tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?;
+    done.map_err(|error| format!("cannot update {}: {error}", layout::PARTNER_DIR))
+}
+
+impl Partner {
+    /// Sends the commands of both routers to the chosen cluster.
+    fn direct(&self, home: &Router) {
+        let (from, to) = if self.saved.is_used { (home, &self.router) } else { (&self.router, home) };
+        to.forward_to(None);
+        from.forward_to(Some(to));
+    }
+
+    fn choose(&mut self, slave: &Slave, home: Option<RoleView>, other: Option<RoleView>) {
+        if other.is_some() {
+            self.reached_at = Instant::now();
+        }
+        if let Some(ring) = &*self.router.own_ring().borrow() {
+            self.saved.servers = ring.nodes.iter().map(ServerEntry::from).collect();
+        }
+        let home = home.filter(|view| view.partner == Some(self.saved.cluster));
+        let other = other.filter(|view| view.partner == Some(slave.config.cluster_id));
+        let was_used = self.saved.is_used;
+        for (view, is_partner) in [(home, false), (other, true)] {
+            let primary = view.filter(|view| view.role == ClusterRole::Primary);
+            if let Some(primary) = primary.filter(|primary| primary.generation > self.saved.generation) {
+                (self.saved.generation, self.saved.is_used) = (primary.generation, is_partner);
+            }
+        }
+        if self.saved.is_used != was_used {
+            tracing::info!(to_partner = self.saved.is_used, "commands go to the new primary");
+            self.direct(&slave.router);
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Stores a slave's certificate for the partner cluster, and which of the two clusters it uses. The slave can
+//! then restart while its own cluster is gone.
+
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use dkc_base::ids::{ClusterId, Namespace, NodeUuid};
+use dkc_cluster::config::{ServerEntry, layout};
+use dkc_platform::durable_file;
+use serde::{Deserialize, Serialize};
+
+const STATE_FILE: &str = "partner.json";
+const PRIVATE_MODE: u32 = 0o600;
+const DIRECTORY_MODE: u32 = 0o700;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedPartner {
+    pub cluster: ClusterId,
+    /// The slave's identity in the partner cluster.
+    pub node: NodeUuid,
+    pub namespaces: Vec<Namespace>,
+    pub servers: Vec<ServerEntry>,
+    /// The highest generation of a primary that the slave has seen.
+    pub generation: u64,
+    /// Whether that primary is the partner.
+    pub is_used: bool,
+}
+
+impl SavedPartner {
+    pub fn read(directory: &Path) -> io::Result<Option<SavedPartner>> {
+        match std::fs::read(directory.join(STATE_FILE)) {
+            Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub fn write(&self, directory: &Path) -> io::Result<()> {
+        durable_file::replace(&directory.join(STATE_FILE), &serde_json::to_vec(self)?, PRIVATE_MODE)
+    }
+}
+
+/// Writes the partner's CA certificates, and the slave's key with its chain.
+pub fn write_certificates(directory: &Path, anchors: &str, node: &str) -> io::Result<()> {
+    std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(DIRECTORY_MODE)
+        .create(directory.join(layout::TLS_DIR))?;
+    durable_file::replace(&directory.join(layout::TLS_CA), anchors.as_bytes(), PRIVATE_MODE)?;
+    durable_file::replace(&directory.join(layout::TLS_CERT), node.as_bytes(), PRIVATE_MODE)
+}
+
+pub fn remove(directory: &Path) -> io::Result<()> {
+    std::fs::remove_dir_all(directory)
+}

@@ -1,0 +1,83 @@
+//! Translates between a tablet's rows and the changes of the change feed ([`dkc_kv::change`]).
+//!
+//! - `capture` derives the changes of a log entry from the rows that it writes. It knows no commands, so a
+//!   new command appears in the feed without further work.
+//! - `copy` reads whole keys as changes, for the first copy of a standby.
+//! - `replay` applies changes on a standby.
+//!
+//! *Invariant:* applying the captured changes of an entry to the keys before it gives the keys after it.
+
+mod capture;
+mod copy;
+mod replay;
+#[cfg(test)]
+mod tests;
+mod tree_difference;
+
+use bytes::Bytes;
+pub use capture::{Capture, Captured, has_feed_changes};
+use dkc_kv::Score;
+use dkc_kv::change::{Attributes, Element, Kind};
+use dkc_kv::codec::BadBytes;
+
+use super::sorted_set::score_of;
+use super::stream::stream_part_id;
+use crate::Rows;
+use crate::head::CollectionKind;
+use crate::head::marks::{BY_CONSUMER, ELEMENT, FIELD_TIME, REVERSED};
+use crate::stop::{ActResult, EarlyExit};
+use crate::view::View;
+
+const KINDS: [(Kind, CollectionKind); 5] = [
+    (Kind::List, CollectionKind::List),
+    (Kind::Hash, CollectionKind::Hash),
+    (Kind::Set, CollectionKind::Set),
+    (Kind::SortedSet, CollectionKind::SortedSet),
+    (Kind::Stream, CollectionKind::Stream),
+];
+
+/// Returns `None` for a paged string.
+fn feed_kind(kind: CollectionKind) -> Option<Kind> {
+    KINDS.into_iter().find_map(|(feed, stored)| (stored == kind).then_some(feed))
+}
+
+fn stored_kind(kind: Kind) -> CollectionKind {
+    KINDS[kind as usize].1
+}
+
+fn attributes_of(record: &dkc_kv::Record) -> Attributes {
+    Attributes { flags: record.flags, expires_at_ms: record.expires_at_ms, recache: record.recache }
+}
+
+/// Converts the result of a read without a budget. Only the storage or damaged rows can make it fail.
+fn unbudgeted<T, E: From<BadBytes>>(result: Result<T, EarlyExit<E>>) -> Result<T, E> {
+    result.map_err(|exit| match exit {
+        EarlyExit::Rows(error) => error,
+        _ => BadBytes { what: "collection", at: 0, rule: "it matches its head" }.into(),
+    })
+}
+
+impl<R: Rows> View<'_, R> {
+    /// Describes an entry of a collection other than a list. A `value` of `None` means that the entry was
+    /// removed. Returns `None` for an index entry, because the reader builds its own indexes.
+    fn feed_element(&self, kind: Kind, key: &[u8], value: Option<&[u8]>) -> ActResult<Option<Element>, R> {
+        let Some((&mark, name)) = key.split_first() else { return Ok(None) };
+        let copy = Bytes::copy_from_slice;
+        Ok(match (kind, mark, value) {
+            (Kind::Stream, BY_CONSUMER | REVERSED, _) => None,
+            (Kind::Stream, _, Some(value)) => Some(Element::StreamPart(self.stream_part(mark, name, value)?)),
+            (Kind::Stream, _, None) => Some(Element::RemoveStreamPart(stream_part_id(mark, name))),
+            (_, ELEMENT, None) => Some(Element::Remove(copy(name))),
+            (Kind::Hash, ELEMENT, Some(value)) => Some(Element::Field(copy(name), copy(value))),
+            (Kind::Hash, FIELD_TIME, time) => {
+                let at_ms = time.and_then(<[u8]>::first_chunk).map(|time| u64::from_be_bytes(*time));
+                Some(Element::FieldExpiry(copy(name), at_ms))
+            }
+            (Kind::Set, ELEMENT, Some(_)) => Some(Element::Member(copy(name))),
+            (Kind::SortedSet, ELEMENT, Some(score)) => {
+                Some(Element::Scored(copy(name), Score(score_of(score))))
+            }
+            _ => None,
+        })
+    }
+}

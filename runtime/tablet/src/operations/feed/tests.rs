@@ -1,0 +1,225 @@
+//! Runs random commands on a tablet, and checks that its changes rebuild its keys in memory and on a standby.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use dkc_cluster::feed::CopyScope;
+use dkc_cluster::ring::{ALL_SLOTS, SLOTS, slot_of};
+use dkc_kv::change::{Change, Edit, KeyValue, Slots, packed_bytes};
+use dkc_kv::standby::{Mode, Settings, StandbyAction, StandbyWrite};
+use dkc_kv::{Operations, Reply, Write};
+use dkc_resp::{Request, request};
+use proptest::prelude::*;
+
+use crate::rows::write_changes;
+use crate::{Batch, EntryTerms, Item, Layout, Outcome, Tablet};
+
+const VALUE_MAX_BYTES: usize = 1 << 20;
+const EVERY_SLOT: Slots = Slots { first: 0, last: (SLOTS - 1) as u16 };
+
+/// Commands in which `K` is a key of the command's type, `N` a number, `V` a value, `*N` many numbers and
+/// `*P` many pairs of them.
+const COMMANDS: &str = "set sK V|set sK V px N|append sK V|setrange sK N00 V|setbit sK N000 1|del sK|\
+    rpush lK *N|lpush lK V|lpop lK N|rpop lK|lset lK N V|linsert lK before N V|lrem lK 0 N|ltrim lK N -2|\
+    lmove lK lK left right|hset hK *P|hset hK N V|hdel hK *N|hdel hK N|hpexpire hK N fields 2 N N|hpersist hK fields 1 N|\
+    sadd eK *N|sadd eK N|srem eK *N|sunionstore eK eK eK|zadd zK *P|zincrby zK N N|zpopmin zK N|zremrangebyscore zK N N|\
+    xadd xK * f V|xadd xK maxlen N * f V|xgroup create xK gK 0 mkstream|xreadgroup group gK cK count 3 streams xK >|\
+    xautoclaim xK gK cK 0 0 count 2|xgroup delconsumer xK gK cK|xgroup destroy xK gK|xtrim xK maxlen 1|\
+    rename lK lK|rename hK sK|copy zK {t}copy replace|copy xK {t}copy replace|pexpire lK N|pexpire hK N0|persist lK|del zK|del hK";
+
+struct Replica {
+    rows: BTreeMap<Vec<u8>, Bytes>,
+    tablet: Tablet,
+    segment: u64,
+}
+
+impl Replica {
+    fn new() -> Replica {
+        let rows = BTreeMap::new();
+        let mut tablet = Tablet::open(&rows, VALUE_MAX_BYTES, ALL_SLOTS).unwrap();
+        tablet.set_terms(EntryTerms {
+            value_max_bytes: VALUE_MAX_BYTES,
+            has_budget: true,
+            starts: Some(Layout::PagedStrings),
+        });
+        Replica { rows, tablet, segment: 0 }
+    }
+
+    fn standby() -> Replica {
+        let mut standby = Replica::new();
+        standby.drive(StandbyAction::Set(Settings { mode: Mode::Applying, ..Settings::default() }));
+        standby
+    }
+
+    fn apply(&mut self, now_ms: u64, writes: Vec<Write>) -> (Vec<Outcome>, Vec<Change>) {
+        let item = |write| Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write };
+        let batch = Batch { now_ms, epoch: 1, items: writes.into_iter().map(item).collect() };
+        let (outcomes, rows) = self.tablet.apply(&self.rows, &batch).unwrap();
+        let capture = self.tablet.capture(&self.rows, &rows).unwrap();
+        write_changes(&mut self.rows, rows);
+        let captured = self.tablet.finish_capture(&self.rows, capture, u64::MAX).unwrap().unwrap();
+        (outcomes, captured.iter().map(|change| change.decode().unwrap()).collect())
+    }
+
+    fn drive(&mut self, action: StandbyAction) {
+        let write = Write::Standby(Box::new(StandbyWrite { epoch: 1, slots: None, action }));
+        loop {
+            match &self.apply(0, vec![write.clone()]).0[0] {
+                Outcome::Reply(Reply::NotStored) => {}
+                outcome => return assert_eq!(*outcome, Outcome::Reply(Reply::Done)),
+            }
+        }
+    }
+
+    fn replay(&mut self, changes: Vec<Change>) {
+        self.segment += 1;
+        self.drive(StandbyAction::Apply(self.segment, (0..).zip(changes).collect()));
+    }
+
+    fn copy(&self) -> Vec<Change> {
+        let scope = CopyScope { slots: EVERY_SLOT, buckets: vec![true], is_for_deletion: false };
+        let (mut changes, mut cursor) = (Vec::new(), None);
+        loop {
+            let page = self.tablet.copy(&self.rows, &scope, cursor.as_ref()).unwrap();
+            changes.extend(page.changes);
+            let Some(next) = page.next else { return changes };
+            cursor = Some(next);
+        }
+    }
+
+    fn keys(&self) -> BTreeMap<Bytes, Vec<Edit>> {
+        let mut model = Model::default();
+        model.apply(self.copy());
+        model.keys()
+    }
+}
+
+#[derive(Default)]
+struct Model(BTreeMap<Bytes, KeyValue>);
+
+impl Model {
+    fn apply(&mut self, changes: Vec<Change>) {
+        for change in changes {
+            match change {
+                Change::Key(key, edit) => self.0.entry(key.bytes).or_default().apply(edit).unwrap(),
+                Change::Flush(..) => self.0.clear(),
+            }
+        }
+    }
+
+    fn keys(&self) -> BTreeMap<Bytes, Vec<Edit>> {
+        let present = self.0.iter().filter(|(_, value)| !value.is_absent());
+        present.map(|(key, value)| (key.clone(), value.clone().into_edits())).collect()
+    }
+}
+
+fn write(line: &str) -> Write {
+    let words: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
+    let Ok(Request::Operation(operation)) = request(&words, 0) else { panic!("{line}") };
+    Write::Operations(Box::new(Operations::one(Namespace::default(), operation)))
+}
+
+fn command() -> impl Strategy<Value = String> {
+    let templates = proptest::sample::select(COMMANDS.split('|').collect::<Vec<_>>());
+    (templates, proptest::array::uniform8(1..600_usize)).prop_map(|(template, numbers)| {
+        let word = |(word, number): (&str, &usize)| match word {
+            "*N" => (0..*number).map(|it| it.to_string()).collect::<Vec<_>>().join(" "),
+            "*P" => (0..*number).rev().map(|it| format!("{} {it}", it % 7)).collect::<Vec<_>>().join(" "),
+            "V" => "v".repeat(*number),
+            _ if word.ends_with('K') => format!("{{t}}{}{}", &word[..1], number % 2),
+            _ => word.replace('N', &number.to_string()),
+        };
+        template.split(' ').zip(numbers.iter().cycle()).map(word).collect::<Vec<_>>().join(" ")
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 100, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #[test]
+    fn the_changes_of_any_batch_rebuild_the_keys(
+        batches in proptest::collection::vec((proptest::collection::vec(command(), 0..6), 0..40_usize), 1..40),
+    ) {
+        let (mut primary, mut standby, mut model) = (Replica::new(), Replica::standby(), Model::default());
+        for (now_ms, (lines, flush_at)) in (1..).map(|step| step * 40).zip(batches) {
+            let mut writes: Vec<Write> = lines.iter().map(|line| write(line)).collect();
+            if flush_at < writes.len() {
+                writes.insert(flush_at, Write::Flush { namespace: Namespace::default(), after_ms: 0 });
+            }
+            let (_, mut changes) = primary.apply(now_ms, writes);
+            // An expired key reaches the feed when the leader removes it.
+            while primary.tablet.next_expiry_ms().is_some_and(|at_ms| at_ms <= now_ms) {
+                changes.extend(primary.apply(now_ms, Vec::new()).1);
+            }
+            standby.replay(changes.clone());
+            model.apply(changes);
+            let wanted = primary.keys();
+            prop_assert!(model.keys() == wanted, "in memory, after {lines:?}");
+            prop_assert!(standby.keys() == wanted, "on the standby, after {lines:?}");
+        }
+        let mut fresh = Replica::standby();
+        fresh.replay(primary.copy());
+        prop_assert!(fresh.keys() == primary.keys());
+    }
+}
+
+#[test]
+fn a_small_change_of_a_large_key_is_small_in_the_feed() {
+    let many =
+        |pattern: &str| (0..20_000).map(|it| pattern.replace('N', &it.to_string())).collect::<String>();
+    for (large, small) in [
+        (format!("rpush k{}", many(" N")), "lset k 10000 v|linsert k before 777 v|lpop k|ltrim k 5000 -5000"),
+        (format!("hset k{}", many(" N N")), "hset k 5 v|hdel k 6|hpexpire k 9000 fields 1 7|pexpire k 9000"),
+        (format!("zadd k{}", many(" N N")), "zincrby k 5000 5|zpopmin k"),
+        (format!("sadd k{}", many(" N")), "sadd k v|srem k 5"),
+        ("setrange k 900000 v".into(), "setbit k 77 1|append k v"),
+    ] {
+        let mut primary = Replica::new();
+        primary.apply(1, vec![write(&large)]);
+        for line in small.split('|') {
+            let changes = primary.apply(2, vec![write(line)]).1;
+            assert!(
+                (2..40_000).contains(&packed_bytes(&changes)),
+                "{line}: {} bytes",
+                packed_bytes(&changes)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_change_that_does_not_fit_is_reported_to_every_driver() {
+    let key = dkc_kv::Key { namespace: Namespace::default(), bytes: "absent".into() };
+    let edit = Edit::StringParts { attributes: Default::default(), length: 1, parts: Vec::new() };
+    let action = StandbyAction::Apply(1, vec![(0, Change::Key(key, edit))]);
+    let mut standby = Replica::standby();
+    for epoch in [1, 2] {
+        let write = Write::Standby(Box::new(StandbyWrite { epoch, slots: None, action: action.clone() }));
+        assert_eq!(standby.apply(0, vec![write]).0, [Outcome::Reply(Reply::WrongType)]);
+    }
+}
+
+#[test]
+fn a_write_in_the_entry_of_a_promotion_uses_the_present_time() {
+    let mut standby = Replica::standby();
+    let promote = Write::Standby(Box::new(StandbyWrite {
+        epoch: 1,
+        slots: None,
+        action: StandbyAction::Set(Settings::default()),
+    }));
+    let changes = standby.apply(1_000_000, vec![promote, write("set k v px 5")]).1;
+    assert!(
+        matches!(&changes[..], [Change::Key(_, Edit::String(it, _))] if it.expires_at_ms == Some(1_000_005))
+    );
+}
+
+#[test]
+fn a_flush_of_some_slots_leaves_the_other_keys_of_a_standby() {
+    let (mut primary, mut standby) = (Replica::new(), Replica::standby());
+    standby.replay(primary.apply(1, (0..5_000).map(|number| write(&format!("set {number} v"))).collect()).1);
+    let flushed = Slots { first: 100, last: 12_000 };
+    standby.replay(vec![Change::Flush(Namespace::default(), flushed)]);
+    let mut wanted = primary.keys();
+    wanted.retain(|key, _| !flushed.contains(slot_of(&Namespace::default(), key).0));
+    assert!(!wanted.is_empty() && standby.keys() == wanted);
+}

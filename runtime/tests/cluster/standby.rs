@@ -1,0 +1,92 @@
+//! The role of a cluster (state format 9) on real servers: a kept directory opens whole, and the change feed
+//! starts only after the last server is upgraded. To keep another directory:
+//!
+//! ```text
+//! KEEP=fenced-10 cargo test -p dkcd --test cluster -- --ignored keeps_a_fenced
+//! ```
+
+use dkc_base::ids::{ClusterId, NodeUuid};
+use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, Pairing, RoleView};
+use dkc_cluster::token::{JoinToken, Secret, TokenId};
+use uuid::Uuid;
+
+use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of};
+use crate::lab::{Lab, Server, wait_for};
+use crate::redis_client::Client;
+use crate::rolling_upgrade::start_with_wire;
+use crate::stored_collections::restart;
+
+/// The last wire version without the change feed.
+const EARLIER_WIRE_VERSION: u8 = 14;
+const PARTNER: ClusterId = ClusterId(Uuid::from_u128(7));
+
+fn ask(server: &Server, request: &FeedRequest) -> FeedReply {
+    FeedReply::of_control(server.ask(&request.to_control()))
+}
+
+/// Returns the order that records a partner. A primary never connects to it.
+fn pair(number: u64) -> FeedRequest {
+    let (id, servers) = (TokenId(PARTNER.0), vec![ADDRESS.parse().unwrap()]);
+    let token = JoinToken {
+        cluster: PARTNER,
+        id,
+        secret: Secret(Default::default()),
+        authorities: vec![[1; 32]],
+        servers,
+    };
+    FeedRequest::Order(number, Order::Pair(Pairing { name: "c1".parse().unwrap(), token, accepts: id }))
+}
+
+#[test]
+#[ignore = "writes into the project; see the head of the file"]
+fn keeps_a_fenced_cluster_of_the_present_format() {
+    let to = kept(&std::env::var("KEEP").expect("KEEP=NAME names it"));
+    assert!(!to.exists(), "{} exists, and a kept directory never changes", to.display());
+    let ids = (ClusterId(Uuid::new_v4()), NodeUuid(Uuid::new_v4()));
+    let mut lab = Lab::of_one(ids, ADDRESS, |_| {});
+    lab.start_all();
+    assert_eq!(lab.servers[0].ask(&ControlRequest::Found), ControlReply::Ok);
+    lab.wait_for_leaders();
+    Client::of(&lab).run("set k v");
+    assert_eq!(ask(&lab.servers[0], &pair(1)), FeedReply::Done);
+    restart(&mut lab);
+    assert_eq!(ask(&lab.servers[0], &FeedRequest::Order(2, Order::Fence(3))), FeedReply::Done);
+    lab.kill_all();
+    keep(&lab.servers[0], &ids.0.to_string(), &to);
+}
+
+#[test]
+fn a_fenced_directory_stays_fenced_and_keeps_its_data() {
+    let _address = reserve_address();
+    let mut lab = server_of(&kept("fenced-9"));
+    restart(&mut lab);
+    assert_eq!(formats_of(&lab.servers[0]).state, 9);
+    let fenced =
+        FeedReply::Role(RoleView { role: ClusterRole::Fenced, generation: 3, partner: Some(PARTNER) });
+    wait_for("the role", || ask(&lab.servers[0], &FeedRequest::Role) == fenced);
+    assert_eq!(ask(&lab.servers[0], &FeedRequest::Order(3, Order::Unpair)), FeedReply::Done);
+    assert_eq!(Client::of(&lab).run("get k"), b"$1\r\nv\r\n");
+}
+
+#[test]
+fn the_feed_and_a_standby_wait_for_the_last_server_to_be_upgraded() {
+    let mut lab = Lab::new(3, 1, |_| {});
+    start_with_wire(&mut lab.servers[2], EARLIER_WIRE_VERSION);
+    lab.servers[..2].iter_mut().for_each(Server::start);
+    lab.servers.iter().for_each(Server::wait_until_it_answers);
+    lab.found();
+    lab.wait_for_leaders();
+    assert_ne!(ask(&lab.servers[0], &pair(1)), FeedReply::Done);
+    assert!(lab.servers.iter().all(|server| formats_of(server).state < 9));
+    lab.servers[2].stop();
+    lab.servers[2].start();
+    lab.servers[2].wait_until_it_answers();
+    wait_for("a marker", || matches!(ask(&lab.servers[0], &FeedRequest::Mark(None)), FeedReply::Marker(..)));
+    assert!(
+        lab.servers.iter().all(|server| formats_of(server).state < 9),
+        "the feed alone allows a rollback"
+    );
+    wait_for("the pairing", || ask(&lab.servers[0], &pair(2)) == FeedReply::Done);
+    wait_for("the new format", || lab.servers.iter().all(|server| formats_of(server).state == 9));
+}

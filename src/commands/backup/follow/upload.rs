@@ -1,0 +1,79 @@
+//! Writes segments in the background, one at a time and in order, so that a slow location does not stop the
+//! reading of the feed.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use dkc_cluster::feed::Marker;
+use tokio::task::JoinHandle;
+
+use crate::archive::ArchiveError;
+use crate::archive::continuous::{Segment, SegmentName};
+use crate::archive::store::Store;
+
+pub struct Uploads {
+    store: Arc<dyn Store>,
+    /// The public keys for the next attempt.
+    pub recipients: Arc<[String]>,
+    /// The segments that are not stored yet, each with its size.
+    waiting: VecDeque<(Arc<Segment>, usize)>,
+    /// The attempt to store the first of them. It returns the stored name and the marker at its start.
+    writing: Option<JoinHandle<Result<(SegmentName, Marker), ArchiveError>>>,
+    /// The result of the last successful attempt.
+    last: Option<(SegmentName, Marker)>,
+}
+
+impl Uploads {
+    pub fn new(store: Arc<dyn Store>, recipients: Vec<String>) -> Uploads {
+        Uploads { store, recipients: recipients.into(), waiting: VecDeque::new(), writing: None, last: None }
+    }
+
+    pub fn push(&mut self, segment: Segment, bytes: usize) {
+        self.waiting.push_back((Arc::new(segment), bytes));
+        self.start();
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    pub fn waiting_bytes(&self) -> usize {
+        self.waiting.iter().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Returns the time of the last marker that is stored.
+    pub fn stored_ms(&self) -> Option<u64> {
+        self.last.as_ref().map(|(name, _)| name.to_ms)
+    }
+
+    /// Starts an attempt, unless one is running.
+    pub fn start(&mut self) {
+        let Some((segment, _)) = self.waiting.front().filter(|_| self.writing.is_none()) else { return };
+        let (store, recipients, segment) = (self.store.clone(), self.recipients.clone(), segment.clone());
+        // An idle segment replaces an idle one before it, so that an idle cluster does not fill the location.
+        let name = segment.name();
+        let replaced =
+            self.last.clone().filter(|(last, _)| last.is_idle && name.is_idle && last.chain == name.chain);
+        self.writing = Some(tokio::task::spawn_blocking(move || {
+            let Some((replaced, start)) = replaced else {
+                return segment.write(&*store, &recipients).map(|()| (name, segment.start.clone()));
+            };
+            let longer = Segment { start, ..Segment::clone(&segment) };
+            longer.write(&*store, &recipients)?;
+            // Readers ignore the shorter segment if it stays.
+            let _ = store.remove(&replaced.to_string());
+            Ok((longer.name(), longer.start))
+        }));
+    }
+
+    /// Waits for the running attempt, and starts the next one after a success. It can be cancelled.
+    pub async fn finish_one(&mut self) -> Result<(), ArchiveError> {
+        let Some(writing) = &mut self.writing else { return std::future::pending().await };
+        let outcome = writing.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+        self.writing = None;
+        self.last = Some(outcome?);
+        self.waiting.pop_front();
+        self.start();
+        Ok(())
+    }
+}

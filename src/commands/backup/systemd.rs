@@ -1,0 +1,116 @@
+//! Installs and removes the systemd units of `backup schedule` and `backup follow` on this machine.
+
+use std::path::{Path, PathBuf};
+use std::process::Command as Process;
+use std::{fs, io};
+
+use dkc_platform::durable_file;
+
+use crate::error::{CommandError, codes};
+
+const UNIT_MODE: u32 = 0o644;
+/// Directory of system units.
+const SYSTEM_UNITS: &str = "/etc/systemd/system";
+/// Directory of user units, relative to the user's configuration directory.
+const USER_UNITS: &str = "systemd/user";
+
+// The `--units` option of the commands that install units.
+#[derive(Debug, Clone, clap::Args)]
+pub struct UnitsArg {
+    /// Directory of the units, which are only written there, not enabled (default: systemd's own)
+    #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
+    pub units: Option<PathBuf>,
+}
+
+/// The directory of the unit files, and the systemd instance (system or user) that reads it.
+pub struct Units {
+    pub directory: PathBuf,
+    pub is_of_system: bool,
+    /// Whether dkc calls `systemctl`. False if the operator chose the directory with `--units`.
+    pub is_enabled: bool,
+}
+
+impl Units {
+    pub fn of(arg: &UnitsArg) -> Result<Units, CommandError> {
+        let is_of_system = nix::unistd::geteuid().is_root();
+        let directory = match (&arg.units, is_of_system) {
+            (Some(directory), _) => directory.clone(),
+            (None, true) => SYSTEM_UNITS.into(),
+            (None, false) => match (std::env::var_os("XDG_CONFIG_HOME"), std::env::var_os("HOME")) {
+                (Some(config), _) => PathBuf::from(config).join(USER_UNITS),
+                (None, Some(home)) => PathBuf::from(home).join(".config").join(USER_UNITS),
+                (None, None) => {
+                    return Err(CommandError::new(
+                        &codes::SCHEDULE,
+                        "there is no $HOME for the units of a user",
+                    ));
+                }
+            },
+        };
+        Ok(Units { directory, is_of_system, is_enabled: arg.units.is_none() })
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.directory.join(name)
+    }
+
+    /// Reads a unit file. Returns `None` if it does not exist.
+    pub fn read(&self, name: &str) -> Result<Option<String>, CommandError> {
+        let path = self.path(name);
+        match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some).map_err(|error| failed("read", &path, &error)),
+        }
+    }
+
+    /// Writes the unit files in this order.
+    pub fn write(&self, files: &[(&str, String)]) -> Result<(), CommandError> {
+        fs::create_dir_all(&self.directory).map_err(|error| failed("create", &self.directory, &error))?;
+        files.iter().try_for_each(|(name, text)| {
+            let path = self.path(name);
+            durable_file::replace(&path, text.as_bytes(), UNIT_MODE)
+                .map_err(|error| failed("write", &path, &error))
+        })
+    }
+
+    /// Enables a unit. It is restarted, because a running unit would keep its old settings.
+    pub fn enable(&self, name: &str) -> Result<(), CommandError> {
+        let commands = [&["daemon-reload"][..], &["enable", name], &["restart", name]];
+        commands.iter().try_for_each(|words| self.systemctl(words)).map_err(|error| {
+            error.now("the units are written, but not enabled").next(format!("systemctl enable --now {name}"))
+        })
+    }
+
+    /// Disables the first unit, and removes the files of all.
+    pub fn remove(&self, names: &[&str]) -> Result<(), CommandError> {
+        let disabled = if self.is_enabled { self.systemctl(&["disable", "--now", names[0]]) } else { Ok(()) };
+        for path in names.iter().map(|name| self.path(name)) {
+            match fs::remove_file(&path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(failed("remove", &path, &error));
+                }
+                _ => {}
+            }
+        }
+        let reload = || if self.is_enabled { self.systemctl(&["daemon-reload"]) } else { Ok(()) };
+        disabled.and_then(|()| reload()).map_err(|error| error.now("the units are removed"))
+    }
+
+    fn systemctl(&self, words: &[&str]) -> Result<(), CommandError> {
+        let words: Vec<&str> = if self.is_of_system { Vec::new() } else { vec!["--user"] }
+            .into_iter()
+            .chain(words.iter().copied())
+            .collect();
+        let line = format!("systemctl {}", words.join(" "));
+        let why = match Process::new("systemctl").args(&words).output() {
+            Ok(output) if output.status.success() => return Ok(()),
+            Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Err(CommandError::new(&codes::SCHEDULE, format!("{line} failed")).cause(why))
+    }
+}
+
+pub fn failed(what: &str, path: &Path, error: &io::Error) -> CommandError {
+    CommandError::new(&codes::SCHEDULE, format!("cannot {what} {}: {error}", path.display()))
+}

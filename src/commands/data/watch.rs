@@ -1,0 +1,87 @@
+//! `data watch` prints the change feed of a namespace.
+
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::feed::{FeedPosition, Marker};
+use dkc_kv::change::Change;
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::archive::Selection;
+use crate::archive::continuous::events::event;
+use crate::commands::feed_client::{FeedClient, Page, Pages};
+use crate::error::{CommandError, codes};
+use crate::moment;
+use crate::session::Session;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Each line is a JSON object whose event is set, update, delete, flush or marker. The changes of one key \
+                        are in order. At a marker, the lines so far add up to a state that the cluster really had. A value \
+                        that was replaced again before the next marker may be left out.\n\n\
+                        To continue later, pass the position of the last marker that you have processed to --from. The \
+                        servers keep recent changes in memory only, so the command fails if it was away for too long.\n\n\
+                        EXAMPLES\n  data watch -n c0 --namespace app --prefix user:\n  data watch -n c0 --from POSITION --once"
+)]
+pub struct Args {
+    /// Start after the marker with this position (default: now)
+    #[arg(long, value_name = "POSITION", value_parser = parse_position)]
+    from: Option<FeedPosition>,
+    /// Only keys with this prefix; repeatable
+    #[arg(long, value_name = "TEXT")]
+    prefix: Vec<String>,
+    /// Exit after the first marker
+    #[arg(long)]
+    once: bool,
+}
+
+fn parse_position(word: &str) -> Result<FeedPosition, String> {
+    let position = FeedPosition::of_word(word.trim().trim_matches('"'));
+    position.ok_or_else(|| "expected the position of a marker that data watch has printed".into())
+}
+
+pub async fn run(
+    session: &Session,
+    cluster: &ClusterName,
+    namespace: &Namespace,
+    args: Args,
+) -> Result<(), CommandError> {
+    let (mut feed, mut reached) = (FeedClient::new(session, cluster), args.from);
+    let selection = Selection { namespace: None, prefixes: &args.prefix };
+    let is_selected =
+        |change: &Change| !matches!(change, Change::Key(key, _) if !selection.has_key(&key.bytes));
+    let mut is_first = true;
+    while !session.ui.is_output_closed() {
+        let began = Instant::now();
+        let (Marker { time_ms, position }, interval) = feed.mark(None).await?;
+        let mut pages = Pages::between(reached.as_ref().unwrap_or(&position), &position, Some(namespace));
+        loop {
+            match feed.next_page(&mut pages).await? {
+                Page::Changes(entries) => {
+                    let changes = entries.into_iter().flat_map(|entry| entry.changes).filter(is_selected);
+                    session
+                        .ui
+                        .data(&changes.map(|change| event(change).to_string() + "\n").collect::<String>());
+                }
+                Page::End => break,
+                Page::Gap => return Err(gap(cluster)),
+            }
+        }
+        if std::mem::take(&mut is_first) || reached.as_ref() != Some(&position) {
+            let marker =
+                json!({"event": "marker", "time": moment::text(time_ms), "position": position.to_word()});
+            session.ui.data_line(&marker.to_string());
+        }
+        if args.once {
+            break;
+        }
+        reached = Some(position);
+        tokio::time::sleep_until(began + interval).await;
+    }
+    Ok(())
+}
+
+fn gap(cluster: &ClusterName) -> CommandError {
+    CommandError::new(&codes::DATA_REFUSED, format!("{cluster} no longer has all changes after the last marker"))
+        .cause("the reader was too slow or away for too long, servers restarted, or the position is from another cluster")
+        .next("watch again without --from, and read the keys with: data export")
+}

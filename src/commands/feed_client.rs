@@ -1,0 +1,161 @@
+//! Reads a cluster's change feed through any of its servers, for `backup follow` and `data watch`.
+
+use std::time::Duration;
+
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::feed::{
+    ChangeCursor, ChangesRequest, ConsumerReport, EntryChanges, FeedPosition, FeedReply, FeedRequest, Marker,
+    marker_interval,
+};
+use dkc_inventory::plan::Target;
+
+use crate::error::{CommandError, codes};
+use crate::session::Session;
+use crate::world::ControlClient;
+use crate::{observe, operation};
+
+const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+const RETRY_PAUSE: Duration = Duration::from_millis(300);
+/// Failures are reported only after this many in a row, because every election causes a few.
+const QUIET_FAILURES: u32 = 10;
+
+/// A client that retries every request until a server answers it or the operator interrupts.
+pub struct FeedClient<'s> {
+    session: &'s Session,
+    cluster: &'s ClusterName,
+    client: Option<ControlClient>,
+    /// Selects the server for the next connection.
+    turn: usize,
+}
+
+/// The changes between two positions, page by page.
+pub struct Pages(Option<ChangesRequest>);
+
+pub enum Page {
+    /// Changes that come after the first position.
+    Changes(Vec<EntryChanges>),
+    End,
+    /// The servers no longer have all the changes.
+    Gap,
+}
+
+impl Pages {
+    pub fn between(from: &FeedPosition, to: &FeedPosition, namespace: Option<&Namespace>) -> Pages {
+        let request = ChangesRequest {
+            from: from.clone(),
+            to: to.clone(),
+            cursor: None,
+            namespace: namespace.cloned(),
+        };
+        Pages((from != to).then_some(request))
+    }
+
+    fn advance(&mut self, next: Option<ChangeCursor>) {
+        self.0 = self
+            .0
+            .take()
+            .filter(|_| next.is_some())
+            .map(|request| ChangesRequest { cursor: next, ..request });
+    }
+}
+
+impl<'s> FeedClient<'s> {
+    pub fn new(session: &'s Session, cluster: &'s ClusterName) -> FeedClient<'s> {
+        FeedClient { session, cluster, client: None, turn: 0 }
+    }
+
+    /// Returns a new marker, and the time to wait for the next one.
+    pub async fn mark(&mut self, report: Option<ConsumerReport>) -> Result<(Marker, Duration), CommandError> {
+        match self.ask(&FeedRequest::Mark(report)).await? {
+            FeedReply::Marker(marker, pause_ms) => Ok((marker, marker_interval(pause_ms))),
+            other => Err(self.refused(other)),
+        }
+    }
+
+    pub async fn next_page(&mut self, pages: &mut Pages) -> Result<Page, CommandError> {
+        let Some(request) = pages.0.clone() else { return Ok(Page::End) };
+        let from = request.from.clone();
+        if !request.to.is_at_least(&from) {
+            return Ok(Page::Gap);
+        }
+        match self.ask(&FeedRequest::Changes(request)).await? {
+            FeedReply::Changes(entries, next) => {
+                pages.advance(next);
+                let later = |entry: EntryChanges| EntryChanges {
+                    tablet: entry.tablet,
+                    index: entry.index,
+                    changes: from.later_changes(entry),
+                };
+                Ok(Page::Changes(
+                    entries.into_iter().map(later).filter(|entry| !entry.changes.is_empty()).collect(),
+                ))
+            }
+            FeedReply::Gap => Ok(Page::Gap),
+            other => Err(self.refused(other)),
+        }
+    }
+
+    async fn ask(&mut self, request: &FeedRequest) -> Result<FeedReply, CommandError> {
+        let (request, session, mut failures) = (request.to_control(), self.session, 0);
+        loop {
+            let reply = tokio::select! {
+                () = session.interrupt.pressed(1) => return Err(CommandError::new(&codes::INTERRUPTED, "interrupted")),
+                reply = self.ask_once(&request) => reply?,
+            };
+            let why = match reply.map(FeedReply::of_control) {
+                Ok(FeedReply::Unavailable(why)) | Err(why) => why,
+                Ok(reply) => {
+                    if failures >= QUIET_FAILURES {
+                        session.ui.say(&format!("{} answers again", self.cluster));
+                    }
+                    return Ok(reply);
+                }
+            };
+            (self.client, failures) = (None, failures + 1);
+            if failures == QUIET_FAILURES {
+                session.ui.warn(&format!(
+                    "cannot read the changes of {}, and will keep trying: {why}",
+                    self.cluster
+                ));
+            }
+            tokio::time::sleep(RETRY_PAUSE * failures.min(QUIET_FAILURES)).await;
+        }
+    }
+
+    /// Makes one attempt. The inner error says why no reply came. The inventory is read again for every
+    /// connection, because servers may have been replaced.
+    pub async fn ask_once(
+        &mut self,
+        request: &ControlRequest,
+    ) -> Result<Result<ControlReply, String>, CommandError> {
+        let mut client = match self.client.take() {
+            Some(client) => client,
+            None => {
+                let inventory = self.session.inventory()?;
+                let everyone = Target::Servers { cluster: self.cluster.clone(), numbers: Vec::new() };
+                let nodes = everyone.nodes(&inventory).map_err(operation::refused("follow"))?;
+                let Some(node) = nodes.iter().cycle().nth(self.turn) else {
+                    return Ok(Err("it has no servers".into()));
+                };
+                self.turn = (self.turn + 1) % nodes.len();
+                let open = async {
+                    let (host, dir) = observe::home_of(&self.session.world, &inventory, node).await?;
+                    host.control(&dir).await
+                };
+                match open.await {
+                    Ok(client) => client,
+                    Err(error) => return Ok(Err(error.to_string())),
+                }
+            }
+        };
+        let reply = client.ask(request, ANSWER_LIMIT).await;
+        self.client = reply.is_ok().then_some(client);
+        Ok(reply.map_err(|error| error.to_string()))
+    }
+
+    fn refused(&self, reply: FeedReply) -> CommandError {
+        CommandError::new(&codes::DATA_REFUSED, format!("cannot read the changes of {}", self.cluster))
+            .cause(reply.into_error())
+    }
+}

@@ -1,0 +1,163 @@
+//! `restore --into-live` counts what it would add and replace, and plans the restore.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord};
+use dkc_inventory::plan::{self, KeyCounts, LiveRestoration, LiveRestoreRequest, Target};
+use dkc_kv::codec::{decode_reply, encode_command};
+use dkc_kv::operation::{Act, KeyAct};
+use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
+
+use super::Args;
+use crate::archive::live::Batches;
+use crate::archive::{Backup, Selection};
+use crate::commands::backup::{DEFAULT_DIRECTORY, Source, archive_error, create};
+use crate::commands::data::Server;
+use crate::error::{CommandError, codes};
+use crate::operation::{self, InventoryChanges};
+use crate::session::Session;
+
+const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, clap::Args)]
+pub struct LiveArgs {
+    /// Restore into a cluster that is in use, and save the values that are replaced
+    #[arg(long, conflicts_with = "servers")]
+    pub into_live: bool,
+    /// Only this key; repeatable
+    #[arg(long = "key", value_name = "KEY", requires = "into_live")]
+    pub keys: Vec<String>,
+    /// Write the keys of --namespace into this namespace instead
+    #[arg(long, value_name = "NS", requires_all = ["into_live", "namespace"])]
+    pub as_namespace: Option<Namespace>,
+}
+
+pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError> {
+    let (cluster, LiveArgs { keys, as_namespace, .. }) = (&args.of.name, &args.live);
+    if as_namespace.as_ref().is_some_and(|name| name.is_settings() || name == dkc_kv::standby::staging()) {
+        let what = "--as-namespace names a namespace that is reserved for dkc";
+        return Err(CommandError::new(&codes::USAGE, what).now("nothing changed"));
+    }
+    let selection =
+        Selection { namespace: args.namespace.as_ref(), prefixes: &[&keys[..], &args.prefix].concat() };
+    let source =
+        Source { backup: &args.backup, from: args.from.as_ref(), key: &args.key, selection }.open(session)?;
+    let mut records = LiveRestoration {
+        from: source.check(session, &session.inventory()?, cluster)?.records,
+        keys: keys.clone(),
+        as_namespace: as_namespace.clone(),
+        planned_at_ms: dkc_platform::clock::now_ms(),
+    };
+    records.from.prefixes.clone_from(&args.prefix);
+    let counts = count(session, cluster, source.backup(), &mut records).await?;
+    let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
+    let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("restore"))?;
+    let (inventory, observed) = operation::observe(session, hosts).await?;
+    let operation = operation::begin(session);
+    let undo_name = format!("undo-{}", operation.id);
+    let undo_directory = create::new_place(session, None, &undo_name)?;
+    let mut encrypt_to = source.backup().manifest.encrypted_to.clone();
+    if encrypt_to.is_empty() {
+        encrypt_to = create::default_recipients(session)?;
+    }
+    let past = operation::past(&session.store.journal_dir());
+    let request = LiveRestoreRequest {
+        operation,
+        cluster: cluster.clone(),
+        records,
+        counts,
+        undo_name,
+        undo_directory,
+        encrypt_to,
+        past,
+    };
+    let plan = plan::restore_live(&inventory, &observed, &request).map_err(operation::refused("restore"))?;
+    let undo = plan.undo.clone();
+    if !session.settings.dry_run {
+        session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
+    }
+    operation::carry_out(session, plan, InventoryChanges::default()).await?;
+    if !session.settings.dry_run {
+        session.ui.say(&format!("to undo it: {undo}"));
+    }
+    Ok(())
+}
+
+/// Looks up every selected key in the cluster, and corrects the number of records in `wanted`.
+async fn count(
+    session: &Session,
+    cluster: &ClusterName,
+    backup: &Backup,
+    wanted: &mut LiveRestoration,
+) -> Result<BTreeMap<Namespace, KeyCounts>, CommandError> {
+    let mut server = Server::find(session, cluster.clone(), Namespace::default()).await?;
+    let (mut counts, mut total) = (BTreeMap::<_, KeyCounts>::new(), 0);
+    let mut missing: Vec<&str> = wanted.keys.iter().map(String::as_str).collect();
+    let mut batches = Batches::of(backup, wanted);
+    while let Some((namespace, mut records)) = batches.next_batch().map_err(archive_error)? {
+        if session.interrupt.is_requested() {
+            return Err(CommandError::new(&codes::INTERRUPTED, "interrupted").now("nothing changed"));
+        }
+        total += records.len() as u64;
+        records.retain(|record| !record.continues);
+        missing.retain(|key| {
+            !records.iter().any(|record| record.key.to_bytes().is_ok_and(|it| it == key.as_bytes()))
+        });
+        let present = exist(&mut server, &namespace, &records).await?;
+        let counts = counts.entry(namespace).or_default();
+        for (record, is_present) in records.iter().zip(present) {
+            match (wanted.has_expired(record.expires_at_ms), is_present) {
+                (false, false) => counts.added += 1,
+                (false, true) => counts.replaced += 1,
+                (true, is_present) => counts.deleted += u64::from(is_present),
+            }
+        }
+    }
+    if total == 0 || !missing.is_empty() {
+        let keys = if missing.is_empty() {
+            "none of the selected keys".into()
+        } else {
+            format!("no key {}", missing.join(", "))
+        };
+        let error = CommandError::new(&codes::NO_BACKUP, format!("{} has {keys}", backup.manifest.name));
+        return Err(error.cause("keys that have expired since are not restored").now("nothing changed"));
+    }
+    wanted.from.records = total;
+    Ok(counts)
+}
+
+/// Returns for each record whether the cluster has its key.
+async fn exist(
+    server: &mut Server,
+    namespace: &Namespace,
+    records: &[ExportedRecord],
+) -> Result<Vec<bool>, CommandError> {
+    let command = |record: &ExportedRecord| {
+        let key =
+            Key { namespace: namespace.clone(), bytes: record.key.to_bytes().unwrap_or_default().into() };
+        let all =
+            vec![Operation { key: key.bytes.clone(), act: Act::Key(KeyAct::Exists { others: Vec::new() }) }];
+        let mut encoded = BytesMut::new();
+        encode_command(
+            &Command::Read(Read::Operations(Box::new(Operations { key, watched: None, all }))),
+            &mut encoded,
+        );
+        Blob::compact(&encoded)
+    };
+    let request = ControlRequest::Execute { commands: records.iter().map(command).collect() };
+    let ControlReply::Executed(replies) = server.ask_control(&request, ANSWER_LIMIT).await? else {
+        return Err(CommandError::bug("unexpected reply to a lookup of keys"));
+    };
+    let is_present = |reply: Result<Blob, String>| {
+        let reply =
+            reply.map_err(|why| CommandError::new(&codes::DATA_REFUSED, why).now("nothing changed"))?;
+        match reply.to_bytes().ok().and_then(|bytes| decode_reply(&bytes.into()).ok()) {
+            Some(Reply::Value(Value::Integer(count))) => Ok(count > 0),
+            other => Err(CommandError::bug(format!("unexpected reply to EXISTS: {other:?}"))),
+        }
+    };
+    replies.into_iter().map(is_present).collect()
+}

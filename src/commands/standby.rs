@@ -1,0 +1,283 @@
+//! `standby` creates, shows, promotes and removes a second cluster that follows every change of the first.
+
+use dkc_base::ids::{ClusterName, HostAddress, NodeAddress};
+use dkc_cluster::feed::{ClusterRole, StandbyStatus};
+use dkc_inventory::edit::{self, RegisterCluster};
+use dkc_inventory::model::Inventory;
+use dkc_inventory::observed::ObservedState;
+use dkc_inventory::plan::{self, ClusterAction, LaunchRequest, StandbyRequest, Target};
+use dkc_inventory::ring_facts::RingFacts;
+use serde::Serialize;
+use uuid::Uuid;
+
+use super::backup::create;
+use super::backup::{DEFAULT_DIRECTORY, time_of};
+use super::deploy;
+use super::register::parse_config;
+use crate::arguments::{NamedCluster, NewShape, OnlyCluster};
+use crate::error::{CommandError, codes};
+use crate::observe::Scope;
+use crate::operation::{self, InventoryChanges};
+use crate::session::Session;
+use crate::store::holder;
+use crate::ui::{Format, Listing};
+
+/// Keep a second cluster at another site that can take over
+///
+/// A standby copies its primary and then follows every change, directly over TLS and without this shell. It
+/// serves reads of a state that the primary really had, about a second earlier, and refuses writes. The two
+/// clusters may differ in size.
+#[derive(Debug, clap::Subcommand)]
+#[command(
+    after_help = "EXAMPLES\n  standby create -n c0 --as c1 10.1.0.11:8020 10.1.0.12:8020 10.1.0.13:8020\n  standby status\n  \
+                        standby promote -n c1\n  standby promote -n c1 --force\n  standby create -n c1 --as c0"
+)]
+pub enum Args {
+    /// Make a new cluster, an empty one or a former primary the standby of a cluster
+    Create(CreateArgs),
+    /// Show the role and the lag of each cluster that has a partner
+    Status {
+        #[command(flatten)]
+        of: OnlyCluster,
+    },
+    /// Make a standby the primary; the slaves of the old primary follow automatically
+    #[command(
+        after_help = "The old primary is fenced, which means that it refuses all requests. Without --force, that happens first, \
+                            and no write is lost. With --force, it happens as soon as the old primary is reachable.\n\n\
+                            EXAMPLES\n  standby promote -n c1\n  standby promote -n c1 --force --dry-run"
+    )]
+    Promote {
+        #[command(flatten)]
+        of: NamedCluster,
+        /// The primary is lost: promote without it, and lose the writes that have not arrived
+        #[arg(long)]
+        force: bool,
+    },
+    /// Separate a cluster from its partner; both keep their data and accept writes
+    #[command(after_help = "EXAMPLES\n  standby remove -n c1")]
+    Remove {
+        #[command(flatten)]
+        of: NamedCluster,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+#[command(
+    mut_arg("replicas", |arg| arg.requires("servers")),
+    mut_arg("tablets", |arg| arg.requires("servers")),
+    mut_arg("config", |arg| arg.requires("servers")),
+    after_help = "With HOST:PORT…, the plan also launches the standby. Without --config, it gets the primary's parameters. \
+                  A former primary copies only what differs, after a backup of its data if the promotion was forced. For an \
+                  existing standby, the command renews the link.\n\n\
+                  EXAMPLES\n  standby create -n c0 --as c1 10.1.0.11:8020 10.1.0.12:8020 10.1.0.13:8020\n  standby create -n c1 --as c0"
+)]
+pub struct CreateArgs {
+    #[command(flatten)]
+    of: NamedCluster,
+    /// The name of the standby
+    #[arg(long = "as", value_name = "CLUSTER")]
+    standby: ClusterName,
+    /// Create the standby on these servers (default port: 8020); omit them for an existing cluster
+    #[arg(value_name = "HOST:PORT", add = crate::complete::hosts())]
+    servers: Vec<NodeAddress>,
+    #[command(flatten)]
+    shape: NewShape,
+}
+
+impl Args {
+    pub fn is_changing(&self) -> bool {
+        !matches!(self, Args::Status { .. })
+    }
+}
+
+pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let plan = match args {
+        Args::Create(args) => return create(session, args).await,
+        Args::Status { of } => return status(session, of.name.as_ref()).await,
+        Args::Promote { of, force } => {
+            // A lost primary would only delay the plan.
+            let (inventory, observed) = observe_pair(session, &of.name, !force).await?;
+            plan::promote_standby(&inventory, &observed, &operation::begin(session), &of.name, force)
+        }
+        Args::Remove { of } => {
+            let (inventory, observed) = observe_pair(session, &of.name, true).await?;
+            plan::remove_standby(&inventory, &observed, &operation::begin(session), &of.name)
+        }
+    };
+    operation::carry_out(session, plan.map_err(operation::refused("standby"))?, InventoryChanges::default())
+        .await
+}
+
+fn server_hosts(inventory: &Inventory, clusters: &[&ClusterName]) -> Result<Vec<HostAddress>, CommandError> {
+    let mut hosts = Vec::new();
+    for cluster in clusters {
+        let servers = Target::Servers { cluster: (*cluster).clone(), numbers: Vec::new() };
+        hosts.extend(servers.hosts(inventory).map_err(operation::refused("standby"))?);
+    }
+    Ok(hosts)
+}
+
+/// Observes a cluster's servers and, if wanted, also the servers and slaves of its partner.
+async fn observe_pair(
+    session: &mut Session,
+    cluster: &ClusterName,
+    with_partner: bool,
+) -> Result<(Inventory, ObservedState), CommandError> {
+    let mut hosts = server_hosts(&session.inventory()?, &[cluster])?;
+    let (inventory, observed) = operation::observe(session, hosts.clone()).await?;
+    let Some(status) = role_of(&inventory, &observed, cluster).filter(|_| with_partner) else {
+        return Ok((inventory, observed));
+    };
+    hosts.extend(inventory.nodes_of(&status.partner).iter().filter_map(|node| inventory.host_of(node)));
+    operation::observe(session, hosts).await
+}
+
+fn role_of(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Option<StandbyStatus> {
+    RingFacts::of(inventory, observed, cluster)?.standby().cloned()
+}
+
+async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandError> {
+    let CreateArgs { of: NamedCluster { name: primary }, standby, servers, shape } = args;
+    let before = session.inventory()?;
+    let usage =
+        |what: String, next: String| CommandError::new(&codes::USAGE, what).now("nothing changed").next(next);
+    if primary == standby {
+        return Err(usage(format!("{primary} cannot be its own standby"), "give --as another name".into()));
+    }
+    if servers.is_empty() && !before.clusters.contains_key(&standby) {
+        let next = format!("to create it, name its servers: {} HOST:PORT…", session.line);
+        return Err(usage(format!("cluster {standby} is not registered"), next));
+    }
+    let operation = operation::begin(session);
+    let mut request = StandbyRequest {
+        backup: last_backup(session, &standby, &operation.id)?,
+        operation,
+        primary: primary.clone(),
+        standby: standby.clone(),
+        holder: holder(),
+        launch: None,
+    };
+    let (inventory, observed, edited) = if servers.is_empty() {
+        let (inventory, observed) =
+            operation::observe(session, server_hosts(&before, &[&primary, &standby])?).await?;
+        (inventory, observed, None)
+    } else {
+        let (config, parameters) = match before.clusters.get(&primary) {
+            Some(source) if shape.config.is_empty() => (source.config.clone(), source.parameters.clone()),
+            _ => parse_config(&shape.config)?,
+        };
+        let NewShape { replicas, tablets, .. } = shape;
+        let cluster =
+            RegisterCluster { name: standby.clone(), servers, replicas, tablets, config, parameters };
+        let edited = edit::register_cluster(&before, &cluster, &mut Uuid::new_v4)?;
+        let hosts = server_hosts(&edited.inventory, &[&primary, &standby])?;
+        let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
+        let (edited, observed) = operation::observe_planned(session, "standby", edited, scope).await?;
+        request.launch = Some(LaunchRequest {
+            operation: request.operation.clone(),
+            cluster: standby.clone(),
+            base: edited.before.generation,
+            program: deploy::own_program()?,
+            authorities: deploy::authorities_of(session, &edited.inventory, [&standby].into_iter())?,
+            restore: None,
+            past: Vec::new(),
+        });
+        (edited.inventory.clone(), observed, Some(edited))
+    };
+    let mut plan =
+        plan::create_standby(&inventory, &observed, &request).map_err(operation::refused("standby"))?;
+    plan.impact.extend(edited.iter().flat_map(|edited| edited.lines.clone()));
+    let changes = InventoryChanges { first: edited, ..InventoryChanges::of_plan(&plan) };
+    if !session.settings.dry_run
+        && plan.steps.iter().any(|step| step.action.on_cluster() == Some(&request.backup))
+    {
+        session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
+    }
+    operation::carry_out(session, plan, changes).await?;
+    if !session.settings.dry_run {
+        session.ui.say(&format!("{standby} follows {primary}"));
+    }
+    Ok(())
+}
+
+/// Returns the step that saves the data of a former primary.
+fn last_backup(
+    session: &Session,
+    cluster: &ClusterName,
+    operation: &str,
+) -> Result<ClusterAction, CommandError> {
+    let name = format!("fenced-{}", create::default_name(cluster)?);
+    Ok(ClusterAction::BackUp {
+        cluster: cluster.clone(),
+        description: "the data of the former primary before it became the standby".into(),
+        directory: create::new_place(session, None, &name)?,
+        name,
+        operation: operation.into(),
+        encrypt_to: create::default_recipients(session)?,
+        parent: None,
+        blocks_key: None,
+    })
+}
+
+/// One line of `standby status`.
+#[derive(Serialize)]
+struct RoleRow<'a> {
+    cluster: &'a ClusterName,
+    #[serde(flatten)]
+    status: &'a StandbyStatus,
+}
+
+async fn status(session: &mut Session, only: Option<&ClusterName>) -> Result<(), CommandError> {
+    let (inventory, observed) = match only {
+        Some(cluster) => observe_pair(session, cluster, true).await?,
+        None => {
+            let inventory = session.inventory()?;
+            operation::observe(session, server_hosts(&inventory, &Vec::from_iter(inventory.clusters.keys()))?)
+                .await?
+        }
+    };
+    let (mut listing, mut is_empty) =
+        (Listing::new(&["cluster", "role", "partner", "lag", "moment", "state"]), true);
+    for cluster in inventory.clusters.keys() {
+        let is_wanted =
+            |status: &StandbyStatus| only.is_none_or(|only| only == cluster || *only == status.partner);
+        let Some(status) = role_of(&inventory, &observed, cluster).filter(is_wanted) else {
+            if only.is_none_or(|only| only == cluster)
+                && RingFacts::of(&inventory, &observed, cluster).is_none()
+            {
+                session.ui.warn(&format!("no server of {cluster} answers, so its role is unknown"));
+            }
+            continue;
+        };
+        let role = match status.role {
+            ClusterRole::Primary => "primary",
+            ClusterRole::Standby => "standby",
+            ClusterRole::Fenced => "fenced",
+        };
+        let lag = status.lag_ms.map(|ms| format!("{:.1} s", ms as f64 / 1000.0)).unwrap_or_default();
+        let moment =
+            status.moment_ms.filter(|_| status.role == ClusterRole::Standby).map(time_of).unwrap_or_default();
+        let row =
+            vec![cluster.to_string(), role.into(), status.partner.to_string(), lag, moment, state(&status)];
+        listing.push(row, RoleRow { cluster, status: &status });
+        is_empty = false;
+    }
+    session.show(Format::Table, &listing);
+    if is_empty {
+        session.ui.say("no cluster that answers is paired with another; see: help standby create");
+    }
+    Ok(())
+}
+
+fn state(status: &StandbyStatus) -> String {
+    match (status.role, &status.trouble, status.copied_percent) {
+        (ClusterRole::Primary, ..) if status.must_fence => {
+            format!("accepts writes; {} is not fenced yet", status.partner)
+        }
+        (ClusterRole::Primary, ..) => "accepts writes".into(),
+        (ClusterRole::Fenced, ..) => "refuses all requests".into(),
+        (ClusterRole::Standby, Some(why), _) => format!("cannot follow: {why}"),
+        (ClusterRole::Standby, None, Some(percent)) => format!("copying, {percent} % done"),
+        (ClusterRole::Standby, None, None) => "following".into(),
+    }
+}

@@ -1,0 +1,155 @@
+//! Executes the steps that pair two clusters and change their roles. The servers do the work, so an
+//! interrupted shell stops only the waiting.
+
+use std::time::Duration;
+
+use dkc_base::ids::ClusterName;
+use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
+use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, Pairing, StandbyStatus, link_token_id};
+use dkc_cluster::meta::{NewToken, REUSABLE_TOKEN_TTL_MAX_MS, TOKEN_USES_UNLIMITED};
+use dkc_cluster::token::{JoinToken, SecretHash, TOKEN_SERVERS_MAX};
+use dkc_inventory::plan::Endpoint;
+use dkc_kv::standby::staging;
+use sha2::{Digest as _, Sha256};
+use tokio::time::Instant;
+
+use super::StepError;
+use super::backup::{new_snapshot_id, unexpected};
+use super::servers::{ANSWER_LIMIT, Servers};
+use crate::authority::Authority;
+
+/// A server waits up to 30 s for the outcome of an order.
+const ORDER_ANSWER_LIMIT: Duration = Duration::from_secs(40);
+/// A step fails if the servers have made no progress for this long.
+const STUCK_LIMIT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+impl Servers<'_> {
+    pub async fn become_standby(
+        &self,
+        cluster: &ClusterName,
+        (primary, endpoints): (&ClusterName, &[Endpoint]),
+        by: &str,
+    ) -> Result<(), StepError> {
+        let source = Servers { endpoints, ..*self };
+        let to_standby = self.issue_link_token(cluster, primary, by).await?;
+        let to_primary = source.issue_link_token(primary, cluster, by).await?;
+        let accepts = to_standby.id;
+        source
+            .order(Order::Pair(Pairing { name: cluster.clone(), token: to_standby, accepts: to_primary.id }))
+            .await?;
+        let generation = source.poll_role(|status| Ok(status.generation)).await?;
+        self.order(Order::Follow(Pairing { name: primary.clone(), token: to_primary, accepts }, generation))
+            .await
+    }
+
+    /// Issues the token with which the servers of `partner` connect to these servers.
+    async fn issue_link_token(
+        &self,
+        cluster: &ClusterName,
+        partner: &ClusterName,
+        by: &str,
+    ) -> Result<JoinToken, StepError> {
+        let ring = match self.ask_any(&ControlRequest::Ring, ANSWER_LIMIT).await? {
+            ControlReply::Ring(Some(ring)) => ring,
+            other => return Err(unexpected("a request for the ring", &other)),
+        };
+        let authority = Authority::open(self.authority_dir, cluster, ring.cluster);
+        let authority = authority.map_err(|error| StepError::Refused(error.to_string()))?;
+        let staying = ring.nodes.iter().filter(|node| node.stays());
+        let token = JoinToken {
+            cluster: ring.cluster,
+            id: link_token_id(uuid::Uuid::new_v4()),
+            secret: dkc_net::tls::new_secret().map_err(StepError::Refused)?,
+            authorities: dkc_net::tls::fingerprints(authority.anchors_pem().as_bytes())
+                .map_err(StepError::Refused)?,
+            servers: staying.map(|node| node.address.clone()).take(TOKEN_SERVERS_MAX).collect(),
+        };
+        let new = NewToken {
+            id: token.id,
+            hash: SecretHash(Sha256::digest(token.secret.0).into()),
+            namespaces: vec![staging().clone()],
+            uses: TOKEN_USES_UNLIMITED,
+            ttl_ms: REUSABLE_TOKEN_TTL_MAX_MS,
+            label: format!("link from {partner}"),
+            by: by.into(),
+        };
+        self.change(&ControlRequest::IssueToken { token: new }).await?;
+        Ok(token)
+    }
+
+    /// Gives the cluster an order, and waits for its outcome.
+    pub async fn order(&self, order: Order) -> Result<(), StepError> {
+        let (request, began) = (FeedRequest::Order(new_snapshot_id(), order).to_control(), Instant::now());
+        for endpoint in self.endpoints.iter().cycle() {
+            let why = match self.ask(endpoint, &request, ORDER_ANSWER_LIMIT).await.map(FeedReply::of_control)
+            {
+                Ok(FeedReply::Done) => break,
+                Ok(FeedReply::Unavailable(why)) => why,
+                Ok(other) => return Err(StepError::Refused(other.into_error())),
+                Err(error) => error.to_string(),
+            };
+            if began.elapsed() > STUCK_LIMIT {
+                return Err(StepError::Refused(format!("{why}; it may still finish: see standby status")));
+            }
+            self.wait_a_moment(&format!("retrying: {why}")).await?;
+        }
+        Ok(())
+    }
+
+    pub async fn wait_standby(&self) -> Result<(), StepError> {
+        self.poll_role(|status| match (status.role, &status.trouble, status.copied_percent) {
+            (ClusterRole::Standby, None, None) => Ok(()),
+            (ClusterRole::Standby, None, Some(percent)) => {
+                Err(Waiting::Working(format!("{percent} % copied")))
+            }
+            (ClusterRole::Standby, Some(why), _) => Err(Waiting::Stuck(why.clone())),
+            _ => Err(Waiting::Stuck("the cluster is no standby".into())),
+        })
+        .await
+    }
+
+    /// Asks for the cluster's role until `judge` accepts it.
+    async fn poll_role<T>(
+        &self,
+        judge: impl Fn(StandbyStatus) -> Result<T, Waiting>,
+    ) -> Result<T, StepError> {
+        let mut worked_at = Instant::now();
+        loop {
+            let asking = self
+                .endpoints
+                .iter()
+                .map(|endpoint| self.ask(endpoint, &ControlRequest::STATUS, ANSWER_LIMIT));
+            let status = futures::future::join_all(asking).await.into_iter().find_map(|reply| match reply {
+                Ok(ControlReply::Status(status)) => match status.role {
+                    RoleStatus::Server(server) => server.feed.standby,
+                    RoleStatus::Slave(_) => None,
+                },
+                _ => None,
+            });
+            match status.map_or(Err(Waiting::Stuck("no server reports the cluster's role".into())), &judge) {
+                Ok(outcome) => return Ok(outcome),
+                Err(Waiting::Stuck(why)) if worked_at.elapsed() > STUCK_LIMIT => {
+                    return Err(StepError::Refused(why));
+                }
+                Err(Waiting::Stuck(why)) => self.wait_a_moment(&why).await?,
+                Err(Waiting::Working(words)) => {
+                    worked_at = Instant::now();
+                    self.wait_a_moment(&words).await?;
+                }
+            }
+        }
+    }
+
+    async fn wait_a_moment(&self, words: &str) -> Result<(), StepError> {
+        (self.on_words)(words);
+        tokio::time::sleep(POLL_INTERVAL).await;
+        self.stop_if_asked()
+    }
+}
+
+/// The reason why a step keeps waiting, as text for the operator.
+enum Waiting {
+    Working(String),
+    Stuck(String),
+}

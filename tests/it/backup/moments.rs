@@ -1,0 +1,263 @@
+//! `backup follow`, `restore --at`, `restore --into-live` and `data watch` on real clusters.
+
+use std::process::{Child, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use dkc::moment;
+use dkc_platform::clock::now_ms;
+use serde_json::{Value, json};
+
+use super::client::{Answer, Client, words};
+use super::round_trip::{Seen, change_large_keys, fill};
+use crate::applications::{LIMIT, ask, slaves};
+use crate::clients::runs;
+use crate::here::Here;
+use crate::support::shared::free_port;
+use crate::support::{wait_for, wait_for_slowly};
+
+const ACCOUNTS: usize = 20;
+
+/// Registers a cluster `c1` of another shape than `c0`, and starts both. Returns the Redis and the memcached
+/// port of a slave of each.
+pub fn two_clusters(here: &Here) -> [(String, String); 2] {
+    here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 3 127.0.0.1:{}", free_port()));
+    let ports = [0, 1].map(|id| {
+        let (redis, memcached) = (free_port().to_string(), free_port().to_string());
+        here.ok(&format!("register slave -n c{id} --host 127.0.0.1 --id {id}"));
+        here.ok(&format!("register pair --id {id} --protocol redis --listen 127.0.0.1:{redis}"));
+        here.ok(&format!("register pair --id {id} --listen 127.0.0.1:{memcached}"));
+        (redis, memcached)
+    });
+    here.deploy();
+    for id in [0, 1] {
+        here.ok(&format!("start cluster -n c{id} --yes"));
+        here.ok(&format!("start slave --id {id} --yes"));
+    }
+    ports
+}
+
+/// A running `backup follow`.
+struct Follower(Child);
+
+impl Follower {
+    fn start(here: &Here, options: &str) -> Follower {
+        let words = shlex::split(&format!("backup follow -n c0 {options}")).unwrap();
+        Follower(here.stage.program().args(words).stdin(Stdio::null()).spawn().unwrap())
+    }
+
+    fn stop(mut self) {
+        runs("kill", &["-INT", &self.0.id().to_string()]);
+        assert!(self.0.wait().unwrap().success());
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+pub fn rows(here: &Here, line: &str) -> Vec<Value> {
+    let output = here.run(&format!("{line} -o json"));
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
+}
+
+/// Returns the start and the end of each window.
+fn windows(here: &Here) -> Vec<(String, String)> {
+    let window =
+        |row: &Value| Some((row["window"]["from"].as_str()?.into(), row["window"]["to"].as_str()?.into()));
+    rows(here, "backup list").iter().filter_map(window).collect()
+}
+
+/// Waits until a marker after this call can be restored, and returns its time.
+fn stored_moment(here: &Here) -> String {
+    // A marker's time may be taken a moment after its position.
+    let now = moment::text(now_ms() + 200);
+    wait_for_slowly("the backup to catch up", LIMIT, || {
+        windows(here).pop().map(|(_, to)| to).filter(|to| *to > now)
+    })
+}
+
+/// Moves money between accounts in different tablets. A transfer is noted before it starts and after it ends,
+/// so the money of a real state adds up, apart from the one transfer that the notes show as unfinished.
+fn transfer_until(redis: &mut Client, is_over: &AtomicBool) {
+    for number in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+        let [from, to] = [number, number * 7 + 3].map(|it: usize| format!("account{}", it % ACCOUNTS));
+        for words in
+            [words!["INCR", "begun"], words!["DECR", from], words!["INCR", to], words!["INCR", "ended"]]
+        {
+            redis.ok(words);
+        }
+    }
+}
+
+fn number(redis: &mut Client, key: &str) -> i64 {
+    match redis.ok(words!["GET", key]) {
+        Answer::Nil => 0,
+        text => String::from_utf8_lossy(text.text()).parse().unwrap(),
+    }
+}
+
+#[test]
+fn the_second_before_a_flush_under_load_comes_back_with_every_type() {
+    let here = Here::registered(2);
+    let [(source_port, source_items), (target_port, target_items)] = two_clusters(&here);
+    let (mut source, mut target) = (Client::to(&source_port), Client::to(&target_port));
+    let key = here.stage.state().join("key").display().to_string();
+    let recipient = dkc::archive::seal::make_identity(key.as_ref()).unwrap();
+    let encrypted = format!("--encrypt-to {recipient}");
+    let follower = Follower::start(&here, &encrypted);
+    stored_moment(&here);
+    fill(&mut source, &source_items);
+    ask(&source_port, "acl setuser shop on >word ~shop:* +@read");
+    ask(
+        &source_port,
+        "function load \"#!lua name=l\nredis.register_function('seven', function() return 7 end)\"",
+    );
+    // A follower that was killed continues its window, and a scheduled backup serves as a later base.
+    drop(follower);
+    let follower = Follower::start(&here, &encrypted);
+    here.ok(&format!("backup create -n c0 --name later {encrypted} --yes"));
+    change_large_keys(&mut source);
+    let (wanted, filled_at) = (Seen::through(&mut source, &source_items), stored_moment(&here));
+    assert!(here.ok("status cluster -n c0").contains("s behind"));
+
+    let is_over = AtomicBool::new(false);
+    let flushed_at_ms = std::thread::scope(|scope| {
+        scope.spawn(|| transfer_until(&mut Client::to(&source_port), &is_over));
+        wait_for("transfers", LIMIT, || (number(&mut source, "ended") > 20).then_some(()));
+        stored_moment(&here);
+        let flushed_at_ms = now_ms();
+        source.ok(words!["FLUSHALL"]);
+        stored_moment(&here);
+        is_over.store(true, Ordering::Relaxed);
+        flushed_at_ms
+    });
+    follower.stop();
+    assert_eq!(windows(&here).len(), 1);
+    here.ok("backup prune --keep-last 1 --confirm prune");
+
+    assert!(here.exits(&format!("restore -n c1 --at {filled_at} --yes"), 4).contains("--identity"));
+    let said = here.exits(&format!("restore -n c1 --at '2 hours ago' --identity {key} --yes"), 3);
+    assert!(said.contains("it has every moment from"), "{said}");
+    let said = here.ok(&format!("restore -n c1 --at {filled_at} --identity {key} --yes"));
+    assert!(said.contains(&format!("chose the state of c0 at {filled_at}")), "{said}");
+    Seen::through(&mut target, &target_items).assert_equals(&wanted);
+    wait_for("the library", LIMIT, || (ask(&target_port, "fcall seven 0") == "7").then_some(()));
+    assert!(ask(&target_port, "acl users").contains("shop"));
+
+    let live = format!("--into-live --namespace default --as-namespace default-1 --identity {key} --yes");
+    here.ok(&format!("restore -n c0 --at {} {live}", moment::text(flushed_at_ms - 1)));
+    source.ok(words!["SELECT", "1"]);
+    let (begun, ended) = (number(&mut source, "begun"), number(&mut source, "ended"));
+    let sum: i64 = (0..ACCOUNTS).map(|account| number(&mut source, &format!("account{account}"))).sum();
+    assert!(
+        ended > 20 && (begun == ended && sum == 0 || begun == ended + 1 && (-1..=0).contains(&sum)),
+        "{begun} {ended} {sum}"
+    );
+    assert!(
+        !rows(&here, "backup list").iter().any(|row| row["backup"].as_str().unwrap().starts_with("at-")),
+        "the temporary backups are gone"
+    );
+}
+
+#[test]
+fn a_restart_ends_a_window_and_prune_keeps_it_until_told_otherwise() {
+    let here = Here::running(1);
+    let follower = Follower::start(&here, "");
+    stored_moment(&here);
+    here.ok("data set -n c0 k first");
+    let first = stored_moment(&here);
+    follower.stop();
+    here.ok("data set -n c0 k missed");
+    here.ok("restart cluster -n c0 --yes");
+    let follower = Follower::start(&here, "");
+    wait_for_slowly("another window", LIMIT, || (windows(&here).len() == 2).then_some(()));
+    follower.stop();
+    let said = here.ok("backup prune --keep-last 1 --confirm prune");
+    assert!(said.contains("a window of the continuous backup starts with it"), "{said}");
+    for (moment, value) in [(first.as_str(), "first"), ("latest", "missed")] {
+        here.ok(&format!("restore -n c0 --into-live --at {moment} --key k --yes"));
+        assert!(here.ok("data print -n c0 k").contains(value));
+    }
+    here.ok("backup prune --keep-last 1 --keep-window 1ms --confirm prune");
+    assert_eq!(windows(&here).len(), 1);
+
+    here.ok("backup delete c0.changes --confirm c0.changes");
+    assert!(!here.ok("backup list").contains("c0.changes"));
+
+    let units = here.stage.state().join("units");
+    here.ok(&format!("backup follow -n c0 --install --units {} --yes", units.display()));
+    let service = std::fs::read_to_string(units.join("dkc-follow-c0.service")).unwrap();
+    assert!(service.contains(" backup follow -n c0 --yes\nRestart=always\n"), "{service}");
+    assert!(here.ok("status cluster -n c0").contains("backup to"));
+    here.ok(&format!("backup follow -n c0 --uninstall --units {} --yes", units.display()));
+    assert!(
+        !units.join("dkc-follow-c0.service").exists()
+            && !here.ok("status cluster -n c0").contains("backup to")
+    );
+}
+
+#[test]
+fn a_restore_into_a_live_cluster_changes_only_its_keys_and_can_be_undone() {
+    let here = Here::registered(1);
+    let [port] = slaves(&here, [("c0", "default")]);
+    let mut redis = Client::to(&port);
+    let many = |key: &str| {
+        [words!["RPUSH", key], (0..25_000).map(|it| it.to_string().into_bytes()).collect()].concat()
+    };
+    redis.run_all(&(0..1_200).map(|it| words!["SET", format!("user:{it}"), "old"]).collect::<Vec<_>>());
+    redis.run_all(&[
+        many("user:list"),
+        words!["SET", "other", "old"],
+        words!["SET", "user:brief", "old", "PX", "4000"],
+    ]);
+    here.ok("backup create -n c0 --name one --yes");
+    wait_for("the expiry", LIMIT, || (redis.ok(words!["EXISTS", "user:brief"]).text() == b"0").then_some(()));
+    redis.run_all(&["user:1", "user:2", "user:3"].map(|key| words!["DEL", key]));
+    redis.run_all(
+        &["other", "user:10", "user:new", "user:brief", "user:list"].map(|key| words!["SET", key, "new"]),
+    );
+    redis.ok(many("user:3"));
+    let before = redis.everything();
+
+    let said = here.ok("restore -n c0 --into-live --backup one --key user:1 --dry-run");
+    assert!(said.contains("namespace default: adds 1 key, replaces 0"), "{said}");
+    assert!(
+        here.exits("restore -n c0 --into-live --backup one --key user: --yes", 3)
+            .contains("has no key user:")
+    );
+    let said = here.ok("restore -n c0 --into-live --backup one --prefix user: --yes");
+    assert!(said.contains("namespace default: adds 2 keys, replaces 1199"), "{said}");
+    let values = ["user:1", "user:3", "user:10", "other", "user:new", "user:brief"]
+        .map(|key| ask(&port, &format!("get {key}")));
+    assert_eq!(values, ["old", "old", "old", "new", "new", "new"]);
+    assert_eq!(ask(&port, "llen user:list"), "25000");
+
+    let undo = said.lines().find_map(|line| line.strip_prefix("to undo it: ")).expect(&said);
+    let said = here.ok(&format!("{undo} --yes"));
+    assert!(said.contains("adds 0 keys, replaces 1199, deletes 2"), "{said}");
+    assert!(redis.everything() == before);
+
+    let watch = |options: &str| -> Vec<Value> {
+        let output = here.run(&format!("data watch -n c0 --once {options}")).stdout;
+        String::from_utf8(output).unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    };
+    let start = format!("--from {}", watch("")[0]["position"].as_str().unwrap());
+    ["set {a}1 v", "lset user:3 7 w", "del other", "-n 1 set elsewhere v"]
+        .into_iter()
+        .for_each(|line| drop(ask(&port, line)));
+    let mut events = watch(&start);
+    let later = format!("--from {}", events.pop().unwrap()["position"].as_str().unwrap());
+    events.sort_by_key(|event| event["event"].to_string());
+    assert_eq!(events[0], json!({"event": "delete", "key": {"text": "other"}}));
+    assert_eq!(
+        events[1],
+        json!({"event": "set", "key": {"text": "{a}1"}, "type": "string", "value": {"text": "v"}})
+    );
+    assert_eq!(
+        (events.len(), &events[2]["event"], &events[2]["type"]),
+        (3, &json!("update"), &json!("list"))
+    );
+    assert_eq!((watch(&later).len(), watch(&format!("{start} --prefix oth")).len()), (1, 2));
+}

@@ -1,0 +1,159 @@
+//! A standby cluster: its copy, its reads, and promotions with and without the primary.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::client::{Client, words};
+use super::moments::{rows, two_clusters};
+use super::round_trip::{Seen, change_large_keys, fill};
+use crate::applications::{LIMIT, ask};
+use crate::here::Here;
+use crate::support::cluster::{PACE, deploy};
+use crate::support::lab::Lab;
+use crate::support::writer::{
+    acknowledged, all_acknowledged_are_there, end_writer, start_writer, wait_until_acknowledged,
+};
+use crate::support::{wait_for, wait_for_slowly};
+
+fn wait_until_there(port: &str, key: &str) {
+    wait_for(key, LIMIT, || (ask(port, &format!("exists {key}")) == "1").then_some(()));
+}
+
+/// Writes a key through one slave as soon as that works, and waits until the other slave reads it.
+fn pass(from: &str, to: &str, key: &str) {
+    wait_for("a write", LIMIT, || (ask(from, &format!("set {key} v")) == "OK").then_some(()));
+    wait_until_there(to, key);
+}
+
+#[test]
+fn a_standby_has_every_type_and_takes_over_and_hands_back() {
+    let here = Here::registered(2);
+    let [(first, first_items), (second, second_items)] = two_clusters(&here);
+    let (mut source, mut target) = (Client::to(&first), Client::to(&second));
+    fill(&mut source, &first_items);
+    ask(&first, "acl setuser shop on >word ~shop:* +@read");
+    assert!(here.exits("standby create -n c1 --as c0 --yes", 4).contains("c0 is not empty"));
+    here.ok("standby create -n c0 --as c1 --yes");
+    change_large_keys(&mut source);
+    source.ok(words!["SET", "brief", "v", "PX", "1500"]);
+    wait_for("the expiry", LIMIT, || (ask(&first, "exists brief") == "0").then_some(()));
+    pass(&first, &second, "followed");
+    wait_for("its removal", LIMIT, || (ask(&second, "exists brief") == "0").then_some(()));
+    Seen::through(&mut target, &second_items).assert_equals(&Seen::through(&mut source, &first_items));
+    wait_for("the user", LIMIT, || ask(&second, "acl users").contains("shop").then_some(()));
+    for write in ["set k v", "flushall", "mset a 1 b 2"] {
+        assert!(ask(&second, write).starts_with("READONLY this cluster is a standby"), "{write}");
+    }
+    assert!(!here.ok("status").contains("with a token"), "the links are no slaves");
+    assert!(here.ok("status cluster -n c1").contains("read-only standby of c0"));
+
+    // A restart of the primary loses its recent changes, so the standby compares.
+    here.ok("stop slave --id 1 --yes");
+    here.ok("stop cluster -n c1 --yes");
+    ask(&first, "del followed");
+    here.ok("restart cluster -n c0 --yes");
+    here.ok("start cluster -n c1 --yes");
+    here.ok("start slave --id 1 --yes");
+    pass(&first, &second, "compared");
+    assert_eq!(ask(&second, "exists followed"), "0");
+    here.ok("restart cluster -n c1 --yes");
+    pass(&first, &second, "restarted");
+
+    wait_for_slowly("the slave to reach the standby", LIMIT, || {
+        (!here.ok("standby promote -n c1 --dry-run").contains("has not reached")).then_some(())
+    });
+    here.ok("standby promote -n c1 --yes");
+    pass(&first, &second, "promoted");
+    assert!(here.exits("data set -n c0 k v", 1).contains("fenced"));
+    assert!(here.exits("data watch -n c0 --once", 1).contains("fenced"));
+    assert!(here.ok("status slave --id 0").contains("sends its commands to c1"));
+    assert!(here.ok("stop cluster -n c0 --dry-run").contains("paired with c1"));
+    let said = here.ok("standby create -n c1 --as c0 --yes");
+    assert!(!said.contains("back up"), "a planned promotion leaves nothing to save: {said}");
+    here.ok("standby promote -n c0 --yes");
+    pass(&second, &first, "back");
+    let roles: Vec<Value> = rows(&here, "standby status").iter().map(|row| row["role"].clone()).collect();
+    assert_eq!(roles, ["primary", "fenced"]);
+    here.ok("standby remove -n c1 --yes");
+    here.ok("data set -n c1 own v");
+    assert!(rows(&here, "standby status").is_empty());
+}
+
+/// Waits until the standby's status has this text.
+fn wait_for_status(lab: &Lab, text: &str) {
+    wait_for_slowly(text, Duration::from_secs(120), || {
+        lab.dkc("standby status").stdout.contains(text).then_some(())
+    });
+}
+
+/// Returns the numbers of the writer's keys in a cluster, sorted.
+fn numbers(lab: &Lab, cluster: &str) -> Vec<u64> {
+    let keys = lab.dkc(&format!("data keys -n {cluster} --prefix w: --limit 1000000")).ok().stdout;
+    let mut all: Vec<u64> =
+        keys.lines().filter_map(|key| key.trim_matches('"').strip_prefix("w:")?.parse().ok()).collect();
+    all.sort_unstable();
+    all
+}
+
+#[test]
+#[ignore = "needs packet queues in the kernel: tests/lab/lab can packet-queues"]
+fn a_distant_site_takes_over_without_loss_and_keeps_a_prefix_after_a_power_cut() {
+    let lab = Lab::up_with_disk(4, "1200M");
+    lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12 10.77.0.13 10.77.0.14").ok();
+    lab.dkc(&format!(
+        "register cluster -n c0 {PACE} --tablets 3 10.77.0.11:8020 10.77.0.11:8021 10.77.0.11:8022"
+    ))
+    .ok();
+    lab.dkc("register slave --cluster c0 --host 10.77.0.14").ok();
+    lab.dkc("register pair --id 0 --listen 127.0.0.1:11211").ok();
+    deploy(&lab);
+    lab.dkc("start cluster -n c0 --yes").ok();
+    lab.dkc("start slave --id 0 --yes").ok();
+    lab.run(&["far", "100", "h1", "h2"]).ok();
+    for (from, to) in [("h1", "h2"), ("h2", "h1")] {
+        lab.run(&["loss", from, to, "1"]).ok();
+    }
+    start_writer(&lab);
+    lab.dkc("standby create -n c0 --as c1 --tablets 2 10.77.0.12:8020 --yes").ok();
+    wait_for_slowly("the slave to reach the standby", LIMIT, || {
+        (!lab.dkc("standby promote -n c1 --dry-run").ok().stdout.contains("has not reached")).then_some(())
+    });
+    let more_writes = || wait_until_acknowledged(&lab, acknowledged(&lab).len() + 100);
+    lab.dkc("standby promote -n c1 --yes").ok();
+    more_writes();
+    all_acknowledged_are_there(&lab);
+    assert!(!lab.path_on("h4", "/tmp/refused").exists(), "the application saw an error");
+
+    lab.dkc("standby create -n c1 --as c0 --yes").ok();
+    more_writes();
+    lab.run(&["cut", "h1", "h2"]).ok();
+    more_writes();
+    lab.run(&["powercut", "h2"]).ok();
+    let (written, prefix) = (acknowledged(&lab), numbers(&lab, "c0"));
+    assert!(
+        prefix.len() >= 100 && prefix.len() < written.len() && prefix[..] == written[..prefix.len()],
+        "{prefix:?}"
+    );
+    wait_for_status(&lab, "cannot follow");
+    lab.dkc("standby promote -n c0 --yes").exits(4).says("--force");
+    let plan = lab.dkc("standby promote -n c0 --force --dry-run").ok().says("will be missing").stdout;
+    let word = plan
+        .split(|it: char| it.is_whitespace() || "\"'()".contains(it))
+        .find(|word| word.starts_with("c0@g"))
+        .expect(&plan);
+    lab.dkc(&format!("standby promote -n c0 --force --confirm {word}")).ok();
+    more_writes();
+    end_writer(&lab);
+
+    lab.run(&["heal"]).ok();
+    lab.run(&["boot", "h2"]).ok();
+    lab.dkc("start cluster -n c1 --yes").ok();
+    wait_for_status(&lab, "refuses all requests");
+    lab.dkc("standby create -n c0 --as c1 --yes").ok().says("saved in a backup first");
+    assert_eq!(numbers(&lab, "c1"), numbers(&lab, "c0"));
+    let list = lab.dkc("backup list").ok().stdout;
+    let saved = list.split_whitespace().find(|word| word.starts_with("fenced-c1")).expect(&list);
+    lab.dkc(&format!("restore -n c0 --into-live --backup {saved} --yes")).ok();
+    all_acknowledged_are_there(&lab);
+}
