@@ -261,7 +261,9 @@ mod tests {
                 }
                 assert_eq!(arg.get_id(), crate::arguments::CLUSTER, "{name}");
                 let (long, aliases) = match name {
-                    "create" => ("cluster", vec!["css"]),
+                    "create" if command.get_arguments().any(|arg| arg.get_id() == "backup") => {
+                        ("cluster", vec!["css"])
+                    }
                     _ => ("name", vec!["cluster", "css"]),
                 };
                 assert_eq!((arg.get_long(), arg.get_all_aliases()), (Some(long), Some(aliases)), "{name}");

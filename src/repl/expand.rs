@@ -72,7 +72,7 @@ mod tests {
         check("data se -n c0 k v", "= data set -n c0 k v");
         check("data s -n c0 k v", "'s' is ambiguous: set, sub");
         check("show css", "show css");
-        check("st", "'st' is ambiguous: start, stop, status");
+        check("st", "'st' is ambiguous: start, stop, status, standby");
         check("xyz host", "xyz host");
         check("exi", "= exit");
     }

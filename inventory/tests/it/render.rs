@@ -69,6 +69,7 @@ parameters:
   tablet_queue_max: 16384
   log_segment_bytes: 67108864
   memory_bytes: 268435456
+  feed_buffer_bytes: 67108864
   persist_interval_ms: 60000
   automerge: \"on\"
   serviceout_after_ms: 0

@@ -222,6 +222,10 @@ async fn serve(
                     let refused = CertifyOutcome::Refused("a script signs nothing".into()).encode();
                     let _ = connection.sender.send(Kind::CertifyAnswer, frame.id, frame.group, &refused);
                 }
+                Kind::Feed => {
+                    let alone = dkc_kv::codec::pack(&dkc_cluster::feed::FeedReply::Role(Default::default()));
+                    let _ = connection.sender.send(Kind::PeerAnswer, frame.id, frame.group, &alone);
+                }
                 Kind::ProgressQuery => {
                     if let Some(progress) = *stop.progress.lock() {
                         let _ = connection.sender.send(Kind::ProgressIs, 0, frame.group, &progress.encode());

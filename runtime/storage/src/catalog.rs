@@ -252,8 +252,8 @@ mod tests {
         let good = catalog().render();
         check("", "does not begin as one of ours does");
         check("garbage\n", "does not begin as one of ours does");
-        check(&good.replace("state 2", "state 9"), "has state format 9, this program knows 8");
-        check(&good.replace("state 2", "state 1"), "has state format 1, this program knows 8");
+        check(&good.replace("state 2", "state 10"), "has state format 10, this program knows 9");
+        check(&good.replace("state 2", "state 1"), "has state format 1, this program knows 9");
         check(&good.replace("commits 9", "commits 8"), "checksum of the catalog does not agree");
         check(&good[..good.len() - 3], "checksum of the catalog does not agree");
         check(&good[..good.len() - 20], "has no end");

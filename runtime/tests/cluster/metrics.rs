@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 
 use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::feed::{ConsumerReport, FeedRequest};
 
 use crate::lab::{Lab, wait_for};
 use crate::shared::free_port;
@@ -70,10 +71,14 @@ fn the_dashboard_and_the_alert_rules_name_metrics_that_exist() {
     lab.wait_for_leaders();
     let (slave, _) = lab.slave(|_| {});
     let mut there = BTreeSet::new();
+    let report = ConsumerReport { name: "a backup".into(), stored_ms: None };
     wait_for("the slave knows its servers", || {
+        lab.servers[0].ask(&FeedRequest::Mark(Some(report.clone())).to_control());
         there = names(&(said(&lab.servers[0]) + &said(&slave)));
-        there.contains("dkc_slave_server_up")
+        there.contains("dkc_slave_server_up") && there.contains("dkc_feed_lag_seconds")
     });
+    // Only a standby has this metric. The shell's test of a standby checks it.
+    there.insert("dkc_standby_lag_seconds".into());
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/monitoring");
     let read = |name: &str| std::fs::read_to_string(folder.join(name)).expect("a file of the project");
 

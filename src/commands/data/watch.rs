@@ -20,7 +20,7 @@ use crate::session::Session;
                         that was replaced again before the next marker may be left out.\n\n\
                         To continue later, pass the position of the last marker that you have processed to --from. The \
                         servers keep recent changes in memory only, so the command fails if it was away for too long.\n\n\
-                        EXAMPLES\n  data watch -n c0 --namespace app --prefix user:\n  data watch -n c0 --from POSITION --once"
+                        EXAMPLES\n  data watch -n c0 --namespace app --prefix user:\n  data watch -n c0 --from AQAA_38J --once"
 )]
 pub struct Args {
     /// Start after the marker with this position (default: now)

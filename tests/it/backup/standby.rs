@@ -8,6 +8,7 @@ use super::client::{Client, words};
 use super::moments::{rows, two_clusters};
 use super::round_trip::{Seen, change_large_keys, fill};
 use crate::applications::{LIMIT, ask};
+use crate::clients::runs;
 use crate::here::Here;
 use crate::support::cluster::{PACE, deploy};
 use crate::support::lab::Lab;
@@ -46,6 +47,9 @@ fn a_standby_has_every_type_and_takes_over_and_hands_back() {
         assert!(ask(&second, write).starts_with("READONLY this cluster is a standby"), "{write}");
     }
     assert!(!here.ok("status").contains("with a token"), "the links are no slaves");
+    let node = format!("{}/c1-0", here.data());
+    let metrics = runs(&format!("{node}/dkcd"), &["ctl", "--dir", &node, r#"{"do":"metrics"}"#]);
+    assert!(metrics.contains("dkc_standby_lag_seconds "), "{metrics}");
     assert!(here.ok("status cluster -n c1").contains("read-only standby of c0"));
 
     // A restart of the primary loses its recent changes, so the standby compares.

@@ -301,9 +301,10 @@ mod tests {
     }
 
     #[test]
-    fn the_fifth_vocabulary_has_every_parameter_but_no_emulation() {
+    fn the_fifth_vocabulary_has_no_feed_buffer_and_no_emulation() {
         let fifth = slave(redis()).in_words_of(Vocabulary::FIFTH).unwrap();
-        assert_eq!(fifth["parameters"].as_mapping().unwrap().len(), PARAMETERS.len());
+        assert_eq!(fifth["parameters"].as_mapping().unwrap().len(), PARAMETERS.len() - 1);
+        assert!(fifth["parameters"].get("feed_buffer_bytes").is_none());
         assert!(Vocabulary::FIFTH.reads("role: {slave: {pairs: [{old_password_sha256: a}]}}"));
         let emulating = slave(Pair { emulate: "cluster".parse().ok(), ..redis() });
         assert_eq!(emulating.in_words_of(Vocabulary::FIFTH).unwrap_err(), "emulate of a pair");

@@ -46,7 +46,7 @@ fn decode(bytes: &[u8], max: usize) -> Result<Option<Frame>, BadFrame> {
 fn these_bytes_of_a_frame_never_change() {
     let frame = Frame::new(Kind::Request, 0x0102_0304_0506_0708, GroupId(9), Bytes::from_static(b"ab"));
     let bytes = encoded(|out| frame.encode(out));
-    assert_eq!(hex(&bytes), "0000000e0e0a010203040506070800096162");
+    assert_eq!(hex(&bytes), "0000000e0f0a010203040506070800096162");
     let released =
         encoded(|out| encode_with(4, frame.kind, frame.id, frame.group, out, |body| body.put_slice(b"ab")));
     assert_eq!(hex(&released), "0000000e040a010203040506070800096162");
@@ -64,7 +64,7 @@ fn the_number_of_each_kind_never_changes() {
         numbers,
         [
             1, 2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31,
-            32, 33, 34, 35, 36
+            32, 33, 34, 35, 36, 37
         ]
     );
     assert!(Kind::ALL.iter().all(|kind| Kind::from_number(*kind as u8) == Some(*kind)));
@@ -275,7 +275,7 @@ fn a_bad_frame_is_refused_before_it_has_come_whole() {
     check(&[0xff, 0xff, 0xff, 0xff], "a frame of 4294967299 bytes; at most 4096 are allowed here");
     check(&[0, 0, 0x0f, 0xfd], "a frame of 4097 bytes; at most 4096 are allowed here");
     check(&[0, 0, 0, 11], "a frame of 11 bytes is shorter than a frame's header");
-    check(&[0, 0, 0, 12, 15], "a frame of wire version 15 on a connection of version 14");
+    check(&[0, 0, 0, 12, 16], "a frame of wire version 16 on a connection of version 15");
     check(&[0, 0, 0, 12, WIRE_VERSION, 99], "frame kind 99 is unknown");
     check(b"GET / HTTP/1.1\r\n\r\n", "a frame of 1195725860 bytes; at most 4096 are allowed here");
 }
