@@ -1,4 +1,5 @@
-//! Plans `restore`, which stores the records of a backup in an empty cluster, or in one that is in use.
+//! Plans `restore`, which stores the records of a backup in an empty cluster. With `--into-live`, it stores
+//! them in a cluster that applications are using.
 //!
 //! An interrupted restore leaves records behind. The journals of earlier operations distinguish that case
 //! from a cluster that applications use, so that the same command can be run again.

@@ -9,7 +9,7 @@ use dkc_kv::Recache;
 use super::chunk::ChunkReader;
 use super::{ArchiveError, Backup, Chunk, Selection};
 
-/// A batch ends as soon as its records reach this size.
+/// The maximum size of a batch, unless it consists of a single larger record.
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
 /// Returns the record with which an undo backup deletes a key. It has expired long ago.

@@ -42,7 +42,7 @@ pub struct Fold<'a> {
     pub selection: Selection<'a>,
     /// The wanted moment, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Is told the files that are done and their total. It returns false to stop.
+    /// Receives the number of finished files and the total number. If it returns false, the fold stops.
     pub on_progress: &'a dyn Fn(u64, u64) -> bool,
 }
 

@@ -45,7 +45,7 @@ fn segment(after: u64, changes: Vec<Change>) -> Segment {
     Segment { chain: 7, cluster_id: CLUSTER_ID.parse().unwrap(), start: marker(after), steps }
 }
 
-/// Writes a backup with what `fill` puts in, as of this log entry.
+/// Writes a backup whose position in the feed is the log entry `index`. The closure `fill` adds its records.
 fn backup(place: &BackupLocation, index: u64, fill: impl FnOnce(&mut crate::TabletWriter<'_>)) -> Backup {
     let manifest = serde_json::json!({
         "format": 1, "name": "n", "cluster": "c0", "cluster_id": CLUSTER_ID, "release": "0.1.0", "operation": "op-1",

@@ -10,7 +10,8 @@ use crate::store::{self, Store};
 use crate::{ArchiveError, BackupEntry, BackupLocation, Manifest};
 
 const DIRECTORY_SUFFIX: &str = ".changes";
-/// A running `backup follow` replaces its last idle segment, so a listing may name one that is gone.
+/// How often the directory is listed before a missing segment counts as damaged. A running `backup follow`
+/// replaces its last idle segment, so a listed file may be deleted before it is opened.
 const LISTINGS_MAX: u32 = 2;
 /// A backup and a marker take their times from different servers, which may disagree by less than this.
 const CLOCK_MARGIN_MS: u64 = 60_000;

@@ -1,6 +1,7 @@
 //! Collects the changes between two markers from the replicas that have recorded them.
 //!
-//! Tablets are read in the order of their ids, so the changes of a parent come before those of its child.
+//! Tablets are read in the order of their ids. A split gives the new tablet a higher id, so the changes that
+//! a key had before a split are returned before its changes in the new tablet.
 
 use std::time::Duration;
 
@@ -119,7 +120,8 @@ impl Feed {
                 Ok(page) => decode(start.tablet, page, namespace.as_ref()),
                 // A replica that has stopped, or that waits for its first snapshot, will not record them.
                 Err(Missing::NotYet) if !group.machine.is_stopped() && feed.progress().1.term > 0 => {
-                    // One that is stuck, for example on a full disk, must not hide a gap forever.
+                    // A replica that applied nothing during the wait may be stuck, for example on a full
+                    // disk. Waiting for it could keep the consumer from ever learning of a gap.
                     if applied == Some(feed.progress().1.index) {
                         return PeerReply::NoReplica;
                     }

@@ -38,8 +38,8 @@ impl TreeVersions {
         items
     }
 
-    /// Returns the entries that were written, in key order, and then those that were removed, in reverse
-    /// order. A stream's group thus exists for as long as its consumers do.
+    /// Returns the written entries in key order, followed by the removed entries in reverse key order. With
+    /// this order, a stream's consumer group is created before its consumers and removed after them.
     pub fn changed_entries(&self) -> Vec<(&[u8], Option<&[u8]>)> {
         let mut before = self.changed_leaf_items(BEFORE).into_iter().peekable();
         let (mut written, mut removed) = (Vec::new(), Vec::new());

@@ -1,5 +1,5 @@
 //! Exports and imports a whole stream with its groups, for exports, backups, `DUMP` and `RESTORE`.
-//! Also applies the changed parts of a stream on a standby.
+//! On a standby, this module also applies the primary's changes to a stream's entries, groups and consumers.
 
 use bytes::Bytes;
 use dkc_kv::change::{Element, StreamPartId};
