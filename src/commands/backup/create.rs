@@ -23,7 +23,7 @@ use crate::session::Session;
 const RECIPIENTS_FILE: &str = "backup-recipients.txt";
 /// File in the inventory's directory with the key that incremental backups use to recognise unchanged blocks.
 /// If it is lost, no data is lost, but the next backup is a full one.
-pub const BLOCKS_KEY_FILE: &str = "backup-blocks.key";
+const BLOCKS_KEY_FILE: &str = "backup-blocks.key";
 
 #[derive(Debug, clap::Args)]
 #[command(

@@ -9,7 +9,7 @@ use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord};
 use dkc_inventory::plan::{self, KeyCounts, LiveRestoration, LiveRestoreRequest, Target};
 use dkc_kv::codec::{decode_reply, encode_command};
 use dkc_kv::operation::{Act, KeyAct};
-use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
+use dkc_kv::{Command, Operation, Operations, Read, Reply, Value};
 
 use super::Args;
 use crate::archive::live::Batches;
@@ -136,15 +136,11 @@ async fn exist(
     records: &[ExportedRecord],
 ) -> Result<Vec<bool>, CommandError> {
     let command = |record: &ExportedRecord| {
-        let key =
-            Key { namespace: namespace.clone(), bytes: record.key.to_bytes().unwrap_or_default().into() };
-        let all =
-            vec![Operation { key: key.bytes.clone(), act: Act::Key(KeyAct::Exists { others: Vec::new() }) }];
+        let key = record.key.to_bytes().unwrap_or_default().into();
+        let exists = Operation { key, act: Act::Key(KeyAct::Exists { others: Vec::new() }) };
+        let read = Read::Operations(Box::new(Operations::one(namespace.clone(), exists)));
         let mut encoded = BytesMut::new();
-        encode_command(
-            &Command::Read(Read::Operations(Box::new(Operations { key, watched: None, all }))),
-            &mut encoded,
-        );
+        encode_command(&Command::Read(read), &mut encoded);
         Blob::compact(&encoded)
     };
     let request = ControlRequest::Execute { commands: records.iter().map(command).collect() };

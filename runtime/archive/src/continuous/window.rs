@@ -33,8 +33,6 @@ pub struct Run {
     /// The segments, oldest first. There is at least one.
     pub segments: Vec<SegmentName>,
     pub cluster_id: ClusterId,
-    /// The time at which the first segment starts.
-    pub start_ms: u64,
     /// The last marker.
     pub end: Marker,
     /// The backups that were taken since the run started, oldest first, each with its name.
@@ -122,7 +120,7 @@ fn describe(
     let mut bases: Vec<_> =
         readable.filter(|(_, it)| is_base(it)).map(|(name, it)| (name.clone(), it.clone())).collect();
     bases.sort_by_key(|(_, base)| base.taken_at_ms);
-    Ok(Run { segments, cluster_id, start_ms: first.from_ms, end, bases })
+    Ok(Run { segments, cluster_id, end, bases })
 }
 
 #[cfg(test)]

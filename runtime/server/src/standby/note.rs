@@ -42,11 +42,10 @@ pub struct Pending {
     pub queues: Vec<(u64, u32)>,
     /// The number under which the tablets know the first segment.
     pub first_segment: u64,
-    pub regions: Regions,
 }
 
 /// A set of regions of slots.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Default)]
 pub struct Regions(BTreeSet<u16>);
 
 impl Regions {

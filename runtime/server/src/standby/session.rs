@@ -129,7 +129,7 @@ impl<'c> Session<'c> {
         queues.iter().for_each(|queue| regions.extend(&queue.regions));
         let first_segment = self.number_segments(queues.iter().map(|queue| u64::from(queue.segments)).sum());
         let queues = queues.iter().map(|queue| (queue.id, queue.segments)).collect();
-        self.note.pending = Some(Pending { queues, first_segment, regions: regions.clone() });
+        self.note.pending = Some(Pending { queues, first_segment });
         let was_loading = self.note.marker.replace(marker).is_none();
         self.note.must_compare = false;
         self.save().await?;
