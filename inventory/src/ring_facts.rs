@@ -202,6 +202,12 @@ impl<'a> RingFacts<'a> {
             .max_by_key(|status| status.generation)
     }
 
+    /// Returns the name of the cluster's partner, if it has one that is registered.
+    pub fn partner<'i>(&self, inventory: &'i Inventory) -> Option<&'i ClusterName> {
+        let id = self.standby()?.partner_id;
+        inventory.clusters.iter().find_map(|(name, cluster)| (cluster.id == id).then_some(name))
+    }
+
     /// Returns a warning for a plan that takes a paired cluster away.
     pub(crate) fn partner_words(&self, cluster: &ClusterName) -> Option<String> {
         let StandbyStatus { role, partner, .. } = self.standby()?;

@@ -14,6 +14,7 @@ mod copy;
 mod read;
 mod rotation;
 mod sign;
+mod token;
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -30,6 +31,7 @@ use rcgen::{BasicConstraints, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, PK
 pub use read::{days_left, days_until, view};
 pub use rotation::{begin_rotation, end_rotation, switch};
 pub use sign::Subject;
+pub(crate) use token::new_token;
 
 use crate::error::{CommandError, codes};
 

@@ -59,8 +59,9 @@ pub enum Args {
     Show(ExistingBackupArgs),
     /// Read a whole backup, and check its checksums and that every record can be restored
     #[command(
-        after_help = "Without --identity, the files of an encrypted backup are compared with their checksums, but their records are not read.\n\n\
-                      EXAMPLES\n  backup verify before-upgrade\n  backup verify nightly --from /mnt/backups --identity key.txt"
+        after_help = "Without --identity, the files of an encrypted backup are compared with their checksums, but their records are not read. \
+                      CLUSTER.changes names the changes of a continuous backup, without its base backups.\n\n\
+                      EXAMPLES\n  backup verify before-upgrade\n  backup verify nightly --from /mnt/backups --identity key.txt\n  backup verify c0.changes"
     )]
     Verify(VerifyArgs),
     /// Delete a backup, or the changes of a continuous backup (CLUSTER.changes)
@@ -312,7 +313,12 @@ fn show(session: &Session, existing: &ExistingBackupArgs) -> Result<(), CommandE
 }
 
 fn verify(session: &Session, args: &VerifyArgs) -> Result<(), CommandError> {
-    let mut backup = open(session, &args.existing.backup, args.existing.at.from.as_ref())?;
+    let (name, from) = (&args.existing.backup, args.existing.at.from.as_ref());
+    let location = location(session, from)?;
+    if let Some(cluster) = windows::cluster_of(&location, name)? {
+        return windows::verify(session, &location, &cluster, &args.key);
+    }
+    let mut backup = open(session, name, from)?;
     unlock(&mut backup, &args.key)?;
     let largest = check_whole(session, &backup, Selection::default())?.largest_value_bytes;
     let manifest = &backup.manifest;
@@ -326,22 +332,23 @@ fn verify(session: &Session, args: &VerifyArgs) -> Result<(), CommandError> {
 
 fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), CommandError> {
     let location = location(session, existing.at.from.as_ref())?;
-    let followed = continuous::followed_clusters(&location).map_err(archive_error)?;
-    if followed.iter().any(|cluster| continuous::directory_name(cluster) == existing.backup) {
+    if windows::cluster_of(&location, &existing.backup)?.is_some() {
         return windows::delete(session, &location.join(&existing.backup), &existing.backup);
     }
     let place = location.join(&existing.backup);
     let store = place.open().map_err(archive_error)?;
     // A damaged backup may be deleted, but a directory that is not a backup may not.
     let what = match Manifest::read(&*store) {
-        Ok(manifest) => words(&manifest),
+        Ok(manifest) => {
+            windows::warn_if_first_base(session, &location, &manifest.cluster, &existing.backup);
+            words(&manifest)
+        }
         Err(error @ (ArchiveError::NoBackup { .. } | ArchiveError::File { .. })) => {
             return Err(archive_error(error));
         }
         Err(error) => error.to_string(),
     };
     let by = archive::dependants(&location, &existing.backup).map_err(archive_error)?;
-    windows::warn_if_first_base(session, &location, &existing.backup);
     if !by.is_empty() {
         return Err(archive_error(ArchiveError::Needed { path: place.shown(), by }));
     }
@@ -358,7 +365,7 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
 /// Opens the backup `name`. Only its manifest is read.
 pub fn open(session: &Session, name: &str, from: Option<&BackupLocation>) -> Result<Backup, CommandError> {
     Backup::open(&location(session, from)?.join(name)).map_err(|error| match error {
-        ArchiveError::NoBackup { .. } if name.ends_with(".changes") => {
+        ArchiveError::NoBackup { .. } if continuous::cluster_of_directory(name).is_some() => {
             archive_error(error).next("a continuous backup is read with: restore --at TIME")
         }
         error => archive_error(error),

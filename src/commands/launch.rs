@@ -7,7 +7,7 @@ use dkc_base::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress, Namespace};
 use dkc_cluster::config::Protocol;
 use dkc_inventory::edit::{self, EditOutcome, LaunchCluster, RegisterPair};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{self, LaunchRequest, Target};
+use dkc_inventory::plan::{self, LaunchRequest, Operation, Target};
 use uuid::Uuid;
 
 use super::backup::{CheckedBackup, IdentityArgs, Source};
@@ -142,6 +142,24 @@ fn redis_address(word: &str) -> Result<String, String> {
     }
 }
 
+/// Returns the request to launch the cluster in `edited` without any records.
+pub fn request(
+    session: &Session,
+    operation: Operation,
+    name: &ClusterName,
+    edited: &EditOutcome,
+) -> Result<LaunchRequest, CommandError> {
+    Ok(LaunchRequest {
+        operation,
+        cluster: name.clone(),
+        base: edited.before.generation,
+        program: deploy::own_program()?,
+        authorities: deploy::authorities_of(session, &edited.inventory, [name].into_iter())?,
+        restore: None,
+        past: Vec::new(),
+    })
+}
+
 /// Plans and carries out the launch of the cluster in `edited`, and restores the backup if there is one.
 pub async fn carry_out(
     session: &mut Session,
@@ -157,15 +175,8 @@ pub async fn carry_out(
     let inventory = &edited.inventory;
     let past = if restore.is_some() { operation::past(&session.store.journal_dir()) } else { Vec::new() };
     let (restore, notes) = restore.map(|checked| (checked.records, checked.notes)).unzip();
-    let launch = LaunchRequest {
-        operation: operation::begin(session),
-        cluster: name.clone(),
-        base: edited.before.generation,
-        program: deploy::own_program()?,
-        authorities: deploy::authorities_of(session, inventory, [name].into_iter())?,
-        restore,
-        past,
-    };
+    let launch =
+        LaunchRequest { restore, past, ..request(session, operation::begin(session), name, &edited)? };
     let mut plan = plan::launch(inventory, &observed, &launch).map_err(operation::refused(verb))?;
     plan.impact.extend(edited.lines.iter().cloned());
     plan.impact.extend(notes.into_iter().flatten());

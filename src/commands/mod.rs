@@ -37,6 +37,7 @@ pub mod lock;
 pub mod logs;
 pub mod metrics;
 pub mod modify;
+mod partner;
 pub mod plan;
 pub mod playground;
 pub mod prometheus;

@@ -11,7 +11,7 @@ use dkc_inventory::observed::{HostView, ObservedState};
 use dkc_inventory::plan::{self, Endpoint, RecoverRequest, SalvageFindings, Survivors, Target};
 use uuid::Uuid;
 
-use super::{backup, deploy, status};
+use super::{backup, deploy, partner, status};
 use crate::archive::{self, BackupLocation};
 use crate::arguments::NamedCluster;
 use crate::error::{CommandError, Exit};
@@ -67,6 +67,9 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let name = args.of.name.clone();
     let everyone = Target::Servers { cluster: name.clone(), numbers: Vec::new() };
     let hosts = everyone.hosts(&session.inventory()?).map_err(&refused)?;
+    if !args.only_backup {
+        partner::warn_before_recovery(session, &name).await?;
+    }
     let (inventory, mut observed) = operation::observe(session, hosts.clone()).await?;
     let lost = given_up(session, &args, &inventory, &observed);
     let left = |observed: &ObservedState| {

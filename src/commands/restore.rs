@@ -29,11 +29,12 @@ const NO_BACKUP: &str = "none";
 /// size and number of replicas may differ from the original's.
 ///
 /// The whole backup is checked before anything changes, and the records are counted at the end. To continue
-/// an interrupted restore, use resume or run the same command again. An encrypted backup needs the key of one
-/// of its recipients. Connect applications only after the restore has finished.
+/// an interrupted restore, use resume. An encrypted backup needs the key of one of its recipients. Connect
+/// applications only after the restore has finished.
 ///
 /// With --into-live, the cluster may be in use. The selected keys get their earlier values, and all other
 /// keys stay as they are. The values that are replaced are first saved in a backup that undoes the restore.
+/// If it is interrupted, use only resume, because a new restore would save the restored values.
 ///
 /// With --at, the records come from a continuous backup (backup follow). dkc chooses the last known state of
 /// the cluster that is not later than TIME, and prints its time. backup list shows the available moments.

@@ -1,18 +1,19 @@
 //! `standby` creates, shows, promotes and removes a second cluster that follows every change of the first.
 
-use dkc_base::ids::{ClusterName, HostAddress, NodeAddress};
+use dkc_base::ids::{ClusterName, NodeAddress};
 use dkc_cluster::feed::{ClusterRole, StandbyStatus};
 use dkc_inventory::edit::{self, RegisterCluster};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, ClusterAction, LaunchRequest, StandbyRequest, Target};
+use dkc_inventory::plan::{self, ClusterAction, StandbyRequest};
 use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 use uuid::Uuid;
 
 use super::backup::create;
 use super::backup::{DEFAULT_DIRECTORY, time_of};
-use super::deploy;
+use super::launch;
+use super::partner::{observe_pair, server_hosts};
 use super::register::parse_config;
 use crate::arguments::{NamedCluster, NewShape, OnlyCluster};
 use crate::error::{CommandError, codes};
@@ -96,40 +97,21 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Args::Status { of } => return status(session, of.name.as_ref()).await,
         Args::Promote { of, force } => {
             // A lost primary would only delay the plan.
-            let (inventory, observed) = observe_pair(session, &of.name, !force).await?;
+            let (inventory, observed) = if force {
+                operation::observe(session, server_hosts("standby", &session.inventory()?, &[&of.name])?)
+                    .await?
+            } else {
+                observe_pair(session, "standby", &of.name).await?
+            };
             plan::promote_standby(&inventory, &observed, &operation::begin(session), &of.name, force)
         }
         Args::Remove { of } => {
-            let (inventory, observed) = observe_pair(session, &of.name, true).await?;
+            let (inventory, observed) = observe_pair(session, "standby", &of.name).await?;
             plan::remove_standby(&inventory, &observed, &operation::begin(session), &of.name)
         }
     };
     operation::carry_out(session, plan.map_err(operation::refused("standby"))?, InventoryChanges::default())
         .await
-}
-
-fn server_hosts(inventory: &Inventory, clusters: &[&ClusterName]) -> Result<Vec<HostAddress>, CommandError> {
-    let mut hosts = Vec::new();
-    for cluster in clusters {
-        let servers = Target::Servers { cluster: (*cluster).clone(), numbers: Vec::new() };
-        hosts.extend(servers.hosts(inventory).map_err(operation::refused("standby"))?);
-    }
-    Ok(hosts)
-}
-
-/// Observes a cluster's servers and, if wanted, also the servers and slaves of its partner.
-async fn observe_pair(
-    session: &mut Session,
-    cluster: &ClusterName,
-    with_partner: bool,
-) -> Result<(Inventory, ObservedState), CommandError> {
-    let mut hosts = server_hosts(&session.inventory()?, &[cluster])?;
-    let (inventory, observed) = operation::observe(session, hosts.clone()).await?;
-    let Some(status) = role_of(&inventory, &observed, cluster).filter(|_| with_partner) else {
-        return Ok((inventory, observed));
-    };
-    hosts.extend(inventory.nodes_of(&status.partner).iter().filter_map(|node| inventory.host_of(node)));
-    operation::observe(session, hosts).await
 }
 
 fn role_of(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Option<StandbyStatus> {
@@ -159,7 +141,7 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
     };
     let (inventory, observed, edited) = if servers.is_empty() {
         let (inventory, observed) =
-            operation::observe(session, server_hosts(&before, &[&primary, &standby])?).await?;
+            operation::observe(session, server_hosts("standby", &before, &[&primary, &standby])?).await?;
         (inventory, observed, None)
     } else {
         let (config, parameters) = match before.clusters.get(&primary) {
@@ -170,18 +152,10 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
         let cluster =
             RegisterCluster { name: standby.clone(), servers, replicas, tablets, config, parameters };
         let edited = edit::register_cluster(&before, &cluster, &mut Uuid::new_v4)?;
-        let hosts = server_hosts(&edited.inventory, &[&primary, &standby])?;
+        let hosts = server_hosts("standby", &edited.inventory, &[&primary, &standby])?;
         let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
         let (edited, observed) = operation::observe_planned(session, "standby", edited, scope).await?;
-        request.launch = Some(LaunchRequest {
-            operation: request.operation.clone(),
-            cluster: standby.clone(),
-            base: edited.before.generation,
-            program: deploy::own_program()?,
-            authorities: deploy::authorities_of(session, &edited.inventory, [&standby].into_iter())?,
-            restore: None,
-            past: Vec::new(),
-        });
+        request.launch = Some(launch::request(session, request.operation.clone(), &standby, &edited)?);
         (edited.inventory.clone(), observed, Some(edited))
     };
     let mut plan =
@@ -229,11 +203,14 @@ struct RoleRow<'a> {
 
 async fn status(session: &mut Session, only: Option<&ClusterName>) -> Result<(), CommandError> {
     let (inventory, observed) = match only {
-        Some(cluster) => observe_pair(session, cluster, true).await?,
+        Some(cluster) => observe_pair(session, "standby", cluster).await?,
         None => {
             let inventory = session.inventory()?;
-            operation::observe(session, server_hosts(&inventory, &Vec::from_iter(inventory.clusters.keys()))?)
-                .await?
+            operation::observe(
+                session,
+                server_hosts("standby", &inventory, &Vec::from_iter(inventory.clusters.keys()))?,
+            )
+            .await?
         }
     };
     let (mut listing, mut is_empty) =

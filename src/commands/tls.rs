@@ -8,6 +8,7 @@ use dkc_inventory::model::Cluster;
 use dkc_inventory::plan::{self, NamedSlave, Plan, RevokeRequest, RotateRequest, Target};
 
 use super::deploy;
+use super::partner::observe_pair;
 use super::token::anchors_pem;
 use crate::arguments::OfCluster;
 use crate::authority;
@@ -149,9 +150,7 @@ async fn revocation(
     slave: NamedSlave,
     with_token: bool,
 ) -> Result<(Plan, bool), CommandError> {
-    let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-    let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("tls revoke"))?;
-    let (inventory, observed) = operation::observe(session, hosts).await?;
+    let (inventory, observed) = observe_pair(session, "tls revoke", &cluster).await?;
     let operation = operation::begin(session);
     let node = match slave {
         NamedSlave::Id(id) => inventory.slave_node(id),

@@ -13,20 +13,18 @@ use dkc_cluster::meta::{
     NewToken, REUSABLE_TOKEN_TTL_MAX_MS, TOKEN_LABEL_MAX_BYTES, TOKEN_NAMESPACES_MAX, TOKEN_TTL_MAX_MS,
     TOKEN_USES_MAX, TOKEN_USES_UNLIMITED, TokenEnd, TokenView,
 };
-use dkc_cluster::ring::Node;
-use dkc_cluster::token::{JoinToken, SecretHash, TOKEN_SERVERS_MAX, TokenId};
+use dkc_cluster::token::{JoinToken, SecretHash, TokenId};
 use dkc_inventory::enrolled;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, IssueTokenRequest, RevokeTokenRequest, Target};
 use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
-use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::arguments::{OfCluster, parse_duration};
-use crate::authority::Authority;
+use crate::authority::{self, Authority};
 use crate::error::{CommandError, codes};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
@@ -167,13 +165,13 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
         return Err(CommandError::new(&codes::USAGE, what).now("nothing changed"));
     }
     let (cluster, inventory, observed) = observed(session, &args.of, "token issue").await?;
-    let token = new_token(session, &inventory, &observed, &cluster)?;
+    let (token, hash) = new_token(session, &inventory, &observed, &cluster)?;
     let ttl = args.reusable_for.unwrap_or(args.ttl);
     namespaces.sort();
     namespaces.dedup();
     let new = NewToken {
         id: token.id,
-        hash: SecretHash(Sha256::digest(token.secret.0).into()),
+        hash,
         namespaces,
         uses: args.reusable_for.map_or(args.uses, |_| TOKEN_USES_UNLIMITED),
         ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
@@ -206,22 +204,13 @@ fn new_token(
     inventory: &Inventory,
     observed: &ObservedState,
     cluster: &ClusterName,
-) -> Result<JoinToken, CommandError> {
+) -> Result<(JoinToken, SecretHash), CommandError> {
+    let (id, token_id) = (id_of(inventory, cluster)?, TokenId(uuid::Uuid::new_v4()));
     let nodes = RingFacts::of(inventory, observed, cluster).map(|facts| facts.view.ring.nodes.as_slice());
-    let authorities = if nodes.is_some() {
-        let anchors_pem = anchors_pem(session, inventory, cluster)?;
-        dkc_net::tls::fingerprints(anchors_pem.as_bytes()).map_err(CommandError::bug)?
-    } else {
-        Vec::new()
-    };
-    let serving = nodes.unwrap_or_default().iter().filter(|node| Node::stays(node));
-    Ok(JoinToken {
-        cluster: id_of(inventory, cluster)?,
-        id: TokenId(uuid::Uuid::new_v4()),
-        secret: dkc_net::tls::new_secret().map_err(CommandError::bug)?,
-        authorities,
-        servers: serving.map(|node| node.address.clone()).take(TOKEN_SERVERS_MAX).collect(),
-    })
+    let authority =
+        nodes.map(|_| Authority::open(&session.store.authority_dir(), cluster, id)).transpose()?;
+    authority::new_token(id, token_id, nodes.unwrap_or_default(), authority.as_ref())
+        .map_err(CommandError::bug)
 }
 
 fn id_of(inventory: &Inventory, cluster: &ClusterName) -> Result<ClusterId, CommandError> {

@@ -2,7 +2,7 @@
 //! interrupted; and what is damaged, foreign or taken is refused before anything changes.
 
 mod client;
-mod moments;
+pub mod moments;
 mod round_trip;
 mod standby;
 
@@ -73,13 +73,17 @@ impl Two {
 
     /// The command, killed as soon as this file is there.
     fn killed_when(&self, line: &str, file: &Path) {
-        let words = shlex::split(line).expect("words");
-        let output = || Stdio::null();
-        let mut shell =
-            self.here.stage.program().args(words).stdout(output()).stderr(output()).spawn().unwrap();
-        wait_for(&file.display().to_string(), Duration::from_secs(30), || file.exists().then_some(()));
-        kill(&mut shell);
+        killed_when(&self.here, line, || file.exists());
     }
+}
+
+/// Runs a command, and kills it as soon as the condition holds.
+fn killed_when(here: &Here, line: &str, mut is_due: impl FnMut() -> bool) {
+    let words = shlex::split(line).expect("words");
+    let mut shell =
+        here.stage.program().args(words).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    wait_for(&format!("the moment to kill {line}"), Duration::from_secs(90), || is_due().then_some(()));
+    kill(&mut shell);
 }
 
 fn kill(shell: &mut Child) {
@@ -231,13 +235,9 @@ fn a_killed_backup_goes_on_at_its_moment_or_with_another_one_and_a_killed_restor
     here.ok("resume --yes");
 
     let restore = format!("restore -n c1 --from {} --yes --backup", at.display());
-    let words = shlex::split(&format!("{restore} one --identity {key}")).expect("words");
-    let output = || Stdio::null();
-    let mut shell = here.stage.program().args(words).stdout(output()).stderr(output()).spawn().unwrap();
-    wait_for("a restored record", Duration::from_secs(30), || {
-        (!here.ok("data count -n c1 -o json").contains("\"records\": 0")).then_some(())
+    killed_when(here, &format!("{restore} one --identity {key}"), || {
+        !here.ok("data count -n c1 -o json").contains("\"records\": 0")
     });
-    kill(&mut shell);
     here.ok("resume --yes");
     two.equal("c1", "default", &before);
 
@@ -295,6 +295,17 @@ fn a_backup_under_writes_is_one_moment_of_three_servers_and_comes_back_on_two() 
         "what was acknowledged before it is in it"
     );
     assert!(numbers(&lab, "c0").len() > restored.len(), "the writer went on");
+
+    let follow = format!("{} backup follow -n c0 --to {ELSEWHERE}", lab.dkc_line());
+    lab.sh("admin", &format!("setsid {follow} </dev/null >/tmp/follow.log 2>&1 &")).ok();
+    let list = || lab.dkc(&format!("backup list --from {ELSEWHERE} -o json")).ok().stdout;
+    moments::stored_moment_in(list);
+    lab.dkc("data set -n c0 followed value").ok();
+    let at = moments::stored_moment_in(list);
+    lab.dkc(&format!("restore -n c1 --into-live --at {at} --of c0 --from {ELSEWHERE} --key followed --yes"))
+        .ok();
+    lab.dkc("data print -n c1 followed").ok().says("value");
+    lab.dkc(&format!("backup verify c0.changes --from {ELSEWHERE}")).ok().says("whole");
 }
 
 #[test]

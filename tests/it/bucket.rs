@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use crate::backup::Two;
+use crate::backup::moments::{Follower, stored_moment_in};
 use crate::export::{content, records};
 use crate::support::s3::{ACCOUNT, S3Server};
 use crate::support::wait_for;
@@ -160,4 +161,23 @@ fn a_bucket_takes_a_backup_whose_shell_was_killed_and_gives_it_to_another_cluste
     let said = list.output().expect("it runs");
     assert_eq!(said.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&said.stderr).contains("DKC-E0731"));
+}
+
+#[test]
+fn a_bucket_takes_a_continuous_backup_and_gives_back_a_moment() {
+    let here = Bucketed { two: Two::started(10), server: S3Server::started() };
+    let from = "--from s3://backups/dkc";
+    let follower = Follower::of(&mut here.command("backup follow -n c0 --to s3://backups/dkc", ACCOUNT));
+    let list = || here.exits(&format!("backup list {from} -o json"), 0);
+    stored_moment_in(list);
+    here.two.here.ok("data set -n c0 followed v");
+    let (wanted, at) = (here.two.export("c0", "default"), stored_moment_in(list));
+    here.two.here.ok("data set -n c0 followed later");
+    stored_moment_in(list);
+    follower.stop();
+    assert!(here.exits(&format!("backup verify c0.changes {from}"), 0).contains("with 2 changes"));
+    here.exits(&format!("restore -n c1 --at {at} {from} --yes"), 0);
+    here.two.equal("c1", "default", &wanted);
+    here.exits(&format!("backup delete c0.changes {from} --confirm c0.changes"), 0);
+    assert_eq!(here.server.keys("dkc/c0.changes"), [""; 0]);
 }

@@ -243,6 +243,8 @@ impl Stages<'_> {
         PlanRefusals::unless_empty(refusals)?;
         let mut endpoints = endpoints(inventory, &self.observed, cluster);
         endpoints.truncate(REVOKE_ENDPOINTS_MAX);
+        let partner =
+            RingFacts::of(inventory, &self.observed, cluster).and_then(|facts| facts.partner(inventory));
         for (id, node) in retired.iter().zip(&nodes) {
             let (Some(uuid), Some(host)) = (inventory.uuid_of(node), inventory.host_of(node)) else {
                 continue;
@@ -250,6 +252,9 @@ impl Stages<'_> {
             let revoke = ClusterAction::RevokeSlave { uuid, id: *id, by: lock.holder.clone() };
             steps.ring(Phase::Finish, endpoints.clone(), revoke);
             stage.impact.push(format!("removes slave {id} on {host}; its applications lose their listeners"));
+            stage.impact.extend(partner.map(|partner| {
+                format!("to revoke it in the partner cluster too: tls revoke -n {partner} --slave {uuid}")
+            }));
         }
         if silent > 0 {
             stage.impact.push("slaves on hosts that do not answer are only revoked; their files stay".into());

@@ -239,6 +239,6 @@ fn refuse_not_empty(cluster: &ClusterName, present: u64) -> Refusal {
     let present = counted(present, "record");
     Refusal::new(error_ids::NOT_EMPTY, format!("{cluster} is not empty: it has {present}")).advise([
         "restore into a new cluster: launch cluster --backup BACKUP, or restore -n NEW --backup BACKUP HOST:PORT…".into(),
-        format!("to bring keys back into {cluster}, add --into-live: it saves the values that it replaces"),
+        format!("to bring keys back into {cluster}: restore -n {cluster} --into-live --backup BACKUP"),
     ])
 }

@@ -77,7 +77,7 @@ pub struct RevokeRequest {
     pub operation: Operation,
     /// The cluster that revokes the identity.
     pub cluster: ClusterName,
-    /// The slave, which must belong to that cluster.
+    /// The slave, which must belong to that cluster or to its partner.
     pub slave: NamedSlave,
     /// Also revoke the token with which the slave joined (`--with-token`).
     pub with_token: bool,
@@ -265,6 +265,26 @@ pub fn revoke(
                 .push("it is reusable, so all other slaves that joined with it are cut off, too".into());
         }
     }
+    let partner = facts.partner(inventory);
+    if let Some(partner) = partner.filter(|_| request.with_token && token.is_none()) {
+        plan.impact.push(format!(
+            "{name} has no valid token of this slave; if it joined {partner}, revoke its token there: token list -n {partner}"
+        ));
+    }
+    // A slave has the same identity in the partner of its cluster.
+    match partner.map(|partner| (partner, RingFacts::of(inventory, observed, partner))) {
+        Some((partner, Some(theirs))) if !theirs.view.revoked.contains_key(&uuid) => {
+            let action = ClusterAction::RevokeSlave { uuid, id, by: request.holder.clone() };
+            steps.ring(Phase::Finish, endpoints(inventory, observed, partner), action);
+            plan.impact.push(format!("the partner cluster {partner} revokes the slave too"));
+            // The two rings have unrelated versions, and a revocation depends on neither.
+            plan.ring_version = None;
+        }
+        Some((partner, None)) => plan.impact.push(format!(
+            "the partner cluster {partner} does not answer; when it does, run: tls revoke -n {partner} --slave {uuid}"
+        )),
+        _ => {}
+    }
     plan.steps = steps.numbered();
     if plan.steps.is_empty() {
         return Ok(plan);
@@ -319,7 +339,9 @@ fn identity_of(
         NamedSlave::Identity(wanted) => uuid == wanted,
     };
     if let Some((id, slave)) = inventory.slaves.iter().find(|(id, slave)| is_meant(**id, slave.node_uuid)) {
-        return (slave.cluster == *cluster).then_some((slave.node_uuid, *id));
+        let partner = RingFacts::of(inventory, observed, cluster).and_then(|facts| facts.partner(inventory));
+        return (slave.cluster == *cluster || partner == Some(&slave.cluster))
+            .then_some((slave.node_uuid, *id));
     }
     let enrolled = tokens(inventory, observed, cluster).map(|view| view.enrolled).unwrap_or_default();
     let joined = enrolled.into_iter().find(|(uuid, slave)| is_meant(slave.id, *uuid));

@@ -1,9 +1,10 @@
 //! Plans `token issue` and `token revoke`. Each has one step, which any reachable server can handle. A plan
 //! never contains the secret of a token.
 
-use dkc_base::ids::ClusterName;
+use dkc_base::ids::{ClusterName, NodeUuid};
 use dkc_cluster::certificate::abbreviated;
 use dkc_cluster::config::Pair;
+use dkc_cluster::feed::is_link;
 use dkc_cluster::meta::{NewToken, TokenEnd};
 use dkc_cluster::token::TokenId;
 
@@ -105,6 +106,11 @@ pub fn revoke_token(
     if token.is_reusable() {
         plan.impact
             .push("all slaves that joined with it are cut off, and their applications get errors".into());
+        if let Some(partner) = facts.partner(inventory).filter(|_| !is_link(NodeUuid(id.0))) {
+            plan.impact.push(format!(
+                "they keep their access to the partner {partner} until you revoke its link token: token list -n {partner}"
+            ));
+        }
     } else if joined > 0 {
         plan.impact.push(format!(
             "{joined} {} that joined with it {} connected: tls revoke -n {cluster} --slave ID disconnects one",

@@ -1,6 +1,8 @@
 //! Detects a standby or a continuous backup that has fallen behind, and a promotion that is not finished.
 
-use dkc_cluster::feed::{ClusterRole, ConsumerStatus, LAG_WARNING_MS, PartnerLink, StandbyStatus};
+use dkc_cluster::feed::{
+    ClusterRole, ConsumerKind, ConsumerStatus, LAG_WARNING_MS, PartnerLink, StandbyStatus,
+};
 
 use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::duration::duration;
@@ -23,7 +25,7 @@ fn behind(look: &DiagnosisContext<'_>, consumer: &ConsumerStatus) -> Option<Heal
         }
         _ => return None,
     };
-    let advice = if name.starts_with("standby ") {
+    let advice = if consumer.kind == ConsumerKind::Standby {
         format!("standby status -n {cluster}")
     } else {
         format!(

@@ -33,6 +33,7 @@
 //! 5. [`migrate`] explains how a live Redis is copied and followed.
 //! 6. [`continuous`] stores the change feed, and computes the state at a past moment from it.
 
+mod batches;
 mod blocks;
 mod chunk;
 pub mod commands;
@@ -58,6 +59,7 @@ mod whole_keys;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+pub use batches::ChunkBatches;
 pub use blocks::BlocksKey;
 pub use chunk::Chunk;
 use chunk::ChunkWriter;

@@ -2,15 +2,11 @@
 //! saves the replaced values and the step that restores all use this, so they agree on the keys.
 
 use dkc_base::ids::Namespace;
-use dkc_cluster::control::{Blob, ExportedContent, ExportedRecord, IMPORT_RECORDS};
+use dkc_cluster::control::{Blob, ExportedContent, ExportedRecord};
 use dkc_inventory::plan::LiveRestoration;
 use dkc_kv::Recache;
 
-use super::chunk::ChunkReader;
-use super::{ArchiveError, Backup, Chunk, Selection};
-
-/// The maximum size of a batch, unless it consists of a single larger record.
-const BATCH_BYTES: usize = 2 * 1024 * 1024;
+use super::{ArchiveError, Backup, Chunk, ChunkBatches, Selection};
 
 /// Returns the record with which an undo backup deletes a key. It has expired long ago.
 pub fn tombstone(key: Blob) -> ExportedRecord {
@@ -31,16 +27,14 @@ pub struct Batches<'b> {
     wanted: &'b LiveRestoration,
     is_verified: bool,
     chunks: std::slice::Iter<'b, Chunk>,
-    reading: Option<(Namespace, ChunkReader<'b>)>,
-    /// A record that was too large to join the previous batch.
-    held: Option<(ExportedRecord, usize)>,
+    reading: Option<(Namespace, ChunkBatches<'b>)>,
 }
 
 impl<'b> Batches<'b> {
     /// Starts at the first record. A damaged file is noticed at its end.
     pub fn of(backup: &'b Backup, wanted: &'b LiveRestoration) -> Batches<'b> {
         let chunks = backup.manifest.chunks.iter();
-        Batches { backup, wanted, is_verified: false, chunks, reading: None, held: None }
+        Batches { backup, wanted, is_verified: false, chunks, reading: None }
     }
 
     /// Checks each file before it returns any of its records.
@@ -51,28 +45,14 @@ impl<'b> Batches<'b> {
     /// Returns the next records and the namespace into which they go.
     pub fn next_batch(&mut self) -> Result<Option<(Namespace, Vec<ExportedRecord>)>, ArchiveError> {
         loop {
-            let Some((namespace, mut reader)) = self.reading.take() else {
-                if self.open_next()? {
-                    continue;
-                }
-                return Ok(None);
-            };
-            let (mut batch, mut batch_bytes) = (Vec::new(), 0);
-            while let Some((record, bytes)) =
-                self.held.take().map_or_else(|| reader.next_record(), |it| Ok(Some(it)))?
+            if let Some((namespace, mut batches)) = self.reading.take()
+                && let Some(batch) = batches.next_batch(|record| self.is_wanted(record))?
             {
-                if !self.is_wanted(&record) {
-                    continue;
-                }
-                if !batch.is_empty() && (batch.len() == IMPORT_RECORDS || batch_bytes + bytes > BATCH_BYTES) {
-                    (self.held, self.reading) = (Some((record, bytes)), Some((namespace.clone(), reader)));
-                    break;
-                }
-                batch.push(record);
-                batch_bytes += bytes;
-            }
-            if !batch.is_empty() {
+                self.reading = Some((namespace.clone(), batches));
                 return Ok(Some((namespace, batch)));
+            }
+            if !self.open_next()? {
+                return Ok(None);
             }
         }
     }
@@ -83,7 +63,7 @@ impl<'b> Batches<'b> {
         let Some(chunk) = self.chunks.find(|chunk| selection.is_in(chunk)) else { return Ok(false) };
         let pieces = self.is_verified.then(|| self.backup.read(chunk, selection)).transpose()?;
         let reader = self.backup.chunk(chunk, pieces.map(|(_, pieces)| pieces))?;
-        self.reading = Some((self.wanted.target_of(&chunk.namespace), reader));
+        self.reading = Some((self.wanted.target_of(&chunk.namespace), ChunkBatches::new(reader)));
         Ok(true)
     }
 

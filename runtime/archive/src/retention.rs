@@ -32,19 +32,29 @@ pub struct Candidate {
     pub needs: BTreeSet<String>,
 }
 
-/// The reason to keep a backup that the caller of [`decide`] holds.
-pub const HELD: &str = "needed by an unfinished one";
-
 /// The reasons to keep a backup. A backup without any reason is removed.
 pub type Reasons = Vec<String>;
 
 /// Returns the reasons to keep each backup, in the order of `backups`. `held` names the backups that an
 /// unfinished incremental backup depends on.
 pub fn decide(rules: &Rules, backups: &[Candidate], held: &BTreeSet<String>) -> Vec<Reasons> {
+    decide_with_bases(rules, backups, held, &BTreeSet::new())
+}
+
+/// Like [`decide`], and also keeps `first_bases`, with which the windows of continuous backups start.
+pub fn decide_with_bases(
+    rules: &Rules,
+    backups: &[Candidate],
+    held: &BTreeSet<String>,
+    first_bases: &BTreeSet<String>,
+) -> Vec<Reasons> {
     let mut reasons = by_rules(rules, backups);
     for (backup, why) in backups.iter().zip(&mut reasons) {
         if held.contains(&backup.name) {
-            why.push(HELD.into());
+            why.push("needed by an unfinished one".into());
+        }
+        if first_bases.contains(&backup.name) {
+            why.push("a window of the continuous backup starts with it".into());
         }
     }
     // Keep dependencies transitively, so that every kept backup can be restored.

@@ -8,14 +8,14 @@
 //! *Invariant:* the changes of all replicas together take at most `feed_buffer_bytes`. The oldest are dropped
 //! first, and a write never waits for a consumer.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dkc_base::mutant::{self, Mutant};
 use dkc_kv::change::Slots;
-use dkc_tablet::Captured;
+use dkc_tablet::{Captured, CapturedChanges};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -23,6 +23,8 @@ use crate::feed_gate::FeedGate;
 
 /// A server stops recording after this long without a marker.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
+/// The same limit for a consumer that was removed. A running consumer asks again within this time.
+const REMOVED_IDLE_MAX: Duration = Duration::from_secs(10);
 /// The memory of one recorded entry apart from its changes.
 const ENTRY_BYTES: u64 = 128;
 /// A page ends with the change that brings it to this size.
@@ -44,7 +46,8 @@ struct Queue {
     /// The recorded entries of all replicas, oldest first, each with its index and size.
     entries: VecDeque<(Weak<ReplicaFeed>, u64, u64)>,
     bytes: u64,
-    wanted_at: Option<Instant>,
+    /// The time until which each consumer wants the recording. Consumers without a name share one entry.
+    wanted_until: BTreeMap<String, Instant>,
 }
 
 impl Queue {
@@ -71,22 +74,29 @@ impl FeedBuffer {
         self.queue.lock().bytes
     }
 
-    /// Starts or prolongs the recording.
-    pub fn want(&self) {
+    /// Starts or prolongs the recording for the consumer with this name, which may be empty.
+    pub fn want(&self, consumer: &str) {
         let mut queue = self.queue.lock();
-        queue.wanted_at = Some(Instant::now());
+        queue.wanted_until.insert(consumer.into(), Instant::now() + IDLE_MAX);
         self.is_recording.store(true, Ordering::SeqCst);
+    }
+
+    /// Lets the recording end soon, unless another consumer wants it.
+    pub fn release(&self, consumer: &str) {
+        if let Some(until) = self.queue.lock().wanted_until.get_mut(consumer) {
+            *until = (*until).min(Instant::now() + REMOVED_IDLE_MAX);
+        }
     }
 
     pub fn is_recording(&self) -> bool {
         self.is_recording.load(Ordering::SeqCst)
     }
 
-    /// Stops the recording and frees its memory if no consumer has come for a long time.
+    /// Stops the recording and frees its memory if no consumer wants it any more.
     pub fn stop_if_idle(&self) {
         let mut queue = self.queue.lock();
-        if queue.wanted_at.take_if(|at| at.elapsed() > IDLE_MAX).is_some() {
-            self.is_recording.store(false, Ordering::SeqCst);
+        queue.wanted_until.retain(|_, until| Instant::now() < *until);
+        if queue.wanted_until.is_empty() && self.is_recording.swap(false, Ordering::SeqCst) {
             queue.shrink_to(0);
             queue.entries = VecDeque::new();
         }
@@ -113,7 +123,7 @@ struct State {
     applied: ReplicaPosition,
     /// `entries` has the changes of all applied entries after this index.
     complete_after: u64,
-    entries: VecDeque<(u64, Arc<[Captured]>)>,
+    entries: VecDeque<(u64, CapturedChanges)>,
 }
 
 impl State {
@@ -168,16 +178,16 @@ impl ReplicaFeed {
 
     /// Records that the replica has reached a position. `changes` are the changes since the previous call, or
     /// `None` if they are not known.
-    pub fn advance(self: &Arc<Self>, applied: ReplicaPosition, changes: Option<Vec<Captured>>) {
+    pub fn advance(self: &Arc<Self>, applied: ReplicaPosition, changes: Option<CapturedChanges>) {
         let is_skipped = mutant::is_active(Mutant::FeedSkipsEntry) && applied.index.is_multiple_of(16);
         let mut state = self.state.lock();
         state.applied = applied;
         let Some(changes) = changes else { return state.forget_through(applied.index) };
-        if changes.is_empty() || is_skipped {
+        if changes.size_bytes() == 0 || is_skipped {
             return;
         }
-        let bytes = ENTRY_BYTES + changes.iter().map(|change| change.size_bytes() as u64).sum::<u64>();
-        state.entries.push_back((applied.index, changes.into()));
+        let bytes = ENTRY_BYTES + changes.size_bytes() as u64;
+        state.entries.push_back((applied.index, changes));
         drop(state);
         let mut queue = self.buffer.queue.lock();
         queue.entries.push_back((Arc::downgrade(self), applied.index, bytes));
@@ -206,15 +216,16 @@ impl ReplicaFeed {
             let all = (0..).zip(changes.iter()).map(move |(number, change)| (*index, number, change));
             all.skip(if *index == first { offset as usize } else { 0 })
         });
-        let (mut kept, mut places, mut bytes) = (Vec::<Option<(u64, &Captured)>>::new(), HashMap::new(), 0);
+        let (mut kept, mut places, mut bytes) = (Vec::<Option<(u64, Captured)>>::new(), HashMap::new(), 0);
         for (index, number, change) in numbered {
             if bytes >= PAGE_BYTES {
                 next = Some((index, number));
                 break;
             }
-            match change {
+            match &change {
                 Captured::Row(row, _) => {
-                    let replaced = places.insert(row, kept.len()).and_then(|place| kept[place].take());
+                    let replaced =
+                        places.insert(row.clone(), kept.len()).and_then(|place| kept[place].take());
                     bytes -= replaced.map_or(0, |(_, replaced)| replaced.size_bytes());
                 }
                 // This may be an edit that builds on an earlier row, which must then stay.
@@ -223,16 +234,14 @@ impl ReplicaFeed {
             bytes += change.size_bytes();
             kept.push(Some((index, change)));
         }
-        Ok(Page {
-            changes: kept.into_iter().flatten().map(|(index, change)| (index, change.clone())).collect(),
-            next,
-        })
+        Ok(Page { changes: kept.into_iter().flatten().collect(), next })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
+    use dkc_kv::change::Change;
+    use dkc_tablet::CapturedWriter;
 
     use super::*;
 
@@ -240,14 +249,16 @@ mod tests {
         ReplicaPosition { term: 1, index, slots: Slots { first: 0, last: 9 } }
     }
 
-    fn row(key: &str, value_bytes: usize) -> Captured {
-        Captured::Row(key.as_bytes().into(), Some(vec![0; value_bytes].into()))
+    fn rows(keys: &[&str], value_bytes: usize) -> Option<CapturedChanges> {
+        let mut writer = CapturedWriter::default();
+        keys.iter().for_each(|key| writer.push_row(key.as_bytes(), Some(&vec![0; value_bytes])));
+        Some(writer.finish())
     }
 
     fn replicas(limit_bytes: u64) -> [Arc<ReplicaFeed>; 2] {
         let buffer = Arc::<FeedBuffer>::default();
         buffer.set_limit(limit_bytes);
-        buffer.want();
+        buffer.want("");
         [(); 2].map(|()| ReplicaFeed::new(buffer.clone(), at(0)))
     }
 
@@ -258,8 +269,11 @@ mod tests {
     #[test]
     fn a_page_has_the_last_state_of_each_key_and_every_row_that_an_edit_builds_on() {
         let [replica, _] = replicas(u64::MAX);
-        let changes = [row("a", 1), row("b", 1), row("a", 1), Captured::Packed(Bytes::new()), row("a", 1)];
-        (1..).zip(changes).for_each(|(index, change)| replica.advance(at(index), Some(vec![change])));
+        let mut other = CapturedWriter::default();
+        other.push_change(&Change::Flush(Default::default(), at(0).slots));
+        let row = |key| rows(&[key], 1);
+        let changes = [row("a"), row("b"), row("a"), Some(other.finish()), row("a")];
+        (1..).zip(changes).for_each(|(index, changes)| replica.advance(at(index), changes));
         assert_eq!(indexes(&replica, 1, 5), Ok(vec![2, 3, 4, 5]));
         assert_eq!(indexes(&replica, 1, 2), Ok(vec![1, 2]));
         assert_eq!(indexes(&replica, 1, 6), Err(Missing::NotYet));
@@ -268,22 +282,40 @@ mod tests {
     #[test]
     fn a_large_entry_takes_several_pages() {
         let [replica, _] = replicas(u64::MAX);
-        replica.advance(at(1), Some(["a", "b", "c"].map(|key| row(key, PAGE_BYTES / 2)).into()));
+        replica.advance(at(1), rows(&["a", "b", "c"], PAGE_BYTES / 2));
         let first = replica.page((1, 0), 1).unwrap();
         let second = replica.page(first.next.unwrap(), 1).unwrap();
         assert_eq!((first.changes.len(), second.changes.len(), second.next), (2, 1, None));
     }
 
     #[tokio::test(start_paused = true)]
+    async fn the_recording_ends_soon_after_the_last_consumer_is_removed() {
+        let buffer = FeedBuffer::default();
+        let is_recording_later = async || {
+            tokio::time::advance(REMOVED_IDLE_MAX).await;
+            buffer.stop_if_idle();
+            buffer.is_recording()
+        };
+        ["backup", "standby"].into_iter().for_each(|name| buffer.want(name));
+        buffer.release("backup");
+        assert!(is_recording_later().await, "the standby still follows");
+        buffer.release("standby");
+        buffer.want("standby");
+        assert!(is_recording_later().await, "the standby has asked again");
+        buffer.release("standby");
+        assert!(!is_recording_later().await);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn the_oldest_changes_of_any_replica_make_room_and_leave_a_gap() {
         let [quiet, busy] = replicas(10_000);
-        quiet.advance(at(1), Some(vec![row("a", 1)]));
-        (1..=100).for_each(|index| busy.advance(at(index), Some(vec![row("a", 500)])));
+        quiet.advance(at(1), rows(&["a"], 1));
+        (1..=100).for_each(|index| busy.advance(at(index), rows(&["a"], 500)));
         assert!(busy.buffer.bytes() <= 10_000);
         assert_eq!((indexes(&quiet, 1, 1), indexes(&busy, 1, 100)), (Err(Missing::Lost), Err(Missing::Lost)));
         assert_eq!(indexes(&busy, 99, 100), Ok(vec![100]));
         quiet.advance(at(2), None);
-        quiet.advance(at(3), Some(Vec::new()));
+        quiet.advance(at(3), rows(&[], 0));
         assert_eq!((indexes(&quiet, 2, 3), indexes(&quiet, 3, 3)), (Err(Missing::Lost), Ok(Vec::new())));
 
         tokio::time::advance(IDLE_MAX * 2).await;

@@ -95,7 +95,7 @@ use dkc_kv::codec::{BadBytes, unpack};
 use dkc_kv::events::KeyEvents;
 use dkc_kv::standby::{Mode, StandbyState};
 use dkc_kv::{Feature, Key, Read, Reply, Write};
-pub use operations::feed::{Capture, Captured, has_feed_changes};
+pub use operations::feed::{Capture, Captured, CapturedChanges, CapturedWriter, has_feed_changes};
 pub use own_rows::{OwnRows, is_own, slot_in};
 use recount::Recount;
 pub use removal::{EXPIRE_PER_BATCH_MAX, SWEEP_PER_BATCH_MAX};

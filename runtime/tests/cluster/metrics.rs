@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 
 use dkc_cluster::control::{ControlReply, ControlRequest};
-use dkc_cluster::feed::{ConsumerReport, FeedRequest};
+use dkc_cluster::feed::{ConsumerKind, ConsumerReport, FeedRequest};
 
 use crate::lab::{Lab, wait_for};
 use crate::shared::free_port;
@@ -71,7 +71,7 @@ fn the_dashboard_and_the_alert_rules_name_metrics_that_exist() {
     lab.wait_for_leaders();
     let (slave, _) = lab.slave(|_| {});
     let mut there = BTreeSet::new();
-    let report = ConsumerReport { name: "a backup".into(), stored_ms: None };
+    let report = ConsumerReport { name: "a backup".into(), kind: ConsumerKind::Backup, stored_ms: None };
     wait_for("the slave knows its servers", || {
         lab.servers[0].ask(&FeedRequest::Mark(Some(report.clone())).to_control());
         there = names(&(said(&lab.servers[0]) + &said(&slave)));

@@ -62,8 +62,8 @@ fn a_fenced_directory_stays_fenced_and_keeps_its_data() {
     let mut lab = server_of(&kept("fenced-9"));
     restart(&mut lab);
     assert_eq!(formats_of(&lab.servers[0]).state, 9);
-    let fenced =
-        FeedReply::Role(RoleView { role: ClusterRole::Fenced, generation: 3, partner: Some(PARTNER) });
+    let (partner, link) = (Some(PARTNER), Some(TokenId(PARTNER.0)));
+    let fenced = FeedReply::Role(RoleView { role: ClusterRole::Fenced, generation: 3, partner, link });
     wait_for("the role", || ask(&lab.servers[0], &FeedRequest::Role) == fenced);
     assert_eq!(ask(&lab.servers[0], &FeedRequest::Order(3, Order::Unpair)), FeedReply::Done);
     assert_eq!(Client::of(&lab).run("get k"), b"$1\r\nv\r\n");

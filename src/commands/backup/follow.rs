@@ -6,7 +6,7 @@ mod upload;
 
 use dkc_base::ids::ClusterName;
 use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
-use dkc_cluster::feed::FeedRequest;
+use dkc_cluster::feed::{ConsumerKind, FeedRequest};
 
 use super::create::{HowArgs, recipients};
 use super::schedule::units;
@@ -16,9 +16,6 @@ use crate::arguments::OfCluster;
 use crate::commands::feed_client::FeedClient;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
-
-/// The start of the name under which the servers report the lag.
-const CONSUMER: &str = "backup to ";
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -84,10 +81,13 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
         session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
     }
     let base = base::Base::new(command("create", true)?, inventory, cluster.clone(), place.clone());
-    let consumer = format!("{CONSUMER}{place}");
-    stream::Stream { session, cluster: &cluster, cluster_id, place: &place, how: &args.how, consumer }
-        .run(recipients, base)
-        .await
+    let consumer = format!("backup to {place}");
+    let stream =
+        stream::Stream { session, cluster: &cluster, cluster_id, place: &place, how: &args.how, consumer };
+    match stream.run(recipients, base).await {
+        Err(error) if error.code == &codes::INTERRUPTED => Ok(()),
+        ended => ended,
+    }
 }
 
 /// Refuses a service of the same name that belongs to another inventory.
@@ -145,7 +145,7 @@ async fn uninstall(
             continue;
         };
         let RoleStatus::Server(server) = status.role else { continue };
-        for consumer in server.feed.consumers.into_iter().filter(|it| it.name.starts_with(CONSUMER)) {
+        for consumer in server.feed.consumers.into_iter().filter(|it| it.kind == ConsumerKind::Backup) {
             if let Err(why) = feed.ask_once(&FeedRequest::Forget(consumer.name).to_control()).await? {
                 session.ui.warn(&why);
             }

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::{Location, archive_error, location, time_of, windows};
 use crate::archive::continuous::{self, SegmentName};
-use crate::archive::retention::{Candidate, HELD, Rules, decide};
+use crate::archive::retention::{Candidate, Rules, decide_with_bases};
 use crate::archive::{self, ArchiveError, BackupEntry, Manifest};
 use crate::arguments::OnlyCluster;
 use crate::error::{CommandError, Exit, codes};
@@ -100,7 +100,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     let held = begun.iter().flat_map(|(_, manifest)| {
         manifest.needs().into_iter().chain(manifest.parent.as_deref()).map(str::to_owned)
     });
-    let (mut held, mut first_bases, mut segments) = (held.collect::<BTreeSet<_>>(), Vec::new(), Vec::new());
+    let (held, mut first_bases, mut segments) = (held.collect(), BTreeSet::new(), Vec::new());
     let followed = continuous::followed_clusters(&place).map_err(archive_error)?;
     for cluster in followed.into_iter().filter(|cluster| only.is_none_or(|only| only == cluster)) {
         let pruning = windows::prune(
@@ -110,11 +110,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
         first_bases.extend(pruning.first_bases);
         segments.extend((!pruning.removed.is_empty()).then_some((cluster, pruning.removed)));
     }
-    held.extend(first_bases.iter().cloned());
-    let mut judged = judge(&rules, found, only, &held)?;
-    for one in judged.iter_mut().filter(|one| first_bases.contains(&one.backup)) {
-        one.why = one.why.replace(HELD, "a window of the continuous backup starts with it");
-    }
+    let mut judged = judge(&rules, found, only, &held, &first_bases)?;
     judged.extend(judge_unfinished(begun, only, &judged));
     let removed: Vec<(String, bool)> = judged
         .iter()
@@ -178,8 +174,11 @@ fn judge(
     found: Vec<BackupEntry>,
     only: Option<&ClusterName>,
     held: &BTreeSet<String>,
+    first_bases: &BTreeSet<String>,
 ) -> Result<Vec<PruneDecision>, CommandError> {
     let (mut candidates, mut unread) = (Vec::new(), Vec::new());
+    let undoing = found.iter().filter(|(_, read)| read.as_ref().is_ok_and(|manifest| manifest.is_undo));
+    let undoing: BTreeSet<String> = undoing.map(|(name, _)| name.clone()).collect();
     for (name, read) in found {
         match read {
             Ok(manifest) if only.is_none_or(|only| *only == manifest.cluster) => candidates.push(Candidate {
@@ -204,13 +203,17 @@ fn judge(
         }
     }
     candidates.sort_by(|a, b| (&a.cluster, b.taken_at_ms).cmp(&(&b.cluster, a.taken_at_ms)));
-    let reasons = decide(rules, &candidates, held);
+    let reasons = decide_with_bases(rules, &candidates, held, first_bases);
     let judged = candidates.into_iter().zip(reasons).map(|(backup, reasons)| PruneDecision {
-        backup: backup.name,
         cluster: backup.cluster,
         time: time_of(backup.taken_at_ms),
         decision: if reasons.is_empty() { REMOVE } else { KEEP },
-        why: if reasons.is_empty() { "no rule keeps it".into() } else { reasons.join(", ") },
+        why: match &reasons[..] {
+            [] => "no rule keeps it".into(),
+            _ if undoing.contains(&backup.name) => "it undoes a restore".into(),
+            _ => reasons.join(", "),
+        },
+        backup: backup.name,
         taken_at_ms: backup.taken_at_ms,
         is_unfinished: false,
     });

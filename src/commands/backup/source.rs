@@ -57,8 +57,24 @@ impl OpenedBackup<'_> {
         &self.backup
     }
 
-    /// Reads the whole backup, and checks that the selected records fit into the cluster `into`.
+    /// Like [`Self::check_files`], and also refuses prefixes that select no record.
     pub fn check(
+        &self,
+        session: &Session,
+        inventory: &Inventory,
+        into: &ClusterName,
+    ) -> Result<CheckedBackup, CommandError> {
+        let Source { backup: name, selection, .. } = &self.source;
+        let checked = self.check_files(session, inventory, into)?;
+        if checked.records.records == 0 && !selection.prefixes.is_empty() {
+            let what = format!("{name} has no key that begins with {}", selection.prefixes.join(" or "));
+            return Err(CommandError::new(&codes::NO_BACKUP, what).now("nothing changed"));
+        }
+        Ok(checked)
+    }
+
+    /// Reads the whole backup, and checks that the selected records fit into the cluster `into`.
+    pub fn check_files(
         &self,
         session: &Session,
         inventory: &Inventory,
@@ -66,10 +82,6 @@ impl OpenedBackup<'_> {
     ) -> Result<CheckedBackup, CommandError> {
         let Source { backup: name, key, selection, .. } = &self.source;
         let counted = check_whole(session, &self.backup, *selection)?;
-        if counted.records == 0 && !selection.prefixes.is_empty() {
-            let what = format!("{name} has no key that begins with {}", selection.prefixes.join(" or "));
-            return Err(CommandError::new(&codes::NO_BACKUP, what).now("nothing changed"));
-        }
         let largest = counted.largest_value_bytes;
         let target = inventory.clusters.get(into).and_then(|cluster| inventory.parameters_of(cluster).ok());
         if let Some(most) =

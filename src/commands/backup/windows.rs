@@ -1,18 +1,20 @@
-//! Finds the windows of continuous backups, for the commands that list, prune and restore them.
+//! Finds the windows of continuous backups, for the commands that list, verify, prune and restore them.
 
 use std::time::Duration;
 
 use dkc_base::ids::ClusterName;
 
-use super::archive_error;
-use crate::archive::continuous::{self, Run, SegmentName, directory_name};
+use super::{IdentityArgs, archive_error};
+use crate::archive::continuous::{self, Run, SegmentName, directory_name, list_segments, map_concurrently};
+use crate::archive::seal::Identities;
 use crate::archive::{self, ArchiveError, BackupEntry, BackupLocation};
-use crate::error::CommandError;
+use crate::error::{CommandError, codes};
 use crate::moment;
 use crate::session::Session;
 use crate::ui::numbers::count;
 
-const REMOVALS_AT_ONCE: usize = 8;
+/// The number of damaged files that an error names.
+const DAMAGE_SHOWN: usize = 10;
 
 /// Returns the runs of a cluster's continuous backup, oldest first. `backups` are those in `place`.
 pub fn runs(
@@ -23,11 +25,17 @@ pub fn runs(
     continuous::runs(&*place.join(&directory_name(cluster)).open()?, backups)
 }
 
-/// Warns if deleting this backup would shorten a window.
-pub fn warn_if_first_base(session: &Session, place: &BackupLocation, name: &str) {
+/// Returns the cluster whose continuous backup has the directory `name` in this location, if there is one.
+pub fn cluster_of(place: &BackupLocation, name: &str) -> Result<Option<ClusterName>, CommandError> {
+    let Some(cluster) = continuous::cluster_of_directory(name) else { return Ok(None) };
+    let followed = continuous::followed_clusters(place).map_err(archive_error)?;
+    Ok(followed.contains(&cluster).then_some(cluster))
+}
+
+/// Warns if deleting a backup of this cluster would shorten a window.
+pub fn warn_if_first_base(session: &Session, place: &BackupLocation, cluster: &ClusterName, name: &str) {
     let backups = archive::list(place).unwrap_or_default();
-    let clusters = continuous::followed_clusters(place).unwrap_or_default();
-    for run in clusters.iter().flat_map(|cluster| runs(place, cluster, &backups).unwrap_or_default()) {
+    for run in runs(place, cluster, &backups).unwrap_or_default() {
         if run.bases.first().is_some_and(|(first, _)| first == name) {
             let until = run.bases.get(1).map_or(run.end.time_ms, |(_, next)| next.taken_at_ms);
             let until = moment::text(until);
@@ -36,12 +44,58 @@ pub fn warn_if_first_base(session: &Session, place: &BackupLocation, name: &str)
     }
 }
 
+/// Reads all segments in a directory, and fails if any is damaged or missing. `place` has the bases.
+pub fn verify(
+    session: &Session,
+    place: &BackupLocation,
+    cluster: &ClusterName,
+    key: &IdentityArgs,
+) -> Result<(), CommandError> {
+    let (name, store) =
+        (directory_name(cluster), place.join(&directory_name(cluster)).open().map_err(archive_error)?);
+    let identities = key.identity.as_deref().map(Identities::read).transpose().map_err(archive_error)?;
+    let (progress, task) = (session.ui.progress(session.settings.output), format!("check of {name}"));
+    progress.begin(&task, 100);
+    let found = continuous::verify(&*store, identities.as_ref(), &|done, all| {
+        progress.advance(&task, done * 100 / all, "reading");
+        !session.interrupt.is_requested()
+    });
+    let is_whole = matches!(&found, Ok(Some(found)) if found.damage.is_empty() && found.missing.is_empty());
+    progress.end(&task, "all files", is_whole);
+    let found = found.map_err(archive_error)?;
+    let found = found.ok_or_else(|| CommandError::new(&codes::INTERRUPTED, "interrupted"))?;
+    if is_whole {
+        let contents = match found.locked_files {
+            0 => format!(" with {}", count(found.changes, "change")),
+            _ => "; add --identity to read their changes too".into(),
+        };
+        session.ui.data_line(&format!("{name}: whole, {}{contents}", count(found.files, "file")));
+        let backups = archive::list(place).map_err(archive_error)?;
+        for run in continuous::runs(&*store, &backups).map_err(archive_error)? {
+            let (from_ms, to_ms) = run.window().unwrap_or((run.segments[0].from_ms, run.end.time_ms));
+            let period = format!("from {} to {}", moment::text(from_ms), moment::text(to_ms));
+            match run.window() {
+                Some(_) => session.ui.say(&format!("any moment {period} can be restored")),
+                None => session
+                    .ui
+                    .warn(&format!("the changes {period} have no base backup, and cannot be restored")),
+            }
+        }
+        return Ok(());
+    }
+    let missing = found.missing.iter().map(|(from_ms, to_ms)| {
+        format!("the files from {} to {} are missing", moment::text(*from_ms), moment::text(*to_ms))
+    });
+    let causes: Vec<String> = missing.chain(found.damage.iter().map(ToString::to_string)).collect();
+    let what = format!("{name} is damaged in {}", count(causes.len(), "place"));
+    let error = CommandError::new(&codes::BACKUP_DAMAGED, what);
+    let error = causes.into_iter().take(DAMAGE_SHOWN).fold(error, CommandError::cause);
+    Err(error.next("make a backup in the same place now; moments after it do not need the damaged files"))
+}
+
 /// Deletes all segments in a directory. Other files stay.
 pub fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(), CommandError> {
-    let store = place.open().map_err(archive_error)?;
-    let mut all: Vec<_> =
-        store.names().map_err(archive_error)?.iter().filter_map(|it| SegmentName::parse(it)).collect();
-    all.sort_by_key(|segment| segment.to_ms);
+    let all = list_segments(&*place.open().map_err(archive_error)?).map_err(archive_error)?;
     session
         .ui
         .say(&format!("deletes {place}: {} of changes; its base backups stay", count(all.len(), "file")));
@@ -57,18 +111,11 @@ pub fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(
     Ok(())
 }
 
-/// Removes segments in order, a few at once, because each takes a round trip to a bucket or a host.
+/// Removes segments, oldest first, so that an interruption leaves a shorter window and not a broken one.
 pub fn remove_segments(place: &BackupLocation, names: &[SegmentName]) -> Result<(), CommandError> {
     let store = &*place.open().map_err(archive_error)?;
-    let remove = |some: &[SegmentName]| {
-        std::thread::scope(|scope| {
-            let all: Vec<_> =
-                some.iter().map(|name| scope.spawn(move || store.remove(&name.to_string()))).collect();
-            all.into_iter()
-                .try_for_each(|one| one.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-        })
-    };
-    names.chunks(REMOVALS_AT_ONCE).try_for_each(remove).map_err(archive_error)
+    let mut removals = map_concurrently(names, |name| store.remove(&name.to_string()));
+    removals.try_for_each(|(_, removed)| removed).map_err(archive_error)
 }
 
 /// The effect of `backup prune` on a continuous backup.
@@ -97,4 +144,44 @@ pub fn prune(runs: &[Run], span: Option<Duration>) -> Pruning {
         }
     }
     pruning
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_cluster::feed::Marker;
+
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    #[test]
+    fn a_shortened_window_starts_at_the_last_base_that_covers_its_span() {
+        let base = |hour: u64| {
+            let manifest = serde_json::json!({
+                "format": 1, "name": "n", "cluster": "c0", "cluster_id": uuid::Uuid::nil(), "release": "0.1.0",
+                "operation": "op-1", "servers": 1, "ring_version": 1, "taken_at_ms": hour * HOUR_MS, "chunks": []
+            });
+            (format!("hour-{hour}"), serde_json::from_value(manifest).unwrap())
+        };
+        let segment = |hour| SegmentName {
+            chain: 1,
+            from_ms: hour * HOUR_MS,
+            to_ms: (hour + 1) * HOUR_MS,
+            is_idle: false,
+        };
+        let runs = [Run {
+            segments: (0..72).map(segment).collect(),
+            cluster_id: dkc_base::ids::ClusterId(uuid::Uuid::nil()),
+            end: Marker { time_ms: 72 * HOUR_MS, position: Default::default() },
+            bases: [0, 24, 48].map(base).into(),
+        }];
+        // The segment that ends at a base stays, because clocks may differ.
+        for (hours, first_base, removed) in
+            [(None, 0, 0), (Some(100), 0, 0), (Some(49), 0, 0), (Some(25), 24, 23), (Some(24), 48, 47)]
+        {
+            let pruning = prune(&runs, hours.map(|hours| Duration::from_millis(hours * HOUR_MS)));
+            assert_eq!(pruning.first_bases, [format!("hour-{first_base}")], "{hours:?}");
+            assert_eq!(pruning.removed, runs[0].segments[..removed], "{hours:?}");
+        }
+    }
 }

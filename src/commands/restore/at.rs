@@ -3,13 +3,14 @@
 
 use dkc_base::ids::ClusterName;
 use dkc_base::text::quoted;
+use dkc_inventory::plan::ClusterAction;
 use sha2::{Digest as _, Sha256};
 
 use super::Args;
 use crate::archive::continuous::{self, Fold, Folded, Run};
 use crate::archive::seal::Identities;
 use crate::archive::{self, ArchiveError, Backup, BackupLocation, Manifest, Selection, UnfinishedBackup};
-use crate::commands::backup::{DEFAULT_DIRECTORY, archive_error, location, unlock, windows};
+use crate::commands::backup::{DEFAULT_DIRECTORY, archive_error, location, windows};
 use crate::error::{CommandError, codes};
 use crate::moment::{self, Moment};
 use crate::session::Session;
@@ -28,8 +29,14 @@ impl Computed {
     pub fn discard(self, session: &Session, is_restored: bool) {
         let past = crate::operation::past(&session.store.journal_dir());
         let unfinished = past.iter().filter(|past| past.done.len() < past.plan.steps.len());
-        let is_begun =
-            unfinished.flat_map(|past| &past.plan.steps).any(|step| step.action.words().contains(&self.name));
+        let is_begun = unfinished.flat_map(|past| &past.plan.steps).any(|step| {
+            let read = match step.action.on_cluster() {
+                Some(ClusterAction::Restore(from)) => from,
+                Some(ClusterAction::RestoreLive(live)) => &live.from,
+                _ => return false,
+            };
+            read.directory == self.place.to_string()
+        });
         if is_begun && (!is_restored || session.settings.dry_run) {
             session.ui.say(&format!(
                 "the backup {} holds that moment; continue with resume, and delete it afterwards",
@@ -47,44 +54,11 @@ pub fn compute(session: &Session, args: &Args, moment: Moment) -> Result<Compute
     let backups = archive::list(&place).map_err(archive_error)?;
     let runs = windows::runs(&place, &cluster, &backups).map_err(archive_error)?;
     let (run, at_ms) = choose(&runs, moment, &cluster)?;
-    let base = readable_base(&place, run, at_ms, args)?;
-    let base_name = &base.manifest.name;
     let identities = args.key.identity.as_deref().map(Identities::read).transpose().map_err(archive_error)?;
-    let selection = Selection {
-        namespace: args.namespace.as_ref(),
-        prefixes: &[&args.live.keys[..], &args.prefix].concat(),
-    };
-    // The same command finds the result of its interrupted attempt under the same name.
-    let inputs = hex::encode(Sha256::digest(format!("{} {at_ms} {selection:?}", base.manifest.digest())));
-    let name = format!("at-{}-{}", moment::text(at_ms).replace(['-', ':'], ""), &inputs[..8]);
-    let computed = Computed { place: location(session, None)?.join(&name), name };
-    if let Some(unfinished) =
-        UnfinishedBackup::open(&computed.place, &computed.name).map_err(archive_error)?
-    {
-        session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
-        let (progress, task) =
-            (session.ui.progress(session.settings.output), format!("replay on {base_name}"));
-        progress.begin(&task, 100);
-        let fold = Fold {
-            base: &base,
-            run,
-            store: &*place.join(&continuous::directory_name(&cluster)).open().map_err(archive_error)?,
-            identities: identities.as_ref(),
-            selection,
-            at_ms,
-            on_progress: &|done, total| {
-                progress.advance(&task, done * 100 / total, "reading");
-                !session.interrupt.is_requested()
-            },
-        };
-        let written = write(session, &fold, &unfinished, &computed.name);
-        progress.end(&task, "the base and its changes", written.is_ok());
-        if let Err(error) = written {
-            let _ = archive::remove_unfinished(&computed.place);
-            let interrupted = CommandError::new(&codes::INTERRUPTED, "interrupted").now("nothing changed");
-            return Err(if session.interrupt.is_requested() { interrupted } else { archive_error(error) });
-        }
-    }
+    session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
+    let local = location(session, None)?;
+    let replay = Replay { session, args, place: &place, local, cluster: &cluster, run, at_ms, identities };
+    let computed = replay.on_newest_usable_base()?;
     let manifest = Backup::open(&computed.place).map_err(archive_error)?.manifest;
     session
         .ui
@@ -100,17 +74,90 @@ pub fn compute(session: &Session, args: &Args, moment: Moment) -> Result<Compute
     Ok(computed)
 }
 
-/// Opens the newest base before the moment that the operator's key can read.
-fn readable_base(place: &BackupLocation, run: &Run, at_ms: u64, args: &Args) -> Result<Backup, CommandError> {
-    let mut failure = None;
-    for (name, _) in run.bases.iter().rev().filter(|(_, base)| base.taken_at_ms <= at_ms) {
-        let mut base = Backup::open(&place.join(name)).map_err(archive_error)?;
-        match unlock(&mut base, &args.key) {
-            Ok(()) if base.is_readable() => return Ok(base),
-            unlocked => failure = failure.or(unlocked.err()).or_else(|| Some(archive_error(base.locked()))),
+/// The inputs for computing one moment, apart from the base.
+struct Replay<'a> {
+    session: &'a Session,
+    args: &'a Args,
+    place: &'a BackupLocation,
+    /// The directory for the result.
+    local: BackupLocation,
+    cluster: &'a ClusterName,
+    run: &'a Run,
+    at_ms: u64,
+    identities: Option<Identities>,
+}
+
+impl Replay<'_> {
+    /// Passes over the bases that are damaged, or that the operator's key cannot read.
+    fn on_newest_usable_base(&self) -> Result<Computed, CommandError> {
+        let segments = self.place.join(&continuous::directory_name(self.cluster)).shown();
+        let mut bases =
+            self.run.bases.iter().rev().filter(|(_, base)| base.taken_at_ms <= self.at_ms).peekable();
+        let mut first_failure = None;
+        while let Some((name, _)) = bases.next() {
+            let error = match self.on_base(name) {
+                Ok(computed) => return Ok(computed),
+                Err(_) if self.session.interrupt.is_requested() => {
+                    return Err(CommandError::new(&codes::INTERRUPTED, "interrupted").now("nothing changed"));
+                }
+                Err(error) => error,
+            };
+            match &error {
+                ArchiveError::Damaged { path, .. }
+                | ArchiveError::Locked { path, .. }
+                | ArchiveError::WrongKey { path }
+                    if !path.starts_with(&segments) => {}
+                _ => return Err(archive_error(error)),
+            }
+            if let Some((earlier, _)) = bases.peek().filter(|_| matches!(error, ArchiveError::Damaged { .. }))
+            {
+                self.session.ui.warn(&format!("{error}; starting from the earlier backup {earlier} instead"));
+            }
+            first_failure.get_or_insert(error);
         }
+        Err(first_failure.map_or_else(|| CommandError::bug("a window without a base"), archive_error))
     }
-    Err(failure.unwrap_or_else(|| CommandError::bug("a window without a base")))
+
+    fn on_base(&self, base_name: &str) -> Result<Computed, ArchiveError> {
+        let Replay { session, args, at_ms, .. } = *self;
+        let mut base = Backup::open(&self.place.join(base_name))?;
+        args.key.identity.as_ref().map_or(Ok(()), |file| base.unlock(file))?;
+        if !base.is_readable() {
+            return Err(base.locked());
+        }
+        let selection = Selection {
+            namespace: args.namespace.as_ref(),
+            prefixes: &[&args.live.keys[..], &args.prefix].concat(),
+        };
+        // The same command finds the result of its interrupted attempt under the same name.
+        let inputs = hex::encode(Sha256::digest(format!("{} {at_ms} {selection:?}", base.manifest.digest())));
+        let name = format!("at-{}-{}", moment::text(at_ms).replace(['-', ':'], ""), &inputs[..8]);
+        let computed = Computed { place: self.local.join(&name), name };
+        let Some(unfinished) = UnfinishedBackup::open(&computed.place, &computed.name)? else {
+            return Ok(computed);
+        };
+        let (progress, task) =
+            (session.ui.progress(session.settings.output), format!("replay on {base_name}"));
+        progress.begin(&task, 100);
+        let fold = Fold {
+            base: &base,
+            run: self.run,
+            store: &*self.place.join(&continuous::directory_name(self.cluster)).open()?,
+            identities: self.identities.as_ref(),
+            selection,
+            at_ms,
+            on_progress: &|done, total| {
+                progress.advance(&task, done * 100 / total, "reading");
+                !session.interrupt.is_requested()
+            },
+        };
+        let written = write(session, &fold, &unfinished, &computed.name);
+        progress.end(&task, "the base and its changes", written.is_ok());
+        if written.is_err() {
+            let _ = archive::remove_unfinished(&computed.place);
+        }
+        written.map(|()| computed)
+    }
 }
 
 fn write(

@@ -46,13 +46,18 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
     let source =
         Source { backup: &args.backup, from: args.from.as_ref(), key: &args.key, selection }.open(session)?;
     let mut records = LiveRestoration {
-        from: source.check(session, &session.inventory()?, cluster)?.records,
+        from: source.check_files(session, &session.inventory()?, cluster)?.records,
         keys: keys.clone(),
         as_namespace: as_namespace.clone(),
         planned_at_ms: dkc_platform::clock::now_ms(),
     };
     records.from.prefixes.clone_from(&args.prefix);
-    let counts = count(session, cluster, source.backup(), &mut records).await?;
+    let (progress, task) = (session.ui.progress(session.settings.output), format!("lookup in {cluster}"));
+    progress.begin(&task, records.from.records);
+    let on_progress = |done| progress.advance(&task, done, "records");
+    let counts = count(session, cluster, source.backup(), &mut records, on_progress).await;
+    progress.end(&task, "the keys that it already has", counts.is_ok());
+    let counts = counts?;
     let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
     let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("restore"))?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
@@ -92,6 +97,7 @@ async fn count(
     cluster: &ClusterName,
     backup: &Backup,
     wanted: &mut LiveRestoration,
+    on_progress: impl Fn(u64),
 ) -> Result<BTreeMap<Namespace, KeyCounts>, CommandError> {
     let mut server = Server::find(session, cluster.clone(), Namespace::default()).await?;
     let (mut counts, mut total) = (BTreeMap::<_, KeyCounts>::new(), 0);
@@ -101,6 +107,7 @@ async fn count(
         if session.interrupt.is_requested() {
             return Err(CommandError::new(&codes::INTERRUPTED, "interrupted").now("nothing changed"));
         }
+        on_progress(total);
         total += records.len() as u64;
         records.retain(|record| !record.continues);
         missing.retain(|key| {

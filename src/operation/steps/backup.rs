@@ -22,8 +22,8 @@ use dkc_kv::quota::Policy;
 use super::StepError;
 use super::servers::{ANSWER_LIMIT, Servers};
 use crate::archive::{
-    ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, ChunkOptions, Manifest, RecordCounts,
-    Selection, TabletWriter, UnfinishedBackup,
+    ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, ChunkBatches, ChunkOptions, Manifest,
+    RecordCounts, Selection, TabletWriter, UnfinishedBackup,
 };
 use crate::world::ControlClient;
 
@@ -37,9 +37,6 @@ const ATTEMPTS_MAX: u32 = 20;
 /// The most times that a restored namespace is counted before a mismatch with the backup fails the step.
 const COUNTS_MAX: u32 = 60;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
-const BATCH_RECORDS_MAX: usize = 500;
-/// A batch is sent as soon as its records reach this size in bytes.
-const BATCH_BYTES: usize = 2 * 1024 * 1024;
 /// The number of servers that record the time of a backup, so that it survives the loss of some of them.
 const TOLD_OF_BACKUP: usize = 5;
 
@@ -297,24 +294,10 @@ impl Servers<'_> {
         let total = counted.values().map(|counted| counted.records).sum();
         let mut restored = BatchImporter::new(self, total);
         for (chunk, pieces) in checked {
-            let mut reader = backup.chunk(chunk, Some(pieces))?;
-            let (mut batch, mut batch_bytes) = (Vec::new(), 0);
-            while let Some((record, bytes)) = reader.next_record()? {
-                if !selection.has(&record) {
-                    continue;
-                }
-                // A very large record travels alone, so that the request stays within the line limit.
-                if bytes >= BATCH_BYTES {
-                    restored.store(&chunk.namespace, std::mem::take(&mut batch)).await?;
-                }
-                batch.push(record);
-                batch_bytes += bytes;
-                if batch.len() >= BATCH_RECORDS_MAX || batch_bytes >= BATCH_BYTES {
-                    restored.store(&chunk.namespace, std::mem::take(&mut batch)).await?;
-                    batch_bytes = 0;
-                }
+            let mut batches = ChunkBatches::new(backup.chunk(chunk, Some(pieces))?);
+            while let Some(batch) = batches.next_batch(|record| selection.has(record))? {
+                restored.store(&chunk.namespace, batch).await?;
             }
-            restored.store(&chunk.namespace, batch).await?;
         }
         let evicting = self.evicting_namespaces().await?;
         for (namespace, counted) in counted {
@@ -438,9 +421,6 @@ impl<'s, 'a> BatchImporter<'s, 'a> {
         records: Vec<ExportedRecord>,
     ) -> Result<(), StepError> {
         let count = records.len() as u64;
-        if count == 0 {
-            return Ok(());
-        }
         let attempts = if is_repeatable(&records) { ATTEMPTS_MAX } else { 1 };
         let request = ControlRequest::Import { namespace: namespace.clone(), records, keeps_existing: false };
         let mut last = String::new();

@@ -7,16 +7,15 @@ use dkc_base::ids::ClusterName;
 use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, Pairing, StandbyStatus, link_token_id};
 use dkc_cluster::meta::{NewToken, REUSABLE_TOKEN_TTL_MAX_MS, TOKEN_USES_UNLIMITED};
-use dkc_cluster::token::{JoinToken, SecretHash, TOKEN_SERVERS_MAX};
+use dkc_cluster::token::JoinToken;
 use dkc_inventory::plan::Endpoint;
 use dkc_kv::standby::staging;
-use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 
 use super::StepError;
 use super::backup::{new_snapshot_id, unexpected};
 use super::servers::{ANSWER_LIMIT, Servers};
-use crate::authority::Authority;
+use crate::authority::{Authority, new_token};
 
 /// A server waits up to 30 s for the outcome of an order.
 const ORDER_ANSWER_LIMIT: Duration = Duration::from_secs(40);
@@ -56,18 +55,12 @@ impl Servers<'_> {
         };
         let authority = Authority::open(self.authority_dir, cluster, ring.cluster);
         let authority = authority.map_err(|error| StepError::Refused(error.to_string()))?;
-        let staying = ring.nodes.iter().filter(|node| node.stays());
-        let token = JoinToken {
-            cluster: ring.cluster,
-            id: link_token_id(uuid::Uuid::new_v4()),
-            secret: dkc_net::tls::new_secret().map_err(StepError::Refused)?,
-            authorities: dkc_net::tls::fingerprints(authority.anchors_pem().as_bytes())
-                .map_err(StepError::Refused)?,
-            servers: staying.map(|node| node.address.clone()).take(TOKEN_SERVERS_MAX).collect(),
-        };
+        let id = link_token_id(uuid::Uuid::new_v4());
+        let (token, hash) =
+            new_token(ring.cluster, id, &ring.nodes, Some(&authority)).map_err(StepError::Refused)?;
         let new = NewToken {
-            id: token.id,
-            hash: SecretHash(Sha256::digest(token.secret.0).into()),
+            id,
+            hash,
             namespaces: vec![staging().clone()],
             uses: TOKEN_USES_UNLIMITED,
             ttl_ms: REUSABLE_TOKEN_TTL_MAX_MS,

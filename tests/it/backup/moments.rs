@@ -1,6 +1,6 @@
 //! `backup follow`, `restore --at`, `restore --into-live` and `data watch` on real clusters.
 
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dkc::moment;
@@ -8,6 +8,7 @@ use dkc_platform::clock::now_ms;
 use serde_json::{Value, json};
 
 use super::client::{Answer, Client, words};
+use super::killed_when;
 use super::round_trip::{Seen, change_large_keys, fill};
 use crate::applications::{LIMIT, ask, slaves};
 use crate::clients::runs;
@@ -37,15 +38,19 @@ pub fn two_clusters(here: &Here) -> [(String, String); 2] {
 }
 
 /// A running `backup follow`.
-struct Follower(Child);
+pub struct Follower(Child);
 
 impl Follower {
     fn start(here: &Here, options: &str) -> Follower {
         let words = shlex::split(&format!("backup follow -n c0 {options}")).unwrap();
-        Follower(here.stage.program().args(words).stdin(Stdio::null()).spawn().unwrap())
+        Follower::of(here.stage.program().args(words))
     }
 
-    fn stop(mut self) {
+    pub fn of(command: &mut Command) -> Follower {
+        Follower(command.stdin(Stdio::null()).spawn().unwrap())
+    }
+
+    pub fn stop(mut self) {
         runs("kill", &["-INT", &self.0.id().to_string()]);
         assert!(self.0.wait().unwrap().success());
     }
@@ -62,20 +67,34 @@ pub fn rows(here: &Here, line: &str) -> Vec<Value> {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
 }
 
-/// Returns the start and the end of each window.
-fn windows(here: &Here) -> Vec<(String, String)> {
+/// Returns the start and the end of each window in the JSON output of `backup list`.
+fn windows_in(listed: &str) -> Vec<(String, String)> {
     let window =
         |row: &Value| Some((row["window"]["from"].as_str()?.into(), row["window"]["to"].as_str()?.into()));
-    rows(here, "backup list").iter().filter_map(window).collect()
+    let rows: Vec<Value> = serde_json::from_str(listed).unwrap_or_else(|_| panic!("{listed}"));
+    rows.iter().filter_map(window).collect()
 }
 
-/// Waits until a marker after this call can be restored, and returns its time.
-fn stored_moment(here: &Here) -> String {
+fn list(here: &Here) -> String {
+    String::from_utf8(here.run("backup list -o json").stdout).unwrap()
+}
+
+fn windows(here: &Here) -> Vec<(String, String)> {
+    windows_in(&list(here))
+}
+
+/// Waits until a marker after this call can be restored, and returns its time. `list` returns the JSON output
+/// of `backup list`.
+pub fn stored_moment_in(list: impl Fn() -> String) -> String {
     // A marker's time may be taken a moment after its position.
     let now = moment::text(now_ms() + 200);
     wait_for_slowly("the backup to catch up", LIMIT, || {
-        windows(here).pop().map(|(_, to)| to).filter(|to| *to > now)
+        windows_in(&list()).pop().map(|(_, to)| to).filter(|to| *to > now)
     })
+}
+
+fn stored_moment(here: &Here) -> String {
+    stored_moment_in(|| list(here))
 }
 
 /// Moves money between accounts in different tablets. A transfer is noted before it starts and after it ends,
@@ -171,17 +190,33 @@ fn a_restart_ends_a_window_and_prune_keeps_it_until_told_otherwise() {
     follower.stop();
     here.ok("data set -n c0 k missed");
     here.ok("restart cluster -n c0 --yes");
+    assert!(here.ok("status cluster -n c0").contains("backup to"), "the stopped follower is still reported");
     let follower = Follower::start(&here, "");
     wait_for_slowly("another window", LIMIT, || (windows(&here).len() == 2).then_some(()));
+    here.ok("backup create -n c0 --name damaged --yes");
+    stored_moment(&here);
     follower.stop();
+    let backups = here.stage.inventory().join("backups");
+    let files =
+        |directory: &str| std::fs::read_dir(backups.join(directory)).unwrap().map(|it| it.unwrap().path());
+    files("damaged")
+        .filter(|it| !it.ends_with("manifest.json"))
+        .for_each(|it| std::fs::write(it, "x").unwrap());
+    let said = here.ok("restore -n c0 --into-live --at latest --dry-run");
+    assert!(said.contains("starting from the earlier backup") && said.contains("replaces 1"), "{said}");
+    here.ok("backup delete damaged --confirm damaged");
+    assert!(here.ok("backup verify c0.changes").contains("can be restored"));
     let said = here.ok("backup prune --keep-last 1 --confirm prune");
     assert!(said.contains("a window of the continuous backup starts with it"), "{said}");
     for (moment, value) in [(first.as_str(), "first"), ("latest", "missed")] {
         here.ok(&format!("restore -n c0 --into-live --at {moment} --key k --yes"));
         assert!(here.ok("data print -n c0 k").contains(value));
     }
-    here.ok("backup prune --keep-last 1 --keep-window 1ms --confirm prune");
+    let said = here.ok("backup prune --keep-last 1 --keep-window 1ms --confirm prune");
+    assert!(said.contains("it undoes a restore"), "{said}");
     assert_eq!(windows(&here).len(), 1);
+    std::fs::write(files("c0.changes").next().unwrap(), "x").unwrap();
+    assert!(here.exits("backup verify c0.changes", 4).contains("c0.changes is damaged in 1 place"));
 
     here.ok("backup delete c0.changes --confirm c0.changes");
     assert!(!here.ok("backup list").contains("c0.changes"));
@@ -227,6 +262,7 @@ fn a_restore_into_a_live_cluster_changes_only_its_keys_and_can_be_undone() {
         here.exits("restore -n c0 --into-live --backup one --key user: --yes", 3)
             .contains("has no key user:")
     );
+    assert!(here.exits("restore -n c0 --into-live --backup one --key x --yes", 3).contains("has no key x"));
     let said = here.ok("restore -n c0 --into-live --backup one --prefix user: --yes");
     assert!(said.contains("namespace default: adds 2 keys, replaces 1199"), "{said}");
     let values = ["user:1", "user:3", "user:10", "other", "user:new", "user:brief"]
@@ -260,4 +296,29 @@ fn a_restore_into_a_live_cluster_changes_only_its_keys_and_can_be_undone() {
         (3, &json!("update"), &json!("list"))
     );
     assert_eq!((watch(&later).len(), watch(&format!("{start} --prefix oth")).len()), (1, 2));
+}
+
+#[test]
+fn an_interrupted_live_restore_resumes_and_its_undo_has_the_values_from_before() {
+    let here = Here::registered(1);
+    let [port] = slaves(&here, [("c0", "default")]);
+    let mut redis = Client::to(&port);
+    let keys = || (0..6_000).map(|it| format!("k{it}"));
+    let set_all = |value: &str| keys().map(|key| words!["SET", key, value]).collect::<Vec<_>>();
+    let get_all = || [words!["MGET"], keys().map(String::into_bytes).collect()].concat();
+    redis.run_all(&set_all("old"));
+    let saved = redis.ok(get_all());
+    here.ok("backup create -n c0 --name one --yes");
+    redis.run_all(&set_all("new"));
+    let before = redis.ok(get_all());
+    let sample = || get_all()[..=100].to_vec();
+    let unchanged = redis.ok(sample());
+    killed_when(&here, "restore -n c0 --into-live --backup one --yes", || redis.ok(sample()) != unchanged);
+    assert!(here.ok("restore -n c0 --into-live --backup one --dry-run").contains("was interrupted"));
+    here.ok("resume --yes");
+    assert!(redis.ok(get_all()) == saved);
+    let names = rows(&here, "backup list");
+    let undo = names.iter().filter_map(|row| row["backup"].as_str()).find(|name| name.starts_with("undo-"));
+    here.ok(&format!("restore -n c0 --into-live --backup {} --yes", undo.unwrap()));
+    assert!(redis.ok(get_all()) == before);
 }

@@ -5,15 +5,18 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::client::{Client, words};
+use super::killed_when;
 use super::moments::{rows, two_clusters};
 use super::round_trip::{Seen, change_large_keys, fill};
 use crate::applications::{LIMIT, ask};
 use crate::clients::runs;
 use crate::here::Here;
-use crate::support::cluster::{PACE, deploy};
+use crate::other_hosts::word_after;
+use crate::support::cluster::{PACE, deploy, talk};
 use crate::support::lab::Lab;
 use crate::support::writer::{
-    acknowledged, all_acknowledged_are_there, end_writer, start_writer, wait_until_acknowledged,
+    acknowledged, all_acknowledged_are_there, end_writer, start_fast_writer, start_writer,
+    wait_until_acknowledged,
 };
 use crate::support::{wait_for, wait_for_slowly};
 
@@ -82,6 +85,57 @@ fn a_standby_has_every_type_and_takes_over_and_hands_back() {
     here.ok("standby remove -n c1 --yes");
     here.ok("data set -n c1 own v");
     assert!(rows(&here, "standby status").is_empty());
+}
+
+#[test]
+fn a_link_survives_an_interruption_and_new_authorities_and_protects_the_only_copy() {
+    let here = Here::registered(2);
+    let [(first, _), (second, _)] = two_clusters(&here);
+    let keys = (0..5_000).map(|it| words!["SET", format!("k{it}"), "v"]);
+    Client::to(&first).run_all(&keys.collect::<Vec<_>>());
+    // Each revocation raises the ring's version, so the two rings have different versions below.
+    for _ in 0..3 {
+        here.ok(&format!("tls revoke -n c1 --slave {} --yes", uuid::Uuid::new_v4()));
+    }
+    killed_when(&here, "standby create -n c0 --as c1 --yes", || ask(&second, "exists k1") != "0");
+    here.ok("resume --yes");
+    pass(&first, &second, "resumed");
+    assert_eq!(ask(&second, "dbsize"), "5001");
+
+    for cluster in ["c0", "c1"] {
+        here.ok(&format!("tls rotate -n {cluster} --ca --yes"));
+    }
+    here.ok("standby create -n c0 --as c1 --yes");
+    here.ok("restart cluster -n c1 --yes");
+    pass(&first, &second, "renewed");
+
+    // A revoked slave loses its access to the partner too, even while it is using that cluster.
+    wait_for_slowly("the slave to reach the standby", LIMIT, || {
+        (!here.ok("standby promote -n c1 --dry-run").contains("has not reached")).then_some(())
+    });
+    here.ok("standby promote -n c1 --yes");
+    pass(&first, &second, "promoted");
+    assert!(
+        here.ok("tls revoke -n c0 --slave 0 --yes").contains("the partner cluster c1 revokes the slave too")
+    );
+    wait_for("the slave to be cut off", LIMIT, || (ask(&first, "set k1 w") != "OK").then_some(()));
+    assert_eq!(ask(&second, "set k1 w"), "OK");
+
+    here.ok("standby create -n c1 --as c0 --yes");
+    here.ok("stop cluster -n c0 --yes");
+    let (server, away) = (format!("{}/c0-1", here.data()), format!("{}/away", here.data()));
+    std::fs::rename(&server, &away).unwrap();
+    let said = here.ok("recover -n c0 --dry-run");
+    std::fs::rename(&away, &server).unwrap();
+    assert!(said.contains("c1 is the primary of c0, and both would accept writes"), "{said}");
+    here.ok("start cluster -n c0 --yes");
+
+    here.ok("destroy slave --id 1 --yes");
+    let plan = here.ok("destroy cluster -n c1 --dry-run");
+    here.ok(&format!("destroy cluster -n c1 --confirm {}", word_after(&plan, "to confirm: ")));
+    here.deploy();
+    here.ok("start cluster -n c1 --yes");
+    assert!(here.exits("standby create -n c1 --as c0 --yes", 4).contains("c0 has the only copy"));
 }
 
 /// Waits until the standby's status has this text.
@@ -160,4 +214,17 @@ fn a_distant_site_takes_over_without_loss_and_keeps_a_prefix_after_a_power_cut()
     let saved = list.split_whitespace().find(|word| word.starts_with("fenced-c1")).expect(&list);
     lab.dkc(&format!("restore -n c0 --into-live --backup {saved} --yes")).ok();
     all_acknowledged_are_there(&lab);
+
+    // This time the power fails while the link is carrying changes.
+    assert_eq!(talk(&lab, "h4", 11211, "flush_all\r\nquit\r\n").trim(), "OK");
+    wait_for_slowly("the flush to arrive", LIMIT, || numbers(&lab, "c1").is_empty().then_some(()));
+    lab.sh("h4", "rm /tmp/enough /tmp/ended /tmp/acked").ok();
+    start_fast_writer(&lab);
+    wait_for_slowly("writes to arrive", LIMIT, || (numbers(&lab, "c1").len() >= 100).then_some(()));
+    lab.run(&["powercut", "h1"]).ok();
+    wait_for_status(&lab, "cannot follow");
+    let (written, prefix) = (acknowledged(&lab), numbers(&lab, "c1"));
+    // The last write may have arrived without an acknowledgement.
+    let arrived = prefix.len().min(written.len());
+    assert!(prefix.len() <= written.len() + 1 && prefix[..arrived] == written[..arrived], "{prefix:?}");
 }

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::SnapshotPage;
@@ -20,16 +19,12 @@ use dkc_kv::codec::{pack, unpack};
 use dkc_platform::durable_file;
 
 use super::records::{edit_of, records_of};
-use super::{Run, Segment, SegmentName};
+use super::{Run, SegmentName, map_concurrently};
 use crate::seal::Identities;
 use crate::store::Store;
 use crate::{ArchiveError, Backup, FILE_MODE, Selection, TabletWriter};
 
 const SPOOL_FILES: u64 = 128;
-/// The number of segments that are read at once, which hides the latency of a bucket or a host.
-const READERS: usize = 8;
-const READ_ATTEMPTS: u32 = 4;
-const READ_PAUSE: Duration = Duration::from_secs(1);
 
 /// The inputs of a restore to a moment.
 pub struct Fold<'a> {
@@ -200,42 +195,26 @@ impl Fold<'_> {
     ) -> Result<u64, ArchiveError> {
         let (position, mut moment_ms) = (self.position(), self.base.manifest.taken_at_ms);
         let mut previous_end = None;
-        for names in segments.chunks(READERS) {
-            for (name, segment) in names.iter().zip(self.read(names)) {
-                advance()?;
-                let Some(segment) = segment? else {
-                    (moment_ms, previous_end) = (moment_ms.max(name.to_ms.min(self.at_ms)), None);
-                    continue;
-                };
-                if previous_end.replace(segment.end().clone()).is_some_and(|end| end != segment.start) {
-                    return Err(name.damaged(self.store, "it does not continue the segment before it"));
-                }
-                for step in segment.steps.into_iter().take_while(|step| step.marker.time_ms <= self.at_ms) {
-                    moment_ms = moment_ms.max(step.marker.time_ms);
-                    for change in step.entries.into_iter().flat_map(|entry| position.later_changes(entry)) {
-                        self.spool(change, later)?;
-                    }
+        let (store, identities) = (self.store, self.identities);
+        // An idle segment is not read, because it may have been replaced.
+        let read = |name: SegmentName| (!name.is_idle).then(|| name.read_patiently(store, identities));
+        for (name, segment) in map_concurrently(segments, read) {
+            advance()?;
+            let Some(segment) = segment.transpose()? else {
+                (moment_ms, previous_end) = (moment_ms.max(name.to_ms.min(self.at_ms)), None);
+                continue;
+            };
+            if previous_end.replace(segment.end().clone()).is_some_and(|end| end != segment.start) {
+                return Err(name.damaged(self.store, "it does not continue the segment before it"));
+            }
+            for step in segment.steps.into_iter().take_while(|step| step.marker.time_ms <= self.at_ms) {
+                moment_ms = moment_ms.max(step.marker.time_ms);
+                for change in step.entries.into_iter().flat_map(|entry| position.later_changes(entry)) {
+                    self.spool(change, later)?;
                 }
             }
         }
         Ok(moment_ms)
-    }
-
-    /// Reads segments concurrently. An idle segment is not read, because it may have been replaced.
-    fn read(&self, names: &[SegmentName]) -> Vec<Result<Option<Segment>, ArchiveError>> {
-        let (store, identities) = (self.store, self.identities);
-        std::thread::scope(|scope| {
-            let read = |name: SegmentName| {
-                scope.spawn(move || {
-                    (!name.is_idle).then(|| read_patiently(name, store, identities)).transpose()
-                })
-            };
-            let readers: Vec<_> = names.iter().copied().map(read).collect();
-            readers
-                .into_iter()
-                .map(|reader| reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-                .collect()
-        })
     }
 
     fn spool(&self, change: Change, later: &mut Later) -> Result<(), ArchiveError> {
@@ -292,19 +271,4 @@ impl Fold<'_> {
         }
         Ok(changed)
     }
-}
-
-/// Repeats a read that fails, because a replay of thousands of files must survive a lost connection.
-fn read_patiently(
-    name: SegmentName,
-    store: &dyn Store,
-    identities: Option<&Identities>,
-) -> Result<Segment, ArchiveError> {
-    for _ in 1..READ_ATTEMPTS {
-        match name.read(store, identities) {
-            Err(ArchiveError::File { .. }) => std::thread::sleep(READ_PAUSE),
-            result => return result,
-        }
-    }
-    name.read(store, identities)
 }

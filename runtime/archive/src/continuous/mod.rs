@@ -17,8 +17,10 @@ mod records;
 mod segment;
 #[cfg(test)]
 mod tests;
+mod verify;
 mod window;
 
 pub use fold::{Fold, Folded};
-pub use segment::{Segment, SegmentName, Step};
-pub use window::{Run, directory_name, followed_clusters, runs};
+pub use segment::{Segment, SegmentName, Step, list_segments, map_concurrently};
+pub use verify::{Verification, verify};
+pub use window::{Run, cluster_of_directory, directory_name, followed_clusters, runs};

@@ -6,6 +6,7 @@
 
 use std::fmt;
 use std::io::{self, BufRead as _, BufReader, Read};
+use std::time::Duration;
 
 use dkc_base::ids::ClusterId;
 use dkc_cluster::feed::{EntryChanges, FeedPosition, Marker};
@@ -23,6 +24,33 @@ const LEVEL: i32 = 3;
 const HEADER_MAX_BYTES: u64 = 4 * 1024 * 1024;
 const CHANGES_SUFFIX: &str = "changes";
 const IDLE_SUFFIX: &str = "idle";
+/// The number of segments that are read or removed at once, which hides the latency of a bucket or a host.
+const AT_ONCE: usize = 8;
+const READ_ATTEMPTS: u32 = 4;
+const READ_PAUSE: Duration = Duration::from_secs(1);
+
+/// Returns the segments in a directory, oldest first.
+pub fn list_segments(store: &dyn Store) -> Result<Vec<SegmentName>, ArchiveError> {
+    let mut names: Vec<_> = store.names()?.iter().filter_map(|name| SegmentName::parse(name)).collect();
+    names.sort_unstable_by_key(|name| name.to_ms);
+    Ok(names)
+}
+
+/// Applies `work` to a few segments at once, and returns the results in order. The next few are started only
+/// when the caller has taken these results.
+pub fn map_concurrently<T: Send>(
+    names: &[SegmentName],
+    work: impl Fn(SegmentName) -> T + Sync,
+) -> impl Iterator<Item = (SegmentName, T)> {
+    names.chunks(AT_ONCE).flat_map(move |some| {
+        let work = &work;
+        std::thread::scope(|scope| {
+            let threads: Vec<_> = some.iter().map(|name| scope.spawn(move || (*name, work(*name)))).collect();
+            let results = threads.into_iter().map(|thread| thread.join());
+            results.map(|it| it.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect::<Vec<_>>()
+        })
+    })
+}
 
 /// The changes that lead to a marker from the previous one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -162,6 +190,21 @@ impl SegmentName {
         let positions = FeedPosition::of_word(&header.start).zip(FeedPosition::of_word(&header.end));
         let (start, end) = positions.ok_or_else(|| self.damaged(store, "its positions are unreadable"))?;
         Ok(OpenedSegment { header, start, end, body })
+    }
+
+    /// Repeats a read that fails, because a pass over thousands of files must survive a lost connection.
+    pub(super) fn read_patiently(
+        self,
+        store: &dyn Store,
+        identities: Option<&Identities>,
+    ) -> Result<Segment, ArchiveError> {
+        for _ in 1..READ_ATTEMPTS {
+            match self.read(store, identities) {
+                Err(ArchiveError::File { .. }) => std::thread::sleep(READ_PAUSE),
+                result => return result,
+            }
+        }
+        self.read(store, identities)
     }
 
     /// Reads and checks the segment.

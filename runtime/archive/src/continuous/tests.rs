@@ -118,6 +118,39 @@ fn a_moment_has_the_changes_after_its_base_exactly_once() {
 }
 
 #[test]
+fn a_backup_from_before_a_rebuild_is_no_base() {
+    let directory = tempfile::tempdir().unwrap();
+    let place = BackupLocation::Directory(directory.path().into());
+    let store = place.join("c0.changes").open().unwrap();
+    backup(&place.join("before"), 2, |_| {});
+    // The rebuilt cluster has the same id, and reaches the same positions an hour later.
+    let mut later = segment(1, vec![set("a"), set("b")]);
+    later.start.time_ms += 3_600_000;
+    later.steps.iter_mut().for_each(|step| step.marker.time_ms += 3_600_000);
+    later.write(&*store, &[]).unwrap();
+    let [run] = &runs(&*store, &crate::list(&place).unwrap()).unwrap()[..] else { panic!("one run") };
+    assert_eq!(run.window(), None);
+}
+
+#[test]
+fn a_verification_finds_damaged_and_missing_segments_but_accepts_a_gap() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = BackupLocation::Directory(directory.path().into()).open().unwrap();
+    let segments: Vec<_> = (1..=20).map(|after| segment(after, vec![set("a")])).collect();
+    segments.iter().for_each(|segment| segment.write(&*store, &[]).unwrap());
+    let recipients = [make_identity(&directory.path().join("key")).unwrap()];
+    Segment { chain: 8, ..segment(30, vec![set("b")]) }.write(&*store, &recipients).unwrap();
+    let check = || {
+        let found = verify(&*store, None, &|_, _| true).unwrap().unwrap();
+        (found.files, found.changes, found.locked_files, found.damage.len(), found.missing)
+    };
+    assert_eq!(check(), (21, 20, 1, 0, vec![]));
+    store.remove(&segments[4].name().to_string()).unwrap();
+    store.replace(&segments[19].name().to_string(), b"damaged").unwrap();
+    assert_eq!(check(), (20, 18, 1, 1, vec![(5_000, 6_000)]));
+}
+
+#[test]
 fn a_segment_needs_its_key_and_no_changed_byte_goes_unnoticed() {
     let directory = tempfile::tempdir().unwrap();
     let (store, key_file) =

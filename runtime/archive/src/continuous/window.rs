@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_cluster::feed::{FeedPosition, Marker};
 
-use super::SegmentName;
+use super::{SegmentName, list_segments};
 use crate::store::{self, Store};
 use crate::{ArchiveError, BackupEntry, BackupLocation, Manifest};
 
@@ -21,10 +21,15 @@ pub fn directory_name(cluster: &ClusterName) -> String {
     format!("{cluster}{DIRECTORY_SUFFIX}")
 }
 
+/// Reverses [`directory_name`]. Returns `None` for any other name.
+pub fn cluster_of_directory(name: &str) -> Option<ClusterName> {
+    name.strip_suffix(DIRECTORY_SUFFIX)?.parse().ok()
+}
+
 /// Returns the clusters that have a continuous backup in this location.
 pub fn followed_clusters(place: &BackupLocation) -> Result<Vec<ClusterName>, ArchiveError> {
     let folders = store::folders(&*place.open()?)?;
-    Ok(folders.iter().filter_map(|folder| folder.strip_suffix(DIRECTORY_SUFFIX)?.parse().ok()).collect())
+    Ok(folders.iter().filter_map(|folder| cluster_of_directory(folder)).collect())
 }
 
 /// Segments that follow each other without a gap.
@@ -60,12 +65,11 @@ impl Run {
 
 /// Returns the runs in a directory of segments, oldest first. `backups` are the backups next to it.
 pub fn runs(store: &dyn Store, backups: &[BackupEntry]) -> Result<Vec<Run>, ArchiveError> {
-    let list = || Ok(store.names()?.iter().filter_map(|name| SegmentName::parse(name)).collect::<Vec<_>>());
-    let (mut names, mut listings) = (list()?, 1);
+    let (mut names, mut listings) = (list_segments(store)?, 1);
     loop {
         match join(names.clone()).into_iter().map(|segments| describe(store, segments, backups)).collect() {
             Err(ArchiveError::Damaged { .. }) if listings < LISTINGS_MAX => {
-                (names, listings) = (list()?, listings + 1)
+                (names, listings) = (list_segments(store)?, listings + 1)
             }
             // A damaged segment at the start or the end of a run only shortens that run.
             Err(ArchiveError::Damaged { path, .. })
@@ -80,7 +84,7 @@ pub fn runs(store: &dyn Store, backups: &[BackupEntry]) -> Result<Vec<Run>, Arch
 
 /// Joins the segments, from the newest backwards. A segment that overlaps a run of its chain is left out. An
 /// interrupted replacement or a second `backup follow` leaves such segments.
-fn join(mut names: Vec<SegmentName>) -> Vec<Vec<SegmentName>> {
+pub(super) fn join(mut names: Vec<SegmentName>) -> Vec<Vec<SegmentName>> {
     names.sort_unstable_by(|a, b| b.cmp(a));
     let mut by_end: BTreeMap<(u32, u64), SegmentName> =
         names.iter().map(|it| ((it.chain, it.to_ms), *it)).collect();

@@ -217,6 +217,9 @@ pub mod layout {
     /// The file with the time of the last complete backup that this server was told of, in milliseconds since
     /// the Unix epoch. Only the metrics use it, so it is safe to delete.
     pub const LAST_BACKUP: &str = "data/last-backup";
+    /// The file with the continuous backups that follow the cluster. Only the status and the metrics use it,
+    /// so it is safe to delete.
+    pub const CONSUMERS: &str = "data/consumers.json";
     /// The file that marks a node as removed from the cluster. It names the server that reported the removal.
     /// The daemon does not start while the file exists.
     pub const REMOVED: &str = "REMOVED";

@@ -1,5 +1,7 @@
 //! Carries the requests and replies of the change feed through a control socket.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use dkc_kv::codec::{pack, unpack};
 
 use super::{Blob, ControlReply, ControlRequest};
@@ -13,6 +15,12 @@ impl FeedRequest {
 }
 
 impl FeedReply {
+    /// Wraps the reply for a control socket. A page of changes is large and never text, so it is not
+    /// examined for a shorter encoding.
+    pub fn to_control(&self) -> ControlReply {
+        ControlReply::Feed(Blob::Base64(STANDARD.encode(pack(self))))
+    }
+
     /// Unwraps a reply from a control socket.
     pub fn of_control(reply: ControlReply) -> FeedReply {
         let unpacked = match reply {

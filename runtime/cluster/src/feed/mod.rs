@@ -5,22 +5,25 @@
 //! changes between two markers. The servers keep no state for a consumer, only a bounded buffer of recent
 //! changes.
 //!
-//! Requests and replies are packed with postcard, so their types only gain variants at the end.
+//! Requests and replies are packed with postcard, so their types only gain variants at the end. A primary and
+//! its standby may run different releases, and `tests.rs` pins the bytes that they exchange.
 
 mod copy;
 mod pairing;
 mod position;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
 use bytes::Bytes;
 pub use copy::{BUCKETS_MAX, CopyCursor, CopyId, CopyPage, CopyRequest, CopyScope, CopySource, bucket_of};
-use dkc_base::ids::{Namespace, TabletId};
+use dkc_base::ids::{Namespace, NodeUuid, TabletId};
 pub use pairing::{
     ClusterRole, Order, Pairing, PartnerCertificate, PartnerLink, RoleView, StandbyStatus, is_link,
     link_token_id,
 };
-pub use position::{EntryChanges, FeedPosition, TabletPosition};
+pub use position::{EntryChanges, FeedPosition, TabletPosition, feed_slots};
 use serde::{Deserialize, Serialize};
 
 /// A consumer whose lag exceeds this is reported as a problem.
@@ -41,11 +44,23 @@ pub fn marker_interval(pause_ms: u32) -> Duration {
     Duration::from_millis((u64::from(pause_ms) * 20).clamp(1_000, 4_000))
 }
 
+/// The kinds of consumer whose lag is reported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ConsumerKind {
+    /// A continuous backup.
+    Backup,
+    /// A standby cluster.
+    Standby,
+}
+
 /// A consumer's report of its progress, from which the servers compute its lag.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsumerReport {
     /// The consumer's name, such as `standby c1`.
     pub name: String,
+    /// Whether it is a backup or a standby.
+    pub kind: ConsumerKind,
     /// The time of the last marker that the consumer has stored, or `None` while it has no complete copy.
     pub stored_ms: Option<u64>,
 }
@@ -55,6 +70,8 @@ pub struct ConsumerReport {
 pub struct ConsumerStatus {
     /// The consumer's name.
     pub name: String,
+    /// Whether it is a backup or a standby.
+    pub kind: ConsumerKind,
     /// The age of the last marker that it has stored, or the time since it started if there is none.
     pub lag_ms: u64,
     /// Whether it is still making its first copy.
@@ -112,7 +129,8 @@ pub enum FeedRequest {
     Mark(Option<ConsumerReport>),
     /// Returns a page of changes, or [`FeedReply::Gap`].
     Changes(ChangesRequest),
-    /// Makes the servers forget the consumer with this name, so that they stop reporting its lag.
+    /// Makes the servers forget the consumer with this name, so that they stop reporting its lag and
+    /// stop recording changes for it.
     Forget(String),
     /// Returns the position of the parts that this server keeps of the consistent snapshot with this id.
     SnapshotPosition(u64),
@@ -127,8 +145,9 @@ pub enum FeedRequest {
     /// Asks for a certificate of the partner for these namespaces. The bytes are a signing request. Every
     /// slave may ask, for the namespaces that it may use here.
     PartnerCertificate(Bytes, Vec<Namespace>),
-    /// The partner passes such a request on.
-    Certify(Bytes, Vec<Namespace>),
+    /// The partner passes such a request on, with the slave's identity. The slave has the same identity in
+    /// both clusters, so that `tls revoke` can revoke it in both.
+    Certify(NodeUuid, Bytes, Vec<Namespace>),
 }
 
 /// The reply to a [`FeedRequest`].

@@ -70,6 +70,9 @@ pub struct RoleView {
     pub generation: u64,
     /// The partner, if there is one.
     pub partner: Option<ClusterId>,
+    /// The id of the token with which the cluster connects to its partner. It changes when the link is
+    /// renewed.
+    pub link: Option<TokenId>,
 }
 
 /// The certificate with which a slave can use the partner of its cluster.

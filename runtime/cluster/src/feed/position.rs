@@ -11,7 +11,12 @@ use dkc_kv::change::{Change, Slots};
 use dkc_kv::codec::{pack, unpack};
 use serde::{Deserialize, Serialize};
 
-use crate::ring::{SLOTS, slot_of};
+use crate::ring::{SLOTS, SlotId, slot_of};
+
+/// Converts a tablet's range of slots to the form that the feed uses.
+pub fn feed_slots(range: &std::ops::RangeInclusive<SlotId>) -> Slots {
+    Slots { first: range.start().0, last: range.end().0 }
+}
 
 /// The last log entry of one tablet that a position includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

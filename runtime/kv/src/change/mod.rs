@@ -170,6 +170,22 @@ pub fn packed_bytes(value: &impl Serialize) -> usize {
     postcard::experimental::serialized_size(value).unwrap_or(0)
 }
 
+/// Divides items into groups of at most `bytes_max` packed bytes. A larger item gets a group of its own.
+pub fn group_by_size<T: Serialize>(items: impl IntoIterator<Item = T>, bytes_max: usize) -> Vec<Vec<T>> {
+    let (mut groups, mut group, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for item in items {
+        let more = packed_bytes(&item);
+        if bytes + more > bytes_max && !group.is_empty() {
+            groups.push(std::mem::take(&mut group));
+            bytes = 0;
+        }
+        bytes += more;
+        group.push(item);
+    }
+    groups.extend((!group.is_empty()).then_some(group));
+    groups
+}
+
 impl Edit {
     /// Divides the changed elements of a collection into one or more edits of about [`EDIT_BYTES`].
     pub fn of_elements(
@@ -178,17 +194,10 @@ impl Edit {
         expires_at_ms: Option<u64>,
         elements: impl IntoIterator<Item = Element>,
     ) -> Vec<Edit> {
-        let (mut pieces, mut piece, mut bytes) = (Vec::new(), Vec::new(), 0);
-        for element in elements {
-            let more = packed_bytes(&element);
-            if bytes + more > EDIT_BYTES && !piece.is_empty() {
-                pieces.push(std::mem::take(&mut piece));
-                bytes = 0;
-            }
-            bytes += more;
-            piece.push(element);
+        let mut pieces = group_by_size(elements, EDIT_BYTES);
+        if pieces.is_empty() {
+            pieces.push(Vec::new());
         }
-        pieces.push(piece);
         let edit = |(number, elements)| Edit::Collection {
             kind,
             is_new: is_new && number == 0,

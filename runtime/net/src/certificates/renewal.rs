@@ -62,7 +62,7 @@ impl NewKey {
 
 impl Certificates {
     pub(super) async fn renew(&self, signer: &Signer) -> Result<(), CertificateError> {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+        let key = NewKey::generate()?;
         let chain = match signer {
             Signer::Own => self.sign_own(&key)?,
             Signer::Servers(servers) => self.ask_servers(&servers(), &key).await?,
@@ -70,19 +70,19 @@ impl Certificates {
         self.take(&key, &chain)
     }
 
-    fn sign_own(&self, key: &KeyPair) -> Result<String, CertificateError> {
+    fn sign_own(&self, key: &NewKey) -> Result<String, CertificateError> {
         let issuer = LeafIssuer::open(&self.directory, self.tls.identity())?;
         let Some(own) = self.tls.own() else {
             return Err(CertificateError::Refused("no certificate".into()));
         };
-        issuer.renew(&own, clock::certificate_now_s(), key)
+        issuer.renew(&own, clock::certificate_now_s(), &key.0)
     }
 
-    async fn ask_servers(&self, servers: &[Target], key: &KeyPair) -> Result<String, CertificateError> {
-        let request = CertificateParams::default().serialize_request(key)?;
+    async fn ask_servers(&self, servers: &[Target], key: &NewKey) -> Result<String, CertificateError> {
+        let request = key.request()?;
         let mut answers = Vec::new();
         for server in servers {
-            match self.ask(server, request.der()).await {
+            match self.ask(server, &request).await {
                 Ok(chain) => return Ok(chain),
                 Err(error) => answers.push(error.to_string()),
             }
@@ -115,7 +115,7 @@ impl Certificates {
 
     /// Installs the key and the chain, unless peers would refuse them or they expire before the current
     /// certificate. An earlier expiry is accepted if the current certificate is not valid yet.
-    fn take(&self, key: &KeyPair, chain: &str) -> Result<(), CertificateError> {
+    fn take(&self, key: &NewKey, chain: &str) -> Result<(), CertificateError> {
         let path = self.directory.join(layout::TLS_CERT);
         let bad = |why: String| TlsError::Content { path: path.clone(), why };
         let renewed = self.tls.check_own(&certificates(chain.as_bytes()).map_err(bad)?)?;
@@ -125,7 +125,7 @@ impl Certificates {
         if self.tls.own().is_some_and(ends_sooner) {
             return Err(CertificateError::IssuerEnds);
         }
-        let text = key.serialize_pem() + chain;
+        let text = key.with_chain(chain);
         durable_file::replace(&path, text.as_bytes(), PRIVATE_MODE)
             .map_err(|source| CertificateError::File { path, source })?;
         self.tls.reload_if_changed()?;

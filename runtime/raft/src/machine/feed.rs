@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use dkc_kv::change::Slots;
+use dkc_cluster::feed::feed_slots;
 use dkc_platform::contain::catch;
 use dkc_services::feed_buffer::{FeedBuffer, ReplicaFeed, ReplicaPosition};
 use dkc_storage::{LongWorkPolicy, StorageError, TabletStore, TimedRows};
@@ -22,7 +22,7 @@ pub struct FeedRecorder {
 }
 
 fn position_of(tablet: &Tablet, applied: Option<LogId>) -> ReplicaPosition {
-    let slots = Slots { first: tablet.slots().start().0, last: tablet.slots().end().0 };
+    let slots = feed_slots(tablet.slots());
     let (term, index) = applied.map_or((0, 0), |id| (id.leader_id.term, id.index));
     ReplicaPosition { term, index, slots }
 }

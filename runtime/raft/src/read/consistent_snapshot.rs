@@ -11,9 +11,8 @@
 use std::ops::RangeInclusive;
 
 use dkc_base::ids::{Namespace, TabletId};
-use dkc_cluster::feed::{CopyCursor, CopyPage, CopyScope, TabletPosition};
+use dkc_cluster::feed::{CopyCursor, CopyPage, CopyScope, TabletPosition, feed_slots};
 use dkc_cluster::ring::SlotId;
-use dkc_kv::change::Slots;
 use dkc_kv::standby::Mode;
 use dkc_kv::{Read, Reply};
 use dkc_storage::{StorageError, TabletSnapshot};
@@ -130,7 +129,7 @@ impl FrozenTabletReader {
 
     /// Returns the snapshot's position in the change feed, and its approximate number of keys.
     pub fn describe(&self, tablet: TabletId) -> (TabletPosition, u64) {
-        let slots = Slots { first: self.tablet.slots().start().0, last: self.tablet.slots().end().0 };
+        let slots = feed_slots(self.tablet.slots());
         (TabletPosition { tablet, slots, index: self.index }, self.tablet.counted().0)
     }
 

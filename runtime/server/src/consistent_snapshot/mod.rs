@@ -28,10 +28,9 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_cluster::control::SnapshotPart;
-use dkc_cluster::feed::TabletPosition;
+use dkc_cluster::feed::{TabletPosition, feed_slots};
 use dkc_cluster::ring::{RingMap, SLOTS};
 use dkc_cluster::wire::Kind;
-use dkc_kv::change::Slots;
 use dkc_raft::Transport;
 use dkc_raft::read::consistent_snapshot::{FrozenTablet, FrozenTabletReader};
 use parking_lot::Mutex;
@@ -289,7 +288,7 @@ impl ConsistentSnapshots {
     /// Returns the positions in the change feed of the tablets that this server keeps of the snapshot `id`.
     pub fn positions(&self, id: u64) -> Vec<TabletPosition> {
         let position = |(tablet, cut): (&TabletId, &Arc<FrozenTablet>)| {
-            let slots = Slots { first: cut.slots().start().0, last: cut.slots().end().0 };
+            let slots = feed_slots(&cut.slots());
             TabletPosition { tablet: *tablet, slots, index: cut.index() }
         };
         self.kept

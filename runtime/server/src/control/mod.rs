@@ -13,7 +13,7 @@ use std::sync::Arc;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest};
 use dkc_cluster::member::{ControlWord, status_text};
 use dkc_cluster::meta::MemberChange;
-use dkc_kv::codec::{pack, unpack};
+use dkc_kv::codec::unpack;
 use dkc_node::config;
 use dkc_node::control::{Handler, reloaded};
 use dkc_router::Router;
@@ -131,9 +131,7 @@ impl ServerControl {
 
     async fn feed(&self, request: &Blob) -> ControlReply {
         match request.to_bytes().ok().and_then(|request| unpack(&request, "request").ok()) {
-            Some(request) => {
-                ControlReply::Feed(Blob::compact(&pack(&self.server.standby().serve(request).await)))
-            }
+            Some(request) => self.server.standby().serve(request).await.to_control(),
             None => ControlReply::refusal(dkc_kv::NOT_EVERYWHERE),
         }
     }

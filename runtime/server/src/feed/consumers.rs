@@ -1,29 +1,46 @@
 //! Remembers how far each lasting consumer of the change feed has come, for the status and the metrics.
+//!
+//! Continuous backups are also saved in a file. Otherwise a restart of the servers would end the alert about
+//! a backup that has stopped. A standby needs no such file, because it reports its own lag.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_cluster::feed::{ConsumerReport, ConsumerStatus};
+use dkc_cluster::feed::{ConsumerKind, ConsumerReport, ConsumerStatus};
+use dkc_platform::durable_file;
+use dkc_platform::task::spawn_blocking;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 /// A consumer that has been silent for this long is forgotten. Until then its lag grows and raises alerts.
-const SILENCE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+const SILENCE_MAX_MS: u64 = 7 * 24 * 3_600_000;
 const CONSUMERS_MAX: usize = 32;
 const NAME_MAX_CHARS: usize = 120;
+/// The progress of the backups is saved this often. A new or removed backup is saved at once.
+const SAVE_INTERVAL: Duration = Duration::from_secs(20);
+const FILE_MODE: u32 = 0o600;
 
+/// A consumer's last report. The times are in milliseconds since the Unix epoch.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Consumer {
+    kind: ConsumerKind,
     stored_ms: Option<u64>,
     /// When it first reported that it has no complete copy.
-    copying_since: Instant,
-    heard_at: Instant,
+    copying_since_ms: u64,
+    heard_ms: u64,
 }
 
-#[derive(Default)]
-pub struct Consumers(Mutex<BTreeMap<String, Consumer>>);
+pub struct Consumers {
+    all: Mutex<BTreeMap<String, Consumer>>,
+    file: PathBuf,
+    must_save: Notify,
+}
 
 /// Returns a name that is safe in a metric's label and on a terminal.
-fn safe(name: &str) -> String {
+pub fn safe(name: &str) -> String {
     let is_unsafe = |character: char| character.is_control() || matches!(character, '"' | '\\');
     name.chars()
         .take(NAME_MAX_CHARS)
@@ -32,33 +49,64 @@ fn safe(name: &str) -> String {
 }
 
 impl Consumers {
-    pub fn hear(&self, report: &ConsumerReport) {
-        let (mut all, name, now) = (self.0.lock(), safe(&report.name), Instant::now());
+    /// Starts with the backups in `file`. A missing or damaged file counts as empty.
+    pub fn load(file: PathBuf) -> Consumers {
+        let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        Consumers { all: Mutex::new(saved.unwrap_or_default()), file, must_save: Notify::new() }
+    }
+
+    pub fn hear(&self, report: &ConsumerReport, now_ms: u64) {
+        let (mut all, name) = (self.all.lock(), safe(&report.name));
         let still_copying = all.get(&name).filter(|known| known.stored_ms.is_none());
-        let copying_since = still_copying.map_or(now, |known| known.copying_since);
-        all.insert(name, Consumer { stored_ms: report.stored_ms, copying_since, heard_at: now });
+        let copying_since_ms = still_copying.map_or(now_ms, |known| known.copying_since_ms);
+        let ConsumerReport { kind, stored_ms, .. } = *report;
+        if all.insert(name, Consumer { kind, stored_ms, copying_since_ms, heard_ms: now_ms }).is_none() {
+            self.must_save.notify_one();
+        }
         if all.len() > CONSUMERS_MAX {
-            let oldest = all.values().map(|consumer| consumer.heard_at).min();
-            all.retain(|_, consumer| Some(consumer.heard_at) != oldest);
+            let oldest = all.iter().min_by_key(|(_, it)| it.heard_ms).map(|(name, _)| name.clone());
+            all.retain(|name, _| Some(name) != oldest.as_ref());
         }
     }
 
     pub fn forget(&self, name: &str) {
-        self.0.lock().remove(&safe(name));
+        self.all.lock().remove(&safe(name));
+        self.must_save.notify_one();
     }
 
     pub fn statuses(&self, now_ms: u64) -> Vec<ConsumerStatus> {
-        let mut all = self.0.lock();
-        all.retain(|_, consumer| consumer.heard_at.elapsed() < SILENCE_MAX);
+        let mut all = self.all.lock();
+        all.retain(|_, consumer| now_ms.saturating_sub(consumer.heard_ms) < SILENCE_MAX_MS);
         let status = |(name, consumer): (&String, &Consumer)| ConsumerStatus {
             name: name.clone(),
-            lag_ms: match consumer.stored_ms {
-                Some(stored_ms) => now_ms.saturating_sub(stored_ms),
-                None => consumer.copying_since.elapsed().as_millis() as u64,
-            },
+            kind: consumer.kind,
+            lag_ms: now_ms.saturating_sub(consumer.stored_ms.unwrap_or(consumer.copying_since_ms)),
             is_copying: consumer.stored_ms.is_none(),
-            silent_ms: consumer.heard_at.elapsed().as_millis() as u64,
+            silent_ms: now_ms.saturating_sub(consumer.heard_ms),
         };
         all.iter().map(status).collect()
+    }
+
+    fn backups(&self) -> BTreeMap<String, Consumer> {
+        let mut all = self.all.lock().clone();
+        all.retain(|_, consumer| consumer.kind == ConsumerKind::Backup);
+        all
+    }
+
+    /// Keeps the file up to date. Never returns.
+    pub async fn keep_saved(self: Arc<Self>) {
+        let mut saved = self.backups();
+        loop {
+            let _ = tokio::time::timeout(SAVE_INTERVAL, self.must_save.notified()).await;
+            let (backups, file) = (self.backups(), self.file.clone());
+            if backups == saved {
+                continue;
+            }
+            let content = serde_json::to_vec(&backups).unwrap_or_default();
+            match spawn_blocking(move || durable_file::replace(&file, &content, FILE_MODE)).await {
+                Ok(Err(error)) => tracing::warn!(%error, "cannot save the list of continuous backups"),
+                _ => saved = backups,
+            }
+        }
     }
 }

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consumers::Consumers;
+pub use consumers::Consumers;
+use consumers::safe;
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_base::mutant::{self, Mutant};
 use dkc_cluster::feed::{ConsumerStatus, FeedReply, FeedRequest};
@@ -47,7 +48,7 @@ pub struct Feed {
     pub cuts: Arc<ConsistentSnapshots>,
     pub clock: Arc<AgreedClock>,
     pub buffer: Arc<FeedBuffer>,
-    pub consumers: Consumers,
+    pub consumers: Arc<Consumers>,
 }
 
 impl Feed {
@@ -109,8 +110,8 @@ impl Feed {
                 "this cluster is a standby and has no change feed; follow its primary".into(),
             ),
             PeerRequest::Prepare(consumer) => {
-                self.buffer.want();
-                consumer.inspect(|report| self.consumers.hear(report));
+                self.buffer.want(&consumer.as_ref().map(|report| safe(&report.name)).unwrap_or_default());
+                consumer.inspect(|report| self.consumers.hear(report, self.now_ms()));
                 FeedReply::Done
             }
             PeerRequest::Close(marker, limit_ms) => {
@@ -128,6 +129,7 @@ impl Feed {
             }
             PeerRequest::Forget(name) => {
                 self.consumers.forget(&name);
+                self.buffer.release(&safe(&name));
                 FeedReply::Done
             }
             PeerRequest::Changes(start, last, namespace) => {

@@ -39,7 +39,7 @@ use crate::drivers::replica_checks::ReplicaChecks;
 use crate::drivers::serviceout::take_out_the_overdue;
 use crate::drivers::split_driver::SplitDriver;
 use crate::drivers::token_sweep::keep_tokens_swept;
-use crate::feed::Feed;
+use crate::feed::{Consumers, Feed};
 use crate::lock_holders::LockHeartbeats;
 use crate::measurements::HealthMonitor;
 use crate::node_port;
@@ -174,7 +174,7 @@ impl Server {
             cuts: cuts.clone(),
             clock,
             buffer: local.tuning().feed.clone(),
-            consumers: Default::default(),
+            consumers: Arc::new(Consumers::load(directory.join(dkc_cluster::config::layout::CONSUMERS))),
         });
         let standby =
             Arc::new(Standby::new(local.config().cluster.clone(), feed.clone(), certificates.clone()));
@@ -319,6 +319,7 @@ impl Server {
         tasks.spawn(of_this_node(persister.run()));
         tasks.spawn(of_this_node(keep_reclaiming(self.disk.clone(), self.replicas.clone())));
         if !cfg!(feature = "simulation") {
+            tasks.spawn(of_this_node(self.feed.consumers.clone().keep_saved()));
             tasks.spawn(of_this_node(self.replica_checks.clone().keep_reporting()));
             tasks.spawn(of_this_node(self.replica_checks.clone().keep_comparing()));
             tasks.spawn(of_this_node(memory::keep_within(self.local.config().parameters.memory_bytes)));

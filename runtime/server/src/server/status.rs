@@ -268,7 +268,8 @@ fn tablet_status(group: &Group) -> Option<TabletStatus> {
         tablet: group.id.tablet()?,
         leader: group.leader(),
         term: progress.term,
-        last_index: progress.last_index,
+        // Raft's metrics may not show an entry yet whose reply a client already has.
+        last_index: progress.last_index.max(group.machine.applied().map_or(0, |id| id.index)),
         applied_index: progress.applied_index,
         records,
         bytes,

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dkc_cluster::feed::{
-    ChangesRequest, ConsumerReport, FeedPosition, FeedReply, FeedRequest, Marker, marker_interval,
+    ChangesRequest, ConsumerKind, ConsumerReport, FeedPosition, FeedReply, FeedRequest, Marker,
+    marker_interval,
 };
 
 use tokio::sync::Notify;
@@ -41,7 +42,11 @@ impl Session<'_> {
     /// Returns a marker of the primary that is not before `reached`, and the time to wait for the next one.
     pub async fn mark(&self, reached: Option<&FeedPosition>) -> Result<(Marker, Duration), String> {
         let stored_ms = self.note.marker.as_ref().map(|marker| marker.time_ms);
-        let report = ConsumerReport { name: consumer_name(&self.context.name), stored_ms };
+        let report = ConsumerReport {
+            name: consumer_name(&self.context.name),
+            kind: ConsumerKind::Standby,
+            stored_ms,
+        };
         match self.ask_partner(&FeedRequest::Mark(Some(report))).await? {
             FeedReply::Marker(marker, pause_ms)
                 if reached.is_none_or(|it| marker.position.is_at_least(it)) =>

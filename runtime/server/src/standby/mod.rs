@@ -87,11 +87,8 @@ impl Standby {
             Mode::Fenced => ClusterRole::Fenced,
             Mode::Loading | Mode::Following | Mode::Applying | Mode::Promoting => ClusterRole::Standby,
         };
-        FeedReply::Role(RoleView {
-            role,
-            generation,
-            partner: self.pairing().map(|pairing| pairing.token.cluster),
-        })
+        let (partner, link) = self.pairing().map(|pairing| (pairing.token.cluster, pairing.token.id)).unzip();
+        FeedReply::Role(RoleView { role, generation, partner, link })
     }
 
     /// Describes the cluster's role and partner, if it has one and this server is its driver.
@@ -145,12 +142,11 @@ impl Standby {
             FeedRequest::PartnerCertificate(signing, namespaces)
                 if !peer.access.is_some_and(is_link) && namespaces.iter().all(|it| peer.may_use(it)) =>
             {
-                let reply =
-                    self.context.link.ask(&pairing.token, &FeedRequest::Certify(signing, namespaces)).await;
-                reply.unwrap_or_else(FeedReply::Unavailable)
+                let request = FeedRequest::Certify(peer.identity.node, signing, namespaces);
+                self.context.link.ask(&pairing.token, &request).await.unwrap_or_else(FeedReply::Unavailable)
             }
-            FeedRequest::Certify(signing, namespaces) if is_partner => self
-                .certify(&pairing, &signing, &namespaces)
+            FeedRequest::Certify(slave, signing, namespaces) if is_partner => self
+                .certify(&pairing, slave, &signing, &namespaces)
                 .map_or_else(FeedReply::Refused, FeedReply::Certificate),
             FeedRequest::Mark(_) if is_partner => self.context.feed.serve(request).await,
             FeedRequest::Changes(_)
@@ -172,6 +168,7 @@ impl Standby {
     fn certify(
         &self,
         pairing: &Pairing,
+        slave: NodeUuid,
         signing: &[u8],
         namespaces: &[Namespace],
     ) -> Result<PartnerCertificate, String> {
@@ -179,7 +176,8 @@ impl Standby {
             return Err("the slave's certificate names no usable namespaces; deploy the slave".into());
         }
         let ring = self.context.feed.ring.map().ok_or("this server knows no ring map yet")?;
-        let newcomer = self.certificates.newcomer(signing).map_err(|error| error.to_string())?;
+        let mut newcomer = self.certificates.newcomer(signing).map_err(|error| error.to_string())?;
+        newcomer.node = slave;
         let chain =
             self.certificates.enrol_with_access(&newcomer, namespaces, Some(NodeUuid(pairing.accepts.0)));
         Ok(PartnerCertificate {

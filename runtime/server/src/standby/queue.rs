@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use dkc_base::ids::Namespace;
 use dkc_cluster::feed::Marker;
 use dkc_kv::Key;
-use dkc_kv::change::{Change, Slots, packed_bytes};
+use dkc_kv::change::{Change, Slots, group_by_size};
 use dkc_kv::codec::pack;
 use dkc_kv::standby::staging;
 
@@ -43,17 +43,7 @@ pub fn segment_key(queue: u64, number: u32) -> Key {
 
 /// Divides changes into segments.
 pub fn segments(changes: Vec<Change>) -> Vec<Vec<Change>> {
-    let (mut segments, mut bytes) = (Vec::<Vec<Change>>::new(), 0);
-    for change in changes {
-        let more = packed_bytes(&change);
-        if segments.is_empty() || bytes + more > SEGMENT_BYTES {
-            segments.push(Vec::new());
-            bytes = 0;
-        }
-        bytes += more;
-        segments.last_mut().expect("a segment was added").push(change);
-    }
-    segments
+    group_by_size(changes, SEGMENT_BYTES)
 }
 
 /// Moves the flushes to the front, joins adjacent ones, and drops the changes that they make void.

@@ -37,6 +37,8 @@ const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A slave that cannot reach the partner asks for a new certificate this often, because its own may have
 /// expired or the partner may have new servers.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
+/// After the link was renewed, a slave asks for a new certificate this often until it has one.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 
 struct Partner {
     saved: SavedPartner,
@@ -51,6 +53,8 @@ pub(crate) struct Follower {
     cache: Arc<dyn CachedReads>,
     directory: PathBuf,
     partner: Option<Partner>,
+    /// When the last request for a certificate ended.
+    asked_at: Option<Instant>,
     last_error: String,
 }
 
@@ -66,7 +70,8 @@ impl Follower {
     pub fn load(slave: Arc<Slave>, cache: Arc<dyn CachedReads>) -> Follower {
         let directory = slave.directory.join(layout::PARTNER_DIR);
         let saved = SavedPartner::read(&directory).map_err(|error| error.to_string());
-        let mut follower = Follower { slave, cache, directory, partner: None, last_error: String::new() };
+        let mut follower =
+            Follower { slave, cache, directory, partner: None, asked_at: None, last_error: String::new() };
         let opened = saved.and_then(|saved| saved.map_or(Ok(()), |saved| follower.open(saved)));
         follower.log(opened);
         follower
@@ -154,8 +159,14 @@ impl Follower {
         let (granted, known) = (self.slave.granted.lock().clone(), self.partner.as_ref());
         let is_used = known.is_some_and(|partner| partner.saved.is_used);
         let is_same = known.map(|partner| partner.saved.cluster) == home.partner;
+        // A renewed link may have another authority. Connections that carry commands are not replaced for
+        // that.
+        let may_renew =
+            !(is_used && other.is_some()) && self.asked_at.is_none_or(|at| at.elapsed() > RENEWAL_INTERVAL);
         let is_usable = |partner: &Partner| {
-            partner.saved.namespaces == granted && partner.reached_at.elapsed() < SILENCE_MAX
+            partner.saved.namespaces == granted
+                && partner.reached_at.elapsed() < SILENCE_MAX
+                && (partner.saved.link == home.link || !may_renew)
         };
         match home.partner {
             // A slave that uses a cluster stays there when that cluster ends the pairing.
@@ -184,13 +195,15 @@ impl Follower {
         let key = NewKey::generate().map_err(|error| error.to_string())?;
         let request = key.request().map_err(|error| error.to_string())?;
         let request = FeedRequest::PartnerCertificate(request.into(), namespaces.clone());
-        let certificate = match self.slave.router.ask_feed(&request, CERTIFICATE_TIMEOUT).await {
+        let reply = self.slave.router.ask_feed(&request, CERTIFICATE_TIMEOUT).await;
+        self.asked_at = Some(Instant::now());
+        let certificate = match reply {
             Some(FeedReply::Certificate(certificate)) => certificate,
             other => return Err(other.map_or_else(|| "no server has answered".into(), FeedReply::into_error)),
         };
         let servers = certificate.servers.iter().map(ServerEntry::from).collect();
         let (cluster, node) = (certificate.cluster, certificate.node);
-        let saved = SavedPartner { cluster, node, namespaces, servers, generation, is_used };
+        let saved = SavedPartner { cluster, node, link: home.link, namespaces, servers, generation, is_used };
         let (written, directory) = (saved.clone(), self.directory.clone());
         on_disk(move || {
             saved::write_certificates(&directory, &certificate.anchors, &key.with_chain(&certificate.chain))?;

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use dkc_base::ids::{ClusterId, Namespace, NodeUuid};
 use dkc_cluster::config::{ServerEntry, layout};
+use dkc_cluster::token::TokenId;
 use dkc_platform::durable_file;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +20,8 @@ pub struct SavedPartner {
     pub cluster: ClusterId,
     /// The slave's identity in the partner cluster.
     pub node: NodeUuid,
+    /// The link under which the certificate was obtained.
+    pub link: Option<TokenId>,
     pub namespaces: Vec<Namespace>,
     pub servers: Vec<ServerEntry>,
     /// The highest generation of a primary that the slave has seen.

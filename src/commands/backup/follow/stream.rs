@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, ClusterName};
-use dkc_cluster::feed::{ConsumerReport, Marker};
+use dkc_cluster::feed::{ConsumerKind, ConsumerReport, Marker};
 use tokio::time::Instant;
 
 use super::base::Base;
@@ -70,7 +70,8 @@ fn new_chain() -> u32 {
 }
 
 impl Stream<'_> {
-    /// Follows until the operator interrupts, and then stores the changes that it has read.
+    /// Follows until an error, which is normally the operator's interruption. It then stores the changes that
+    /// it has read, and returns that error.
     pub async fn run(&self, recipients: Vec<String>, mut base: Base) -> Result<(), CommandError> {
         let mut feed = FeedClient::new(self.session, self.cluster);
         let backups = archive::list(self.place).map_err(archive_error)?;
@@ -81,7 +82,7 @@ impl Stream<'_> {
             Some(run) => (run.segments[0].chain, run.end),
             None => {
                 base.want();
-                (new_chain(), feed.mark(None).await?.0)
+                (new_chain(), feed.mark(self.report(None)).await?.0)
             }
         };
         let store = self.place.join(&directory_name(self.cluster)).open().map_err(archive_error)?;
@@ -107,7 +108,11 @@ impl Stream<'_> {
         if let Some(stored_ms) = progress.uploads.stored_ms() {
             self.session.ui.say(&format!("the changes up to {} are stored", moment::text(stored_ms)));
         }
-        if outcome.code == &codes::INTERRUPTED { Ok(()) } else { Err(outcome) }
+        Err(outcome)
+    }
+
+    fn report(&self, stored_ms: Option<u64>) -> Option<ConsumerReport> {
+        Some(ConsumerReport { name: self.consumer.clone(), kind: ConsumerKind::Backup, stored_ms })
     }
 
     /// Reads up to the next marker, and then waits until another one is due.
@@ -119,20 +124,18 @@ impl Stream<'_> {
         }
         let mut interval = FULL_PAUSE;
         if progress.uploads.waiting_bytes() < WAITING_BYTES_MAX {
-            let report = ConsumerReport { name: self.consumer.clone(), stored_ms: progress.restorable_ms };
             let marker;
-            (marker, interval) = feed.mark(Some(report)).await?;
+            (marker, interval) = feed.mark(self.report(progress.restorable_ms)).await?;
             self.read_to(feed, marker, progress).await?;
-        }
-        // A file of recipients may change while the service runs. While it is unreadable, the last ones
-        // apply.
-        if let Ok(recipients) = recipients(self.session, self.how) {
-            progress.uploads.recipients = recipients.into();
         }
         // The first segment is stored at once, so that a location that fails is reported early.
         let is_due =
             progress.uploads.stored_ms().is_none() || progress.opened_at.elapsed() + interval > SEGMENT_SPAN;
         if progress.open_bytes >= SEGMENT_BYTES || is_due && progress.uploads.is_empty() {
+            // The file of recipients may change at any time. If it is unreadable, the recipients stay.
+            if let Ok(recipients) = recipients(self.session, self.how) {
+                progress.uploads.recipients = recipients.into();
+            }
             progress.end_segment();
         }
         progress.uploads.start();

@@ -6,11 +6,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dkc_kv::change::{Change, EDIT_BYTES, Edit, Kind, Slots};
-use dkc_kv::codec::{BadBytes, pack, unpack};
+use dkc_cluster::feed::feed_slots;
+use dkc_kv::change::{Change, EDIT_BYTES, Edit, Kind};
+use dkc_kv::codec::{BadBytes, unpack};
 use dkc_kv::standby::STAGING;
 use dkc_kv::{Key, Record};
 
+use super::captured::{Captured, CapturedChanges, CapturedWriter};
 use super::tree_difference::TreeVersions;
 use super::{attributes_of, feed_kind, unbudgeted};
 use crate::budget::Meter;
@@ -26,22 +28,10 @@ use crate::rows::{
 use crate::view::{KeyRow, View};
 use crate::{Changes, Rows, Tablet};
 
-/// The memory of one captured change apart from its bytes: the value itself and its allocations.
-const OVERHEAD_BYTES: usize = size_of::<Captured>() + 48;
-
-/// One change in the form in which a replica keeps it.
-#[derive(Debug, Clone)]
-pub enum Captured {
-    /// A data row that holds a whole key, or its removal. It makes earlier changes of that key unnecessary.
-    Row(Box<[u8]>, Option<Bytes>),
-    /// Any other change, packed.
-    Packed(Bytes),
-}
-
 /// The changes of an entry whose rows are not committed yet. [`Tablet::finish_capture`] completes them.
 #[derive(Debug, Default)]
 pub struct Capture {
-    changes: Vec<Captured>,
+    changes: CapturedWriter,
     /// The large keys that must be read whole because they are new, each with its size.
     whole: Vec<(Key, u64)>,
 }
@@ -58,15 +48,6 @@ fn key_of(row: &[u8]) -> Result<Key, BadBytes> {
 }
 
 impl Captured {
-    /// Returns the memory that the change takes.
-    pub fn size_bytes(&self) -> usize {
-        OVERHEAD_BYTES
-            + match self {
-                Captured::Row(row, value) => row.len() + value.as_ref().map_or(0, Bytes::len),
-                Captured::Packed(packed) => packed.len(),
-            }
-    }
-
     /// Decodes the change.
     pub fn decode(&self) -> Result<Change, BadBytes> {
         let (row, value) = match self {
@@ -94,7 +75,7 @@ impl Tablet {
         let (before, mut capture) = (self.own(before), Capture::default());
         let is_sweeping = changes.contains_key(SWEEP_ROW);
         if is_sweeping {
-            capture.changes = self.flushes(&before, changes)?;
+            self.flushes(&before, changes)?.iter().for_each(|flush| capture.changes.push_change(flush));
         }
         for (row, value) in changes.range(vec![KIND_DATA]..vec![KIND_ELEMENT]) {
             let name = split_data_row(row)?.0;
@@ -111,12 +92,14 @@ impl Tablet {
             }
             let head = value.as_ref().map(Head::of_row).transpose()?.flatten();
             let Some((value, head)) = value.as_ref().zip(head.filter(|head| !is_in_one_edit(head))) else {
-                capture.changes.push(Captured::Row(row[..].into(), value.clone()));
+                capture.changes.push_row(row, value.as_deref());
                 continue;
             };
             let key = key_of(row)?;
             match self.edits(&before, changes, row, &decode_record(value)?, &head)? {
-                Some(edits) => capture.changes.extend(edits.into_iter().map(|edit| packed(&key, edit))),
+                Some(edits) => edits
+                    .into_iter()
+                    .for_each(|edit| capture.changes.push_change(&Change::Key(key.clone(), edit))),
                 None => capture.whole.push((key, head.bytes)),
             }
         }
@@ -130,7 +113,7 @@ impl Tablet {
         after: &R,
         Capture { changes: mut captured, whole }: Capture,
         bytes_max: u64,
-    ) -> Result<Option<Vec<Captured>>, R::Error> {
+    ) -> Result<Option<CapturedChanges>, R::Error> {
         if whole.iter().map(|(_, bytes)| bytes).sum::<u64>() > bytes_max {
             return Ok(None);
         }
@@ -141,16 +124,16 @@ impl Tablet {
             loop {
                 let edit;
                 (edit, from) = unbudgeted(view.copy_key(&key, from.as_deref()))?;
-                captured.push(packed(&key, edit));
+                captured.push_change(&Change::Key(key.clone(), edit));
                 if from.is_none() {
                     break;
                 }
             }
         }
-        Ok(Some(captured))
+        Ok(Some(captured.finish()))
     }
 
-    fn flushes<R: Rows>(&self, before: &R, changes: &Changes) -> Result<Vec<Captured>, R::Error> {
+    fn flushes<R: Rows>(&self, before: &R, changes: &Changes) -> Result<Vec<Change>, R::Error> {
         let mut flushes = Vec::new();
         for (row, value) in changes.range(NAMESPACE_PREFIX.to_vec()..prefix_end(NAMESPACE_PREFIX)) {
             let flushed = |value: Option<&Bytes>| {
@@ -160,8 +143,8 @@ impl Tablet {
                 && let Some(namespace) = NamespaceState::namespace_of(row).transpose()?
                 && namespace.as_str() != STAGING
             {
-                let slots = Slots { first: self.slots.start().0, last: self.slots.end().0 };
-                flushes.push(Captured::Packed(pack(&Change::Flush(namespace, slots))));
+                let slots = feed_slots(&self.slots);
+                flushes.push(Change::Flush(namespace, slots));
             }
         }
         Ok(flushes)
@@ -223,10 +206,6 @@ fn is_in_one_edit(head: &Head) -> bool {
         contents.tree.root.length() == 1 || contents.tree.root.bytes().len() <= EDIT_BYTES
     };
     head.is_single_row() && head.contents.as_ref().is_some_and(is_small)
-}
-
-fn packed(key: &Key, edit: Edit) -> Captured {
-    Captured::Packed(pack(&Change::Key(key.clone(), edit)))
 }
 
 /// Describes the written pages of a paged string. Their rows lack the trailing zeros.

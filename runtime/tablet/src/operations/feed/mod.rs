@@ -2,12 +2,14 @@
 //!
 //! - `capture` derives the changes of a log entry from the rows that it writes. It knows no commands, so a
 //!   new command appears in the feed without further work.
+//! - `captured` is the compact form in which a replica keeps these changes.
 //! - `copy` reads whole keys as changes, for the first copy of a standby.
 //! - `replay` applies changes on a standby.
 //!
 //! *Invariant:* applying the captured changes of an entry to the keys before it gives the keys after it.
 
 mod capture;
+mod captured;
 mod copy;
 mod replay;
 #[cfg(test)]
@@ -15,7 +17,8 @@ mod tests;
 mod tree_difference;
 
 use bytes::Bytes;
-pub use capture::{Capture, Captured, has_feed_changes};
+pub use capture::{Capture, has_feed_changes};
+pub use captured::{Captured, CapturedChanges, CapturedWriter};
 use dkc_kv::Score;
 use dkc_kv::change::{Attributes, Element, Kind};
 use dkc_kv::codec::BadBytes;

@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
+use dkc_cluster::feed::feed_slots;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::change::{Attributes, Change, Edit, Element, Kind, Slots};
 use dkc_kv::codec::pack;
@@ -45,7 +46,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     fn own_slots(&self) -> Slots {
-        Slots { first: self.tablet.slots.start().0, last: self.tablet.slots.end().0 }
+        feed_slots(&self.tablet.slots)
     }
 
     fn drive(&mut self, state: &mut StandbyState, write: &StandbyWrite) -> ActResult<Reply, R> {

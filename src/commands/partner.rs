@@ -1,0 +1,70 @@
+//! Finds the partner of a cluster, which is its standby or its primary. The inventory does not record pairs,
+//! so only the running servers know them.
+
+use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_cluster::feed::ClusterRole;
+use dkc_inventory::model::Inventory;
+use dkc_inventory::observed::ObservedState;
+use dkc_inventory::plan::Target;
+use dkc_inventory::ring_facts::RingFacts;
+
+use crate::error::CommandError;
+use crate::operation;
+use crate::session::Session;
+
+/// Returns the hosts of these clusters' servers. `verb` names the command in an error.
+pub fn server_hosts(
+    verb: &str,
+    inventory: &Inventory,
+    clusters: &[&ClusterName],
+) -> Result<Vec<HostAddress>, CommandError> {
+    let mut hosts = Vec::new();
+    for cluster in clusters {
+        let servers = Target::Servers { cluster: (*cluster).clone(), numbers: Vec::new() };
+        hosts.extend(servers.hosts(inventory).map_err(operation::refused(verb))?);
+    }
+    Ok(hosts)
+}
+
+/// Observes a cluster's servers, and the servers and slaves of its partner if it has one.
+pub async fn observe_pair(
+    session: &mut Session,
+    verb: &str,
+    cluster: &ClusterName,
+) -> Result<(Inventory, ObservedState), CommandError> {
+    let mut hosts = server_hosts(verb, &session.inventory()?, &[cluster])?;
+    let (inventory, observed) = operation::observe(session, hosts.clone()).await?;
+    let partner = RingFacts::of(&inventory, &observed, cluster).and_then(|facts| facts.partner(&inventory));
+    let Some(partner) = partner else { return Ok((inventory, observed)) };
+    hosts.extend(inventory.nodes_of(partner).iter().filter_map(|node| inventory.host_of(node)));
+    operation::observe(session, hosts).await
+}
+
+/// Warns if another cluster is paired with the one that `recover` is about to replace. The other
+/// clusters are asked, because a cluster without a quorum does not report its partner.
+pub async fn warn_before_recovery(session: &mut Session, cluster: &ClusterName) -> Result<(), CommandError> {
+    let inventory = session.inventory()?;
+    let id = inventory.clusters.get(cluster).map(|known| known.id);
+    let others = inventory.clusters.iter().filter(|(name, other)| *name != cluster && other.founded);
+    let others: Vec<_> = others.map(|(name, _)| name).collect();
+    if others.is_empty() {
+        return Ok(());
+    }
+    let (_, observed) = operation::observe(session, server_hosts("recover", &inventory, &others)?).await?;
+    let warning = others.into_iter().find_map(|other| {
+        let status = RingFacts::of(&inventory, &observed, other)?.standby()?;
+        (Some(status.partner_id) == id).then(|| match status.role {
+            ClusterRole::Primary => format!(
+                "{other} is the primary of {cluster}, and both would accept writes; instead, run destroy cluster -n {cluster} \
+                 and standby remove -n {other}, and create a new standby"
+            ),
+            ClusterRole::Standby => format!(
+                "{other} is the standby of {cluster} and cannot follow the recovered cluster; to take over without a \
+                 recovery: standby promote -n {other} --force"
+            ),
+            ClusterRole::Fenced => format!("{other} stays fenced, and cannot follow the recovered cluster"),
+        })
+    });
+    warning.inspect(|warning| session.ui.warn(warning));
+    Ok(())
+}
