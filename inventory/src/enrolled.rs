@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, NodeUuid};
 use dkc_cluster::control::TokensView;
+use dkc_cluster::feed::is_link;
 use dkc_cluster::meta::TokenView;
 use serde::Serialize;
 
@@ -66,8 +67,11 @@ pub fn unknown_slaves(
 /// Merges the token reports of all servers that answered. Returns `None` if there is no report.
 pub fn tokens(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Option<TokensView> {
     let mut view = views(inventory, observed, cluster).cloned().reduce(merged)?;
-    // The servers of a standby or a primary enrol like slaves, but serve no applications.
-    view.enrolled.retain(|_, slave| !dkc_cluster::feed::is_link(dkc_base::ids::NodeUuid(slave.token.0)));
+    // The servers and slaves of the partner cluster enrol with a link token, but are not this cluster's
+    // slaves.
+    for (uuid, _) in view.enrolled.extract_if(.., |_, slave| is_link(NodeUuid(slave.token.0))) {
+        view.connected.remove(&uuid);
+    }
     Some(view)
 }
 

@@ -263,7 +263,7 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Adds a row for each window of a continuous backup, or one row that says why there is none.
+/// Adds a row for each window of a continuous backup, and one if its newest changes cannot be restored.
 fn list_windows(listing: &mut Listing, cluster: &ClusterName, runs: Result<Vec<Run>, ArchiveError>) {
     let backup = &continuous::directory_name(cluster);
     let mut push = |time: String, window: Option<Window>, trouble: Option<String>| {
@@ -276,20 +276,15 @@ fn list_windows(listing: &mut Listing, cluster: &ClusterName, runs: Result<Vec<R
             BackupRow { backup, cluster, time, records: 0, bytes: 0, description, trouble, window },
         );
     };
-    match runs.map(|runs| runs.iter().filter_map(Run::window).collect::<Vec<_>>()) {
-        Ok(windows) if windows.is_empty() => {
-            push(String::new(), None, Some("it has no base backup yet".into()))
-        }
-        Ok(windows) => {
-            for (from_ms, to_ms) in windows {
-                push(
-                    time_of(to_ms),
-                    Some(Window { from: moment::text(from_ms), to: moment::text(to_ms) }),
-                    None,
-                );
-            }
-        }
-        Err(error) => push(String::new(), None, Some(error.to_string())),
+    let runs = match runs {
+        Ok(runs) => runs,
+        Err(error) => return push(String::new(), None, Some(error.to_string())),
+    };
+    for (from_ms, to_ms) in runs.iter().filter_map(Run::window) {
+        push(time_of(to_ms), Some(Window { from: moment::text(from_ms), to: moment::text(to_ms) }), None);
+    }
+    if let Some(last) = runs.last().filter(|run| run.window().is_none()) {
+        push(time_of(last.end.time_ms), None, Some(windows::without_base(last)));
     }
 }
 
@@ -366,7 +361,9 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
 pub fn open(session: &Session, name: &str, from: Option<&BackupLocation>) -> Result<Backup, CommandError> {
     Backup::open(&location(session, from)?.join(name)).map_err(|error| match error {
         ArchiveError::NoBackup { .. } if continuous::cluster_of_directory(name).is_some() => {
-            archive_error(error).next("a continuous backup is read with: restore --at TIME")
+            let advice =
+                "if it is in another place, add --from PLACE; to restore from it, use restore --at TIME";
+            archive_error(error).next(advice)
         }
         error => archive_error(error),
     })

@@ -64,7 +64,7 @@ pub enum Args {
 
 #[derive(Debug, clap::Args)]
 #[command(
-    mut_arg("replicas", |arg| arg.requires("servers")),
+    mut_arg("replicas", |arg| arg.requires("servers").help("Number of replicas (default: as the primary)")),
     mut_arg("tablets", |arg| arg.requires("servers")),
     mut_arg("config", |arg| arg.requires("servers")),
     after_help = "With HOST:PORT…, the plan also launches the standby. Without --config, it gets the primary's parameters. \
@@ -149,6 +149,7 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
             _ => parse_config(&shape.config)?,
         };
         let NewShape { replicas, tablets, .. } = shape;
+        let replicas = replicas.or(before.clusters.get(&primary).map(|source| source.replicas));
         let cluster =
             RegisterCluster { name: standby.clone(), servers, replicas, tablets, config, parameters };
         let edited = edit::register_cluster(&before, &cluster, &mut Uuid::new_v4)?;

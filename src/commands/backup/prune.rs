@@ -140,7 +140,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     }
     for (cluster, names) in segments {
         let directory = continuous::directory_name(&cluster);
-        windows::remove_segments(&place.join(&directory), &names)?;
+        windows::remove_segments(session, &place.join(&directory), &names)?;
         session.ui.say(&format!("{} of {directory} deleted", numbers::count(names.len(), "file")));
     }
     Ok(())

@@ -32,6 +32,12 @@ pub fn cluster_of(place: &BackupLocation, name: &str) -> Result<Option<ClusterNa
     Ok(followed.contains(&cluster).then_some(cluster))
 }
 
+/// Describes a run that has no base.
+pub fn without_base(run: &Run) -> String {
+    let (from, to) = (moment::text(run.segments[0].from_ms), moment::text(run.end.time_ms));
+    format!("the changes from {from} to {to} have no base backup, and cannot be restored")
+}
+
 /// Warns if deleting a backup of this cluster would shorten a window.
 pub fn warn_if_first_base(session: &Session, place: &BackupLocation, cluster: &ClusterName, name: &str) {
     let backups = archive::list(place).unwrap_or_default();
@@ -70,18 +76,7 @@ pub fn verify(
             _ => "; add --identity to read their changes too".into(),
         };
         session.ui.data_line(&format!("{name}: whole, {}{contents}", count(found.files, "file")));
-        let backups = archive::list(place).map_err(archive_error)?;
-        for run in continuous::runs(&*store, &backups).map_err(archive_error)? {
-            let (from_ms, to_ms) = run.window().unwrap_or((run.segments[0].from_ms, run.end.time_ms));
-            let period = format!("from {} to {}", moment::text(from_ms), moment::text(to_ms));
-            match run.window() {
-                Some(_) => session.ui.say(&format!("any moment {period} can be restored")),
-                None => session
-                    .ui
-                    .warn(&format!("the changes {period} have no base backup, and cannot be restored")),
-            }
-        }
-        return Ok(());
+        return report_windows(session, place, cluster);
     }
     let missing = found.missing.iter().map(|(from_ms, to_ms)| {
         format!("the files from {} to {} are missing", moment::text(*from_ms), moment::text(*to_ms))
@@ -91,6 +86,27 @@ pub fn verify(
     let error = CommandError::new(&codes::BACKUP_DAMAGED, what);
     let error = causes.into_iter().take(DAMAGE_SHOWN).fold(error, CommandError::cause);
     Err(error.next("make a backup in the same place now; moments after it do not need the damaged files"))
+}
+
+/// Prints the periods that can and cannot be restored. Fails if none can.
+fn report_windows(
+    session: &Session,
+    place: &BackupLocation,
+    cluster: &ClusterName,
+) -> Result<(), CommandError> {
+    let runs = runs(place, cluster, &archive::list(place).map_err(archive_error)?).map_err(archive_error)?;
+    for run in &runs {
+        match run.window().map(|(from_ms, to_ms)| (moment::text(from_ms), moment::text(to_ms))) {
+            Some((from, to)) => session.ui.say(&format!("any moment from {from} to {to} can be restored")),
+            None => session.ui.warn(&without_base(run)),
+        }
+    }
+    if runs.iter().any(|run| run.window().is_some()) {
+        return Ok(());
+    }
+    let what = format!("no moment of {cluster} can be restored, because its changes have no base backup");
+    Err(CommandError::new(&codes::BACKUP_DAMAGED, what)
+        .next("make a backup in the same place while backup follow runs"))
 }
 
 /// Deletes all segments in a directory. Other files stay.
@@ -103,7 +119,7 @@ pub fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(
         return Ok(());
     }
     session.confirm_word("No moment between the backups can be restored afterwards.", name)?;
-    remove_segments(place, &all)?;
+    remove_segments(session, place, &all)?;
     if let BackupLocation::Directory(path) = place {
         let _ = std::fs::remove_dir(path);
     }
@@ -112,10 +128,21 @@ pub fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(
 }
 
 /// Removes segments, oldest first, so that an interruption leaves a shorter window and not a broken one.
-pub fn remove_segments(place: &BackupLocation, names: &[SegmentName]) -> Result<(), CommandError> {
+pub fn remove_segments(
+    session: &Session,
+    place: &BackupLocation,
+    names: &[SegmentName],
+) -> Result<(), CommandError> {
     let store = &*place.open().map_err(archive_error)?;
-    let mut removals = map_concurrently(names, |name| store.remove(&name.to_string()));
-    removals.try_for_each(|(_, removed)| removed).map_err(archive_error)
+    let (progress, task) = (session.ui.progress(session.settings.output), format!("deletion in {place}"));
+    progress.begin(&task, names.len() as u64);
+    let removals = map_concurrently(names, |name| store.remove(&name.to_string()));
+    let removed = removals.zip(1..).try_for_each(|((_, removed), done)| {
+        progress.advance(&task, done, "files");
+        removed
+    });
+    progress.end(&task, &count(names.len(), "file"), removed.is_ok());
+    removed.map_err(archive_error)
 }
 
 /// The effect of `backup prune` on a continuous backup.

@@ -39,7 +39,21 @@ fn parse_position(word: &str) -> Result<FeedPosition, String> {
     position.ok_or_else(|| "expected the position of a marker that data watch has printed".into())
 }
 
+/// Watches until the operator interrupts, which is no error.
 pub async fn run(
+    session: &Session,
+    cluster: &ClusterName,
+    namespace: &Namespace,
+    args: Args,
+) -> Result<(), CommandError> {
+    let is_once = args.once;
+    match watch(session, cluster, namespace, args).await {
+        Err(error) if error.code == &codes::INTERRUPTED && !is_once => Ok(()),
+        ended => ended,
+    }
+}
+
+async fn watch(
     session: &Session,
     cluster: &ClusterName,
     namespace: &Namespace,

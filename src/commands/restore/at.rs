@@ -1,8 +1,11 @@
 //! `restore --at` computes the state at a moment as a temporary backup next to the inventory. The rest of the
 //! restore then works as with any other backup.
 
+use std::time::Duration;
+
 use dkc_base::ids::ClusterName;
 use dkc_base::text::quoted;
+use dkc_cluster::feed::LAG_WARNING_MS;
 use dkc_inventory::plan::ClusterAction;
 use sha2::{Digest as _, Sha256};
 
@@ -63,6 +66,9 @@ pub fn compute(session: &Session, args: &Args, moment: Moment) -> Result<Compute
     session
         .ui
         .say(&format!("chose the state of {cluster} at {}", moment::text_with_local(manifest.taken_at_ms)));
+    if moment == Moment::Latest {
+        warn_if_stale(session, &runs, manifest.taken_at_ms);
+    }
     manifest.recovered.iter().for_each(|missing| session.ui.warn(missing));
     if manifest.records() == 0 && (args.live.into_live || args.namespace.is_some() || !args.prefix.is_empty())
     {
@@ -72,6 +78,17 @@ pub fn compute(session: &Session, args: &Args, moment: Moment) -> Result<Compute
         return Err(CommandError::new(&codes::NO_BACKUP, what).now("nothing changed").next(next));
     }
     Ok(computed)
+}
+
+/// Warns if the latest moment that can be restored is not as recent as the operator may expect.
+fn warn_if_stale(session: &Session, runs: &[Run], chosen_ms: u64) {
+    let age_ms = dkc_platform::clock::now_ms().saturating_sub(chosen_ms);
+    if let Some(later) = runs.last().filter(|run| run.window().is_none()) {
+        session.ui.warn(&windows::without_base(later));
+    } else if age_ms > LAG_WARNING_MS {
+        let age = humantime::format_duration(Duration::from_secs(age_ms / 1000));
+        session.ui.warn(&format!("that moment was {age} ago; no later changes are stored"));
+    }
 }
 
 /// The inputs for computing one moment, apart from the base.
@@ -208,10 +225,10 @@ fn choose<'r>(
 ) -> Result<(&'r Run, u64), CommandError> {
     let windows = || runs.iter().filter_map(|run| Some((run, run.window()?)));
     let Some((_, (_, latest_ms))) = windows().next_back() else {
-        let what = format!("the continuous backup of {cluster} has no base backup yet");
+        let what = format!("the continuous backup of {cluster} has no base backup");
         return Err(CommandError::new(&codes::NO_BACKUP, what)
             .now("nothing changed")
-            .next("see the output of backup follow"));
+            .next("backup follow makes one when it starts; see its output"));
     };
     let at_ms = if let Moment::At(at_ms) = moment { at_ms } else { latest_ms };
     if let Some((run, _)) = windows().rfind(|(_, (from_ms, to_ms))| (from_ms..=to_ms).contains(&&at_ms)) {

@@ -19,6 +19,7 @@ use crate::commands::data::Server;
 use crate::error::{CommandError, codes};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::ui::numbers;
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
@@ -56,7 +57,7 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
     progress.begin(&task, records.from.records);
     let on_progress = |done| progress.advance(&task, done, "records");
     let counts = count(session, cluster, source.backup(), &mut records, on_progress).await;
-    progress.end(&task, "the keys that it already has", counts.is_ok());
+    progress.end(&task, &numbers::count(records.from.records, "record"), counts.is_ok());
     let counts = counts?;
     let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
     let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("restore"))?;
@@ -130,7 +131,13 @@ async fn count(
             format!("no key {}", missing.join(", "))
         };
         let error = CommandError::new(&codes::NO_BACKUP, format!("{} has {keys}", backup.manifest.name));
-        return Err(error.cause("keys that have expired since are not restored").now("nothing changed"));
+        let has_pattern = wanted.keys_and_prefixes().iter().any(|text| text.contains(['*', '?']));
+        let hint = if has_pattern {
+            "--key and --prefix take plain text, not patterns"
+        } else {
+            "a key also counts as missing if its expiry time has passed by now"
+        };
+        return Err(error.cause(hint).now("nothing changed"));
     }
     wanted.from.records = total;
     Ok(counts)

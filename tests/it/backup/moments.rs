@@ -12,6 +12,7 @@ use super::killed_when;
 use super::round_trip::{Seen, change_large_keys, fill};
 use crate::applications::{LIMIT, ask, slaves};
 use crate::clients::runs;
+use crate::export::content;
 use crate::here::Here;
 use crate::support::shared::free_port;
 use crate::support::{wait_for, wait_for_slowly};
@@ -215,6 +216,10 @@ fn a_restart_ends_a_window_and_prune_keeps_it_until_told_otherwise() {
     let said = here.ok("backup prune --keep-last 1 --keep-window 1ms --confirm prune");
     assert!(said.contains("it undoes a restore"), "{said}");
     assert_eq!(windows(&here).len(), 1);
+    let bases = files("").filter(|it| it.to_string_lossy().ends_with("-base"));
+    bases.for_each(|base| std::fs::remove_dir_all(base).unwrap());
+    assert!(here.ok("backup list").contains("have no base backup"));
+    assert!(here.exits("backup verify c0.changes", 4).contains("no moment of c0 can be restored"));
     std::fs::write(files("c0.changes").next().unwrap(), "x").unwrap();
     assert!(here.exits("backup verify c0.changes", 4).contains("c0.changes is damaged in 1 place"));
 
@@ -263,6 +268,10 @@ fn a_restore_into_a_live_cluster_changes_only_its_keys_and_can_be_undone() {
             .contains("has no key user:")
     );
     assert!(here.exits("restore -n c0 --into-live --backup one --key x --yes", 3).contains("has no key x"));
+    assert!(
+        here.exits("restore -n c0 --into-live --backup one --prefix user:* --yes", 3)
+            .contains("not patterns")
+    );
     let said = here.ok("restore -n c0 --into-live --backup one --prefix user: --yes");
     assert!(said.contains("namespace default: adds 2 keys, replaces 1199"), "{said}");
     let values = ["user:1", "user:3", "user:10", "other", "user:new", "user:brief"]
@@ -296,6 +305,25 @@ fn a_restore_into_a_live_cluster_changes_only_its_keys_and_can_be_undone() {
         (3, &json!("update"), &json!("list"))
     );
     assert_eq!((watch(&later).len(), watch(&format!("{start} --prefix oth")).len()), (1, 2));
+
+    // A new value of any type is printed as an export has it.
+    for line in [
+        "set new:string v ex 1000",
+        "rpush new:list a b",
+        "sadd new:set a b",
+        "zadd new:sorted 1 a inf b",
+        "hset new:hash a 1 b 2 c 3",
+        "hexpire new:hash 1000 fields 1 a",
+        "hexpire new:hash 2000 fields 1 b",
+        "xadd new:stream 1-1 f v",
+        "xgroup create new:stream g 0",
+        "xreadgroup group g c streams new:stream >",
+    ] {
+        ask(&port, line);
+    }
+    let events: String = watch(&later).iter().map(|event| format!("{event}\n")).collect();
+    let exported = String::from_utf8(here.run("data export -n c0 --prefix new:").stdout).unwrap();
+    assert_eq!((content(&events), content(&events).len()), (content(&exported), 6));
 }
 
 #[test]

@@ -70,6 +70,8 @@ fn a_standby_has_every_type_and_takes_over_and_hands_back() {
     wait_for_slowly("the slave to reach the standby", LIMIT, || {
         (!here.ok("standby promote -n c1 --dry-run").contains("has not reached")).then_some(())
     });
+    let said = here.ok("status");
+    assert!(!said.contains("not in this inventory"), "the partner's nodes are no strangers: {said}");
     here.ok("standby promote -n c1 --yes");
     pass(&first, &second, "promoted");
     assert!(here.exits("data set -n c0 k v", 1).contains("fenced"));

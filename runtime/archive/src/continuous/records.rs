@@ -1,5 +1,7 @@
 //! Converts between the records of a backup and the edits of the change feed.
 
+use std::collections::HashMap;
+
 use bytes::Bytes;
 use dkc_cluster::control::{Blob, ExportedContent, ExportedRecord};
 use dkc_kv::Score;
@@ -92,16 +94,16 @@ fn expire_last_field(content: &mut ExportedContent, at_ms: Option<u64>) {
 }
 
 fn content_of(kind: Kind, elements: Vec<Element>) -> ExportedContent {
-    let (mut values, mut pairs, mut times) = (Vec::new(), Vec::new(), Vec::new());
+    // The expiry times may follow all fields, or each may follow its own field.
+    let (mut values, mut fields, mut times) = (Vec::new(), Vec::new(), HashMap::new());
     let (mut scored, mut parts) = (Vec::new(), Vec::new());
     for element in elements {
         match element {
             Element::Insert(_, value) | Element::Member(value) => values.push(Blob::compact(&value)),
-            Element::Field(name, value) => {
-                pairs.push((Blob::compact(&name), Blob::compact(&value)));
-                times.push(None);
+            Element::Field(name, value) => fields.push((name, value)),
+            Element::FieldExpiry(name, at_ms) => {
+                times.insert(name, at_ms);
             }
-            Element::FieldExpiry(_, at_ms) => times.last_mut().into_iter().for_each(|last| *last = at_ms),
             Element::Scored(member, score) => scored.push((Blob::compact(&member), score.0.to_string())),
             Element::StreamPart(part) => parts.push(part),
             Element::RemoveRange(..) | Element::Remove(_) | Element::RemoveStreamPart(_) => {}
@@ -110,7 +112,10 @@ fn content_of(kind: Kind, elements: Vec<Element>) -> ExportedContent {
     match kind {
         Kind::List => ExportedContent::List(values),
         Kind::Set => ExportedContent::Set(values),
-        Kind::Hash => ExportedContent::of_hash(pairs, times),
+        Kind::Hash => ExportedContent::of_hash(
+            fields.iter().map(|(name, value)| (Blob::compact(name), Blob::compact(value))).collect(),
+            fields.iter().map(|(name, _)| times.get(name).copied().flatten()).collect(),
+        ),
         Kind::SortedSet => ExportedContent::SortedSet(scored),
         Kind::Stream => ExportedContent::of_stream(&parts),
     }
