@@ -242,7 +242,7 @@ fn random_and_extreme_data_survives_backup_and_restore_and_export_and_import() {
     wait_for("the expiry", LIMIT, || (source.ok(words!["EXISTS", "brief"]).text() == b"0").then_some(()));
 
     let said = here.exits("restore -n c0 --backup one --namespace default --prefix item --yes", 4);
-    assert!(said.contains("add --into-live"), "{said}");
+    assert!(said.contains("restore -n c0 --into-live --backup BACKUP"), "{said}");
     assert!(!said.contains("remove") && !said.contains("data rm"), "{said}");
 
     let said = here.ok("restore -n c1 --backup one --yes");
