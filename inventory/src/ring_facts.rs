@@ -202,7 +202,8 @@ impl<'a> RingFacts<'a> {
             .max_by_key(|status| status.generation)
     }
 
-    /// Returns the name of the cluster's partner, if it has one that is registered.
+    /// Returns the name of this cluster's standby or primary. Returns `None` if the cluster is not paired, or
+    /// if the other cluster is not in the inventory.
     pub fn partner<'i>(&self, inventory: &'i Inventory) -> Option<&'i ClusterName> {
         let id = self.standby()?.partner_id;
         inventory.clusters.iter().find_map(|(name, cluster)| (cluster.id == id).then_some(name))

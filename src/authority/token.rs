@@ -7,8 +7,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::Authority;
 
-/// Generates a token that names the cluster's staying servers and its authorities. Also returns the hash,
-/// which is all that the cluster stores. A token without servers and authority is only good for planning.
+/// Generates a token that names the cluster's authorities and the servers that are not leaving. Also returns
+/// the hash of its secret, which the cluster stores. Without servers or an authority, the token is unusable.
 pub fn new_token(
     cluster: ClusterId,
     id: TokenId,

@@ -40,8 +40,9 @@ pub async fn observe_pair(
     operation::observe(session, hosts).await
 }
 
-/// Warns if another cluster is paired with the one that `recover` is about to replace. The other
-/// clusters are asked, because a cluster without a quorum does not report its partner.
+/// Warns before `recover` replaces a cluster that has a standby or a primary. The damaged cluster has no
+/// quorum and cannot report its partner, so this function asks all other clusters whether they are paired
+/// with it.
 pub async fn warn_before_recovery(session: &mut Session, cluster: &ClusterName) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let id = inventory.clusters.get(cluster).map(|known| known.id);

@@ -170,11 +170,15 @@ pub fn packed_bytes(value: &impl Serialize) -> usize {
     postcard::experimental::serialized_size(value).unwrap_or(0)
 }
 
-/// Divides items into groups of at most `bytes_max` packed bytes. A larger item gets a group of its own.
-pub fn group_by_size<T: Serialize>(items: impl IntoIterator<Item = T>, bytes_max: usize) -> Vec<Vec<T>> {
+/// Divides items into one or more groups of at most `bytes_max`. A larger item gets a group of its own.
+pub fn group_by_size<T>(
+    items: impl IntoIterator<Item = T>,
+    bytes_max: usize,
+    bytes_of: impl Fn(&T) -> usize,
+) -> Vec<Vec<T>> {
     let (mut groups, mut group, mut bytes) = (Vec::new(), Vec::new(), 0);
     for item in items {
-        let more = packed_bytes(&item);
+        let more = bytes_of(&item);
         if bytes + more > bytes_max && !group.is_empty() {
             groups.push(std::mem::take(&mut group));
             bytes = 0;
@@ -182,7 +186,7 @@ pub fn group_by_size<T: Serialize>(items: impl IntoIterator<Item = T>, bytes_max
         bytes += more;
         group.push(item);
     }
-    groups.extend((!group.is_empty()).then_some(group));
+    groups.push(group);
     groups
 }
 
@@ -194,10 +198,7 @@ impl Edit {
         expires_at_ms: Option<u64>,
         elements: impl IntoIterator<Item = Element>,
     ) -> Vec<Edit> {
-        let mut pieces = group_by_size(elements, EDIT_BYTES);
-        if pieces.is_empty() {
-            pieces.push(Vec::new());
-        }
+        let pieces = group_by_size(elements, EDIT_BYTES, packed_bytes);
         let edit = |(number, elements)| Edit::Collection {
             kind,
             is_new: is_new && number == 0,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use dkc_base::ids::Namespace;
 use dkc_cluster::feed::Marker;
 use dkc_kv::Key;
-use dkc_kv::change::{Change, Slots, group_by_size};
+use dkc_kv::change::{Change, Slots, group_by_size, packed_bytes};
 use dkc_kv::codec::pack;
 use dkc_kv::standby::staging;
 
@@ -43,7 +43,7 @@ pub fn segment_key(queue: u64, number: u32) -> Key {
 
 /// Divides changes into segments.
 pub fn segments(changes: Vec<Change>) -> Vec<Vec<Change>> {
-    group_by_size(changes, SEGMENT_BYTES)
+    if changes.is_empty() { Vec::new() } else { group_by_size(changes, SEGMENT_BYTES, packed_bytes) }
 }
 
 /// Moves the flushes to the front, joins adjacent ones, and drops the changes that they make void.

@@ -132,7 +132,7 @@ impl Stream<'_> {
         let is_due =
             progress.uploads.stored_ms().is_none() || progress.opened_at.elapsed() + interval > SEGMENT_SPAN;
         if progress.open_bytes >= SEGMENT_BYTES || is_due && progress.uploads.is_empty() {
-            // The file of recipients may change at any time. If it is unreadable, the recipients stay.
+            // The file of recipients may change at any time. While it is unreadable, the old keys apply.
             if let Ok(recipients) = recipients(self.session, self.how) {
                 progress.uploads.recipients = recipients.into();
             }

@@ -5,6 +5,7 @@
 mod writes;
 
 use dkc_kv::Recache;
+use dkc_kv::change::group_by_size;
 use dkc_kv::operation::stream::{StreamPart, entry_value_bytes};
 use serde::{Deserialize, Serialize};
 
@@ -149,23 +150,7 @@ fn pieces<T>(
     bytes_of: impl Fn(&T) -> usize,
     content: fn(Vec<T>) -> ExportedContent,
 ) -> Vec<ExportedContent> {
-    split(all, bytes_max, bytes_of).into_iter().map(content).collect()
-}
-
-/// Splits elements into one or more pieces, each with a single element or with at most `bytes_max`.
-fn split<T>(all: Vec<T>, bytes_max: usize, bytes_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
-    let (mut pieces, mut piece, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for element in all {
-        let more = bytes_of(&element);
-        if bytes + more > bytes_max && !piece.is_empty() {
-            pieces.push(std::mem::take(&mut piece));
-            bytes = 0;
-        }
-        bytes += more;
-        piece.push(element);
-    }
-    pieces.push(piece);
-    pieces
+    group_by_size(all, bytes_max, bytes_of).into_iter().map(content).collect()
 }
 
 impl ExportedRecord {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
+use dkc_kv::change::group_by_size;
 use dkc_kv::operation::stream::{NAME_MAX_BYTES, StreamId, StreamPart};
 use dkc_kv::operation::{
     Act, AddHow, End, FieldAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct,
@@ -17,7 +18,7 @@ use dkc_kv::{
     StoreMode, Write,
 };
 
-use super::{Blob, ELEMENT_REST_BYTES, ExportedContent, ExportedRecord, split};
+use super::{Blob, ELEMENT_REST_BYTES, ExportedContent, ExportedRecord};
 
 /// The maximum bytes of keys and elements in one write of a collection. It fits with any `value_max_bytes`.
 const PIECE_BYTES: usize = OPERATIONS_ROOM_BYTES * 3 / 4;
@@ -131,7 +132,7 @@ impl Packer<'_> {
 fn pieces(content: &ExportedContent, bytes_max: usize) -> Result<Vec<Vec<Act>>, String> {
     let size = |bytes: &Bytes| ELEMENT_REST_BYTES + bytes.len();
     let hash = |fields: Result<Vec<Field>, String>| {
-        let pieces = split(fields?, bytes_max, |(field, value, _)| size(field) + size(value));
+        let pieces = group_by_size(fields?, bytes_max, |(field, value, _)| size(field) + size(value));
         Ok(pieces.into_iter().map(set_fields).collect())
     };
     let acts: Vec<Act> = match content {
@@ -150,31 +151,31 @@ fn pieces(content: &ExportedContent, bytes_max: usize) -> Result<Vec<Vec<Act>>, 
         ExportedContent::List(all) => {
             let push =
                 |elements| Act::List(ListAct::Push { end: End::Right, elements, only_if_present: false });
-            split(all.iter().map(bytes).collect::<Result<_, _>>()?, bytes_max, size)
+            group_by_size(all.iter().map(bytes).collect::<Result<Vec<_>, _>>()?, bytes_max, size)
                 .into_iter()
                 .map(push)
                 .collect()
         }
         ExportedContent::Set(all) => {
             let add = |members| Act::Set(SetAct::Add { members });
-            split(all.iter().map(name).collect::<Result<_, _>>()?, bytes_max, size)
+            group_by_size(all.iter().map(name).collect::<Result<Vec<_>, _>>()?, bytes_max, size)
                 .into_iter()
                 .map(add)
                 .collect()
         }
         ExportedContent::SortedSet(all) => {
             let element = |(member, text): &(Blob, String)| Ok((score(text)?, name(member)?));
-            let all = all.iter().map(element).collect::<Result<_, String>>()?;
+            let all = all.iter().map(element).collect::<Result<Vec<_>, String>>()?;
             let add = |elements| Act::SortedSet(SortedSetAct::Add { how: AddHow::default(), elements });
-            split(all, bytes_max, |(_, member)| size(member)).into_iter().map(add).collect()
+            group_by_size(all, bytes_max, |(_, member)| size(member)).into_iter().map(add).collect()
         }
         ExportedContent::Stream(all) => {
-            let all = all.iter().map(stream_part).collect::<Result<_, _>>()?;
+            let all = all.iter().map(stream_part).collect::<Result<Vec<_>, _>>()?;
             let part_size = |part: &StreamPart<Bytes>| {
                 4 * ELEMENT_REST_BYTES + part.texts().into_iter().map(size).sum::<usize>()
             };
             let import = |parts| Act::Stream(StreamAct::Import(parts));
-            split(all, bytes_max, part_size).into_iter().map(import).collect()
+            group_by_size(all, bytes_max, part_size).into_iter().map(import).collect()
         }
     };
     Ok(acts.into_iter().map(|act| vec![act]).collect())
