@@ -243,75 +243,123 @@ pub fn revoke(
     let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);
     let token = living_token(inventory, observed, name, uuid);
-    let mut steps = Steps::default();
-    let mut step = |action| steps.ring(Phase::Finish, endpoints(inventory, observed, name), action);
-    let is_revoked = facts.view.revoked.contains_key(&uuid);
-    if !is_revoked {
-        step(ClusterAction::RevokeSlave { uuid, id, by: request.holder.clone() });
-        plan.impact = vec![
+    let mut builder =
+        RevocationBuilder { inventory, observed, request, uuid, id, plan, steps: Steps::default() };
+    if !facts.view.revoked.contains_key(&uuid) {
+        builder.revoke_slave();
+    }
+    if let Some(token) = token.as_ref().filter(|_| request.with_token) {
+        builder.revoke_token(token);
+    }
+    if let Some(partner) = facts.partner(inventory) {
+        if request.with_token && token.is_none() {
+            builder.plan.impact.push(format!(
+                "{name} has no valid token of this slave; if it joined {partner}, revoke its token there: token list -n {partner}"
+            ));
+        }
+        builder.revoke_in_partner(partner);
+    }
+    let RevocationBuilder { mut plan, steps, .. } = builder;
+    plan.steps = steps.numbered();
+    if plan.steps.is_empty() {
+        return Ok(plan);
+    }
+    let remaining = token.filter(|_| !request.with_token);
+    plan.impact.extend(remaining.as_ref().map(valid_token_warning));
+    plan.undo = revocation_undo(inventory, id, remaining.is_some());
+    Ok(plan)
+}
+
+/// Builds the steps of a revocation, and the lines that describe their impact.
+struct RevocationBuilder<'a> {
+    inventory: &'a Inventory,
+    observed: &'a ObservedState,
+    request: &'a RevokeRequest,
+    uuid: NodeUuid,
+    id: SlaveId,
+    plan: Plan,
+    steps: Steps,
+}
+
+impl RevocationBuilder<'_> {
+    fn revoke_slave(&mut self) {
+        let request = self.request;
+        self.slave_step(&request.cluster);
+        self.plan.impact.extend([
             format!(
                 "every server disconnects slave {} within seconds, permanently; its applications get errors",
                 request.slave
             ),
             "nothing is deleted from its host, including data that it has already read".into(),
-        ];
+        ]);
     }
-    let ended = token.as_ref().filter(|_| request.with_token);
-    if let Some(token) = ended {
-        step(ClusterAction::RevokeToken { id: token.id, by: request.holder.clone() });
-        plan.impact.push(format!("the token {} is permanently revoked", token.id));
+
+    fn revoke_token(&mut self, token: &TokenView) {
+        let request = self.request;
+        self.step(&request.cluster, ClusterAction::RevokeToken { id: token.id, by: request.holder.clone() });
+        self.plan.impact.push(format!("the token {} is permanently revoked", token.id));
         if token.is_reusable() {
-            plan.impact
+            self.plan
+                .impact
                 .push("it is reusable, so all other slaves that joined with it are cut off, too".into());
         }
     }
-    let partner = facts.partner(inventory);
-    if let Some(partner) = partner.filter(|_| request.with_token && token.is_none()) {
-        plan.impact.push(format!(
-            "{name} has no valid token of this slave; if it joined {partner}, revoke its token there: token list -n {partner}"
-        ));
-    }
-    // A slave has the same identity in the partner of its cluster.
-    match partner.map(|partner| (partner, RingFacts::of(inventory, observed, partner))) {
-        Some((partner, Some(theirs))) if !theirs.view.revoked.contains_key(&uuid) => {
-            let action = ClusterAction::RevokeSlave { uuid, id, by: request.holder.clone() };
-            steps.ring(Phase::Finish, endpoints(inventory, observed, partner), action);
-            plan.impact.push(format!("the partner cluster {partner} revokes the slave too"));
+
+    /// Revokes the slave in the partner of its cluster, where it has the same identity.
+    fn revoke_in_partner(&mut self, partner: &ClusterName) {
+        let uuid = self.uuid;
+        let Some(facts) = RingFacts::of(self.inventory, self.observed, partner) else {
+            self.plan.impact.push(format!(
+                "the partner cluster {partner} does not answer; when it does, run: tls revoke -n {partner} --slave {uuid}"
+            ));
+            return;
+        };
+        if !facts.view.revoked.contains_key(&uuid) {
+            self.slave_step(partner);
+            self.plan.impact.push(format!("the partner cluster {partner} revokes the slave too"));
             // The two rings have unrelated versions, and a revocation depends on neither.
-            plan.ring_version = None;
+            self.plan.ring_version = None;
         }
-        Some((partner, None)) => plan.impact.push(format!(
-            "the partner cluster {partner} does not answer; when it does, run: tls revoke -n {partner} --slave {uuid}"
-        )),
-        _ => {}
     }
-    plan.steps = steps.numbered();
-    if plan.steps.is_empty() {
-        return Ok(plan);
+
+    fn slave_step(&mut self, cluster: &ClusterName) {
+        let action =
+            ClusterAction::RevokeSlave { uuid: self.uuid, id: self.id, by: self.request.holder.clone() };
+        self.step(cluster, action);
     }
-    let left = token.filter(|_| !request.with_token);
-    if let Some(token) = left.as_ref().filter(|token| token.is_reusable()) {
-        plan.impact.push(format!(
+
+    fn step(&mut self, cluster: &ClusterName, action: ClusterAction) {
+        self.steps.ring(Phase::Finish, endpoints(self.inventory, self.observed, cluster), action);
+    }
+}
+
+/// Warns that the token of a revoked slave can still enrol slaves.
+fn valid_token_warning(token: &TokenView) -> String {
+    if token.is_reusable() {
+        format!(
             "its reusable token {} is still valid: anyone who has it can join again; --with-token revokes it \
              and cuts off all its slaves",
             token.id
-        ));
-    } else if let Some(token) = &left {
-        plan.impact.push(format!(
+        )
+    } else {
+        format!(
             "its token {} is still valid ({} of {} uses left): anyone who has it can join again; \
              --with-token revokes it, too",
             token.id, token.uses_left, token.uses
-        ));
+        )
     }
-    plan.undo = match (inventory.slaves.contains_key(&id), left) {
+}
+
+/// Describes how the host of a revoked slave gets a new identity.
+fn revocation_undo(inventory: &Inventory, id: SlaveId, has_valid_token: bool) -> String {
+    match (inventory.slaves.contains_key(&id), has_valid_token) {
         (true, _) => format!(
             "not possible for this identity; with another one: destroy slave --id {id}, unregister slave --id {id}, register slave, \
              deploy"
         ),
-        (false, Some(_)) => "not possible for this identity; its host can join again with its token".into(),
-        (false, None) => "not possible for this identity; its host can join again with another token".into(),
-    };
-    Ok(plan)
+        (false, true) => "not possible for this identity; its host can join again with its token".into(),
+        (false, false) => "not possible for this identity; its host can join again with another token".into(),
+    }
 }
 
 /// Returns the token with which the slave joined, if that token can still enrol other slaves.
