@@ -62,28 +62,47 @@ enum Form {
     RdbValkey,
 }
 
+impl Form {
+    /// Returns the servers that must be able to read the RDB file, or `None` for the other formats.
+    fn rdb_audience(self) -> Option<Audience> {
+        match self {
+            Form::Json | Form::Redis | Form::Memcached => None,
+            Form::Rdb => Some(Audience::Both),
+            Form::RdbRedis => Some(Audience::Redis),
+            Form::RdbValkey => Some(Audience::Valkey),
+        }
+    }
+}
+
 pub async fn run(
     session: &Session,
     server: &mut Server,
     cluster: &ClusterName,
     args: Args,
 ) -> Result<(), CommandError> {
-    let mut sink = Sink::open(session, args.to.as_deref())?;
+    let sink = Sink::open(session, args.to.as_deref())?;
     if args.format == Form::Json
         && args.to.as_ref().is_some_and(|path| path.extension() == Some("rdb".as_ref()))
     {
         session.ui.warn("this file gets lines of JSON; for an RDB file, add --format rdb");
     }
-    let audience = match args.format {
-        Form::Json | Form::Redis | Form::Memcached => None,
-        Form::Rdb => Some(Audience::Both),
-        Form::RdbRedis => Some(Audience::Redis),
-        Form::RdbValkey => Some(Audience::Valkey),
-    };
-    if let Some(audience) = audience {
-        return export_rdb::run(session, server, cluster, RdbExport::new(audience, args.prefix.into()), sink)
-            .await;
+    match args.format.rdb_audience() {
+        Some(audience) => {
+            let export = RdbExport::new(audience, args.prefix.into());
+            export_rdb::run(session, server, cluster, export, sink).await
+        }
+        None => export_records(session, server, cluster, args, sink).await,
     }
+}
+
+/// Writes the records as lines of JSON or as commands, while it reads them page by page.
+async fn export_records(
+    session: &Session,
+    server: &mut Server,
+    cluster: &ClusterName,
+    args: Args,
+    mut sink: Sink<'_>,
+) -> Result<(), CommandError> {
     if args.format == Form::Json {
         sink.write(lines::header_line(cluster, &server.namespace).as_bytes())?;
     }
@@ -121,11 +140,17 @@ pub async fn run(
         progress.end(&task, &numbers::count(records - left_out, "record"), true);
     }
     warn_of_flags(session, redis.with_flags);
-    if !redis.lost.is_empty() {
+    check_complete(redis.lost, left_out)
+}
+
+/// Fails if the format could not represent everything. `lost` has a line for each stream that lost pending
+/// entries, and `left_out` counts the records that are missing entirely.
+fn check_complete(lost: Vec<String>, left_out: u64) -> Result<(), CommandError> {
+    if !lost.is_empty() {
         let error = CommandError::new(&codes::DATA_REFUSED, "pending entries of large streams are left out")
             .now("everything else is exported")
             .next("data export --format json     (everything)");
-        return Err(redis.lost.into_iter().fold(error, CommandError::cause));
+        return Err(lost.into_iter().fold(error, CommandError::cause));
     }
     match left_out {
         0 => Ok(()),
