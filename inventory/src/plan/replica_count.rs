@@ -7,13 +7,13 @@
 //! are down, so it could otherwise keep the only replica of a tablet on one of them.
 
 use dkc_base::ids::{ClusterName, MemberNo};
-use dkc_cluster::meta::MemberChange;
+use dkc_cluster::meta::{MemberChange, MembershipOperation, OperationId};
 
 use super::apply::{ApplyRequest, apply};
 use super::cluster_state::{failures, tolerated};
 use super::steps::{Phase, Steps};
 use super::take_over::{self, Continuation};
-use super::{ClusterAction, Danger, Endpoint, Lock, Operation, Plan, PlanRefusals, Refusal};
+use super::{ClusterAction, Danger, Endpoint, Lock, Operation, Plan, PlanRefusals, Refusal, Step};
 use crate::config_drift::can_change_replicas;
 use crate::edit::plural;
 use crate::error_ids;
@@ -87,52 +87,35 @@ impl ReplicaChange<'_> {
         }
 
         let (before, after) = self.copies(&facts, wanted);
-        let healthy =
-            |copies| ClusterAction::WaitHealthy { failures: (tolerated(copies) as u32).min(META_TOLERATES) };
-        let id = match continuation {
-            Some(Continuation::Own(id)) => id,
-            _ => self.lock.id,
-        };
-        let begin = ClusterAction::BeginOperation {
-            cluster: name.clone(),
-            id,
-            holder: self.lock.holder.clone(),
-            what,
-        };
-        let mut actions = match (continuation, begun) {
-            (Some(Continuation::Left { .. }), Some(begun)) => {
-                take_over::take_over(begun, name, self.lock).into()
-            }
-            (Some(_), _) => vec![begin],
-            (None, _) => vec![healthy(before), begin],
-        };
-        let change = MemberChange::SetReplicas { replicas: wanted };
-        actions.extend([
-            ClusterAction::ChangeMembers {
-                operation: Some(id),
-                change,
-                about: format!("set replicas to {wanted}"),
-            },
-            ClusterAction::MergeReplicas { operation: id, replicas: wanted },
-            healthy(after),
-            ClusterAction::EndOperation { id },
-        ]);
-        // A joining server has not answered yet, but it runs when this stage begins.
-        let endpoint = |node: &NodeName| {
-            let host = inventory.host_of(node)?;
-            Some(Endpoint { dir: node_dir(&observed.facts(&host)?.root, node), host })
-        };
-        let (mut steps, endpoints) = (Steps::default(), Vec::from_iter(staying.iter().filter_map(endpoint)));
-        actions.into_iter().for_each(|action| steps.ring(Phase::Merge, endpoints.clone(), action));
-
+        let (id, mut actions) = self.lock_actions(begun.zip(continuation), what, before);
+        actions.extend(change_actions(id, wanted, after));
         let mut plan = Plan::new(inventory, self.operation, Danger::Disruptive);
-        plan.steps = steps.numbered();
+        plan.steps = merge_steps(inventory, observed, &staying, actions);
         plan.impact.push(self.impact(&facts, wanted));
         if after < before {
             plan.base = self.base;
             plan.confirm_loss(name);
         }
         Ok(Some(plan))
+    }
+
+    /// Returns the operation's id and the actions that acquire the ring's lock for it. `interrupted` is the
+    /// change that this plan continues, and `copies` is the number of replicas before the change.
+    fn lock_actions(
+        &self,
+        interrupted: Option<(&MembershipOperation, Continuation)>,
+        what: String,
+        copies: u32,
+    ) -> (OperationId, Vec<ClusterAction>) {
+        let (cluster, holder) = (self.cluster.clone(), self.lock.holder.clone());
+        let begin = |id| ClusterAction::BeginOperation { cluster, id, holder, what };
+        match interrupted {
+            Some((_, Continuation::Own(id))) => (id, vec![begin(id)]),
+            Some((begun, Continuation::Left { .. })) => {
+                (self.lock.id, Vec::from(take_over::take_over(begun, self.cluster, self.lock)))
+            }
+            None => (self.lock.id, vec![wait_healthy(copies), begin(self.lock.id)]),
+        }
     }
 
     fn leaving(&self) -> &[MemberNo] {
@@ -196,4 +179,40 @@ impl ReplicaChange<'_> {
         }
         words + "; after this, the servers cannot be rolled back to 0.2.0 or earlier"
     }
+}
+
+/// Returns the actions that set the number, wait for the merge and release the lock. `copies` is the number
+/// of replicas that each tablet then has.
+fn change_actions(id: OperationId, wanted: u32, copies: u32) -> [ClusterAction; 4] {
+    [
+        ClusterAction::ChangeMembers {
+            operation: Some(id),
+            change: MemberChange::SetReplicas { replicas: wanted },
+            about: format!("set replicas to {wanted}"),
+        },
+        ClusterAction::MergeReplicas { operation: id, replicas: wanted },
+        wait_healthy(copies),
+        ClusterAction::EndOperation { id },
+    ]
+}
+
+fn wait_healthy(copies: u32) -> ClusterAction {
+    ClusterAction::WaitHealthy { failures: (tolerated(copies) as u32).min(META_TOLERATES) }
+}
+
+/// Turns the actions into steps that are sent to these servers.
+fn merge_steps(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    servers: &[NodeName],
+    actions: Vec<ClusterAction>,
+) -> Vec<Step> {
+    // A joining server has not answered yet, but it runs when this stage begins.
+    let endpoint = |node: &NodeName| {
+        let host = inventory.host_of(node)?;
+        Some(Endpoint { dir: node_dir(&observed.facts(&host)?.root, node), host })
+    };
+    let (mut steps, endpoints) = (Steps::default(), Vec::from_iter(servers.iter().filter_map(endpoint)));
+    actions.into_iter().for_each(|action| steps.ring(Phase::Merge, endpoints.clone(), action));
+    steps.numbered()
 }
