@@ -189,58 +189,16 @@ pub fn promote_standby(
     is_forced: bool,
 ) -> Result<Plan, PlanRefusals> {
     let status = paired(inventory, observed, cluster)?;
+    if status.role == ClusterRole::Primary {
+        return Ok(Plan::new(inventory, operation, Danger::Read));
+    }
+    check_promotion(cluster, status, is_forced)?;
     let partner = &status.partner;
     let mut plan =
         Plan::new(inventory, operation, if is_forced { Danger::LosesData } else { Danger::Disruptive });
-    match (status.role, status.moment_ms, &status.trouble) {
-        (ClusterRole::Primary, ..) => return Ok(Plan::new(inventory, operation, Danger::Read)),
-        (ClusterRole::Standby, None, _) => {
-            return Err(refuse(
-                format!("{cluster} has no complete copy yet"),
-                format!("standby status -n {cluster}"),
-            ));
-        }
-        _ if is_forced => {}
-        (ClusterRole::Fenced, ..) => {
-            let what = format!("{cluster} is fenced, and lacks the writes that {partner} has accepted since");
-            return Err(refuse(
-                what,
-                format!("let it catch up first: standby create -n {partner} --as {cluster}"),
-            ));
-        }
-        (_, _, None) if status.copied_percent.is_some() => {
-            let what = format!("{cluster} is still comparing its keys with those of {partner}");
-            return Err(refuse(what, format!("wait until it follows again: standby status -n {cluster}")));
-        }
-        (_, _, Some(trouble)) => {
-            let advice = format!(
-                "if {partner} is lost, accept the loss of its last writes: standby promote -n {cluster} --force"
-            );
-            return Err(refuse(format!("{cluster} cannot follow {partner}: {trouble}"), advice));
-        }
-        _ => {}
-    }
-    if is_forced && status.role == ClusterRole::Standby && status.trouble.is_none() {
-        plan.impact
-            .push(format!("{cluster} reports no problem with {partner}; without --force, no write is lost"));
-    }
     if is_forced {
         plan.confirm = Some(format!("{cluster}@g{}", inventory.generation));
-        plan.impact.push(match status.moment_ms.zip(status.lag_ms) {
-            Some((moment_ms, lag_ms)) => {
-                let moment = humantime::format_rfc3339_seconds(
-                    std::time::UNIX_EPOCH + std::time::Duration::from_millis(moment_ms),
-                );
-                format!(
-                    "writes that {partner} accepted after {moment}, {} s ago, will be missing",
-                    lag_ms / 1000
-                )
-            }
-            None => format!("writes that {partner} accepted since {cluster} was fenced will be missing"),
-        });
-        plan.impact.push(format!(
-            "{partner} may accept writes until {cluster} reaches and fences it; stop it if you can"
-        ));
+        plan.impact.extend(forced_impact(cluster, status));
     } else {
         plan.impact.push(format!(
             "writes pause briefly, none is lost, and {partner} refuses all requests afterwards"
@@ -254,6 +212,60 @@ pub fn promote_standby(
     plan.undo = format!("standby create -n {cluster} --as {partner}, then standby promote -n {partner}");
     one_step(&mut plan, inventory, observed, cluster, ClusterAction::Promote { is_forced });
     Ok(plan)
+}
+
+/// Refuses a standby without a complete copy. Unless the promotion is forced, it also refuses a cluster that
+/// cannot catch up with its partner.
+fn check_promotion(
+    cluster: &ClusterName,
+    status: &StandbyStatus,
+    is_forced: bool,
+) -> Result<(), PlanRefusals> {
+    let partner = &status.partner;
+    let (what, advice) = match (status.role, status.moment_ms, &status.trouble) {
+        (ClusterRole::Standby, None, _) => {
+            (format!("{cluster} has no complete copy yet"), format!("standby status -n {cluster}"))
+        }
+        _ if is_forced => return Ok(()),
+        (ClusterRole::Fenced, ..) => (
+            format!("{cluster} is fenced, and lacks the writes that {partner} has accepted since"),
+            format!("let it catch up first: standby create -n {partner} --as {cluster}"),
+        ),
+        (_, _, None) if status.copied_percent.is_some() => (
+            format!("{cluster} is still comparing its keys with those of {partner}"),
+            format!("wait until it follows again: standby status -n {cluster}"),
+        ),
+        (_, _, Some(trouble)) => (
+            format!("{cluster} cannot follow {partner}: {trouble}"),
+            format!(
+                "if {partner} is lost, accept the loss of its last writes: standby promote -n {cluster} --force"
+            ),
+        ),
+        _ => return Ok(()),
+    };
+    Err(refuse(what, advice))
+}
+
+/// Describes the writes that a forced promotion loses.
+fn forced_impact(cluster: &ClusterName, status: &StandbyStatus) -> Vec<String> {
+    let partner = &status.partner;
+    let mut lines = Vec::new();
+    if status.role == ClusterRole::Standby && status.trouble.is_none() {
+        lines.push(format!("{cluster} reports no problem with {partner}; without --force, no write is lost"));
+    }
+    lines.push(match status.moment_ms.zip(status.lag_ms) {
+        Some((moment_ms, lag_ms)) => {
+            let moment = humantime::format_rfc3339_seconds(
+                std::time::UNIX_EPOCH + std::time::Duration::from_millis(moment_ms),
+            );
+            format!("writes that {partner} accepted after {moment}, {} s ago, will be missing", lag_ms / 1000)
+        }
+        None => format!("writes that {partner} accepted since {cluster} was fenced will be missing"),
+    });
+    lines.push(format!(
+        "{partner} may accept writes until {cluster} reaches and fences it; stop it if you can"
+    ));
+    lines
 }
 
 /// Returns the running slaves of a cluster that have no connection to its partner.
