@@ -77,15 +77,8 @@ impl<'a> Membership<'a> {
             node_steps(steps, self.inventory, &deploy, &authorities, place);
         }
         for server in self.to_bring_in() {
-            let entry = self.inventory.server_entry(server);
             if self.facts.view.ring.node(server.node_id).is_none() {
-                let change = MemberChange::RegisterNode {
-                    node_id: entry.node_id,
-                    uuid: entry.node_uuid,
-                    number: entry.number,
-                    address: entry.address,
-                    zone: entry.zone,
-                };
+                let change = MemberChange::register(&self.inventory.server_entry(server));
                 let about = format!("register No.{} ({}) in the ring", server.number, server.address);
                 self.change(steps, Phase::Register, change, about);
             }

@@ -2,7 +2,7 @@
 //! meta state, so that what the plan shows is what the meta group would do.
 
 use dkc_base::ids::{MemberNo, NodeId, TabletId};
-use dkc_cluster::config::Vocabulary;
+use dkc_cluster::config::{ServerEntry, Vocabulary};
 use dkc_cluster::control::{MetaView, RoleStatus, TabletStatus, TokensView};
 use dkc_cluster::meta::{InitialMember, MemberChange, MetaCommand, MetaReply, MetaState, OperationId};
 use dkc_inventory::autoscale::{self, Decision, Rules, Scaler};
@@ -62,8 +62,8 @@ impl Stage {
     }
 
     pub fn register(&mut self, server: Server) {
-        let Server { node_id, node_uuid: uuid, number, address, .. } = server;
-        self.change(MemberChange::RegisterNode { node_id, uuid, number, address, zone: None });
+        let Server { node_id, node_uuid, number, address, .. } = server;
+        self.change(MemberChange::register(&ServerEntry { number, node_id, node_uuid, address, zone: None }));
     }
 
     /// Every server that is up says what the ring is.

@@ -107,14 +107,7 @@ impl Lab {
         let number = self.servers.len() as u32 + 1;
         let known: Vec<ServerEntry> = self.servers.iter().map(|server| server.entry.clone()).collect();
         let entry = entry(number);
-        let register = MemberChange::RegisterNode {
-            node_id: entry.node_id,
-            uuid: entry.node_uuid,
-            number: entry.number,
-            address: entry.address.clone(),
-            zone: None,
-        };
-        let registered = self.servers[at].change(register);
+        let registered = self.servers[at].change(MemberChange::register(&entry));
         assert_eq!(registered, ControlReply::Registered { node_id: entry.node_id });
         self.make(&entry, &known, false);
         let new = self.servers.len() - 1;

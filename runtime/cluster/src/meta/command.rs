@@ -315,6 +315,17 @@ pub enum MemberChange {
 }
 
 impl MemberChange {
+    /// Returns the change that registers this server with the ring.
+    pub fn register(entry: &ServerEntry) -> MemberChange {
+        MemberChange::RegisterNode {
+            node_id: entry.node_id,
+            uuid: entry.node_uuid,
+            number: entry.number,
+            address: entry.address.clone(),
+            zone: entry.zone.clone(),
+        }
+    }
+
     /// Returns the name of the change as operators see it, such as `SERVICEIN`.
     pub fn word(&self) -> &'static str {
         match self {

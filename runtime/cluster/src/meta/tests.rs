@@ -3,6 +3,7 @@
 use dkc_base::ids::RingVersion;
 
 use super::*;
+use crate::config::ServerEntry;
 use crate::ring::{PlaceNode, members_after, placement_after};
 
 const TABLETS: u16 = 12;
@@ -19,14 +20,18 @@ fn address(n: u64) -> NodeAddress {
     format!("10.77.{}.{}:8020", (10 + n) / 256, (10 + n) % 256).parse().unwrap()
 }
 
-fn founder(n: u64) -> InitialMember {
-    InitialMember {
-        node_id: NodeId(n),
-        uuid: uuid(n),
+fn server_entry(n: u64) -> ServerEntry {
+    ServerEntry {
         number: MemberNo(n as u32),
+        node_id: NodeId(n),
+        node_uuid: uuid(n),
         address: address(n),
         zone: None,
     }
+}
+
+fn founder(n: u64) -> InitialMember {
+    InitialMember::from(&server_entry(n))
 }
 
 fn found(members: u64) -> MetaCommand {
@@ -41,13 +46,7 @@ pub(super) fn founded(members: u64) -> MetaState {
 }
 
 pub(super) fn register(n: u64) -> MemberChange {
-    MemberChange::RegisterNode {
-        node_id: NodeId(n),
-        uuid: uuid(n),
-        number: MemberNo(n as u32),
-        address: address(n),
-        zone: None,
-    }
+    MemberChange::register(&server_entry(n))
 }
 
 pub(super) fn change(state: &mut MetaState, change: MemberChange) -> String {

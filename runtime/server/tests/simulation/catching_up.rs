@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::clients::{Client, key};
 use crate::cluster::Cluster;
-use crate::operators::{newest_ring, register};
+use crate::operators::newest_ring;
 
 const KEYS: u32 = 200;
 const VALUE_BYTES: usize = 1_000;
@@ -52,7 +52,7 @@ async fn moves() -> bool {
     let replace = async {
         let (entry, old) = (cluster.fresh(), cluster.all()[2].id());
         let (node, first) = (entry.node_id, cluster.all()[0].clone());
-        let registered = first.change(None, register(&entry)).await;
+        let registered = first.change(None, MemberChange::register(&entry)).await;
         assert!(matches!(registered, Some(ControlReply::Registered { .. })), "{registered:?}");
         cluster.deploy(entry).start().await;
         slow_down(&cluster);

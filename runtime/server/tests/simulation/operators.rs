@@ -75,24 +75,16 @@ async fn grow(cluster: &Cluster, record: &Record) {
         return;
     }
     let entry = cluster.fresh();
-    if !matches!(ask(cluster, record, register(&entry)).await, Some(ControlReply::Registered { .. })) {
+    if !matches!(
+        ask(cluster, record, MemberChange::register(&entry)).await,
+        Some(ControlReply::Registered { .. })
+    ) {
         return;
     }
     let node = entry.node_id;
     cluster.deploy(entry).start().await;
     record.count("nodes grown");
     ask(cluster, record, MemberChange::ServiceIn { node }).await;
-}
-
-/// Returns the change that registers this server with the ring.
-pub fn register(entry: &ServerEntry) -> MemberChange {
-    MemberChange::RegisterNode {
-        node_id: entry.node_id,
-        uuid: entry.node_uuid,
-        number: entry.number,
-        address: entry.address.clone(),
-        zone: entry.zone.clone(),
-    }
 }
 
 async fn shrink(cluster: &Cluster, record: &Record) {
@@ -200,10 +192,10 @@ async fn zombie(cluster: &Cluster, record: &Record) {
 pub async fn same_name_again(cluster: &Cluster, record: &Record) {
     let Some(member) = pick(&cluster.of_fate(Fate::Removed)) else { return };
     let fresh = cluster.fresh();
-    let by_uuid = register(&ServerEntry { node_uuid: member.entry.node_uuid, ..fresh.clone() });
+    let by_uuid = MemberChange::register(&ServerEntry { node_uuid: member.entry.node_uuid, ..fresh.clone() });
     let is_taken = is_ok(&ask(cluster, record, by_uuid).await);
     record.comebacks.borrow_mut().push(Comeback::Registered { is_taken });
-    let by_id = register(&ServerEntry { node_id: member.id(), ..fresh });
+    let by_id = MemberChange::register(&ServerEntry { node_id: member.id(), ..fresh });
     let is_taken = is_ok(&ask(cluster, record, by_id).await);
     record.comebacks.borrow_mut().push(Comeback::IdAskedFor { is_taken });
 }

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::clients::{Client, key};
 use crate::cluster::Cluster;
 use crate::leases::seeds_with;
-use crate::operators::{newest_ring, register};
+use crate::operators::newest_ring;
 
 const SEEDS: u64 = 20;
 const TABLETS: u16 = 6;
@@ -76,7 +76,7 @@ async fn longest_write_and_lag_during_a_grow() -> (Duration, Duration) {
     cluster.found().await.expect("it is founded");
     let (entry, first) = (cluster.fresh(), cluster.all()[0].clone());
     let node_id = entry.node_id;
-    first.change(None, register(&entry)).await;
+    first.change(None, MemberChange::register(&entry)).await;
     cluster.deploy(entry).start().await;
     cluster.all().iter().for_each(|member| world().disk(member.host()).lock().is_steady = true);
     world().network().set_regions(4, ROUND_TRIP);

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use crate::clients::{Client, client_host, key, number_of};
 use crate::cluster::{Cluster, Member};
 use crate::number;
-use crate::operators::{newest_ring, register};
+use crate::operators::newest_ring;
 
 const SERVERS: u64 = 60;
 const TABLETS_PER_SERVER: u64 = 2;
@@ -287,7 +287,7 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
 
     let entry = ring.cluster.fresh();
     let node = entry.node_id;
-    ring.change(register(&entry)).await;
+    ring.change(MemberChange::register(&entry)).await;
     ring.cluster.deploy(entry).start().await;
     ring.serves(node, ServiceState::ServiceIn).await;
     assert_eq!(server(&last).meta().state().format_version(), 6, "the leader has computed the placement");
