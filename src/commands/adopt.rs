@@ -8,7 +8,6 @@ use dkc_cluster::config::{NodeConfig, Role, layout};
 use dkc_inventory::edit::{self, AdoptSlave};
 use dkc_inventory::model::{Inventory, NodeName, Slave, this_machine};
 use dkc_inventory::observed::{HostView, NodeView, ObservedState};
-use dkc_inventory::plan::Target;
 
 use super::joined_slave;
 use super::token::tokens_of;
@@ -44,8 +43,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let Args::Slave { of, id, host, dir } = args;
     let cluster = session.cluster_name(of.name.as_ref())?;
     let inventory = session.inventory()?;
-    let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-    let mut hosts: BTreeSet<HostAddress> = everyone.hosts(&inventory).map_err(operation::refused("adopt"))?;
+    let mut hosts: BTreeSet<HostAddress> = operation::cluster_hosts("adopt", &inventory, &cluster)?;
     let place = host.clone().unwrap_or_else(this_machine);
     hosts.insert(place.clone());
     let node = NodeName::Slave(cluster.clone(), id);

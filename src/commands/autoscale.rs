@@ -13,7 +13,7 @@ use dkc_inventory::autoscale::{self, Decision, Rules, Scaler, UsageSample};
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan, Target};
+use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan};
 use serde::Serialize;
 
 use super::change_members::{self, MemberChanges};
@@ -108,8 +108,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let rules = rules(&args)?;
     let name = session.cluster_name(args.of.name.as_ref())?;
     let inventory = session.inventory()?;
-    let target = Target::Servers { cluster: name.clone(), numbers: Vec::new() };
-    target.nodes(&inventory).map_err(operation::refused("autoscale"))?;
+    operation::cluster_servers("autoscale", &inventory, &name)?;
     SelectorMatches::parse(&inventory, &args.spares)?;
     check_consent(session)?;
     let cut_off = if session.settings.dry_run { None } else { own_cut_off(session, &name, &inventory) };

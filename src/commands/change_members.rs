@@ -112,8 +112,7 @@ pub async fn observe_with(
     cluster: &ClusterName,
     come: &[NodeAddress],
 ) -> Result<(EditOutcome, ObservedState), CommandError> {
-    let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-    let hosts = everyone.hosts(&edited.inventory).map_err(operation::refused(verb))?;
+    let hosts = operation::cluster_hosts(verb, &edited.inventory, cluster)?;
     let timeout = session.timeout();
     let scope = || Scope {
         wants_manager: true,

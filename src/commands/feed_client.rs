@@ -8,7 +8,6 @@ use dkc_cluster::feed::{
     ChangeCursor, ChangesRequest, ConsumerReport, EntryChanges, FeedPosition, FeedReply, FeedRequest, Marker,
     marker_interval,
 };
-use dkc_inventory::plan::Target;
 
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -133,8 +132,7 @@ impl<'s> FeedClient<'s> {
             Some(client) => client,
             None => {
                 let inventory = self.session.inventory()?;
-                let everyone = Target::Servers { cluster: self.cluster.clone(), numbers: Vec::new() };
-                let nodes = everyone.nodes(&inventory).map_err(operation::refused("follow"))?;
+                let nodes = operation::cluster_servers("follow", &inventory, self.cluster)?;
                 let Some(node) = nodes.iter().cycle().nth(self.turn) else {
                     return Ok(Err("it has no servers".into()));
                 };

@@ -6,7 +6,6 @@ use dkc_base::ids::HostAddress;
 use dkc_inventory::edit::{self, RegisterHosts};
 use dkc_inventory::model::{Host, Inventory};
 use dkc_inventory::observed::{HostView, ObservedState};
-use dkc_inventory::plan::Target;
 
 use super::discovery::{Search, discover, usual_login};
 use crate::arguments::OnlyCluster;
@@ -81,10 +80,7 @@ fn registered_hosts(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostA
             .next("fetch --follow HOST     (the host of any server)"));
     }
     match &args.of.name {
-        Some(name) => {
-            let target = Target::Servers { cluster: name.clone(), numbers: Vec::new() };
-            target.hosts(inventory).map_err(operation::refused("fetch"))
-        }
+        Some(name) => operation::cluster_hosts("fetch", inventory, name),
         None => Ok(inventory.node_names().iter().filter_map(|node| inventory.host_of(node)).collect()),
     }
 }

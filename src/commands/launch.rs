@@ -7,7 +7,7 @@ use dkc_base::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress, Namespace};
 use dkc_cluster::config::Protocol;
 use dkc_inventory::edit::{self, EditOutcome, LaunchCluster, RegisterPair};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{self, LaunchRequest, Operation, Target};
+use dkc_inventory::plan::{self, LaunchRequest, Operation};
 use uuid::Uuid;
 
 use super::backup::{CheckedBackup, IdentityArgs, Source};
@@ -168,8 +168,7 @@ pub async fn carry_out(
     edited: EditOutcome,
     restore: Option<CheckedBackup>,
 ) -> Result<(), CommandError> {
-    let target = Target::Servers { cluster: name.clone(), numbers: Vec::new() };
-    let hosts = target.hosts(&edited.inventory).map_err(operation::refused(verb))?;
+    let hosts = operation::cluster_hosts(verb, &edited.inventory, name)?;
     let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
     let (edited, observed) = operation::observe_planned(session, verb, edited, scope).await?;
     let inventory = &edited.inventory;

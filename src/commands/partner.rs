@@ -1,30 +1,15 @@
 //! Finds the partner of a cluster, which is its standby or its primary. The inventory does not record pairs,
 //! so only the running servers know them.
 
-use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ids::ClusterName;
 use dkc_cluster::feed::ClusterRole;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::Target;
 use dkc_inventory::ring_facts::RingFacts;
 
 use crate::error::CommandError;
 use crate::operation;
 use crate::session::Session;
-
-/// Returns the hosts of these clusters' servers. `verb` names the command in an error.
-pub fn server_hosts(
-    verb: &str,
-    inventory: &Inventory,
-    clusters: &[&ClusterName],
-) -> Result<Vec<HostAddress>, CommandError> {
-    let mut hosts = Vec::new();
-    for cluster in clusters {
-        let servers = Target::Servers { cluster: (*cluster).clone(), numbers: Vec::new() };
-        hosts.extend(servers.hosts(inventory).map_err(operation::refused(verb))?);
-    }
-    Ok(hosts)
-}
 
 /// Observes a cluster's servers, and the servers and slaves of its partner if it has one.
 pub async fn observe_pair(
@@ -32,7 +17,7 @@ pub async fn observe_pair(
     verb: &str,
     cluster: &ClusterName,
 ) -> Result<(Inventory, ObservedState), CommandError> {
-    let mut hosts = server_hosts(verb, &session.inventory()?, &[cluster])?;
+    let mut hosts = operation::cluster_hosts(verb, &session.inventory()?, cluster)?;
     let (inventory, observed) = operation::observe(session, hosts.clone()).await?;
     let partner = RingFacts::of(&inventory, &observed, cluster).and_then(|facts| facts.partner(&inventory));
     let Some(partner) = partner else { return Ok((inventory, observed)) };
@@ -51,7 +36,8 @@ pub async fn warn_before_recovery(session: &mut Session, cluster: &ClusterName) 
     if others.is_empty() {
         return Ok(());
     }
-    let (_, observed) = operation::observe(session, server_hosts("recover", &inventory, &others)?).await?;
+    let hosts = operation::hosts_of_clusters("recover", &inventory, &others)?;
+    let (_, observed) = operation::observe(session, hosts).await?;
     let warning = others.into_iter().find_map(|other| {
         let status = RingFacts::of(&inventory, &observed, other)?.standby()?;
         (Some(status.partner_id) == id).then(|| match status.role {

@@ -7,7 +7,6 @@ use dkc_base::ids::ClusterName;
 use dkc_cluster::config::{Parameters, PasswordHash, Setting, Switch};
 use dkc_inventory::edit::{self, ModifyCluster};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::Target;
 use dkc_inventory::scrape_config::{authority_file, scrape_config, token_file};
 use dkc_platform::durable_file;
 
@@ -60,8 +59,7 @@ type File = (String, String, u32);
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let (name, inventory) = (session.cluster_name(args.of.name.as_ref())?, session.inventory()?);
-    let servers = Target::Servers { cluster: name.clone(), numbers: Vec::new() };
-    servers.nodes(&inventory).map_err(operation::refused("prometheus"))?;
+    operation::cluster_servers("prometheus", &inventory, &name)?;
     let now = parameters(&inventory, &name);
     let (request, token) = wanted_parameters(&args, &name, &now)?;
     let after = edit::modify_cluster(&inventory, &request)?.inventory;

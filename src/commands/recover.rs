@@ -8,7 +8,7 @@ use dkc_cluster::salvage::SalvagedServer;
 use dkc_inventory::edit::{self, RecoverCluster};
 use dkc_inventory::model::{Cluster, Inventory};
 use dkc_inventory::observed::{HostView, ObservedState};
-use dkc_inventory::plan::{self, Endpoint, RecoverRequest, SalvageFindings, Survivors, Target};
+use dkc_inventory::plan::{self, Endpoint, RecoverRequest, SalvageFindings, Survivors};
 use uuid::Uuid;
 
 use super::{backup, deploy, partner, status};
@@ -63,17 +63,16 @@ pub struct Args {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let refused = operation::refused("recover");
     let name = args.of.name.clone();
-    let everyone = Target::Servers { cluster: name.clone(), numbers: Vec::new() };
-    let hosts = everyone.hosts(&session.inventory()?).map_err(&refused)?;
+    let hosts = operation::cluster_hosts("recover", &session.inventory()?, &name)?;
     if !args.only_backup {
         partner::warn_before_recovery(session, &name).await?;
     }
     let (inventory, mut observed) = operation::observe(session, hosts.clone()).await?;
     let lost = given_up(session, &args, &inventory, &observed);
     let left = |observed: &ObservedState| {
-        plan::survivors(&inventory, observed, &name, &lost, args.allow_serving).map_err(&refused)
+        plan::survivors(&inventory, observed, &name, &lost, args.allow_serving)
+            .map_err(operation::refused("recover"))
     };
     let mut survivors = left(&observed)?;
     let stopped = survivors.running.clone();
@@ -176,9 +175,7 @@ async fn recover(
     let name = request.cluster.clone();
     let wanted = RecoverCluster { name: name.clone(), servers: new_servers(args, &request) };
     let edited = edit::recover_cluster(before, &wanted, &mut Uuid::new_v4)?;
-    let mut hosts = Target::Servers { cluster: name.clone(), numbers: Vec::new() }
-        .hosts(&edited.inventory)
-        .map_err(operation::refused("recover"))?;
+    let mut hosts = operation::cluster_hosts("recover", &edited.inventory, &name)?;
     hosts.extend(request.old.servers.iter().map(|server| server.address.host.clone()));
     // Do not wait again for hosts that did not answer a moment ago.
     let silent = first.hosts.into_iter().filter(|(_, view)| matches!(view, HostView::Silent { .. }));

@@ -2,7 +2,7 @@
 //! from the other replicas.
 
 use dkc_base::ids::MemberNo;
-use dkc_inventory::plan::{self, Refusal, RescueRequest, Target};
+use dkc_inventory::plan::{self, Refusal, RescueRequest};
 
 use super::change_members::{self, MemberChanges};
 use crate::arguments::OfCluster;
@@ -49,8 +49,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         session.ui.say(&format!("nothing to do: No.{} has left {cluster}", args.no));
         return Ok(());
     }
-    let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-    let hosts = everyone.hosts(&inventory).map_err(operation::refused("rescue"))?;
+    let hosts = operation::cluster_hosts("rescue", &inventory, &cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let request = RescueRequest {
         cluster: cluster.clone(),

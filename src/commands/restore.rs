@@ -6,7 +6,7 @@ mod live;
 
 use dkc_base::ids::{ClusterName, Namespace, NodeAddress};
 use dkc_inventory::edit::{self, RegisterCluster};
-use dkc_inventory::plan::{self, RestoreRequest, Target};
+use dkc_inventory::plan::{self, RestoreRequest};
 use uuid::Uuid;
 
 use super::backup::{CheckedBackup, IdentityArgs, Source};
@@ -130,8 +130,7 @@ async fn restore(session: &mut Session, args: Args) -> Result<(), CommandError> 
         let edited = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)?;
         return launch::carry_out(session, "restore", &cluster, edited, Some(records)).await;
     }
-    let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-    let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("restore"))?;
+    let hosts = operation::cluster_hosts("restore", &session.inventory()?, &cluster)?;
     let CheckedBackup { records, notes } = source.check(session, &session.inventory()?, &cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let past = operation::past(&session.store.journal_dir());

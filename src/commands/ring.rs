@@ -159,8 +159,7 @@ async fn change(session: &mut Session, word: RingSubcommand, args: Args) -> Resu
         return Err(usage("--take-over requires abortmerge".into()));
     }
     let cluster = session.cluster_name(args.of.name.as_ref())?;
-    let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-    let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("ring"))?;
+    let hosts = operation::cluster_hosts("ring", &session.inventory()?, &cluster)?;
     let (mut inventory, mut observed) = operation::observe(session, hosts).await?;
     let mut base = inventory.generation;
     let mut begun = None;

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::backup::create;
 use super::backup::{DEFAULT_DIRECTORY, time_of};
 use super::launch;
-use super::partner::{observe_pair, server_hosts};
+use super::partner::observe_pair;
 use super::register::parse_config;
 use crate::arguments::{NamedCluster, NewShape, OnlyCluster};
 use crate::error::{CommandError, codes};
@@ -98,8 +98,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Args::Promote { of, force } => {
             // A lost primary would only delay the plan.
             let (inventory, observed) = if force {
-                operation::observe(session, server_hosts("standby", &session.inventory()?, &[&of.name])?)
-                    .await?
+                let hosts = operation::cluster_hosts("standby", &session.inventory()?, &of.name)?;
+                operation::observe(session, hosts).await?
             } else {
                 observe_pair(session, "standby", &of.name).await?
             };
@@ -140,8 +140,8 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
         launch: None,
     };
     let (inventory, observed, edited) = if servers.is_empty() {
-        let (inventory, observed) =
-            operation::observe(session, server_hosts("standby", &before, &[&primary, &standby])?).await?;
+        let hosts = operation::hosts_of_clusters("standby", &before, &[&primary, &standby])?;
+        let (inventory, observed) = operation::observe(session, hosts).await?;
         (inventory, observed, None)
     } else {
         let (config, parameters) = match before.clusters.get(&primary) {
@@ -153,7 +153,7 @@ async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandEr
         let cluster =
             RegisterCluster { name: standby.clone(), servers, replicas, tablets, config, parameters };
         let edited = edit::register_cluster(&before, &cluster, &mut Uuid::new_v4)?;
-        let hosts = server_hosts("standby", &edited.inventory, &[&primary, &standby])?;
+        let hosts = operation::hosts_of_clusters("standby", &edited.inventory, &[&primary, &standby])?;
         let scope = Scope { wants_manager: true, ..Scope::of(hosts, session.timeout()) };
         let (edited, observed) = operation::observe_planned(session, "standby", edited, scope).await?;
         request.launch = Some(launch::request(session, request.operation.clone(), &standby, &edited)?);
@@ -207,11 +207,9 @@ async fn status(session: &mut Session, only: Option<&ClusterName>) -> Result<(),
         Some(cluster) => observe_pair(session, "standby", cluster).await?,
         None => {
             let inventory = session.inventory()?;
-            operation::observe(
-                session,
-                server_hosts("standby", &inventory, &Vec::from_iter(inventory.clusters.keys()))?,
-            )
-            .await?
+            let clusters = Vec::from_iter(inventory.clusters.keys());
+            let hosts = operation::hosts_of_clusters("standby", &inventory, &clusters)?;
+            operation::observe(session, hosts).await?
         }
     };
     let (mut listing, mut is_empty) =

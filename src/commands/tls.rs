@@ -5,7 +5,7 @@ use dkc_base::ids::{ClusterName, SlaveId};
 use dkc_inventory::certificates::{self, CertificateRow};
 use dkc_inventory::enrolled;
 use dkc_inventory::model::Cluster;
-use dkc_inventory::plan::{self, NamedSlave, Plan, RevokeRequest, RotateRequest, Target};
+use dkc_inventory::plan::{self, NamedSlave, Plan, RevokeRequest, RotateRequest};
 
 use super::deploy;
 use super::partner::observe_pair;
@@ -77,16 +77,14 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 fn show_authority(session: &Session, of: &OfCluster) -> Result<(), CommandError> {
     let (cluster, inventory) = (session.cluster_name(of.name.as_ref())?, session.inventory()?);
     // Fail if the cluster is not registered.
-    let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-    everyone.hosts(&inventory).map_err(operation::refused("tls"))?;
+    operation::cluster_hosts("tls", &inventory, &cluster)?;
     session.ui.data(&anchors_pem(session, &inventory, &cluster)?);
     Ok(())
 }
 
 async fn show(session: &mut Session, of: &OfCluster) -> Result<(), CommandError> {
     let cluster = session.cluster_name(of.name.as_ref())?;
-    let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-    let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("tls"))?;
+    let hosts = operation::cluster_hosts("tls", &session.inventory()?, &cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let authority = authority::certificate(&session.store.authority_dir(), &cluster)?;
     let now_s = time::OffsetDateTime::now_utc().unix_timestamp();
@@ -119,8 +117,7 @@ fn columns(row: &CertificateRow) -> Vec<String> {
 
 async fn rotate(session: &mut Session, of: &OfCluster, ca: bool) -> Result<(), CommandError> {
     let cluster = session.cluster_name(of.name.as_ref())?;
-    let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-    let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("tls rotate"))?;
+    let hosts = operation::cluster_hosts("tls rotate", &session.inventory()?, &cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let request = RotateRequest {
         operation: operation::begin(session),

@@ -17,7 +17,7 @@ use dkc_cluster::token::{JoinToken, SecretHash, TokenId};
 use dkc_inventory::enrolled;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, IssueTokenRequest, RevokeTokenRequest, Target};
+use dkc_inventory::plan::{self, IssueTokenRequest, RevokeTokenRequest};
 use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 use time::OffsetDateTime;
@@ -146,8 +146,7 @@ pub async fn observed(
     verb: &'static str,
 ) -> Result<(ClusterName, Inventory, ObservedState), CommandError> {
     let cluster = session.cluster_name(of.name.as_ref())?;
-    let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-    let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused(verb))?;
+    let hosts = operation::cluster_hosts(verb, &session.inventory()?, &cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     Ok((cluster, inventory, observed))
 }

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use dkc_base::ids::ClusterName;
 use dkc_cluster::control::Activity;
 use dkc_inventory::live::{ClusterMonitor, ClusterSample, Dashboard};
-use dkc_inventory::plan::Target;
 use serde::Serialize;
 
 use crate::arguments::OfCluster;
@@ -52,8 +51,7 @@ struct WatchedCluster {
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let place = WatchedCluster { name: session.cluster_name(args.of.name.as_ref())?, began: Instant::now() };
-    let servers = Target::Servers { cluster: place.name.clone(), numbers: Vec::new() };
-    servers.nodes(&session.inventory()?).map_err(operation::refused("top"))?;
+    operation::cluster_servers("top", &session.inventory()?, &place.name)?;
     let mut live = ClusterMonitor::default();
     // Observe once before taking over the screen, because this may prompt for a password or a host key.
     take(&mut live, place.look(session).await?);

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use dkc_cluster::versions::ProgramVersions;
-use dkc_inventory::plan::{self, Target, UpgradeRequest, UpgradeTarget};
+use dkc_inventory::plan::{self, UpgradeRequest, UpgradeTarget};
 
 use super::apply;
 use super::deploy::own_program;
@@ -47,9 +47,7 @@ pub struct Args {
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = args.of.name;
-    let refused = operation::refused("upgrade");
-    let target = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-    target.nodes(&session.inventory()?).map_err(&refused)?;
+    operation::cluster_servers("upgrade", &session.inventory()?, &cluster)?;
     let to = if args.rollback { UpgradeTarget::Before } else { program(args.to.as_deref())? };
     let hosts = apply::hosts(&session.inventory()?, std::slice::from_ref(&cluster));
     let scope = Scope { wants_programs: true, ..Scope::of(hosts, session.timeout()) };
@@ -61,7 +59,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         without_slaves: args.without_slaves,
         allow_silent: args.allow_silent,
     };
-    let plan = plan::upgrade(&inventory, &observed, &request).map_err(refused)?;
+    let plan = plan::upgrade(&inventory, &observed, &request).map_err(operation::refused("upgrade"))?;
     operation::carry_out(session, plan, InventoryChanges::default()).await
 }
 

@@ -20,8 +20,11 @@ mod record;
 mod report;
 mod steps;
 
+use std::collections::BTreeSet;
+
+use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::plan::{Operation, PlanRefusals};
+use dkc_inventory::plan::{Operation, PlanRefusals, Target};
 
 pub use activity::activity;
 pub use carry_out::{carry_out, resume};
@@ -44,6 +47,41 @@ pub fn begin(session: &Session) -> Operation {
     let is_meant = |word: &&str| !matches!(*word, "--yes" | "-y" | "--dry-run" | "--exit-code");
     let words: Vec<&str> = session.line.split(' ').filter(is_meant).collect();
     Operation { id, command: words.join(" ") }
+}
+
+/// Returns a cluster's servers. Fails if the cluster is not registered, and names `verb` in that error.
+pub(crate) fn cluster_servers(
+    verb: &str,
+    inventory: &Inventory,
+    cluster: &ClusterName,
+) -> Result<Vec<NodeName>, CommandError> {
+    all_servers(cluster).nodes(inventory).map_err(refused(verb))
+}
+
+/// Returns the hosts of a cluster's servers and slaves. Fails like [`cluster_servers`].
+pub(crate) fn cluster_hosts(
+    verb: &str,
+    inventory: &Inventory,
+    cluster: &ClusterName,
+) -> Result<BTreeSet<HostAddress>, CommandError> {
+    all_servers(cluster).hosts(inventory).map_err(refused(verb))
+}
+
+/// Like [`cluster_hosts`], for several clusters.
+pub(crate) fn hosts_of_clusters(
+    verb: &str,
+    inventory: &Inventory,
+    clusters: &[&ClusterName],
+) -> Result<BTreeSet<HostAddress>, CommandError> {
+    let mut hosts = BTreeSet::new();
+    for cluster in clusters {
+        hosts.extend(cluster_hosts(verb, inventory, cluster)?);
+    }
+    Ok(hosts)
+}
+
+fn all_servers(cluster: &ClusterName) -> Target {
+    Target::Servers { cluster: cluster.clone(), numbers: Vec::new() }
 }
 
 /// Connects to the hosts of these nodes, for commands without a plan.

@@ -5,7 +5,7 @@ mod retry;
 use std::path::PathBuf;
 
 use dkc_base::ids::ClusterName;
-use dkc_inventory::plan::{self, BackupRequest, Target};
+use dkc_inventory::plan::{self, BackupRequest};
 use time::OffsetDateTime;
 use time::macros::format_description;
 
@@ -163,8 +163,7 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
         (None, false) => None,
         (named, _) => parent::choose(session, args.how.to.as_ref(), &cluster, &encrypt_to, named.as_deref())?,
     };
-    let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-    let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("backup"))?;
+    let hosts = operation::cluster_hosts("backup", &session.inventory()?, &cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let request = BackupRequest {
         operation: operation::begin(session),

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, VERSION_WORD};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::plan::Target;
 use dkc_kv::{Command, Fault, Key, Read, Record, Reply, Value};
 
 use super::quoted;
@@ -44,8 +43,7 @@ impl Server {
         namespace: Namespace,
     ) -> Result<Server, CommandError> {
         let inventory = session.inventory()?;
-        let target = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-        let nodes = target.nodes(&inventory).map_err(operation::refused("data"))?;
+        let nodes = operation::cluster_servers("data", &inventory, &cluster)?;
         let (mut failures, mut is_stopped) = (Vec::new(), true);
         for node in &nodes {
             let Some(address) = inventory.host_of(node) else { continue };

@@ -6,7 +6,6 @@ use dkc_base::ids::{ClusterName, MemberNo, TabletId};
 use dkc_cluster::control::{ControlReply, ControlRequest, ReplicaRequest};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::Target;
 use dkc_inventory::replicas::TabletReplicas;
 use dkc_inventory::ring_facts::RingFacts;
 
@@ -32,8 +31,7 @@ impl Servers {
         verb: &'static str,
         cluster: &ClusterName,
     ) -> Result<Servers, CommandError> {
-        let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-        let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused(verb))?;
+        let hosts = operation::cluster_hosts(verb, &session.inventory()?, cluster)?;
         let (inventory, observed) = operation::observe(session, hosts).await?;
         Ok(Servers { cluster: cluster.clone(), verb, inventory, observed })
     }

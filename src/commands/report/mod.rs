@@ -85,8 +85,7 @@ fn nodes(session: &Session, args: &Args) -> Result<Vec<NodeName>, CommandError> 
     match &args.of.name {
         None => Ok(inventory.node_names()),
         Some(name) => {
-            let target = dkc_inventory::plan::Target::Servers { cluster: name.clone(), numbers: Vec::new() };
-            target.nodes(&inventory).map_err(operation::refused("report"))?;
+            operation::cluster_servers("report", &inventory, name)?;
             Ok(inventory.nodes_of(name))
         }
     }

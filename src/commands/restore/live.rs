@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord};
-use dkc_inventory::plan::{self, KeyCounts, LiveRestoration, LiveRestoreRequest, Target};
+use dkc_inventory::plan::{self, KeyCounts, LiveRestoration, LiveRestoreRequest};
 use dkc_kv::codec::{decode_reply, encode_command};
 use dkc_kv::operation::{Act, KeyAct};
 use dkc_kv::{Command, Operation, Operations, Read, Reply, Value};
@@ -59,8 +59,7 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
     let counts = count(session, cluster, source.backup(), &mut records, on_progress).await;
     progress.end(&task, &numbers::count(records.from.records, "record"), counts.is_ok());
     let counts = counts?;
-    let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
-    let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("restore"))?;
+    let hosts = operation::cluster_hosts("restore", &session.inventory()?, cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let operation = operation::begin(session);
     let undo_name = format!("undo-{}", operation.id);

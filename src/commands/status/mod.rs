@@ -162,8 +162,7 @@ fn in_full_screen(session: &Session, args: &Args) -> Result<Option<ClusterName>,
 /// Returns a cluster's state in one line, such as `c0: running, 3 servers; every tablet has 3 of 3 replicas;
 /// tolerates 1 failure`.
 pub async fn verdict(session: &mut Session, name: &ClusterName) -> Result<String, CommandError> {
-    let target = Target::Servers { cluster: name.clone(), numbers: Vec::new() };
-    let hosts = target.hosts(&session.inventory()?).map_err(operation::refused("status"))?;
+    let hosts = operation::cluster_hosts("status", &session.inventory()?, name)?;
     // After a change, leaderships may still be moving to the new members, so wait for them.
     let until = Instant::now() + LEADERS_SPREAD_MAX;
     let (inventory, observed) = loop {
