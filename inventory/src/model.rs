@@ -283,6 +283,11 @@ impl Inventory {
         }
     }
 
+    /// Returns the name under which the cluster with this id is registered.
+    pub(crate) fn name_of_cluster(&self, id: ClusterId) -> Option<&ClusterName> {
+        self.clusters.iter().find_map(|(name, cluster)| (cluster.id == id).then_some(name))
+    }
+
     /// Returns a current member of a cluster. Removed members are not found.
     pub fn server(&self, cluster: &ClusterName, number: MemberNo) -> Option<&Server> {
         self.clusters.get(cluster)?.servers.iter().find(|s| s.number == number)

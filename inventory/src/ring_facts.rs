@@ -205,8 +205,7 @@ impl<'a> RingFacts<'a> {
     /// Returns the name of this cluster's standby or primary. Returns `None` if the cluster is not paired, or
     /// if the other cluster is not in the inventory.
     pub fn partner<'i>(&self, inventory: &'i Inventory) -> Option<&'i ClusterName> {
-        let id = self.standby()?.partner_id;
-        inventory.clusters.iter().find_map(|(name, cluster)| (cluster.id == id).then_some(name))
+        inventory.name_of_cluster(self.standby()?.partner_id)
     }
 
     /// Returns a warning for a plan that takes a paired cluster away.

@@ -62,8 +62,8 @@ fn of_role(look: &DiagnosisContext<'_>, status: &StandbyStatus) -> Option<Health
 
 /// Describes a slave that has followed a promotion.
 pub(super) fn switched(look: &DiagnosisContext<'_>, subject: String, link: PartnerLink) -> HealthProblem {
-    let known = look.inventory.clusters.iter().find(|(_, cluster)| cluster.id == link.cluster);
-    let partner = known.map_or_else(|| link.cluster.to_string(), |(name, _)| name.to_string());
+    let known = look.inventory.name_of_cluster(link.cluster);
+    let partner = known.map_or_else(|| link.cluster.to_string(), ToString::to_string);
     let (severity, silent) =
         if link.is_reached { (Severity::Notice, "") } else { (Severity::Outage, ", which does not answer") };
     let what = format!("sends its commands to {partner} since a promotion{silent}");
