@@ -30,6 +30,14 @@ fn pass(from: &str, to: &str, key: &str) {
     wait_until_there(to, key);
 }
 
+/// Waits until the slave of `c0` is connected to the standby `c1`. `dkc` runs a command and returns its
+/// output.
+fn wait_until_slave_reaches_standby(dkc: impl Fn(&str) -> String) {
+    wait_for_slowly("the slave to reach the standby", LIMIT, || {
+        (!dkc("standby promote -n c1 --dry-run").contains("has not reached")).then_some(())
+    });
+}
+
 #[test]
 fn a_standby_has_every_type_and_takes_over_and_hands_back() {
     let here = Here::registered(2);
@@ -67,9 +75,7 @@ fn a_standby_has_every_type_and_takes_over_and_hands_back() {
     here.ok("restart cluster -n c1 --yes");
     pass(&first, &second, "restarted");
 
-    wait_for_slowly("the slave to reach the standby", LIMIT, || {
-        (!here.ok("standby promote -n c1 --dry-run").contains("has not reached")).then_some(())
-    });
+    wait_until_slave_reaches_standby(|line| here.ok(line));
     let said = here.ok("status");
     assert!(!said.contains("not in this inventory"), "the partner's nodes are no strangers: {said}");
     here.ok("standby promote -n c1 --yes");
@@ -112,9 +118,7 @@ fn a_link_survives_an_interruption_and_new_authorities_and_protects_the_only_cop
     pass(&first, &second, "renewed");
 
     // A revoked slave loses its access to the partner too, even while it is using that cluster.
-    wait_for_slowly("the slave to reach the standby", LIMIT, || {
-        (!here.ok("standby promote -n c1 --dry-run").contains("has not reached")).then_some(())
-    });
+    wait_until_slave_reaches_standby(|line| here.ok(line));
     here.ok("standby promote -n c1 --yes");
     pass(&first, &second, "promoted");
     assert!(
@@ -176,9 +180,7 @@ fn a_distant_site_takes_over_without_loss_and_keeps_a_prefix_after_a_power_cut()
     }
     start_writer(&lab);
     lab.dkc("standby create -n c0 --as c1 --tablets 2 10.77.0.12:8020 --yes").ok();
-    wait_for_slowly("the slave to reach the standby", LIMIT, || {
-        (!lab.dkc("standby promote -n c1 --dry-run").ok().stdout.contains("has not reached")).then_some(())
-    });
+    wait_until_slave_reaches_standby(|line| lab.dkc(line).ok().stdout);
     let more_writes = || wait_until_acknowledged(&lab, acknowledged(&lab).len() + 100);
     lab.dkc("standby promote -n c1 --yes").ok();
     more_writes();
