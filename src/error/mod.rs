@@ -174,6 +174,11 @@ impl CommandError {
         self
     }
 
+    /// Turns an interruption into success, for a command that runs until Ctrl-C. Other errors stay errors.
+    pub(crate) fn ignore_interruption(self) -> Result<(), CommandError> {
+        if self.code == &codes::INTERRUPTED { Ok(()) } else { Err(self) }
+    }
+
     /// Renders the error as one line of JSON, for scripts.
     pub fn json(&self) -> String {
         let document = serde_json::json!({

@@ -84,10 +84,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     let consumer = format!("backup to {place}");
     let stream =
         stream::Stream { session, cluster: &cluster, cluster_id, place: &place, how: &args.how, consumer };
-    match stream.run(recipients, base).await {
-        Err(error) if error.code == &codes::INTERRUPTED => Ok(()),
-        ended => ended,
-    }
+    stream.run(recipients, base).await.or_else(CommandError::ignore_interruption)
 }
 
 /// Refuses a service of the same name that belongs to another inventory.

@@ -47,10 +47,8 @@ pub async fn run(
     args: Args,
 ) -> Result<(), CommandError> {
     let is_once = args.once;
-    match watch(session, cluster, namespace, args).await {
-        Err(error) if error.code == &codes::INTERRUPTED && !is_once => Ok(()),
-        ended => ended,
-    }
+    let ended = watch(session, cluster, namespace, args).await;
+    if is_once { ended } else { ended.or_else(CommandError::ignore_interruption) }
 }
 
 async fn watch(
