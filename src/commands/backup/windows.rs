@@ -76,7 +76,9 @@ pub fn verify(
             _ => "; add --identity to read their changes too".into(),
         };
         session.ui.data_line(&format!("{name}: whole, {}{contents}", count(found.files, "file")));
-        return report_windows(session, place, cluster);
+        let backups = archive::list(place).map_err(archive_error)?;
+        let runs = continuous::runs_of_listing(&*store, found.segments, &backups).map_err(archive_error)?;
+        return report_windows(session, cluster, &runs);
     }
     let missing = found.missing.iter().map(|(from_ms, to_ms)| {
         format!("the files from {} to {} are missing", moment::text(*from_ms), moment::text(*to_ms))
@@ -89,13 +91,8 @@ pub fn verify(
 }
 
 /// Prints the periods that can and cannot be restored. Fails if none can.
-fn report_windows(
-    session: &Session,
-    place: &BackupLocation,
-    cluster: &ClusterName,
-) -> Result<(), CommandError> {
-    let runs = runs(place, cluster, &archive::list(place).map_err(archive_error)?).map_err(archive_error)?;
-    for run in &runs {
+fn report_windows(session: &Session, cluster: &ClusterName, runs: &[Run]) -> Result<(), CommandError> {
+    for run in runs {
         match run.window().map(|(from_ms, to_ms)| (moment::text(from_ms), moment::text(to_ms))) {
             Some((from, to)) => session.ui.say(&format!("any moment from {from} to {to} can be restored")),
             None => session.ui.warn(&without_base(run)),

@@ -23,4 +23,4 @@ mod window;
 pub use fold::{Fold, Folded};
 pub use segment::{Segment, SegmentName, Step, list_segments, map_concurrently};
 pub use verify::{Verification, verify};
-pub use window::{Run, cluster_of_directory, directory_name, followed_clusters, runs};
+pub use window::{Run, cluster_of_directory, directory_name, followed_clusters, runs, runs_of_listing};

@@ -9,6 +9,8 @@ use crate::store::Store;
 /// The outcome of [`verify`].
 #[derive(Debug, Default)]
 pub struct Verification {
+    /// The segments that the directory had when the check began.
+    pub segments: Vec<SegmentName>,
     pub files: usize,
     /// The number of changes in the files that could be decrypted.
     pub changes: usize,
@@ -49,6 +51,7 @@ pub fn verify(
             return Ok(None);
         }
     }
+    found.segments = names;
     Ok(Some(found))
 }
 

@@ -65,7 +65,17 @@ impl Run {
 
 /// Returns the runs in a directory of segments, oldest first. `backups` are the backups next to it.
 pub fn runs(store: &dyn Store, backups: &[BackupEntry]) -> Result<Vec<Run>, ArchiveError> {
-    let (mut names, mut listings) = (list_segments(store)?, 1);
+    runs_of_listing(store, list_segments(store)?, backups)
+}
+
+/// Like [`runs`], for a caller that has already listed the directory. It lists the directory again only if a
+/// segment is damaged or has disappeared.
+pub fn runs_of_listing(
+    store: &dyn Store,
+    mut names: Vec<SegmentName>,
+    backups: &[BackupEntry],
+) -> Result<Vec<Run>, ArchiveError> {
+    let mut listings = 1;
     loop {
         match join(names.clone()).into_iter().map(|segments| describe(store, segments, backups)).collect() {
             Err(ArchiveError::Damaged { .. }) if listings < LISTINGS_MAX => {
