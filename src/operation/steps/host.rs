@@ -17,6 +17,7 @@ use dkc_inventory::render;
 use dkc_inventory::ring_facts::leaderless;
 
 use super::super::journal::JournalError;
+use super::servers::ANSWER_LIMIT;
 use super::service;
 use crate::authority::AuthorityError;
 use crate::interrupt::Interrupt;
@@ -35,7 +36,6 @@ const BEFORE_START_LIMIT: Duration = Duration::from_secs(30 * 60);
 /// The timeout for bootstrapping the ring, which waits until every tablet has a leader.
 const FOUND_LIMIT: Duration = Duration::from_secs(60);
 const PREPARE_LIMIT: Duration = Duration::from_secs(30);
-pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// How long to wait for a node that reports a full or failing disk. Waiting longer rarely helps.
 const TROUBLE_LIMIT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(150);

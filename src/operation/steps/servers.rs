@@ -10,7 +10,7 @@ use dkc_inventory::plan::Endpoint;
 use crate::interrupt::Interrupt;
 use crate::world::{ControlClient, World, WorldError};
 
-/// The timeout for a request that a server answers at once.
+/// The timeout for a request that a node answers at once.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
 /// The servers of a cluster action, with the context that its execution needs.
