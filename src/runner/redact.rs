@@ -181,7 +181,15 @@ mod tests {
         prop::collection::vec(option, 0..4)
     }
 
+    /// Many generated lines do not parse, so the limit on rejected cases grows with the number of cases.
+    fn config() -> ProptestConfig {
+        let default = ProptestConfig::default();
+        ProptestConfig { max_global_rejects: default.cases.saturating_mul(20), ..default }
+    }
+
     proptest! {
+        #![proptest_config(config())]
+
         #[test]
         fn no_spelling_keeps_the_value(
             options in options(),
@@ -206,7 +214,9 @@ mod tests {
                 words.push(word.to_owned());
             }
             words.append(&mut gaps[3]);
-            let Ok(parsed) = crate::cli::parse_line(&words) else { return Ok(()) };
+            let Ok(parsed) = crate::cli::parse_line(&words) else {
+                return Err(TestCaseError::reject("the line does not parse"));
+            };
             let Command::Data(args) = &parsed.command else { panic!("{words:?}") };
             prop_assert_eq!(args.values(), [value.as_str()]);
             let kept = line(&words);

@@ -18,6 +18,11 @@ use uuid::Uuid;
 use crate::lab;
 use crate::symbolic::{apply, apply_some, record};
 
+/// The number of accepted cases that each property must pass.
+const CASES: u32 = 192;
+/// A property fails if it rejects this many cases for each required one, because it then tests too little.
+const REJECTS_PER_CASE: u32 = 20;
+
 /// Names on purpose include those that YAML readers would take for something else.
 const NAMES: [&str; 6] = ["c0", "no", "1e3", "0x1f", "123", "2024-01-31"];
 const HOSTS: [&str; 6] = ["10.0.0.1", "10.0.0.2", "on", "::1", "db1.example", "localhost"];
@@ -178,7 +183,12 @@ fn after(lines: &[Line]) -> Inventory {
 }
 
 proptest! {
-    #![proptest_config(Config { cases: 192, failure_persistence: None, ..Config::default() })]
+    #![proptest_config(Config {
+        cases: CASES,
+        max_global_rejects: REJECTS_PER_CASE * CASES,
+        failure_persistence: None,
+        ..Config::default()
+    })]
 
     /// Reading back also checks that every name still points somewhere, so edits keep integrity.
     #[test]
@@ -207,7 +217,9 @@ proptest! {
         let authorities = inventory.clusters.keys().map(|name| (name.clone(), lab::authority())).collect();
         let request = DeployRequest { authorities, ..lab::deploy_request() };
         // Deployed and founded in the inventory's eyes, but bare: refused, which other tests look at.
-        let Ok(plan) = plan::deploy(&inventory, &observed, &request) else { return Ok(()) };
+        let Ok(plan) = plan::deploy(&inventory, &observed, &request) else {
+            return Err(TestCaseError::reject("the deploy is refused"));
+        };
         // Killed after any step, the command typed again does the rest.
         let half = apply_some(&observed, &plan, plan.steps.len() * cut / 100);
         let rest = plan::deploy(&inventory, &half, &request).expect("a resumed deploy is not refused");
@@ -218,6 +230,8 @@ proptest! {
         prop_assert!(again.is_empty(), "{}", again.text());
         prop_assert_eq!(again.base, again.target);
         prop_assert!(!inventory.is_dirty());
+        // An empty plan is checked too, but does not count as a case.
+        prop_assume!(!plan.is_empty());
     }
 
     #[test]
