@@ -1,12 +1,17 @@
 //! Decides whether a tablet has space for more data, both on the disks of a quorum and in the quota of a
 //! namespace.
+//!
+//! *Invariant:* [`Space::judge_write`] never refuses a write that only frees space. It does not refuse
+//! scripts either, because the leader checks each command that a script calls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dkc_base::ids::Namespace;
-use dkc_kv::quota::{DISKS_FULL, NO_SPACE, Policy};
+use dkc_kv::Write;
+use dkc_kv::operation::Act;
+use dkc_kv::quota::{DISKS_FULL, NO_SPACE, Policy, may_grow};
 use dkc_tablet::evaluation::Shortage;
 use parking_lot::Mutex;
 
@@ -37,6 +42,17 @@ pub fn disks_are_full_text() -> String {
 }
 
 impl Space {
+    /// Decides whether a client's write may enter the log.
+    pub fn judge_write(&self, host: &dyn ServiceHost, write: &Write) -> Verdict {
+        if write.only_frees() {
+            return Verdict::Room;
+        }
+        match self.judge(host, write.namespace()) {
+            Verdict::Short(_) if only_scripts_may_grow(write) => Verdict::Room,
+            verdict => verdict,
+        }
+    }
+
     /// Checks a write that adds data to the namespace, and wakes the eviction task if the quota is exceeded.
     pub fn judge(&self, host: &dyn ServiceHost, namespace: &Namespace) -> Verdict {
         if self.is_full.load(Ordering::Relaxed) {
@@ -59,4 +75,8 @@ impl Space {
             }
         }
     }
+}
+
+fn only_scripts_may_grow(write: &Write) -> bool {
+    matches!(write, Write::Operations(all) if !all.has(|act| may_grow(act) && !matches!(act, Act::Script(_))))
 }
