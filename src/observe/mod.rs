@@ -37,7 +37,7 @@ pub const WIDTH: usize = 16;
 pub const DOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of the probe script. It only reads some files, but testing unreachable ports takes 3 s.
 const PROBE_LIMIT: Duration = Duration::from_secs(20);
-/// Extra time for each additional node. The probe starts two dozen processes per node, and competes with the
+/// Extra time for each additional node. The probe starts a dozen processes per node, and competes with the
 /// nodes of a busy host.
 const PROBE_LIMIT_PER_NODE: Duration = Duration::from_secs(1);
 

@@ -8,17 +8,18 @@ PATH=$PATH:/usr/sbin:/sbin
 say() { printf '%s\t%s\n' "$1" "$2"; }
 # Nearly every command of the shell begins with this script, whose time goes into starting processes: what sh can do itself, it does.
 say_first() { first_line "$2"; say "$1" "$line"; }
-digests() {
-  if command -v sha256sum >/dev/null 2>&1; then sha256sum "$@"; elif command -v shasum >/dev/null 2>&1; then shasum -a 256 "$@"
-  else openssl dgst -sha256 -r "$@"; fi 2>/dev/null
-}
+if command -v sha256sum >/dev/null 2>&1; then digests=sha256sum; elif command -v shasum >/dev/null 2>&1; then digests='shasum -a 256'
+else digests='openssl dgst -sha256 -r'; fi
+# Splits its arguments at white space, without expanding patterns, and passes the words to the function $1.
+with_words() { set -f; $*; set +f; }
 asked_root=$1 service=$2 wanted=$2 sudo=$3 count=$4; shift 4
 
 system=$(uname -srm) libc=$(ldd --version 2>&1) user=$(id -un) uid=$(id -u)
 say architecture "${system##* }"
 say kernel "${system% *}"
-libc=${libc%%'
-'*}
+newline='
+'
+libc=${libc%%"$newline"*}
 say libc "${libc:-unknown}"
 say_first machine /etc/machine-id
 say user "$user"
@@ -87,17 +88,19 @@ at=$root
 while [ ! -e "$at" ] && [ "$at" != / ] && [ -n "$at" ]; do at=${at%/*}; [ -n "$at" ] || at=/; done
 [ -d "$at" ] && { [ -w "$at" ] || [ -n "${is_made_by_root:-}" ]; } && say writable yes
 # Any other user who may write there could replace the program. The sticky bit is not enough.
-exposed() { # exposed DIR: why it is; nothing where it is not
-  [ -d "$1" ] && listed=$(ls -ldnL "$1" 2>/dev/null) || return 0
+is_exposed() { # is_exposed DIR: if it is, $why holds the reason
+  [ -d "$1" ] && listed=$(exec ls -ldnL "$1" 2>/dev/null) || return 1
   set -- $listed
-  if [ "$3" != "$uid" ] && [ "$3" != 0 ]; then echo "it belongs to user $3"
-  else case $1 in ?????w*|????????w*) printf 'others may write there (%.10s)\n' "$1";; esac; fi
+  if [ "$3" != "$uid" ] && [ "$3" != 0 ]; then why="it belongs to user $3"
+  else case $1 in ?????w*|????????w*) why=$(printf 'others may write there (%.10s)' "$1");; *) return 1;; esac; fi
 }
-why=$(exposed "$root")
-[ -n "$why" ] && say exposed "$why"
-say free_kb "$(df -Pk "$at" 2>/dev/null | awk 'NR==2 {print $4}')"
-
-[ "$wanted" = kept ] || say inodes "$(df -Pi "$at" 2>/dev/null | awk 'NR==2 && $2 > 0 {print $4}')"
+is_exposed "$root" && say exposed "$why"
+# The line below the heading of df has the device, the total, the used and the free amount.
+below_heading() { listed=$(exec "$@" 2>/dev/null); listed=${listed#*"$newline"}; }
+say_free_kb() { say free_kb "${4:-}"; }
+say_inodes() { if [ "${2:-0}" != 0 ]; then say inodes "${4:-}"; else say inodes ''; fi; }
+below_heading df -Pk "$at"; with_words say_free_kb "$listed"
+[ "$wanted" = kept ] || { below_heading df -Pi "$at"; with_words say_inodes "$listed"; }
 
 [ -e /sys/fs/selinux/enforce ] && say selinux yes
 # The last mount that the root lies below is the one that counts.
@@ -121,8 +124,7 @@ cron_serves() {
   [ -z "$openrc" ] || [ -e "$1" ] || [ -L "$1" ] || say cron in_no_runlevel
 }
 if [ "$service" = user ]; then
-  why=$(exposed "$user_dir")
-  [ -n "$why" ] && say runtime_exposed "$user_dir $why"
+  is_exposed "$user_dir" && say runtime_exposed "$user_dir $why"
   # Most of a sandbox takes a user namespace there, which some systems keep from users; a unit that asks for it would not start.
   # Nor would it with systemd 247 (Debian 11), which cannot mount /proc there. The unit's options are tried as far as that version knows them.
   # Ubuntu since 24.04 grants the namespace, but no capability in it (AppArmor's profile unprivileged_userns): so the effect is looked at.
@@ -168,34 +170,48 @@ if [ "$service" = system ]; then
   fi
 fi
 
+# The size comes from ls, because the wc of BusyBox reads the whole file.
+say_program() { say program "$1 ${6:-}"; }
 for program in "$root"/bin/*/dkc; do
-  [ -x "$program" ] && { d=${program%/dkc}; say program "${d##*/} $(wc -c < "$program")"; }
+  [ -x "$program" ] && { d=${program%/dkc}; with_words say_program "${d##*/}" "$(exec ls -lnL "$program")"; }
 done
 # Sockets that listen come first, and a busy host has many others.
-for table in tcp tcp6; do
-  [ -r "/proc/net/$table" ] && awk 'NR > 1 { if ($4 != "0A") exit; print "listen\t" $2 }' "/proc/net/$table"
-done
+awk 'function listening(table) { while ((getline < table) > 0) if ($4 == "0A") print "listen\t" $2; else if ($1 != "sl") return }
+  BEGIN { listening("/proc/net/tcp"); listening("/proc/net/tcp6") }'
 
 ask_systemd() {
   if [ "$service" = system ]; then systemctl "$@"; else XDG_RUNTIME_DIR=$user_dir systemctl --user "$@"; fi
 }
-# Where only the node's own user may read the key, its certificate is in a file beside it. Without its key a certificate is of no use.
-certificates() {
-  [ -s "$1.pem" ] || return 0
-  if [ -r "$1.pem" ]; then set -- "$1.pem" "$2"; else set -- "$1.crt" "$2"; fi
-  [ -f "$1" ] && sed -n "/-BEGIN CERTIFICATE-/,/-END CERTIFICATE-/s/^/$2	/p" "$1"
+# Prints the files of the current node: the unit $1, the configuration and the certificates. Private keys stay on the host.
+say_texts() {
+  [ -f "$1" ] && [ -r "$1" ] && set -- word=unit_text "$1" || set --
+  [ -f node.yaml ] && [ -r node.yaml ] && set -- "$@" word=config node.yaml
+  for pair in certificate:tls/node issuer:tls/issuer; do
+    # A certificate is useless without its key. If only the node's user may read the key, the certificate is in a second file.
+    file=${pair#*:}.pem
+    [ -s "$file" ] || continue
+    [ -r "$file" ] || file=${file%.pem}.crt
+    [ -f "$file" ] && [ -r "$file" ] && set -- "$@" is_pem=1 "word=${pair%:*}" "$file"
+  done
+  [ $# = 0 ] || awk 'FNR == 1 { inside = 0 } /-BEGIN CERTIFICATE-/ { inside = 1 }
+    inside || !is_pem { print word "\t" $0 } /-END CERTIFICATE-/ { inside = 0 }' "$@"
 }
 say_third() { say "$1" "${4:-}"; }
-now=$(date +%s)
-# Seconds since this file was written.
-age() { [ -f "$1" ] && at=$(stat -c %Y "$1" 2>/dev/null) && echo $((now > at ? now - at : 0)); }
+say_digests() { while [ $# -ge 2 ]; do say file "$1 ${2#\*}"; shift 2; done; }
+# Says how many seconds ago the file $2 was written, if it exists.
+say_age() {
+  [ -f "$2" ] && at=$(exec stat -c %Y "$2" 2>/dev/null) || return 0
+  now=${now:-$(date +%s)}
+  say "$1" $((now > at ? now - at : 0))
+}
+# Runs in a subshell, because it changes the working directory.
 node() {
   name=$1 dir=$root/$1
   say node "$name"
   [ -d "$dir" ] || return
   say exists yes
-  say_third owner $(ls -ld "$dir")
-  [ -r "$dir" ] && [ -x "$dir" ] || { say closed yes; return; }
+  say_third owner $(exec ls -ld "$dir")
+  [ -r "$dir" ] && cd "$dir" 2>/dev/null || { say closed yes; return; }
   say_first node_marker "$dir/.dkc-node"
   # What a power cut left empty; zeros are what some file systems make of it.
   for file in .dkc-node tls/node.pem; do
@@ -204,45 +220,44 @@ node() {
     [ -r "$dir/$file" ] && [ -z "$(head -c 64 "$dir/$file" | tr -d '\0\n ')" ] && say torn "$file"
   done
   say_first identity "$dir/data/identity"
-  say link "$(readlink "$dir/dkcd" 2>/dev/null)"
+  say link "$(exec readlink "$dir/dkcd" 2>/dev/null)"
   [ -L "$dir/dkcd.before" ] && say link_before "$(readlink "$dir/dkcd.before" 2>/dev/null)"
   case $service in
     system) unit=/etc/systemd/system/dkcd@$name.service;;
     user) unit=$user_units/dkcd@$name.service;;
     *) unit=;;
   esac
-  (cd "$dir" && digests node.yaml tls/ca.pem tls/node.pem) | while read -r sum file; do say file "$sum ${file#\*}"; done
-  [ -n "$unit" ] && [ -f "$unit" ] && sum=$(digests < "$unit") && say file "${sum%% *} unit"
-  [ -n "$unit" ] && [ -f "$unit" ] && sed 's/^/unit_text	/' "$unit"
-  [ -f "$dir/node.yaml" ] && sed 's/^/config	/' "$dir/node.yaml"
+  with_words say_digests "$(exec $digests node.yaml tls/ca.pem tls/node.pem 2>/dev/null)"
+  [ -f "$unit" ] && sum=$(exec $digests < "$unit" 2>/dev/null) && say file "${sum%% *} unit"
+  say_texts "$unit"
   [ -r "$root/receipts/.author-$name" ] && say_first author "$root/receipts/.author-$name"
-  # The keys in the same files stay where they are.
-  certificates "$dir/tls/node" certificate
-  certificates "$dir/tls/issuer" issuer
-  for file in node.yaml tls/node.pem; do say changed_s "$(age "$dir/$file")"; done
-  pid=$(holder "$dir" dkcd.pid)
-  [ -n "$pid" ] && say pid "$pid"
-  if [ -n "$pid" ] && [ "$service" = cron ] && [ "$wanted" = any ]; then
+  # The ages are compared with the time of the daemon's last exit, which only these files or systemd can tell.
+  if [ -f run/restarts ] || [ -f run/gave-up ] || [ -f "$unit" ]; then
+    say_age changed_s node.yaml; say_age changed_s tls/node.pem
+  fi
+  if is_held "$dir" dkcd.pid && say pid "$line" && [ "$service" = cron ] && [ "$wanted" = any ]; then
     crontab -l 2>/dev/null | grep -q "^@reboot .*/$name/dkcd'" || say not_in_crontab "$name"
   fi
   # A node that is stopped takes its number out of the file.
   first_line "$dir/run/dkcd.pid"
   case $line in [0-9]*) say wanted yes;; esac
-  pid=$(holder "$dir" daemon.lock)
-  [ -n "$pid" ] && say daemon "$pid"
+  daemon=
+  is_held "$dir" daemon.lock && daemon=$line && say daemon "$daemon"
   [ -s "$dir/run/waiting" ] && say_first waiting "$dir/run/waiting"
-  [ -f "$dir/run/restarts" ] && { say_first restarts "$dir/run/restarts"; say ended_s "$(age "$dir/run/restarts")"; }
+  [ -f "$dir/run/restarts" ] && { say_first restarts "$dir/run/restarts"; say_age ended_s run/restarts; }
   [ -s "$dir/data/lineage" ] && say has_run yes
   [ -f "$dir/REMOVED" ] && say removed yes
   [ -f "$dir/data/PUT_BACK" ] && say_first put_back "$dir/data/PUT_BACK"
   [ -f "$dir/run/damaged" ] && say_first damaged "$dir/run/damaged"
-  [ -f "$dir/run/gave-up" ] && { say_first gave_up "$dir/run/gave-up"; say ended_s "$(age "$dir/run/gave-up")"; }
+  [ -f "$dir/run/gave-up" ] && { say_first gave_up "$dir/run/gave-up"; say_age ended_s run/gave-up; }
   if [ -n "$unit" ] && [ -f "$unit" ]; then
-    say up_s "$(cut -d. -f1 /proc/uptime 2>/dev/null)"
+    first_line /proc/uptime; say up_s "${line%%.*}"
     ask_systemd show -p ActiveState -p SubState -p MainPID -p Result -p NRestarts -p StatusText -p UnitFileState \
       -p InactiveEnterTimestampMonotonic "dkcd@$name.service" 2>/dev/null | sed 's/^/unit	/'
   fi
-  if [ -f "$dir/log/dkcd.log" ]; then tail -n 12 "$dir/log/dkcd.log" | awk '{ print "log\t" substr($0, 1, 400) }'
+  # The log explains why a daemon does not run.
+  if [ -n "$daemon" ]; then return
+  elif [ -f "$dir/log/dkcd.log" ]; then tail -n 12 "$dir/log/dkcd.log" | awk '{ print "log\t" substr($0, 1, 400) }'
   elif [ -n "$unit" ] && command -v journalctl >/dev/null 2>&1; then
     if [ "$service" = user ]; then set -- --user-unit; else set -- --unit; fi
     journalctl -q -n 12 -o cat "$1" "dkcd@$name.service" 2>/dev/null | awk '{ print "log\t" substr($0, 1, 400) }'

@@ -9,7 +9,8 @@ use crate::with_root;
 /// seconds, $3 the script, then that script's arguments.
 const AS_OWNER: &str = with_root!(
     r#"dir=$1 limit=$2 script=$3; shift 3
-owner=$(ls -ld "$dir" 2>/dev/null | awk '{print $3}')
+set_owner() { owner=${3:-}; }
+set_owner $(exec ls -ld "$dir" 2>/dev/null)
 case $owner in dkc-*) [ "$owner" = "$(id -un)" ] && owner=;; *) owner=;; esac
 [ -n "$owner" ] || { eval "$script"; exit; }
 # The limit is root's to keep: the login user could not end what runs as somebody else.

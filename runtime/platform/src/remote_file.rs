@@ -7,8 +7,10 @@ macro_rules! with_digest {
     ($script:literal) => {
         concat!(
             r#"digest() {
-  if command -v sha256sum >/dev/null 2>&1; then sha256sum; elif command -v shasum >/dev/null 2>&1; then shasum -a 256
-  else openssl dgst -sha256 -r; fi | cut -d' ' -f1
+  if command -v sha256sum >/dev/null 2>&1; then set -- sha256sum; elif command -v shasum >/dev/null 2>&1; then set -- shasum -a 256
+  else set -- openssl dgst -sha256 -r; fi
+  set -- "$(exec "$@")"
+  echo "${1%% *}"
 }
 # OpenSSL knows the processor's own instructions, and is several times as fast for a program.
 digest_of_large() { sum=$(openssl dgst -sha256 -r < "$1" 2>/dev/null) && echo "${sum%% *}" || digest < "$1"; }

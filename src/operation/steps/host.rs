@@ -277,7 +277,8 @@ part="$1/receipts/.part$4"
   rm -f "$part" && printf '%s\n' "$5" > "$part" && { sync "$part" || sync; } && mv -f "$part" "$1/receipts/$4"
 } 2>/dev/null || rm -f "$part" "$1/receipts/$4" 2>/dev/null || true
 { echo "$3" > "$1/receipts/$2" && { sync "$1/receipts/$2" "$1/receipts" || sync; }; } 2>/dev/null || true
-ls -t "$1/receipts" | tail -n +301 | while read -r old; do rm -f "$1/receipts/$old"; done"#;
+set -- "$1" "$1"/receipts/*
+[ $# -le 301 ] || ls -t "$1/receipts" | tail -n +301 | while read -r old; do rm -f "$1/receipts/$old"; done"#;
 
 /// A host action with the context that its execution needs.
 pub struct HostStep<'a> {
