@@ -58,6 +58,7 @@ mod apply;
 pub mod batch;
 mod budget;
 mod cursors;
+mod erased_rows;
 pub mod evaluation;
 pub mod eviction;
 mod expiry_census;
@@ -95,6 +96,7 @@ use dkc_kv::codec::{BadBytes, unpack};
 use dkc_kv::events::KeyEvents;
 use dkc_kv::standby::{Mode, StandbyState};
 use dkc_kv::{Feature, Key, Read, Reply, Write};
+use erased_rows::{AnyRows, RowError, erased};
 pub use operations::feed::{Capture, Captured, CapturedChanges, CapturedWriter, has_feed_changes};
 pub use own_rows::{OwnRows, is_own, slot_in};
 use recount::Recount;
@@ -328,7 +330,7 @@ impl Tablet {
         } = terms;
     }
 
-    fn own<'r, R: Rows>(&self, rows: &'r R) -> OwnRows<'r, R::Error> {
+    fn own<'r, E>(&self, rows: &'r dyn Rows<Error = E>) -> OwnRows<'r, E> {
         OwnRows::new(rows, self.slots_among_siblings())
     }
 
@@ -370,7 +372,7 @@ impl Tablet {
     pub fn apply<R: Rows>(&mut self, rows: &R, batch: &Batch) -> Result<(Vec<Outcome>, Changes), R::Error> {
         let before = self.state;
         self.published.clear();
-        let (outcomes, changes) = self.carry_out(rows, batch)?;
+        let (outcomes, changes) = erased(rows, |rows| self.carry_out(rows, batch))?;
         self.removal.update(&changes);
         debug_assert_eq!(outcomes.len(), batch.items.len(), "an outcome for each item");
         let is_monotone = before.clock_ms <= self.state.clock_ms
@@ -385,7 +387,7 @@ impl Tablet {
         Ok((outcomes, changes))
     }
 
-    fn carry_out<R: Rows>(&mut self, rows: &R, batch: &Batch) -> Result<(Vec<Outcome>, Changes), R::Error> {
+    fn carry_out(&mut self, rows: &AnyRows<'_>, batch: &Batch) -> Result<(Vec<Outcome>, Changes), RowError> {
         let own = self.own(rows);
         let mut context = ApplyContext::new(self, &own);
         context.move_clock(batch.now_ms);
@@ -429,7 +431,15 @@ impl Tablet {
             Some(key) => self.slots.contains(&slot_of(&key.namespace, &key.bytes)),
             None => epoch >= self.since_epoch,
         };
-        is_here.then(|| read::read(self, &self.own(rows), read)).transpose()
+        is_here.then(|| erased(rows, |rows| self.answer(rows, read))).transpose()
+    }
+
+    fn answer(&self, rows: &AnyRows<'_>, read: &Read) -> Result<Reply, RowError> {
+        read::read(self, &self.own(rows), read)
+    }
+
+    fn is_key_overdue(&self, rows: &AnyRows<'_>, key: &Key, now_ms: u64) -> Result<bool, RowError> {
+        read::is_key_overdue(self, &self.own(rows), key, now_ms)
     }
 
     /// Whether a read found data that has expired at `now_ms` but not yet by the replicated clock. The caller
@@ -444,7 +454,7 @@ impl Tablet {
         if self.expiry_not_before_ms.is_none_or(|at| at > now_ms) || self.mode() != Mode::Primary {
             return Ok(false);
         }
-        let is_key_overdue = |key: &Key| read::is_key_overdue(self, &self.own(rows), key, now_ms);
+        let is_key_overdue = |key: &Key| erased(rows, |rows| self.is_key_overdue(rows, key, now_ms));
         match (read, reply) {
             (Read::Get { .. }, Reply::Record(record)) => {
                 Ok(record.expires_at_ms.is_some_and(|at| at <= now_ms))

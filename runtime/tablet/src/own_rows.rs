@@ -33,9 +33,6 @@ pub fn is_own(row: &[u8], slots: &RangeInclusive<SlotId>) -> bool {
 }
 
 /// A filter that limits scans to the rows of one tablet. It passes all rows if the tablet was never split.
-///
-/// It also erases the type of the underlying [`Rows`], so that the operations are not compiled for each
-/// store.
 pub struct OwnRows<'r, E> {
     rows: &'r dyn Rows<Error = E>,
     slots: Option<RangeInclusive<SlotId>>,

@@ -33,6 +33,7 @@ use unlogged::EvaluationFacts;
 pub use unlogged::is_final_for_all_attempts;
 
 use crate::apply::ApplyContext;
+use crate::erased_rows::{AnyRows, RowError, erased};
 use crate::operations::{abort_text, joined};
 use crate::sessions::{KEPT_VALUE_MAX_BYTES, Verdict};
 use crate::watches::is_token;
@@ -198,11 +199,20 @@ impl Evaluation {
 
     /// Evaluates the batch. `rows` must be the tablet's rows at the time of the copy.
     pub fn run<R: Rows>(
-        mut self,
+        self,
         rows: &R,
         batch: &Batch,
         leader: &dyn Leader,
     ) -> Result<EvaluatedBatch, R::Error> {
+        erased(rows, |rows| self.evaluate(rows, batch, leader))
+    }
+
+    fn evaluate(
+        mut self,
+        rows: &AnyRows<'_>,
+        batch: &Batch,
+        leader: &dyn Leader,
+    ) -> Result<EvaluatedBatch, RowError> {
         let own = self.tablet.own(rows);
         self.tablet.has_budget = leader.has_budget();
         let mut context = ApplyContext::new(&mut self.tablet, &own);

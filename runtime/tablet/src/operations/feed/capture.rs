@@ -16,6 +16,7 @@ use super::captured::{Captured, CapturedChanges, CapturedWriter};
 use super::tree_difference::TreeVersions;
 use super::{attributes_of, feed_kind, unbudgeted};
 use crate::budget::Meter;
+use crate::erased_rows::{AnyRows, RowError, erased};
 use crate::head::{Head, element_prefix, marks, slot_of_row};
 use crate::operations::layout::OpenCollection;
 use crate::overlay::Overlay;
@@ -72,6 +73,10 @@ impl Tablet {
     /// Derives the changes of the batch that this tablet has just applied. `before` must not have the batch's
     /// rows yet.
     pub fn capture<R: Rows>(&self, before: &R, changes: &Changes) -> Result<Capture, R::Error> {
+        erased(before, |before| self.derive_changes(before, changes))
+    }
+
+    fn derive_changes(&self, before: &AnyRows<'_>, changes: &Changes) -> Result<Capture, RowError> {
         let (before, mut capture) = (self.own(before), Capture::default());
         let is_sweeping = changes.contains_key(SWEEP_ROW);
         if is_sweeping {
@@ -80,7 +85,7 @@ impl Tablet {
         for (row, value) in changes.range(vec![KIND_DATA]..vec![KIND_ELEMENT]) {
             let name = split_data_row(row)?.0;
             // The flush itself stands for the keys that it killed, and for the sweep that removes their rows.
-            let is_flushed = || -> Result<bool, R::Error> {
+            let is_flushed = || -> Result<bool, RowError> {
                 let last = if value.is_some() { value.clone() } else { before.get(row)? };
                 let Some(last) = last else { return Ok(false) };
                 let (version, ..) = peek_record(&last)?;
@@ -111,9 +116,18 @@ impl Tablet {
     pub fn finish_capture<R: Rows>(
         &self,
         after: &R,
-        Capture { changes: mut captured, whole }: Capture,
+        capture: Capture,
         bytes_max: u64,
     ) -> Result<Option<CapturedChanges>, R::Error> {
+        erased(after, |after| self.add_whole_keys(after, capture, bytes_max))
+    }
+
+    fn add_whole_keys(
+        &self,
+        after: &AnyRows<'_>,
+        Capture { changes: mut captured, whole }: Capture,
+        bytes_max: u64,
+    ) -> Result<Option<CapturedChanges>, RowError> {
         if whole.iter().map(|(_, bytes)| bytes).sum::<u64>() > bytes_max {
             return Ok(None);
         }

@@ -8,6 +8,7 @@ use dkc_kv::{Key, fingerprint};
 
 use super::{attributes_of, feed_kind, unbudgeted};
 use crate::budget::Meter;
+use crate::erased_rows::{AnyRows, RowError, erased};
 use crate::head::marks::{BY_SCORE, BY_TIME, ELEMENT, REVERSED};
 use crate::operations::layout::OpenCollection;
 use crate::overlay::Overlay;
@@ -36,6 +37,15 @@ impl Tablet {
         scope: &CopyScope,
         from: Option<&CopyCursor>,
     ) -> Result<CopyPage, R::Error> {
+        erased(rows, |rows| self.copy_page(rows, scope, from))
+    }
+
+    fn copy_page(
+        &self,
+        rows: &AnyRows<'_>,
+        scope: &CopyScope,
+        from: Option<&CopyCursor>,
+    ) -> Result<CopyPage, RowError> {
         let rows = self.own(rows);
         let slot_prefix = |slot: u16| [&[KIND_DATA][..], &slot.to_be_bytes()].concat();
         let first = from.map_or_else(|| slot_prefix(scope.slots.first), |from| from.row.to_vec());
