@@ -1,7 +1,6 @@
 //! Spawns tasks. Every task of the daemon starts here, so that a simulation can run several nodes in one
 //! process, pause one and kill it as `kill -9` would.
 
-#[cfg(not(feature = "simulation"))]
 use std::pin::Pin;
 
 #[cfg(not(feature = "simulation"))]
@@ -30,12 +29,18 @@ where
 /// Wraps a future for a `JoinSet`, so that a simulation knows which node its task belongs to.
 ///
 /// The box hides the future's type. Otherwise tokio's task code would be compiled again for every future.
-#[cfg(not(feature = "simulation"))]
-pub fn of_this_node<F: Future + Send + 'static>(
-    future: F,
-) -> Pin<Box<dyn Future<Output = F::Output> + Send>> {
-    Box::pin(future)
+pub fn of_this_node<F: Future + Send + 'static>(future: F) -> NodeFuture<F::Output> {
+    let future: BoxedFuture<F::Output> = Box::pin(future);
+    #[cfg(feature = "simulation")]
+    let future = crate::simulation::task::of_this_node(future);
+    future
 }
 
+type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+#[cfg(not(feature = "simulation"))]
+type NodeFuture<T> = BoxedFuture<T>;
 #[cfg(feature = "simulation")]
-pub use crate::simulation::task::{of_this_node, spawn, spawn as spawn_long, spawn_blocking};
+type NodeFuture<T> = crate::simulation::task::ProcessFuture<BoxedFuture<T>>;
+
+#[cfg(feature = "simulation")]
+pub use crate::simulation::task::{spawn, spawn as spawn_long, spawn_blocking};

@@ -35,7 +35,8 @@ impl<R: AsyncRuntime> AsyncRuntime for LongTimeoutRuntime<R> {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        R::spawn(future)
+        // The box hides the future's type, so that the runtime's task code is compiled less often.
+        R::spawn(futures::FutureExt::boxed(future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

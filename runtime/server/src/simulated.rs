@@ -10,6 +10,7 @@ use dkc_platform::simulation::process::{CrashKind, Process};
 use dkc_platform::simulation::task::{of_this_node, spawn_in};
 use dkc_platform::simulation::world;
 use dkc_router::Router;
+use futures::future::BoxFuture;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -26,7 +27,13 @@ pub struct Node {
 
 impl Node {
     /// Starts the server of `config` on its host, with the current contents of its disk.
-    pub async fn start(config: NodeConfig, clock_offset_ms: i64) -> Option<Node> {
+    ///
+    /// The future is boxed, so that the server's code is generated in this crate and not again in the caller.
+    pub fn start(config: NodeConfig, clock_offset_ms: i64) -> BoxFuture<'static, Option<Node>> {
+        Box::pin(Node::start_process(config, clock_offset_ms))
+    }
+
+    async fn start_process(config: NodeConfig, clock_offset_ms: i64) -> Option<Node> {
         let Role::Server(role) = config.role.clone() else { panic!("only servers are simulated as nodes") };
         let process = Process::begin(role.listen.host.as_str(), clock_offset_ms);
         let (started, is_started) = oneshot::channel();

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use dkc_net::Tls;
 use dkc_platform::unix_socket;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::admission::{Admission, EvictionSignal};
-use crate::connection::serve;
+use crate::connection::{ClientStream, serve};
 use crate::keepalive;
 use crate::memory::MemoryShare;
 use crate::protocol::{Protocol, Service};
@@ -130,9 +130,9 @@ impl<P: Protocol> Listener<P> {
                 reject();
             }
             let ended = match (accepted, tls) {
-                (AcceptedStream::Unix(stream), _) => enter(stream, &service, place, noted).await,
+                (AcceptedStream::Unix(stream), _) => enter(Box::new(stream), &service, place, noted).await,
                 (AcceptedStream::Tcp(stream), None) => match stream.set_nodelay(true) {
-                    Ok(()) => enter(stream, &service, place, noted).await,
+                    Ok(()) => enter(Box::new(stream), &service, place, noted).await,
                     Err(error) => Err(error),
                 },
                 // Boxed, so that the TLS state does not enlarge the futures of plain connections.
@@ -182,8 +182,8 @@ fn place_for<P: Protocol>(
     Some(((share, admission), told))
 }
 
-async fn enter<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
-    mut stream: S,
+async fn enter<P: Protocol>(
+    mut stream: ClientStream,
     service: &Arc<Service<P>>,
     place: Option<ConnectionResources>,
     noted: Arc<WaitState>,
@@ -210,7 +210,7 @@ async fn enter_over_tls<P: Protocol>(
     stream.set_nodelay(true)?;
     let limited = |tls: &mut rustls::ServerConnection| tls.set_buffer_limit(Some(TLS_OUTPUT_MAX_BYTES));
     let stream = tls.acceptor().accept_with(stream, limited).await?;
-    enter(stream, service, Some(place), noted).await
+    enter(Box::new(stream), service, Some(place), noted).await
 }
 
 impl Socket {

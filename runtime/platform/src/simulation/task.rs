@@ -59,6 +59,8 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
+    // The box hides the future's type, so that tokio's task code is not compiled again for every future.
+    let future: Pin<Box<dyn Future<Output = F::Output> + Send>> = Box::pin(future);
     let task = tokio::spawn(of_this_node(future));
     if let Some(process) = Process::current() {
         process.keep(task.abort_handle());

@@ -3,7 +3,6 @@
 
 use dkc_kv::Reply;
 use dkc_router::Call;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::Connection;
 use crate::batch::PipelineBatch;
@@ -12,8 +11,8 @@ use crate::protocol::{Fallback, Outcome, Protocol};
 /// Runs the fallbacks of failed commands. `is_meant` selects the commands by their position in the batch.
 /// The original error stays in `outcomes` if a clean-up succeeds or a retry finds no key. Otherwise the
 /// fallback's outcome replaces it.
-pub(super) async fn carry_out<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
-    connection: &Connection<'_, P, S>,
+pub(super) async fn carry_out<P: Protocol>(
+    connection: &Connection<'_, P>,
     batch: &PipelineBatch<P>,
     is_meant: impl Fn(usize) -> bool,
     outcomes: &mut [Outcome],

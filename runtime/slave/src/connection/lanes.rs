@@ -7,22 +7,21 @@ use std::sync::Arc;
 
 use dkc_kv::{Command, Reply};
 use dkc_router::{AdmitValue, Call, RouteError};
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{Connection, fallback};
 use crate::batch::{BATCH_MAX, PipelineBatch, Plan};
 use crate::protocol::{Outcome, Protocol};
 
-struct Execution<'e, 'a, P: Protocol, S> {
-    connection: &'e Connection<'a, P, S>,
+struct Execution<'e, 'a, P: Protocol> {
+    connection: &'e Connection<'a, P>,
     batch: &'e PipelineBatch<P>,
     calls: Vec<Call>,
     has_barrier: bool,
 }
 
 /// Executes the plan and returns the outcomes of the calls, after any fallbacks.
-pub(super) async fn execute<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
-    connection: &Connection<'_, P, S>,
+pub(super) async fn execute<P: Protocol>(
+    connection: &Connection<'_, P>,
     batch: &PipelineBatch<P>,
     calls: Vec<Call>,
     plan: Plan,
@@ -49,7 +48,7 @@ pub(super) async fn execute<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     outcomes
 }
 
-impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Execution<'_, '_, P, S> {
+impl<P: Protocol> Execution<'_, '_, P> {
     async fn concurrently(&self, places: &[usize]) -> Vec<Outcome> {
         let calls: Vec<Call> = places.iter().map(|place| self.calls[*place].clone()).collect();
         if calls.is_empty() {

@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dkc_kv::{Command, Reply};
 use dkc_router::{AdmitValue, Call, RouteError};
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::window::{IN_FLIGHT_MAX_BYTES, value_bytes};
 use super::{Connection, ROOM_TIMEOUT, recache};
@@ -47,8 +46,8 @@ impl AdmitValue for ValueReservation {
 
 /// Fetches the missing values and appends all replies. Returns `Stop` if the request that continues in the
 /// next batch already has its complete reply.
-pub(super) async fn answer<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
-    connection: &mut Connection<'_, P, S>,
+pub(super) async fn answer<P: Protocol>(
+    connection: &mut Connection<'_, P>,
     batch: &PipelineBatch<P>,
     mut outcomes: Vec<Outcome>,
 ) -> Flow {
@@ -128,8 +127,8 @@ async fn one<P: Protocol>(service: &Service<P>, call: Call, admit: Arc<dyn Admit
 }
 
 /// Reads the value at `place` again until it arrives, memory runs out, or the attempts are used up.
-async fn read_again<P: Protocol, S>(
-    connection: &Connection<'_, P, S>,
+async fn read_again<P: Protocol>(
+    connection: &Connection<'_, P>,
     batch: &PipelineBatch<P>,
     outcomes: &mut [Outcome],
     place: usize,
@@ -145,8 +144,8 @@ async fn read_again<P: Protocol, S>(
 }
 
 /// Reads one group of missing values, starting at `place`. Returns `Break` if another attempt is pointless.
-async fn read_from<P: Protocol, S>(
-    connection: &Connection<'_, P, S>,
+async fn read_from<P: Protocol>(
+    connection: &Connection<'_, P>,
     batch: &PipelineBatch<P>,
     outcomes: &mut [Outcome],
     place: usize,

@@ -27,8 +27,8 @@ use dkc_kv::{Command, Record, Reply};
 use dkc_router::{AdmitValue, Call};
 use large_replies::{ValueReservation, is_missing};
 use read_ahead::ReadAhead;
+pub(super) use socket::ClientStream;
 use socket::Socket;
-use tokio::io::{AsyncRead, AsyncWrite};
 use window::Window;
 
 use crate::activity::AnsweredBatch;
@@ -54,8 +54,8 @@ const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
 const COPIES: usize = 2;
 
 /// Serves one client until it disconnects, quits, or violates the protocol.
-pub(super) async fn serve<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
-    stream: S,
+pub(super) async fn serve<P: Protocol>(
+    stream: ClientStream,
     service: &Arc<Service<P>>,
     share: Arc<MemoryShare>,
     noted: Arc<WaitState>,
@@ -107,8 +107,8 @@ fn request_bytes(call: &Call) -> usize {
     }
 }
 
-pub(super) struct Connection<'a, P: Protocol, S> {
-    socket: Socket<S>,
+pub(super) struct Connection<'a, P: Protocol> {
+    socket: Socket,
     pub service: &'a Service<P>,
     pub share: Arc<MemoryShare>,
     noted: Arc<WaitState>,
@@ -135,7 +135,7 @@ enum Next<P: Protocol> {
     Close,
 }
 
-impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
+impl<P: Protocol> Connection<'_, P> {
     /// Returns whether the pair has stopped and no request is partly answered.
     fn is_over(&self) -> bool {
         self.noted.is_ending() && self.held.is_none()

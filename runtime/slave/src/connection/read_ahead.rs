@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{BUFFER_KEEP_BYTES, COPIES, Connection, READ_AHEAD_MAX_BYTES};
 use crate::protocol::Protocol;
@@ -22,7 +21,7 @@ pub(super) struct ReadAhead {
     wait_until: Option<tokio::time::Instant>,
 }
 
-impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
+impl<P: Protocol> Connection<'_, P> {
     /// Reads more input for a batch that has writes, and returns whether any has arrived. It waits only in
     /// the middle of a long pipeline, for at most `WAIT_MAX` per batch. The next ordinary read notices the
     /// end of the stream.

@@ -5,7 +5,6 @@
 use std::ops::Range;
 
 use dkc_router::Call;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::Connection;
 use crate::batch::PipelineBatch;
@@ -16,8 +15,8 @@ use crate::protocol::{Outcome, Protocol};
 const ROUNDS_MAX: usize = 6;
 
 /// Runs the follow-ups of the commands at the positions `among`, and merges their results into `outcomes`.
-pub(super) async fn carry_out<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
-    connection: &Connection<'_, P, S>,
+pub(super) async fn carry_out<P: Protocol>(
+    connection: &Connection<'_, P>,
     batch: &PipelineBatch<P>,
     among: Range<usize>,
     outcomes: &mut [Outcome],

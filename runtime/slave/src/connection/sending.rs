@@ -14,7 +14,6 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::backlog::{CHUNK_BYTES, UNCOUNTED_BYTES};
 use super::{BUFFER_KEEP_BYTES, COPIES, Connection, READ_BYTES};
@@ -39,7 +38,7 @@ enum Event {
     TimedOut,
 }
 
-impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
+impl<P: Protocol> Connection<'_, P> {
     /// Sends the replies, or moves them to the backlog if the client is not reading. They are moved only if
     /// the backlog also holds requests, so the connection's next read does not wait for the client.
     pub(super) async fn write(&mut self) {

@@ -17,8 +17,14 @@ use crate::output::Output;
 /// A blocking command in a long pipeline has this long to succeed before the rest of the pipeline is read.
 const BLOCKED_AFTER: Duration = Duration::from_millis(200);
 
-pub(super) struct Socket<S> {
-    stream: S,
+/// A TCP, TLS or Unix stream. The box hides its type, so that the code of a connection is compiled only once.
+pub type ClientStream = Box<dyn Stream>;
+
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + Sync> Stream for S {}
+
+pub(super) struct Socket {
+    stream: ClientStream,
     pub backlog: Backlog,
     /// The client has stopped reading. The next successful write resets this.
     pub is_stalled: bool,
@@ -30,8 +36,8 @@ pub(super) struct Socket<S> {
     failure: Option<io::Error>,
 }
 
-impl<S> Socket<S> {
-    pub fn new(stream: S) -> Socket<S> {
+impl Socket {
+    pub fn new(stream: ClientStream) -> Socket {
         let backlog = Backlog::default();
         Socket { stream, backlog, is_stalled: false, needs_flush: false, has_ended: false, failure: None }
     }
@@ -54,9 +60,7 @@ impl<S> Socket<S> {
     pub fn has_unsent(&self, output: &Output) -> bool {
         self.needs_flush || !output.is_empty() || !self.backlog.replies.is_empty()
     }
-}
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Fills the spare capacity of `input` as far as bytes are available. Returns 0 at the end.
     pub async fn read(&mut self, input: &mut BytesMut) -> io::Result<usize> {
         let queued = self.backlog.requests.front();

@@ -8,7 +8,6 @@ use dkc_cluster::wire::REPLY_BOUNDED_MAX_BYTES;
 use dkc_kv::operation::{Act, StringAct};
 use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value, Write};
 use dkc_router::{Call, RouteError};
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::Connection;
 use crate::protocol::{Outcome, Protocol};
@@ -32,10 +31,7 @@ fn read_length(key: &Key) -> Call {
 }
 
 /// Executes the calls. A get-and-touch with a large value is not executed, and gets the outcome `NoRoom`.
-pub(super) async fn ask<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
-    connection: &Connection<'_, P, S>,
-    calls: Vec<Call>,
-) -> Vec<Outcome> {
+pub(super) async fn ask<P: Protocol>(connection: &Connection<'_, P>, calls: Vec<Call>) -> Vec<Outcome> {
     let reads = calls.iter().filter_map(key_of).map(read_length).collect();
     let mut lengths = connection.service.router.execute_all(reads).await.into_iter();
     let mut left_bytes = REPLY_BOUNDED_MAX_BYTES;

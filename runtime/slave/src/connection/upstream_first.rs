@@ -8,7 +8,6 @@ use std::ops::Range;
 
 use dkc_kv::{Command, Key, Read, Reply};
 use dkc_router::{Call, RouteError};
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{Connection, lanes};
 use crate::batch::{PipelineBatch, Plan};
@@ -17,8 +16,8 @@ use crate::upstream::Upstream;
 
 /// Executes a batch whose commands are independent of each other. `requests` holds the positions of each
 /// request's calls.
-pub(super) async fn execute<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
-    connection: &Connection<'_, P, S>,
+pub(super) async fn execute<P: Protocol>(
+    connection: &Connection<'_, P>,
     upstream: &Upstream,
     calls: Vec<Call>,
     requests: &[Range<usize>],
@@ -58,8 +57,8 @@ pub(super) async fn prepare<P: Protocol>(upstream: &Upstream, batch: &mut Pipeli
 
 /// Executes a batch with dependent commands whose keys `prepare` has fetched, or a single barrier, whose keys
 /// it fetches first.
-pub(super) async fn execute_plan<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
-    connection: &Connection<'_, P, S>,
+pub(super) async fn execute_plan<P: Protocol>(
+    connection: &Connection<'_, P>,
     upstream: &Upstream,
     batch: &PipelineBatch<P>,
     calls: Vec<Call>,
@@ -79,8 +78,8 @@ pub(super) async fn execute_plan<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>
 /// Fetches the keys that plain gets have missed from the upstream, and repeats those gets. It then marks the
 /// keys of plain sets as settled, and mirrors the writes if the pair is configured to. `is_repeatable` tells
 /// by position which gets may be repeated.
-async fn finish<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
-    connection: &Connection<'_, P, S>,
+async fn finish<P: Protocol>(
+    connection: &Connection<'_, P>,
     upstream: &Upstream,
     calls: &[Call],
     is_repeatable: impl Fn(usize) -> bool,
