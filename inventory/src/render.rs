@@ -137,10 +137,10 @@ pub fn as_read(config: &NodeConfig, view: &NodeView) -> NodeConfig {
 /// Returns whether the node's `node.yaml` equals the file that a deploy would write for its installed
 /// program.
 pub fn is_written(config: &NodeConfig, view: &NodeView) -> bool {
+    // A roll call reports no files. Rendering the file of each of a thousand servers would take seconds.
+    let Some(present) = view.files.get(layout::CONFIG) else { return false };
     let wanted = config_text_for(config, view.vocabulary(), view.config_text.as_deref());
-    view.files
-        .get(layout::CONFIG)
-        .is_some_and(|present| wanted.is_ok_and(|wanted| *present == digest(&wanted)))
+    wanted.is_ok_and(|wanted| *present == digest(&wanted))
 }
 
 /// Returns the SHA-256 of `node.yaml`, in hex.

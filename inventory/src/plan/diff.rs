@@ -1,7 +1,8 @@
 //! Produces the short unified diffs that plans show. Values that look like secrets are masked as a
 //! precaution, although planned files should not contain any.
 
-use similar::{ChangeTag, TextDiff};
+use similar::ChangeTag;
+use similar::algorithms::{Capture, Compact, Replace, myers};
 
 use crate::edit::counted;
 use crate::secrets::mask_line;
@@ -42,7 +43,11 @@ pub fn unified(before: Option<&str>, after: &str) -> String {
 
 /// Returns every line with its diff marker: `-`, `+` or a space.
 fn compare(before: &str, after: &str) -> Vec<(char, String)> {
-    let diff = TextDiff::from_lines(before, after);
+    let [old, new] = [before, after].map(|text| Vec::from_iter(text.split_inclusive('\n')));
+    // `TextDiff` does the same, but compiles every algorithm of the crate into 2 MB of code.
+    let mut hook = Compact::new(Replace::new(Capture::new()), &old, &new);
+    let Ok(()) = myers::diff_deadline_raw(&mut hook, &old, 0..old.len(), &new, 0..new.len(), None);
+    let edits = hook.into_inner().into_inner().into_ops();
     let marked = |change: similar::Change<&str>| {
         let mark = match change.tag() {
             ChangeTag::Delete => '-',
@@ -51,7 +56,7 @@ fn compare(before: &str, after: &str) -> Vec<(char, String)> {
         };
         (mark, change.value().trim_end_matches('\n').to_owned())
     };
-    diff.iter_all_changes().map(marked).collect()
+    edits.iter().flat_map(|edit| edit.iter_changes(&old, &new)).map(marked).collect()
 }
 
 #[cfg(test)]
