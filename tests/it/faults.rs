@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{founded_on_disks, registered};
+use crate::support::cluster::{founded_on_disks, registered, start};
 use crate::support::lab::{DISK, Lab};
 use crate::support::wait_for;
 use crate::support::writer::{
@@ -72,9 +72,7 @@ fn power_cuts_of_all_servers_while_they_ingest_lose_nothing_acknowledged() {
     let lab = Lab::up_with_disk(4, DISK);
     registered(&lab);
     lab.dkc("modify cluster -n c0 --config memory_bytes=67108864").ok();
-    lab.dkc("deploy --yes").ok();
-    lab.dkc("start cluster -n c0 --yes").ok();
-    lab.dkc("start slave --id 0 --yes").ok();
+    start(&lab);
     start_fast_writer(&lab);
     for round in 1..=2 {
         let load = format!(

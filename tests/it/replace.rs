@@ -1,7 +1,7 @@
 //! `replace` on real hosts while an application writes: a member that runs, one that is stopped, one that is
 //! gone.
 
-use crate::support::cluster::founded_for_both_protocols;
+use crate::support::cluster::{founded_for_both_protocols, preinstall_on};
 use crate::support::elastic::{ends_well, is_running, writes_go_on};
 use crate::support::load::{load_noticed_nothing, start_load};
 use crate::support::writer::{start_writer, wait_until_acknowledged};
@@ -10,6 +10,7 @@ use crate::support::writer::{start_writer, wait_until_acknowledged};
 fn every_founder_is_replaced_one_alive_one_stopped_one_dead_with_its_host() {
     let lab = founded_for_both_protocols(7, &[]);
     lab.dkc("register host --accept-new 10.77.0.15 10.77.0.16 10.77.0.17").ok();
+    preinstall_on(&lab, &["h6", "h7"]);
     start_writer(&lab);
     start_load(&lab);
     wait_until_acknowledged(&lab, 200);

@@ -1,6 +1,6 @@
 //! `shrink` on real hosts while an application writes; and that who left stays out.
 
-use crate::support::cluster::founded_for_both_protocols;
+use crate::support::cluster::{founded_for_both_protocols, preinstall_on};
 use crate::support::elastic::{ends_well, writes_go_on};
 use crate::support::load::{load_noticed_nothing, start_load};
 use crate::support::writer::{start_writer, wait_until_acknowledged};
@@ -9,6 +9,7 @@ use crate::support::writer::{start_writer, wait_until_acknowledged};
 fn three_servers_become_seven_and_three_again_and_what_left_stays_out() {
     let lab = founded_for_both_protocols(8, &[5]);
     lab.dkc("register host --accept-new 10.77.0.15 10.77.0.16 10.77.0.17 10.77.0.18").ok();
+    preinstall_on(&lab, &["h6", "h7", "h8"]);
     start_writer(&lab);
     start_load(&lab);
     wait_until_acknowledged(&lab, 200);

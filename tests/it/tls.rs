@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::{deploy, founded, registered, talk};
+use crate::support::cluster::{founded, registered, start, talk};
 use crate::support::elastic::{ends_well, is_running};
 use crate::support::lab::Lab;
 use crate::support::wait_for;
@@ -267,9 +267,7 @@ fn hosts_whose_clocks_move_have_certificates_of_their_time_and_connect_again() {
         lab.sh(host, "echo DKCD_TEST_CLOCK_AHEAD=/etc/dkc-ahead >> /etc/environment").ok();
     }
     registered(&lab);
-    deploy(&lab);
-    lab.dkc("start cluster -n c0 --yes").ok();
-    lab.dkc("start slave --id 0 --yes").ok();
+    start(&lab);
     start_writer(&lab);
     wait_until_acknowledged(&lab, 20);
     let moves = |nodes: &[(&str, &str)], days: i64| {

@@ -11,6 +11,11 @@ use super::program::preinstall;
 pub const PACE: &str =
     "--config heartbeat_ms=250 --config election_timeout_min_ms=900 --config election_timeout_max_ms=1500";
 
+/// The arguments that deploy and start the cluster and its slave. One shell runs all commands, so that it
+/// logs in to each host only once.
+pub const START: &str = "--yes -c 'deploy; start cluster -n c0; status cluster --short; start slave --id 0'";
+const HOSTS: [&str; 4] = ["h1", "h2", "h3", "h4"];
+
 /// Registers, deploys and starts everything; the lab has four hosts.
 #[track_caller]
 pub fn founded(hosts: usize, systemd: &[usize]) -> Lab {
@@ -42,18 +47,26 @@ pub fn founded_for_both_protocols(hosts: usize, systemd: &[usize]) -> Lab {
 /// Deploys the four hosts without uploading the program.
 #[track_caller]
 pub fn deploy(lab: &Lab) {
-    for host in ["h1", "h2", "h3", "h4"] {
-        preinstall(&lab.path_on(host, "/var/lib/dkc"));
-    }
+    preinstall_on(lab, &HOSTS);
     lab.dkc("deploy --yes").ok();
 }
 
+/// Puts the program on these hosts, so that the next command has nothing to upload.
+pub fn preinstall_on(lab: &Lab, hosts: &[&str]) {
+    hosts.iter().for_each(|host| preinstall(&lab.path_on(host, "/var/lib/dkc")));
+}
+
+/// Deploys and starts the cluster and its slave.
 #[track_caller]
-fn start(lab: &Lab) {
-    deploy(lab);
-    lab.dkc("start cluster -n c0 --yes").ok();
-    lab.dkc("status cluster --short").ok().prints("c0: running");
-    lab.dkc("start slave --id 0 --yes").ok();
+pub fn start(lab: &Lab) {
+    preinstall_on(lab, &HOSTS);
+    assert_started(&lab.dkc(START).ok().stdout);
+}
+
+/// Checks the standard output of [`START`].
+#[track_caller]
+pub fn assert_started(output: &str) {
+    assert!(output.lines().any(|line| line == "c0: running"), "{output}");
 }
 
 #[track_caller]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::cluster::founded;
+use super::cluster::{founded, preinstall_on};
 use super::lab::Lab;
 use super::wait_for;
 use super::writer::{acknowledged, all_acknowledged_are_there, end_writer, wait_until_acknowledged};
@@ -30,6 +30,7 @@ pub fn is_running(lab: &Lab) {
 pub fn with_a_spare_that_is_cut_off() -> Lab {
     let lab = founded(5, &[]);
     lab.dkc("register host --accept-new 10.77.0.15").ok();
+    preinstall_on(&lab, &["h5"]);
     lab.dkc("grow -n c0 10.77.0.15 --yes").ok();
     lab.dkc("ring serviceout -n c0 --no 3 --yes").ok();
     wait_for("No.3 to be out", Duration::from_secs(60), || {

@@ -1,6 +1,6 @@
 //! Puts the program on a host before a test deploys, so that `deploy` has nothing to upload. Sending and
-//! checking the large debug build is most of the cost of a new cluster. Tests of deploys, upgrades and
-//! membership changes still upload it.
+//! checking the large debug build is most of the cost of a new cluster. Tests of `deploy`, `upgrade` and
+//! `grow` still upload it.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -17,7 +17,6 @@ pub fn preinstall(root: &Path) {
     if marker.exists() {
         return;
     }
-    let _lock = shared::lock("program");
     let (stripped, digest) = stripped();
     let directory = root.join("bin").join(digest);
     let directories = [root.to_owned(), root.join("bin"), root.join("receipts"), directory.clone()];
@@ -38,8 +37,9 @@ pub fn preinstall(root: &Path) {
 }
 
 /// Returns the file and the short digest of the program as `deploy` sends it. The file is made once for each
-/// build. The caller holds the lock.
+/// build.
 fn stripped() -> (PathBuf, String) {
+    let _lock = shared::lock("program");
     let built = Path::new(env!("CARGO_BIN_EXE_dkc"));
     let (file, note) = (shared::path("program"), shared::path("program.digest"));
     let metadata = fs::metadata(built).expect("the program is built");

@@ -67,7 +67,7 @@ pub fn all_acknowledged_are_there(lab: &Lab) {
     let acked = acknowledged(lab);
     assert!(acked.len() >= 100, "only {} writes were acknowledged: the test proves nothing", acked.len());
     let mut found = BTreeMap::new();
-    for part in acked.chunks(100) {
+    for part in acked.chunks(1000) {
         let mut question = String::new();
         part.iter().for_each(|n| question.push_str(&format!("get w:{n}\r\n")));
         question.push_str("quit\r\n");

@@ -19,8 +19,9 @@ fn hash(n: u64) -> SecretHash {
     SecretHash([n as u8; 32])
 }
 
+/// The identities descend, so that the search for a new one ends at the first key of each page.
 fn slave(n: u64) -> NodeUuid {
-    NodeUuid(uuid::Uuid::from_u128(u128::from(n) << 64))
+    NodeUuid(uuid::Uuid::from_u128(u128::from(!n) << 64))
 }
 
 fn token(n: u64) -> NewToken {
