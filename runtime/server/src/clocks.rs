@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 use crate::state::replicas::Replicas;
 
-/// The body of a `PeerControl` request for the time. The reply repeats it and appends a u64. A release that
-/// does not know this request replies with other bytes.
+/// The body of a `PeerControl` request for the time. The reply repeats these bytes and appends the Unix time
+/// in milliseconds (u64). A release that does not know this request replies with other bytes.
 const TIME: &[u8] = b"\x01time";
 
 /// The interval at which the loop looks for servers whose reading is missing or older than `ASK_AGAIN`.
@@ -36,8 +36,9 @@ impl Clocks {
         Clocks { agreed, transport, heard: Mutex::default() }
     }
 
-    /// Keeps collecting readings and updating the agreed time from them. It also passes the log clocks of the
-    /// tablets in `replicas` to the agreed clock. Never returns.
+    /// Keeps reading the clocks of other servers and updating the agreed time. It also tells the agreed clock
+    /// the latest timestamp in each tablet's log, which helps it to choose between two middle clocks. Never
+    /// returns.
     pub async fn run(self: Arc<Self>, replicas: Arc<Replicas>) {
         loop {
             let circle = self.transport.circle();
@@ -66,7 +67,8 @@ impl Clocks {
         self.heard.lock().insert(node, Instant::now());
     }
 
-    /// Answers a request for the time with this host's own clock. Returns `None` for other messages.
+    /// Answers a request for the time with this host's own clock, not the agreed time. Returns `None` for
+    /// other messages.
     pub fn answer(&self, body: &[u8]) -> Option<Bytes> {
         (body == TIME).then(|| [TIME, &now_ms().to_be_bytes()].concat().into())
     }

@@ -1,7 +1,8 @@
 //! Checks whether this executable can open a server's directory. An upgrade runs the check before it stops
 //! the node.
 //!
-//! *Invariant:* the check opens nothing for writing and takes no lock, so it is safe beside a running node.
+//! *Invariant:* the check opens nothing for writing and takes no lock, so it is safe to run while the node is
+//! running.
 
 use std::path::Path;
 

@@ -1,8 +1,10 @@
-//! Tracks the heartbeats of the shell that holds the ring's operation lock. The shell sends them to every
-//! server. The lock itself is part of the meta state, which cannot read a clock, so each server keeps the
-//! heartbeat times in memory.
+//! Tracks the heartbeats of the shell that holds the operation lock, so that another operator can tell
+//! whether that shell is gone. The shell sends them to every server. The lock itself is part of the meta
+//! state, which must be deterministic and cannot read a clock, so each server keeps the heartbeat times in
+//! memory.
 //!
-//! *Invariant:* a holder is reported as silent only if this process would have received its heartbeats.
+//! *Invariant:* a server reports a holder as silent only for a time in which its own process was running, and
+//! only if the holder's release sends heartbeats.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,8 +13,9 @@ use dkc_cluster::meta::{HOLDER_SILENT_MS, OperationId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The limit on tracked operations. Only one holds the ring's operation lock. The others have ended, or
-/// belong to shells that will find the lock taken.
+/// The limit on operations whose last heartbeat is remembered. Beyond it, the operation with the oldest
+/// heartbeat is forgotten. A few are enough, because only one operation holds the lock. The others have
+/// ended, or belong to shells that will find the lock taken.
 const HEARD_MAX: usize = 16;
 
 /// The time of the last heartbeat for each operation.
@@ -31,8 +34,8 @@ impl LockHeartbeats {
     }
 
     /// Returns the time since the lock holder's last heartbeat, or this process's `uptime` if none has
-    /// arrived. Returns `None` if the holder's release sends no heartbeats, or if this process started too
-    /// recently to have received one.
+    /// arrived. Returns `None` if the holder's release sends no heartbeats, or if none has arrived and
+    /// `uptime` is still below `HOLDER_SILENT_MS`.
     pub fn silent_for(&self, id: OperationId, uptime: Duration) -> Option<Duration> {
         if !id.has_speaking_holder() {
             return None;

@@ -17,9 +17,11 @@ use parking_lot::Mutex;
 use crate::disk::Disk;
 use crate::state::local_node::LocalNode;
 
-/// After this time without a sync of the log, the server performs a test sync to measure the disk's latency.
+/// The server checks at this interval whether the log was synced within the last interval. If not, it
+/// performs a test sync, so that the latency of an idle disk is known too.
 const DISK_IDLE: Duration = Duration::from_secs(5);
-/// The interval of the check for unreachable servers.
+/// The interval of the check for one-way links, on which another server's packets arrive here but this
+/// server's replies are lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub struct HealthMonitor {
@@ -54,7 +56,8 @@ impl HealthMonitor {
                 continue;
             }
             let log = self.disk.log().clone();
-            // The likely cause is a full disk, which is reported elsewhere, so this is only a debug message.
+            // A failed test sync is logged only at debug level, because its likely cause is a full disk,
+            // which is reported elsewhere.
             if let Ok(Err(error)) = dkc_platform::task::spawn_blocking(move || log.measure()).await {
                 tracing::debug!(%error, "the disk was not measured");
             }

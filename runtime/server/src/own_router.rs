@@ -1,5 +1,5 @@
-//! Sets up the router for a server's own requests, which come from the control socket, from eviction and from
-//! keyspace events.
+//! Sets up the router (the client that sends each request to its tablet's leader) for a server's own
+//! requests. These come from the control socket, eviction, keyspace events and the standby's driver.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,9 +28,9 @@ pub fn start(server: &Arc<Server>, tls: Arc<Tls>, tasks: &mut JoinSet<()>) -> Ro
     router
 }
 
-/// Passes every new ring map to the router. If the ring is large from the start, this begins only at the
-/// router's first request, because the router keeps state for every server and tablet, and most servers never
-/// use their router.
+/// Passes every new ring map to the router. While the map is large (`is_large_map`) and the router has had no
+/// request, it passes none. This saves work, because the router keeps state for every server and tablet, and
+/// most servers never use their router.
 async fn follow_ring(server: Arc<Server>, router: Router) {
     let mut ring = server.ring().subscribe();
     tokio::select! {

@@ -1,6 +1,6 @@
 //! Dispatches `PeerControl` messages, which carry the coordination between servers outside Raft. Each message
-//! starts with a prefix that one component recognises. Announcements and unknown messages get the generic
-//! reply `DONE`.
+//! starts with a prefix that one component recognises. A message that needs no specific reply, such as a load
+//! report, gets the reply `DONE`. So does a message that no component recognises.
 
 use std::sync::Arc;
 
@@ -36,7 +36,8 @@ pub struct PeerControl {
 }
 
 impl PeerControl {
-    /// Handles a new connection from another server. Returns whether this server is also connected to it.
+    /// Handles a new incoming connection from `node`. Returns whether this server now also has an outgoing
+    /// connection to `node`. See [`Liveness::has_come_back`].
     pub async fn has_come_back(&self, node: NodeId) -> bool {
         self.liveness.has_come_back(node).await
     }

@@ -1,8 +1,9 @@
 //! Implements the roll call, in which one server collects the status of others. It saves the shell from
 //! logging in to every host of a large cluster.
 //!
-//! *Invariant:* a server gives no status if inspecting its host could reveal more than the server knows, for
-//! example after a crash or when no supervisor watches it. The shell then inspects that host itself.
+//! *Invariant:* a server withholds its status from the roll call if its host may show a problem that the
+//! status would not, for example after a crash or when no supervisor watches it. The shell then logs in to
+//! that host and inspects it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,7 +21,8 @@ use sha2::{Digest, Sha256};
 /// The body of the `PeerControl` request. The reply is a `RollCallAnswer` in JSON. A server that replies with
 /// anything else is left out of the result.
 pub const ROLL_CALL: &[u8] = b"\x01roll-call";
-/// The timeout for a reply. The shell contacts slower servers directly.
+/// The timeout for one server's reply. A slower server is left out of the result, and the shell then contacts
+/// it directly.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// A callback that produces this server's reply to a roll call.
@@ -45,13 +47,15 @@ pub async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlReply {
 #[derive(Clone)]
 pub struct NodeHome {
     pub directory: PathBuf,
-    /// Whether the previous process failed. Only the supervisor or systemd knows the number of failures.
+    /// Whether the previous process of this node failed. The server does not know how often that has
+    /// happened. Only the supervisor or systemd counts the failures.
     pub has_failed_before: bool,
 }
 
 impl NodeHome {
-    /// Reads `node.yaml` and returns its digest. Returns `None` if the shell should inspect the host, because
-    /// the previous process failed, nothing would restart this one, or the file is unreadable. This blocks.
+    /// Reads `node.yaml` with blocking I/O and returns its SHA-256 digest. Returns `None` if the shell should
+    /// inspect the host, because the previous process failed, nothing would restart this one, or the file is
+    /// unreadable.
     pub fn config_digest(&self) -> Option<String> {
         if self.has_failed_before || !is_kept(&self.directory) {
             return None;
@@ -60,8 +64,8 @@ impl NodeHome {
     }
 }
 
-/// Returns whether this process would be restarted after a failure. Its parent must be the supervisor, or it
-/// must run under systemd.
+/// Returns whether this process would be restarted after a failure. If there is a valid pid file, the
+/// supervisor that it names must be the parent of this process. Otherwise the process must run under systemd.
 fn is_kept(directory: &Path) -> bool {
     match read_pid(&directory.join(layout::PID_FILE)) {
         Ok(supervisor) => supervisor == std::os::unix::process::parent_id(),

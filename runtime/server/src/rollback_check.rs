@@ -1,12 +1,14 @@
 //! Detects that this server's data directory was rolled back, for example restored from an old disk image.
 //!
-//! After a start, the server does not vote, campaign or acknowledge until it has asked its partners and the
-//! voters of the meta group what they remember of it (`dkc_cluster::lineage`). In a small ring it asks all
-//! servers. If one remembers a later run (start) or a longer log, this server exits. While it runs, it keeps
-//! reporting the end of its log.
+//! After a start, the server asks its partners and the voters of the meta group for its last run (start) and
+//! log end that they have recorded (`dkc_cluster::lineage`). In a small ring it asks all servers. It does not
+//! vote, campaign or acknowledge entries until all have answered or `ANSWERS_MAX` has passed. If one has
+//! recorded a run or log entry that this disk lacks, this server exits. While it runs, it keeps reporting the
+//! end of its log to the same servers.
 //!
-//! *Invariant (D4):* a rolled-back server stops participating in Raft as soon as a server with a later record
-//! of it answers. If that answer arrives within `ANSWERS_MAX` of the start, it never participates.
+//! *Invariant (D4):* a rolled-back server exits as soon as it gets an answer from a server that has recorded
+//! a later state of it. If that answer arrives within `ANSWERS_MAX` of the start, it never participates in
+//! Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,25 +30,30 @@ use crate::disk::Disk;
 use crate::state::known_ring::KnownRing;
 use crate::state::local_node::LocalNode;
 
-/// The longest wait for answers after a start. A healthy server answers within milliseconds. After a
-/// cluster-wide power cut, a server that boots at most this much later is still asked in time.
+/// The longest time that a starting server waits for answers. It then participates in Raft without the
+/// missing ones. A healthy server answers within milliseconds, so the rest of the time is for servers that
+/// boot slightly later after a cluster-wide power cut.
 const ANSWERS_MAX: Duration = Duration::from_millis(1_000);
 const ASK_AGAIN: Duration = Duration::from_millis(50);
-/// The interval at which a grown log end is reported to partners. A restored disk image is detected if it
-/// lacks an entry that was synced at least this long before the server stopped.
+/// The interval at which this server reports the end of its log to its partners, if the log has grown. A
+/// restored disk image is therefore detected if it lacks an entry that was synced at least about this long
+/// before the server stopped.
 const REPORT_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 100 } else { 250 });
-/// The report interval for voters of the meta group that are not partners. It is longer, because voters hear
-/// from all servers. They also get a report as soon as the peer set changes, so they can detect an old disk
-/// image whose ring map names outdated partners.
+/// The interval at which this server reports the end of its log to the voters of the meta group that are not
+/// its partners. It is longer than `REPORT_INTERVAL`, because voters get reports from all servers.
+///
+/// When the peer set changes, the voters get a report without this delay. A restored disk image may have an
+/// old ring map and ask the wrong partners, and then only the voters can detect the rollback.
 const VOTERS_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// The interval at which changed reports of other servers are written to disk.
+/// The interval at which this server writes the reports that it has received from other servers to disk, if
+/// they have changed.
 const PERSIST: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 500 } else { 5_000 });
 
 /// The prefix of the `PeerControl` request, followed by a `LineageReport`.
 const RUNS: &[u8] = b"\x01runs";
-/// The prefix of the reply, followed by an optional `RunMark`. A release without this check replies with
-/// other bytes and remembers nothing.
+/// The prefix of the reply, followed by the `RunMark` that the replying server has recorded for the asking
+/// one, if any. A release without the rollback check replies with other bytes and records nothing.
 const REMEMBERED: &[u8] = b"\x01remembered";
 
 /// Runs the rollback check for this server, and answers the checks of other servers.
@@ -122,7 +129,8 @@ impl RollbackCheck {
         }
     }
 
-    /// Asks `node` repeatedly. Returns `node` if it has not answered by the deadline.
+    /// Sends this server's report to `node` until `node` answers. Returns `None` once it has, or `Some(node)`
+    /// if it has not answered by `until`.
     async fn ask_until(&self, node: NodeId, until: Instant) -> Option<NodeId> {
         loop {
             let left = until.saturating_duration_since(Instant::now());
@@ -139,8 +147,9 @@ impl RollbackCheck {
         }
     }
 
-    /// Returns whether `node` needs a report, because the log has grown or the connection is new. A server
-    /// that is not a partner learns of growth only once per `VOTERS_REPORT_INTERVAL`.
+    /// Returns whether `node` is connected and needs a report, because it has had none on this connection or
+    /// the log has grown since the last one. A server that is not a partner learns of growth at most once per
+    /// `VOTERS_REPORT_INTERVAL`.
     fn is_due(&self, node: NodeId, is_partner: bool) -> bool {
         let Some(connected_for) = self.transport.link(node).and_then(|link| link.connected_for()) else {
             return false;
@@ -173,7 +182,8 @@ impl RollbackCheck {
         true
     }
 
-    /// Ends the process if another server remembers a run or log position that is missing here.
+    /// Ends the process if `node` has recorded a run or log position of this server that this server's disk
+    /// lacks.
     fn compare(&self, node: NodeId, remembered: &RunMark) {
         if let Err(what) = self.disk.lineage().check(remembered, self.disk.log().synced_end()) {
             let (cluster, number) = (&self.local.config().cluster, self.local.role().number);
@@ -186,8 +196,8 @@ impl RollbackCheck {
         }
     }
 
-    /// Records another server's report, and replies with the previous record of that server. Returns `None`
-    /// for other messages.
+    /// Records another server's report of its runs and log end. The reply is the record that was stored for
+    /// that server before, so that it can detect its own rollback. Returns `None` for other messages.
     pub async fn answer(&self, from: NodeUuid, body: &[u8]) -> Option<Bytes> {
         let body = body.strip_prefix(RUNS)?;
         let remembered = match LineageReport::decode(body) {
@@ -200,8 +210,8 @@ impl RollbackCheck {
         Some([REMEMBERED, &RunMark::encode_answer(remembered)].concat().into())
     }
 
-    /// Removes the servers that are not in the ring map from the lineage. This is safe, because a removed
-    /// server never returns.
+    /// Removes the records of servers that are not in the ring map from the lineage. This is safe, because a
+    /// removed server can never rejoin the cluster.
     fn forget_strangers(&self) {
         let Some(ring) = self.ring.map() else { return };
         let members: BTreeSet<NodeUuid> = ring.nodes.iter().map(|member| member.uuid).collect();

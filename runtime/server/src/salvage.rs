@@ -2,9 +2,9 @@
 //! listens on the server's control socket, where it lists the tablets and returns pages of their records. It
 //! holds the directory lock, so that the server cannot start meanwhile.
 //!
-//! *Invariant:* the process does not contact the cluster, and the entries that it applies stay in memory. The
-//! directory can be salvaged again or started afterwards. The log and the state store are opened as in a
-//! normal start, which preserves their contents.
+//! *Invariant:* the process does not contact the cluster, and does not write the effects of the log entries
+//! that it applies to disk. It opens the log and the state store as a normal start does, which preserves
+//! their contents. The operator can therefore salvage the directory again, or start the server afterwards.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -37,7 +37,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The limit on attempts to take the directory lock, which an exiting process may still hold.
 const LOCK_ATTEMPTS_MAX: u32 = 30;
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
-/// A node id that no server has. Replaying a split under this id creates no stored state for the child.
+/// A node id that no server has. Salvage replays logs under this id, so that a split in a log does not create
+/// the child tablet on disk.
 const NOBODY: NodeId = NodeId(u64::MAX);
 
 #[derive(Debug, thiserror::Error)]
@@ -62,7 +63,7 @@ pub enum SalvageFailed {
 pub struct Salvager {
     found: SalvagedServer,
     cuts: BTreeMap<TabletId, FrozenTablet>,
-    /// The tablet that is being read.
+    /// The tablet that the shell read last, with its reader, which is reused for the next page.
     open: Mutex<Option<(TabletId, Arc<FrozenTabletReader>)>>,
     asked: watch::Sender<SalvageActivity>,
     _lock: DirectoryLock,
@@ -77,8 +78,8 @@ enum SalvageActivity {
 }
 
 impl Salvager {
-    /// Locks and opens the directory, and applies the remaining entries of every group's log in memory. This
-    /// blocks.
+    /// Locks and opens the directory with blocking I/O. For every group, it then applies in memory the log
+    /// entries that the state store does not have yet.
     pub fn open(directory: &Path) -> Result<Salvager, SalvageFailed> {
         let config = dkc_node::config::read(directory)?;
         let Role::Server(role) = config.role.clone() else {
@@ -193,7 +194,8 @@ impl Handler for Salvager {
     }
 }
 
-/// Serves the control socket until `EndSalvage` or the idle timeout. Calls `ready` once the socket is open.
+/// Serves the control socket until the shell sends `EndSalvage`, or sends nothing for `IDLE_MAX`. Calls
+/// `ready` once the socket is open.
 pub async fn run(directory: &Path, ready: impl FnOnce()) -> Result<(), SalvageFailed> {
     let place = directory.to_owned();
     let opening = dkc_platform::task::spawn_blocking(move || Salvager::open(&place));
@@ -211,7 +213,8 @@ pub async fn run(directory: &Path, ready: impl FnOnce()) -> Result<(), SalvageFa
             _ => break,
         }
     }
-    // Remove the socket while the lock is still held.
+    // Remove the socket while the directory lock is still held. Afterwards the path could be the socket of a
+    // new process.
     drop(std::fs::remove_file(&socket));
     answering.abort();
     Ok(())

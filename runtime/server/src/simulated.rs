@@ -48,7 +48,7 @@ impl Node {
             }
         });
         drop(main);
-        // An error means that it was stopped while starting, or could not start.
+        // The channel fails if the process was stopped while starting, or could not start.
         is_started.await.ok().map(|(server, router)| Node { process, server, router })
     }
 

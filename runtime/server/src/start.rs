@@ -1,6 +1,6 @@
-//! Starts a server from its directory, and shuts it down cleanly. The certificates, the listeners, the disk
-//! and the groups are opened in this order, and each has its own error. A crash at any point does not affect
-//! the next start.
+//! Starts a server from its directory, and shuts it down cleanly. A start loads the certificates, binds the
+//! listeners, opens the disk and opens the Raft groups, in this order. Each step has its own [`StartError`].
+//! A crash at any point does not prevent the next start.
 
 use std::io;
 use std::path::PathBuf;
@@ -105,7 +105,8 @@ pub struct ServerProcess {
 }
 
 impl ServerProcess {
-    /// Opens the server's directory and starts to serve. `stopped` becomes true when a stop is requested.
+    /// Opens the server's directory and starts to serve. The caller sets `stopped` to true when the node is
+    /// asked to stop.
     pub fn start(
         directory: PathBuf,
         config: NodeConfig,

@@ -1,6 +1,6 @@
-//! Puts this server's new address into the ring map after the operator has changed it. Until then, the leader
-//! of the meta group may be unable to reach this server. This server may therefore not know the leader, and
-//! sends the proposal to every server.
+//! Puts this server's new address into the ring map after the operator has changed it. Until the map has that
+//! address, the leader of the meta group may be unable to reach this server, which then does not learn who
+//! leads. This server therefore sends the proposal to every server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,13 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 const PROPOSE_MAX: Duration = Duration::from_secs(2);
 
 /// Proposes the address until the meta group accepts it. A server whose address was changed does this at
-/// every start, because its own copy of the ring map may be stale.
+/// every start, even if its own copy of the ring map already has the address, because that copy may be stale.
 pub async fn announce_address(address: NodeAddress, meta: Arc<MetaGroup>, transport: Arc<Transport>) {
     let command = MetaCommand::Moved { node: meta.node(), address };
     loop {
         let others = transport.others();
-        // Connect first, because a server's wire version is known only after a handshake. The proposal waits
-        // while any server is known to be too old for it.
+        // Connect first, because a server's wire version is known only after a handshake. Do not propose
+        // while any server is known to run a release that cannot apply the command.
         let links: Vec<_> = others.iter().filter_map(|node| transport.link(*node)).collect();
         join_all(links.iter().map(|link| link.client())).await;
         if links.iter().filter_map(|link| link.wire_version()).all(|spoken| spoken >= WIRE_VERSION_MOVED) {

@@ -1,6 +1,6 @@
 //! Bootstraps a cluster from its configured initial members. The code calls this *founding*, and the members
-//! *founders*. Any initial member can run the bootstrap, any number of times. It completes once every tablet
-//! has had a leader.
+//! *founders*. Any initial member can run the bootstrap, and repeating it is harmless. It completes once
+//! every tablet has elected its first leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,8 +92,9 @@ impl Bootstrapper {
         Ok(voters_of_meta(&nodes.map_err(|why| BootstrapError::BadFounders(why.to_string()))?))
     }
 
-    /// Initialises the meta group here if this server is a voter, and otherwise on the first voter that
-    /// answers. Repeats this until the group has a leader, and fails at `until`.
+    /// Initialises the meta group here if this server is one of `voters`, and otherwise asks the first voter
+    /// that answers to do so. Repeats this until the group has a leader, and fails if it still has none at
+    /// `until`.
     async fn begin_meta(&self, voters: &[NodeId], until: Instant) -> Result<(), BootstrapError> {
         while self.meta.group().leader().is_none() {
             if voters.contains(&self.local.id()) {

@@ -1,6 +1,7 @@
-//! Watches the free disk space. A server with an almost full disk announces this and transfers its
-//! leadership. A tablet that has no quorum without such servers immediately refuses writes that add data.
-//! Both return to normal when space is available again.
+//! Watches the free disk space. A server whose disk is full announces this and transfers its leadership to
+//! other servers. If the voters that are up and have space are not a majority of a tablet, and another
+//! voter's disk is full, the tablet immediately refuses writes that add data. The server and the tablet
+//! return to normal when space is available again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,8 +18,8 @@ use crate::state::replicas::Replicas;
 /// The interval between checks. Even if the disk fills at 1 GB/s, most of the reserved free space is left
 /// after one interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The interval at which a server with a full disk announces again that it declines leadership. The
-/// announcement expires on other servers, and servers that were down have missed it.
+/// The interval at which a server with a full disk announces again that it declines leadership. It must
+/// repeat the announcement, because other servers let it expire, and servers that were down have missed it.
 const DECLINE_AGAIN: Duration = Duration::from_secs(2);
 
 pub async fn watch_disk(
@@ -58,8 +59,8 @@ pub async fn watch_disk(
 /// Announces that this server declines leadership, unless the announcement at `declined_at` is recent. Then
 /// transfers the leadership of its groups. Returns the time of the last announcement.
 ///
-/// The announcement comes first, because each transfer causes an election. Servers that are all short of
-/// space must not pass leadership back and forth.
+/// The announcement comes first, so that no server hands the leadership back. Otherwise servers that are all
+/// short of space would pass it back and forth, with an election for each transfer.
 async fn decline_leadership(leadership: &Leadership, declined_at: Option<Instant>) -> Instant {
     let declined_at = match declined_at.filter(|at| at.elapsed() < DECLINE_AGAIN) {
         Some(at) => at,

@@ -1,6 +1,6 @@
-//! Drops the replicas that the ring map no longer assigns to this server. It closes the group, deletes its
-//! state and log, and notifies the meta group. After a crash between these steps, the next round repeats
-//! them.
+//! Drops the replicas that the ring map no longer assigns to this server. The server asks the meta group for
+//! permission, closes the group, deletes its state and log, and reports the drop to the meta group. After a
+//! crash between these steps, the restarted server completes the drop.
 //!
 //! *Invariant (M6):* a replica is dropped only after the meta group has confirmed that it is no longer
 //! needed. This server gets a new replica of that tablet only after the meta group has recorded the drop.
@@ -24,9 +24,9 @@ pub async fn drop_replicas(replicas: &Replicas, meta: &MetaGroup, state: &MetaSt
     let mut unwanted = replicas.on_disk();
     meta.own_places(ring).iter().for_each(|place| _ = unwanted.remove(&place.tablet));
     for place in unwanted.into_iter().filter_map(|tablet| ring.place_of(tablet)) {
-        // Keep the replica while it still leads, until it has transferred its leadership or learnt of a
-        // successor. It does neither while it hibernates, so wake it. Do not wait for a leader that has long
-        // had no replies from a quorum, because it may never learn of its successor.
+        // Keep a replica that still leads, until it has transferred its leadership or learnt of a successor.
+        // It does neither while it hibernates, so wake it. The exception is a leader that has long had no
+        // replies from a quorum. Drop that one, because it may never learn of its successor.
         let leads = |group: &Arc<Group>| group.is_leader() && !group.is_deserted();
         if let Some(group) = replicas.get(place.tablet.group()).filter(leads) {
             group.hibernation.touch();

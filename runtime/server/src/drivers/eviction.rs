@@ -1,8 +1,10 @@
-//! Evicts keys to keep the tablets that this server leads within their shares of the quotas. The victims are
-//! chosen by `dkc_tablet::eviction`.
+//! Evicts keys to enforce the quotas of namespaces. Each tablet has a *share* of a namespace's quota, and its
+//! leader evicts keys while the namespace uses more than that share in the tablet. `dkc_tablet::eviction`
+//! chooses the keys.
 //!
-//! *Invariant:* writers cannot outrun eviction. Once a tablet exceeds its share by a margin, writers must
-//! wait, and may add only half as many bytes as eviction frees.
+//! *Invariant:* writers cannot add data faster than eviction removes it. When eviction begins, the tablet
+//! gets a limit of its current usage plus a margin, above which writers must wait. Each eviction lowers the
+//! limit by half of the freed bytes, down to the share plus the margin.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,14 +22,15 @@ use tokio::time::Instant;
 
 use crate::state::replicas::Replicas;
 
-/// The interval of quota checks when no write triggers one. It covers a change of leader and the last write
-/// before an idle period.
+/// The interval of quota checks when no write triggers one. These checks find a tablet that is over its share
+/// after this server has become its leader, or after the last write before an idle period.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// After a pass over the keys that found nothing to evict, eviction pauses for this multiple of the pass's
-/// duration, and for at least `POLL_INTERVAL`.
+/// After a pass over a tablet's keys that found nothing to evict, the next pass waits for this many times the
+/// duration of that pass, and for at least `POLL_INTERVAL`. This bounds the processor time of futile
+/// searches.
 const RESTS: u32 = 10;
-/// A tablet can exceed its share of a quota by a margin before writers must wait. The margin is the share
-/// divided by this number.
+/// The margin by which writers may run ahead of eviction before they must wait is the tablet's share of the
+/// quota divided by this number.
 const MARGIN_PART: u64 = 4;
 
 /// The eviction progress of one namespace in one tablet.

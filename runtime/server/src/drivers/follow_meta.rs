@@ -23,11 +23,13 @@ use crate::state::local_node::LocalNode;
 use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
-/// Retry interval of failed steps.
+/// The longest pause between two rounds of [`MetaFollower::keep_groups`]. Each round retries the steps that
+/// have failed.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of a report to the meta group. The next round retries.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The epoch of a tablet that still has its initial voters. Only such a tablet may be initialised.
+/// The epoch of a tablet that still has its initial voters. The bootstrap initialises a tablet's Raft group
+/// only in this epoch.
 const FIRST_EPOCH: u32 = 1;
 
 /// Returns the servers to which this server may connect. These are the members of the ring map, or the
@@ -67,9 +69,9 @@ impl MetaFollower {
         MetaFollower { local, meta, ring, replicas, leadership, transport, adopting: Mutex::default() }
     }
 
-    /// Adopts every new ring map. Run this in its own task, because [`Self::keep_groups`] can wait for the
-    /// disk or the meta group. A delay would be harmful, because this server refuses a tablet's requests
-    /// while its map has an old epoch for that tablet.
+    /// Adopts every new ring map. Run this in a task separate from [`Self::keep_groups`], which can wait for
+    /// the disk or the meta group. New maps must not wait that long, because this server refuses a tablet's
+    /// requests while its map has an old epoch for that tablet.
     pub async fn keep_ring_map(self: Arc<Self>) {
         let mut meta = self.meta.subscribe();
         while !mutant::is_active(Mutant::RingMapWaitsForDrops) {
@@ -92,7 +94,8 @@ impl MetaFollower {
             self.begin_tablets(&state).await;
             keep_meta_members(&self.meta, &self.leadership, &state).await;
             drop_replicas(&self.replicas, &self.meta, &state).await;
-            // Also retry without a change, because some steps wait for a leader or an unreachable server.
+            // Start another round after `POLL_INTERVAL` even if nothing has changed, because some steps wait
+            // for a leader or an unreachable server.
             tokio::select! {
                 biased;
                 changed = meta.changed() => if changed.is_err() { return },
@@ -102,7 +105,8 @@ impl MetaFollower {
         }
     }
 
-    /// Updates routing and connections to match the ring map.
+    /// If `state` has a newer ring map, makes it this server's known map, and updates the list of servers to
+    /// connect to.
     fn adopt_ring_map(&self, state: &MetaState) {
         let _adopting = self.adopting.lock();
         let Some(ring) = state.shared_ring().filter(|ring| self.ring.is_older_than(ring)) else { return };
@@ -156,7 +160,8 @@ impl MetaFollower {
                 ))
             })
             .collect();
-        // A task fails only when this server is shutting down.
+        // Ignore the results. A task is cancelled only when this server is shutting down, and a replica that
+        // cannot be opened ends the process.
         futures::future::join_all(opening).await;
     }
 
@@ -193,7 +198,8 @@ impl MetaFollower {
                 Err(error) => tracing::warn!(%tablet, %error, "tablet not initialised; will retry"),
             }
         }
-        // Report concurrently, so that each server stores the meta state once for many reports.
+        // Report the tablets concurrently, so that each server can apply many reports together and store the
+        // meta state only once for them.
         let report = async |tablet: TabletId| {
             if let Err(error) =
                 self.meta.propose(&MetaCommand::TabletFounded { tablet }, REPORT_TIMEOUT).await

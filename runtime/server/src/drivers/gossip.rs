@@ -15,16 +15,17 @@ use crate::state::gossip::GossipSummary;
 use crate::state::liveness::Liveness;
 use crate::state::load::ServerLoads;
 
-/// The body of the `PeerControl` request for gossip. The reply repeats it and appends a `GossipSummary`,
-/// unless the replying server's peer set lacks some servers. A release without gossip replies with other
-/// bytes.
+/// The body of the `PeerControl` request for gossip. The reply repeats these bytes and appends a
+/// `GossipSummary`. A server whose peer set lacks some servers appends nothing, because it cannot report on
+/// all. A release without gossip replies with other bytes.
 const SEEN: &[u8] = b"\x01seen";
 
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
 /// The retry interval while no voter answers.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 const ASK_MAX: Duration = Duration::from_secs(1);
-/// The time for which this server reuses its reply to requests for gossip.
+/// The time for which this server caches its reply to requests for gossip, so that it need not inspect all
+/// servers for each request.
 const ANSWER_KEPT: Duration = Duration::from_millis(250);
 
 pub struct Gossip {
@@ -45,10 +46,12 @@ impl Gossip {
         Gossip { node, liveness, loads, transport, answer: Mutex::default() }
     }
 
-    /// Polls a voter of the meta group while this server's peer set lacks some servers, or while the last
-    /// voter asked had a release without gossip. Never returns.
+    /// Keeps asking a voter of the meta group for gossip while this server's peer set lacks some servers. It
+    /// also keeps asking after a reply from a release without gossip, to notice when that voter is upgraded.
+    /// Never returns.
     pub async fn run(self: Arc<Self>) {
-        // Servers start at different voters to spread the load, and stay with a voter that answers.
+        // Each server asks a different voter first, depending on its id, to spread the load. It moves to the
+        // next voter only when it gets no usable answer.
         let mut turn = self.node.0 as usize;
         loop {
             let circle = self.transport.circle();

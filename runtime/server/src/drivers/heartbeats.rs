@@ -8,8 +8,8 @@ use dkc_raft::hibernate::LeaderProcess;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The arrival time of each peer's last beat (a server-level heartbeat), and the random `run` id that it
-/// carried.
+/// For each peer, the arrival time of its last beat (a server-level heartbeat) and the id of the process that
+/// sent it.
 pub struct Beats {
     /// A random id of this process. It is sent in each beat, so that peers notice a restart.
     pub run: u64,

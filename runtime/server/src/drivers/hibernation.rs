@@ -1,16 +1,17 @@
 //! Decides which groups hibernate (see `hibernate.rs` in `dkc-raft`). A leader hibernates a group that has
-//! been idle for a while, if every member agrees. One *beat* to each peer then replaces the heartbeats of all
-//! hibernating groups.
+//! been idle for a while, if the other members agree. The leader's server then periodically sends one *beat*
+//! to each of their servers, which replaces the Raft heartbeats of all hibernating groups that it leads.
 //!
-//! Nearly all servers are learners of the meta group. Learners have no election timer, so they get no beats.
-//! A learner that is down does not keep the meta group awake, and the group wakes when that learner returns.
+//! In the meta group, all servers but the few voters are learners. They have no election timer, so that group
+//! sends them no beats. The meta group can hibernate while a learner is down, and wakes when that learner
+//! returns.
 //!
-//! *Invariant:* a group hibernates only when every member has agreed, so no election timer runs while the
-//! leader is silent. A follower wakes if it misses beats, or if they come from another process than the one
-//! that asked it to hibernate.
+//! *Invariant:* a group hibernates only when every member has agreed, except for learners of the meta group
+//! that are down. No election timer therefore runs while the leader is silent. A follower wakes if it misses
+//! beats, or if they come from another process than the one that asked it to hibernate.
 //!
-//! *Invariant:* the agreement holds only for the current process of each follower. When a server reconnects,
-//! the leader wakes the groups of which that server is a member (`node_port/mod.rs`).
+//! *Invariant:* a follower's agreement ends when its process restarts. Whenever a server reconnects, the
+//! leader therefore wakes the groups of which that server is a member (`node_port/mod.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,17 +35,20 @@ use crate::state::replicas::Replicas;
 
 /// Interval of the search for idle groups.
 const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 40 } else { 1_000 });
-/// The number of idle intervals after which a group hibernates. See [`Idleness`].
+/// A group hibernates after it was idle in this many consecutive intervals of `POLL_INTERVAL`.
+/// `Idleness::look` describes the exception.
 const IDLE_POLLS: u32 = if cfg!(feature = "simulation") { 2 } else { 5 };
-/// The limit on groups that enter hibernation concurrently. It is needed because the followers of all these
-/// groups must answer within one heartbeat interval.
+/// The limit on groups that this server hibernates concurrently. Further groups wait for the next batch. The
+/// limit is needed because the followers of all groups in a batch must answer within one heartbeat interval.
 const RESTS_AT_ONCE: usize = 32;
-/// The time that the meta group's learners have to agree to hibernation. It can be long, because they are
-/// asked while the leader still sends heartbeats.
+/// The timeout for the meta group's learners to agree to hibernation. If one has not agreed by then, the
+/// group stays awake. The timeout can be long, because the leader still sends heartbeats while it first asks
+/// them.
 const LEARNERS_MAX: Duration = Duration::from_secs(1);
 /// The timeout for the reply to a beat, in Raft heartbeat intervals.
 const BEAT_TIMEOUT_HEARTBEATS: u32 = 4;
-/// Only one beat in this many asks for a reply, because replies only measure the round trip.
+/// Only one beat in this many asks for a reply. Hibernation does not need the replies, which serve only to
+/// measure the round-trip time.
 const BEATS_PER_ANSWER: u32 = 4;
 
 /// The prefix of a `PeerControl` that asks a follower to hibernate. A release without hibernation replies
@@ -54,7 +58,8 @@ const BEAT: &[u8] = b"\x01beat";
 /// The reply with which a replica agrees to hibernate.
 const RESTS: &[u8] = b"\x01rests";
 
-/// A leader's request that a follower hibernate at this term and last log entry.
+/// A leader's request that a follower hibernate. The follower agrees only if it is in `term`, and its log
+/// ends at `last` and is fully applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct HibernateRequest {
     keeper: LeaderProcess,
@@ -96,8 +101,9 @@ impl Idleness {
     /// Records one interval and returns whether the group may hibernate. `operations` holds the group's
     /// cumulative counts of client operations, which are only checked for a change.
     ///
-    /// A tablet that was woken only for maintenance hibernates again after one idle interval. A merge wakes
-    /// hundreds of tablets, and their heartbeats would use more processor time than the merge itself.
+    /// A group must normally be idle for `IDLE_POLLS` intervals. For a tablet that has had no client
+    /// operation for that long, one idle interval is enough. A merge wakes hundreds of such tablets, and
+    /// their heartbeats would otherwise use more processor time than the merge itself.
     fn look(&mut self, id: GroupId, is_idle: bool, operations: (u64, u64)) -> bool {
         let is_unused = std::mem::replace(&mut self.operations, operations) == operations;
         self.idle = if is_idle { self.idle.saturating_add(1) } else { 0 };
@@ -148,16 +154,16 @@ impl Hibernator {
     pub async fn keep_beating(self: Arc<Self>) {
         let heartbeat = Duration::from_millis(self.local.parameters().heartbeat_ms);
         let timeout = self.draw_beat_timeout();
-        // This gives two beats within the shortest election timeout. By default it also equals the interval
-        // of the disk check, so one timer wake-up serves both.
+        // This interval fits two beats into the shortest election timeout. With the default parameters it
+        // also equals the interval of the disk space check, so one timer wake-up serves both.
         let mut beats = grid::interval(heartbeat * 4 / 3);
         let mut has_waited = false;
         for count in (0..BEATS_PER_ANSWER).cycle() {
             let is_late = beats.tick().await.elapsed() > heartbeat;
             self.beat((count == 0).then_some(heartbeat * BEAT_TIMEOUT_HEARTBEATS));
-            // After a stall of this process, the beats of other servers are still unread and would seem
-            // missed, so skip one check. Waking hundreds of groups would stall this server again, and its
-            // peers with it.
+            // If this tick is late, this process has stalled, and the beats of other servers may be waiting
+            // unread. Skip the check for missed beats then, but never twice in a row. A false alarm would
+            // wake hundreds of groups, which would stall this server again, and its peers with it.
             has_waited = is_late && !has_waited;
             if !has_waited {
                 self.wake_abandoned(timeout);
@@ -253,7 +259,8 @@ impl Hibernator {
             && self.all_agree(group, end, present.clone(), LEARNERS_MAX).await
         {
             self.put_to_rest(group, Some(end), &absent).await;
-            // Ask the learners again, because a last heartbeat may have woken them.
+            // Ask the learners to hibernate again, because a heartbeat that was sent after they agreed may
+            // have woken them.
             if group.hibernation.keeper().is_some() {
                 self.all_agree(group, end, present, LEARNERS_MAX).await;
             }
@@ -279,12 +286,12 @@ impl Hibernator {
             && group.settled(absent).is_some()
     }
 
-    /// Hibernates a group, or wakes it again if a follower does not agree. Heartbeats stop first, so that
-    /// none is in flight when the followers are asked. Both steps together take less than an election
-    /// timeout.
+    /// Hibernates a group, or wakes it again if a follower does not agree. The leader first stops its
+    /// heartbeats and waits one heartbeat interval, so that none is in flight to wake a follower that has
+    /// agreed. It then asks the followers. Both steps together take less than an election timeout.
     ///
-    /// `end` is the term and last log entry to agree on, and `None` leaves the group awake. `absent` lists
-    /// the learners that are down and need not have that entry.
+    /// `end` is the term and last log entry that the followers must have. If it is `None`, the group stays
+    /// awake. `absent` lists the learners that are down and need not have that entry.
     async fn put_to_rest(&self, group: &Group, end: Option<(u64, LogId)>, absent: &BTreeSet<NodeId>) {
         let heartbeat = Duration::from_millis(self.local.parameters().heartbeat_ms);
         let Some(end) = end.filter(|_| group.hibernation.rest(self.own_keeper())) else { return };

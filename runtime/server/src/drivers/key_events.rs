@@ -1,5 +1,6 @@
-//! Publishes the keyspace events of the tablets that this server leads, when the namespace's channels are in
-//! another tablet. The writes are sent one at a time, so the events of a key keep their order.
+//! Publishes keyspace events (Redis's keyspace notifications) from the tablets that this server leads. One
+//! tablet holds all pub/sub channels of a namespace, so the events of its other tablets are sent there as
+//! writes. Each write finishes before the next is sent, so the events of a key keep their order.
 
 use dkc_kv::operation::Act;
 use dkc_kv::{Command, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, Write, channels};

@@ -1,5 +1,6 @@
-//! Returns free memory to the system while a server is above `memory_bytes`, for example after a burst of
-//! large values. Below that the allocator keeps its pages, because reusing them is faster.
+//! Makes the allocator return its free pages to the operating system while the server's resident memory is
+//! above `memory_bytes`, for example after a burst of large values. Otherwise the allocator keeps its pages,
+//! because reusing them is faster.
 
 use std::time::Duration;
 

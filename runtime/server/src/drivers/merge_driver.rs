@@ -4,12 +4,13 @@
 //! that it leads. With `automerge` on, the leader of the meta group also starts and completes merges. The
 //! driver persists nothing. After a crash or a leader change, the new leader repeats the current step.
 //!
-//! *Invariant (M6):* the voters change only when all new voters have caught up at that moment. After a long
-//! wait for a straggler, a majority of the new voters is enough.
+//! *Invariant (M6):* a tablet's leader changes the voters only if every voter that it adds is caught up at
+//! that moment. After `STRAGGLER_GRACE`, a minority of the new voter set may still lag.
 //!
-//! *Invariant:* a move changes the members of a group only after the meta group has confirmed it, and only if
-//! they are still as this server read them. A server with a stale view therefore does no harm. At worst it
-//! removes a learner as a leftover, and the move adds that learner back.
+//! *Invariant:* for a move, a tablet's leader changes the members of the Raft group only after the meta group
+//! has confirmed that the move is still running, and only if the members have not changed since the leader
+//! read them. A server with a stale meta state therefore does no harm. At worst it mistakes a new learner for
+//! the leftover of an aborted merge and removes it, and the move adds that learner back.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,8 +45,9 @@ const STEPS_AT_ONCE: usize = 2;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A learner that lags its leader by at most this many entries has caught up.
 const LAG_MAX_ENTRIES: u64 = 64;
-/// The wait for a lagging new voter once the merge is being completed (`COMPMERGE`). The old replica keeps
-/// serving meanwhile. After this time, the voters change if only a minority lags.
+/// The time that a tablet waits for a lagging new voter once the merge is being completed (`COMPMERGE`). It
+/// counts from the tablet's scheduled voter change, and the old replica keeps serving meanwhile. After it,
+/// the leader changes the voters anyway, provided that only a minority of the new voter set lags.
 const STRAGGLER_GRACE: Duration = Duration::from_secs(30);
 
 /// The reason why a step did not complete. The step is retried soon.
@@ -92,8 +94,8 @@ impl MergeDriver {
             if state.is_founded() && !self.leadership.is_stopping() {
                 self.keep_automerge(&state).await;
                 self.do_steps(&state, &mut turns).await;
-                // The search for leftover learners visits every group, so limit its rate. A merge changes the
-                // meta state many times a second.
+                // During a merge, search for leftover learners at most once per `POLL_IDLE`. The search
+                // visits every local tablet, and a merge changes the meta state many times a second.
                 if state.merge().is_none() || tidy_at <= Instant::now() {
                     self.remove_leftover_learners(&state).await;
                     tidy_at = Instant::now() + POLL_IDLE;
@@ -166,8 +168,9 @@ impl MergeDriver {
         }
     }
 
-    /// Adds the new replicas as learners. If one of them is already a learner, this call only removes it and
-    /// the retry adds it again, because the acknowledgements of an earlier incarnation must not count.
+    /// Adds the new replicas as learners. If one of them is already a learner, this call only removes it, and
+    /// the retry of the step adds it again. That resets the leader's record of its progress, which may stem
+    /// from an earlier replica that the server has since dropped.
     async fn add_learners(
         &self,
         merge: RingVersion,
@@ -206,8 +209,8 @@ impl MergeDriver {
         self.report(&MetaCommand::CaughtUp { merge, tablet }).await
     }
 
-    /// Adds any of `learners` that the group lacks. A leader with a stale meta state may have
-    /// removed them as leftovers.
+    /// Adds any of `learners` that the group lacks. A leader with a stale meta state may have mistaken them
+    /// for leftovers of an aborted merge, and removed them.
     async fn keep_following(
         &self,
         group: &Group,
@@ -243,8 +246,9 @@ impl MergeDriver {
                 .copied()
                 .filter(|node| !members.voters.contains(node) || members.is_joint)
                 .collect();
-            // Require a majority of the new voter set to be up and caught up, even if no voter is added. The
-            // tablet would stop if that majority could not confirm the change.
+            // Require a majority of the new voter set to be up and caught up, even if no voter is added.
+            // Without that majority the change could not commit, and the tablet would accept no more writes.
+            // A change that has already begun (a joint configuration) skips this check.
             let is_away = |node: &&NodeId| !self.liveness.is_up(**node);
             let mut silent: Vec<NodeId> = voters.iter().filter(is_away).copied().collect();
             silent.extend(behind(&group, voters).into_iter().filter(|node| self.liveness.is_up(*node)));
@@ -268,9 +272,9 @@ impl MergeDriver {
         self.report(&MetaCommand::MoveDone { merge, tablet }).await
     }
 
-    /// Transfers leadership after this server has ceased to be a voter. This must precede the report of the
-    /// move. After the merge, this server may be stopped before openraft hands over, and the tablet would
-    /// then wait for an election.
+    /// Transfers the tablet's leadership after this server has ceased to be a voter. Call it before reporting
+    /// the move as done. Once the merge is complete, the operator may stop this server before openraft has
+    /// transferred the leadership, and the tablet would then have to wait for an election.
     async fn hand_over(&self, group: &Group, tablet: TabletId) {
         let preferred = self.meta.state().assigned(tablet).map(|assigned| assigned.preferred_leader);
         let preferred = preferred.filter(|node| self.leadership.can_lead(group, *node));
@@ -279,8 +283,9 @@ impl MergeDriver {
         }
     }
 
-    /// Removes the learners that an aborted merge left in the groups that this server leads. These are
-    /// learners that neither the ring map nor a move lists.
+    /// Removes the learners that an aborted merge left in the tablets that this server leads. These are the
+    /// learners that the ring map does not list for the tablet. Tablets that the running merge moves are
+    /// skipped.
     async fn remove_leftover_learners(&self, state: &MetaState) {
         let Some(ring) = state.ring() else { return };
         let own = self.meta.own_places(ring);
@@ -306,7 +311,8 @@ impl MergeDriver {
     }
 }
 
-/// Returns the nodes whose log lags the leader's by more than `LAG_MAX_ENTRIES`.
+/// Returns the servers in `nodes` whose log lags this leader's by more than `LAG_MAX_ENTRIES` entries, or
+/// that have acknowledged nothing yet.
 fn behind(group: &Group, nodes: &[NodeId]) -> Vec<NodeId> {
     if mutant::is_active(Mutant::RemoveBeforeCatchUp) {
         return Vec::new();

@@ -1,4 +1,5 @@
-//! Records the start and end of each merge in the node history of the meta group's leader.
+//! Records the start and end of each merge as an event in this node's history, if this server leads the meta
+//! group at that moment.
 
 use std::sync::Arc;
 

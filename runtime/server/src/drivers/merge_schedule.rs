@@ -11,22 +11,23 @@ use dkc_base::ids::{NodeId, RingVersion, TabletId};
 use dkc_cluster::meta::{Merge, Move, MoveState};
 use tokio::time::Instant;
 
-/// The minimum time between the voter changes of two tablets, across the whole ring.
+/// The length of a turn. The schedule gives each turn to at most one tablet of the whole ring, so voter
+/// changes are planned at least this far apart.
 const TURN: Duration = Duration::from_millis(25);
-/// The minimum number of turns (intervals of `TURN`) between two moves that add or remove a replica on the
-/// same server.
+/// Two moves that add or remove a replica on the same server are scheduled at least this many turns apart, so
+/// that the server has few groups awake at a time.
 const TURNS_OF_SERVER: usize = 4;
-/// The number of a server's first moves that are exempt from `TURNS_OF_SERVER`. This many awake groups cause
-/// no noticeable load.
+/// Each server's first moves, up to this number, may be one turn apart instead of `TURNS_OF_SERVER`. This
+/// many awake groups cause no noticeable load.
 const FIRST_OF_SERVER: usize = 16;
 
-/// The schedule of the most recently queried merge.
+/// The time of each tablet's voter change in one merge. A query for another merge replaces the schedule.
 #[derive(Default)]
 pub struct VoterChangeSchedule(Option<(RingVersion, BTreeMap<TabletId, Instant>)>);
 
 impl VoterChangeSchedule {
-    /// Returns the time at which the tablet may change its voters. Each server computes the schedule itself,
-    /// starting at its first call for this merge.
+    /// Returns the earliest time at which the tablet may change its voters. Each server computes the schedule
+    /// itself, and counts the turns from its first call for this merge.
     pub fn of(&mut self, merge: &Merge, tablet: TabletId, now: Instant) -> Instant {
         self.0.take_if(|(id, _)| *id != merge.id);
         let (_, turns) = self.0.get_or_insert_with(|| (merge.id, plan(&merge.moves, now)));
@@ -36,7 +37,7 @@ impl VoterChangeSchedule {
 
 fn plan(moves: &[Move], first: Instant) -> BTreeMap<TabletId, Instant> {
     let mut free: BTreeSet<usize> = (0..moves.len() * TURNS_OF_SERVER).collect();
-    // For each server, the number of its turns and its last turn.
+    // For each server, the number of its moves that are scheduled so far, and the turn of the last one.
     let mut servers: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
     let give_turn = |one: &Move| {
         let concerned = || one.add.iter().chain(&one.remove);

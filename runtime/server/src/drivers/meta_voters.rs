@@ -1,5 +1,5 @@
-//! Maintains the members of the meta group, on its leader. Every registered server replicates the group,
-//! three servers that are in service are voters, and removed servers leave it.
+//! Maintains the members of the meta group. Its leader adds every server of the ring map as a learner, makes
+//! up to three servers that are in service voters, and removes the servers that have left the ring map.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,8 @@ use dkc_raft::GroupError;
 use crate::state::leadership::Leadership;
 use crate::state::meta_group::MetaGroup;
 
-/// The maximum lag at which a learner of the meta group can become a voter.
+/// A learner of the meta group can become a voter only while its log lags the leader's by at most this many
+/// entries.
 const LAG_MAX_ENTRIES: u64 = 64;
 
 /// Makes at most one membership change, if this server leads the meta group. Later calls retry a failed
@@ -21,8 +22,8 @@ pub async fn keep_meta_members(meta: &MetaGroup, leadership: &Leadership, state:
     if !meta.group().is_leader() {
         return;
     }
-    // A leader that is no longer a voter remains a learner, and openraft would let it lead forever. Transfer
-    // the leadership explicitly.
+    // If this leader has been demoted from voter to learner, transfer the leadership explicitly, because
+    // openraft would let it lead forever.
     if !meta.group().voters().contains(&meta.node()) {
         if let Some(to) = leadership.successor(meta.group()) {
             meta.group().transfer_leader(to).await;
@@ -66,8 +67,8 @@ fn can_begin_to_vote(meta: &MetaGroup, wanted: &[NodeId], present: &BTreeSet<Nod
     wanted.iter().all(|node| present.contains(node) || *node == meta.node() || near.contains(node))
 }
 
-/// Returns whether the member can be a voter. A joining member cannot, and a leaving member can until it is
-/// out of service.
+/// Returns whether the server may be a voter of the meta group. A server that is still joining may not. A
+/// server that is leaving may, until it is out of service.
 fn may_vote(node: &Node) -> bool {
     node.in_ring == ServiceState::ServiceIn && node.action != MemberAction::Add
 }

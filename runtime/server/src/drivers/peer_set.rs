@@ -14,8 +14,9 @@ use crate::state::liveness::Liveness;
 use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
-/// The interval at which the members of the tablet groups are checked. It can be long, because the ring map
-/// announces nearly all new members earlier.
+/// The interval at which this server looks for new members in the Raft groups of its tablets, to add them to
+/// its peer set. It can be long, because nearly all new members appear in the ring map first, and a new map
+/// updates the peer set at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct PeerSetKeeper {

@@ -1,6 +1,6 @@
 //! Ingests the memtable, which makes the applied rows durable in the state store, and then purges the log.
-//! This happens periodically and whenever the memtable is full. Until an ingestion covers them, acknowledged
-//! writes are durable only in the log, so entries after the last ingested one are never purged.
+//! This happens every `persist_interval_ms` and whenever the memtable is full. An acknowledged write is
+//! durable only in the log until it is ingested, so entries after the last ingested one are never purged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,15 +12,16 @@ use crate::disk::Disk;
 use crate::state::local_node::LocalNode;
 use crate::state::replicas::Replicas;
 
-/// When the live log exceeds this many segments, every group purges as much as it can, even if it has only a
-/// few large entries. Below that size, the retained entries save a briefly absent follower from needing a
-/// Raft snapshot.
+/// When the unpurged entries of all groups together fill more than this many log segments, every group purges
+/// as much as it can, even if it has only a few large entries. In a smaller log, each group keeps its recent
+/// entries, so that a briefly absent follower can catch up without a Raft snapshot.
 const LOG_PRESSED_SEGMENTS: u64 = 4;
-/// Entries that followers still need are kept while the log is smaller than the free space divided by this
-/// number. The remaining space is for the state store.
+/// A leader keeps entries for lagging followers only while the log is smaller than the free disk space
+/// divided by this number. The remaining space is for the state store. Beyond that, it purges them, and those
+/// followers need a Raft snapshot.
 const WAITED_FREE_PART: u64 = 2;
-/// The interval at which `persist_interval_ms` is read again. On a full disk, it is also the interval between
-/// ingestions.
+/// The interval at which the loop reads `persist_interval_ms` again, to notice a reload. While the disk is
+/// full, it is also the longest pause between ingestions.
 const TUNING_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The pause after an ingestion that failed because the disk was full.

@@ -11,8 +11,9 @@ use tokio::time::Instant;
 use crate::disk::Disk;
 use crate::state::replicas::Replicas;
 
-/// The longest wait for an ingestion before reclaiming is retried anyway. A reader may have released a
-/// storage snapshot that kept old files alive, or disk space may have become free.
+/// When there is nothing to reclaim, the loop tries again after the next ingestion, or after this time at the
+/// latest. Even without an ingestion, a reader may have released a storage snapshot that kept old files
+/// alive, or disk space may have become free.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 pub async fn keep_reclaiming(disk: Arc<Disk>, replicas: Arc<Replicas>) {

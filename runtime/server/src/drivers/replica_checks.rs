@@ -15,12 +15,14 @@ use dkc_raft::{Group, RepairError, ReplicaMessage};
 use crate::state::replicas::Replicas;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// While a tablet's replicas are known to differ, they exchange their status once in this many polls. Unused
-/// storage snapshots are released at the same interval.
+/// Once in this many polls, the server releases unused storage snapshots, and exchanges its status with the
+/// other replicas of each tablet whose replicas are known to differ.
 const POLLS_PER_EXCHANGE: u32 = 10;
-/// The replicas of each tablet are compared about once in this time. A comparison wakes a hibernating tablet.
+/// A leader spreads the comparisons of all its tablets over this time. Its pauses are randomly shortened by
+/// up to half, so a round ends somewhat sooner. A comparison wakes a hibernating tablet.
 const ROUND: Duration = Duration::from_secs(24 * 3600);
-/// The first comparison comes no later than this, so that servers that restart often still compare.
+/// The longest pause before a server's first comparison after its start, so that a server that restarts often
+/// still compares tablets. It is also the longest pause while the server leads no tablet.
 const FIRST_PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 pub struct ReplicaChecks {
@@ -81,14 +83,16 @@ impl ReplicaChecks {
     }
 
     /// Compares the replicas of each tablet that this server leads, about once per `ROUND`. The order is
-    /// random, so that frequent restarts do not always skip the same tablets. Never returns.
+    /// random, so that a server that restarts before it finishes a round does not always miss the same
+    /// tablets. Never returns.
     pub async fn keep_comparing(self: Arc<Self>) {
         let led = || -> Vec<Arc<Group>> {
             self.replicas.tablets().into_iter().filter(|group| group.is_leader()).collect()
         };
         let (mut compared, mut pause) = (BTreeSet::new(), FIRST_PAUSE_MAX.min(round()));
         loop {
-            // Servers that started together must not all compare at the same time.
+            // Sleep for a random 50 to 100 % of the pause, so that servers that started together do not all
+            // compare at the same time.
             let share = 0.5 + (dkc_platform::random::unique_u64() % 1_000) as f64 / 2_000.0;
             tokio::time::sleep(pause.mul_f64(share)).await;
             let mut due = led();

@@ -2,7 +2,8 @@
 //! move to other servers.
 //!
 //! The feature is off by default, because a crashed server usually returns. The leader of the meta group
-//! proposes the change, and `MetaState::overdue_member` chooses the server.
+//! proposes the change. `MetaState::overdue_member` chooses the server, and chooses none if, for example,
+//! several are unreachable or another change is running.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,11 +1,12 @@
 //! Carries out tablet splits, and requests them for tablets that are too large or too busy.
 //!
-//! The meta state lists the running splits. The parent's leader writes the split to the parent's log, and
-//! campaigns in the child once the child is open on this server. The child's leader then reports the split to
-//! the meta group.
+//! A split moves the upper part of the slots of a *parent* tablet to a new *child* tablet. The meta state
+//! lists the running splits. The parent's leader writes the split to the parent's log, and starts an election
+//! in the child once its own replica of the child is open. The child's leader then reports the finished split
+//! to the meta group.
 //!
-//! The driver persists nothing, so a new leader continues a split after a crash or a leader change. Only the
-//! measurement of a tablet's load starts over.
+//! The driver keeps no durable state of its own. After a crash or a leader change, the new leader continues a
+//! split from the meta state and the parent's state. Only the measurement of a tablet's load starts over.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,10 +26,10 @@ use crate::state::replicas::Replicas;
 
 /// A tablet with more data than this is split, because its Raft snapshots and moves would take too long.
 const SPLIT_FROM_BYTES: u64 = 8 << 30;
-/// Automatic splits are allowed up to this number of tablets, however few servers the ring has.
+/// Automatic splits are allowed while the ring has fewer tablets than this, however few servers it has.
 const TABLETS_OF_ANY_RING: usize = 1024;
-/// Beyond `TABLETS_OF_ANY_RING`, automatic splits are allowed while the servers average fewer replicas than
-/// this. Each replica costs its server memory and processor time.
+/// Once the ring has `TABLETS_OF_ANY_RING` tablets, automatic splits are allowed only while the servers hold
+/// fewer replicas than this on average. Each replica costs its server memory and processor time.
 const REPLICAS_PER_SERVER_MAX: usize = 256;
 /// A tablet is split for its load after it was busy in this many consecutive time windows, which together
 /// last `split_after_ms`.
@@ -38,7 +39,7 @@ const POLL_SPLITTING: Duration = Duration::from_millis(25);
 const POLL_IDLE: Duration = Duration::from_millis(500);
 /// The timeout of a proposal or a report. The next round retries.
 const STEP_MAX: Duration = Duration::from_secs(2);
-/// The pause before this server campaigns again in a child that has no leader.
+/// The pause before the parent's leader starts another election in a child tablet that still has no leader.
 const STAND_AGAIN: Duration = Duration::from_millis(200);
 
 pub struct SplitDriver {
@@ -93,8 +94,8 @@ impl SplitDriver {
 
     /// Ingests the memtable (writes it to the state store's files) as soon as this server learns of a new
     /// split. The child cannot open or accept writes until everything before the split is ingested. Doing
-    /// most of that work now, while the parent still accepts writes, shortens the pause. `prepared` remembers
-    /// the children for which this was done.
+    /// most of that work now, while the parent still accepts writes, shortens the time in which the child's
+    /// keys cannot be written. `prepared` remembers the children for which this was done.
     async fn prepare(&self, splits: &[Split], prepared: &mut BTreeSet<TabletId>) {
         let children: BTreeSet<TabletId> = splits.iter().map(|split| split.child).collect();
         if !children.is_subset(prepared)
@@ -148,8 +149,8 @@ impl SplitDriver {
         }
     }
 
-    /// Returns the operation counts of the splittable tablets that this server leads, for the lower and the
-    /// upper half of their slots.
+    /// Returns the cumulative operation counts of the tablets that this server leads, for the lower and the
+    /// upper half of their slots. Tablets with only one slot are left out, because they cannot be split.
     fn count_led(&self, ring: &RingMap) -> BTreeMap<TabletId, (u64, u64)> {
         let led = self.replicas.tablets().into_iter().filter(|group| group.is_leader());
         let of_one_range = led.filter_map(|group| {
@@ -169,8 +170,9 @@ impl SplitDriver {
         }
     }
 
-    /// Takes the next step of a running split, if this server leads the parent or the child. `stood` records
-    /// this server's recent campaigns in children, so that it does not repeat them too soon.
+    /// Takes the next step of a running split, if this server leads the parent or the child. `stood` lists
+    /// the children in which this server has recently started an election, so that it does not start another
+    /// too soon.
     async fn go_on(&self, state: &MetaState, split: &Split, stood: &mut BTreeMap<TabletId, Instant>) {
         let leads = |tablet: dkc_base::ids::TabletId| {
             self.replicas.get(tablet.group()).filter(|group| group.is_leader())
@@ -226,8 +228,8 @@ impl TabletLoadHistory {
     }
 }
 
-/// Returns the ring map if a split is allowed now. No other change may be running, and the ring must be below
-/// its tablet limit.
+/// Returns the ring map if an automatic split is allowed now. No split or merge may be running, no shell may
+/// hold the operation lock, and the ring must have fewer tablets than `tablets_max`.
 fn may_split(state: &MetaState) -> Option<&RingMap> {
     let is_idle = state.splits().is_empty() && state.merge().is_none() && state.operation().is_none();
     let has_room = |ring: &&RingMap| {

@@ -1,5 +1,6 @@
-//! Marks expired join tokens through the meta group's log, on its leader. Otherwise an unused token would
-//! count as valid until the next entry about tokens, and a server with a slow clock could still redeem it.
+//! Makes the leader of the meta group propose a log entry that marks join tokens as expired. The meta state
+//! learns the time only from such entries. Without this one, an unused token would stay unmarked until the
+//! next entry about tokens, and a server with a slow clock could still redeem it.
 //!
 //! *Invariant:* a token expires only by the agreed time, never by a single server's clock, because the mark
 //! cannot be undone.
@@ -11,7 +12,8 @@ use dkc_cluster::meta::MetaCommand;
 
 use crate::state::meta_group::MetaGroup;
 
-/// The interval between checks. Each check is one pass over a bounded table in memory.
+/// The interval between checks for expired tokens. A check is cheap, because it only scans the token table,
+/// which is in memory and has a size limit.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout of a proposal. The next round retries.
 const PROPOSE_MAX: Duration = Duration::from_secs(2);

@@ -1,5 +1,6 @@
-//! Decides which authenticated peers may use the node port. It admits the cluster's slaves, the servers in
-//! the ring map or the configuration, and servers with a newer ring map, unless they were removed or revoked.
+//! Decides which authenticated peers may use the node port. It admits the cluster's slaves, the servers that
+//! the ring map or the configuration lists, and unknown servers that have a newer ring map than this one. It
+//! refuses any of these whose access was withdrawn, for example by a removal.
 
 use std::sync::Arc;
 
@@ -37,8 +38,9 @@ impl Admission {
         Admission { local, ring, meta, enroller, program }
     }
 
-    /// Returns the refusal for a peer whose certificate is valid but whose access was withdrawn. The peer was
-    /// removed or revoked, lost a namespace, or has a certificate signed by a server that was removed.
+    /// Returns a refusal if the peer's certificate is valid but its access was withdrawn, and otherwise
+    /// `None`. Access is withdrawn if the peer was removed or revoked, if its certificate allows a namespace
+    /// that it has lost, or if the server that signed its certificate was removed.
     pub fn taken_back(&self, peer: &Peer) -> Option<Refusal> {
         let meta = self.meta.state();
         if meta.removed(peer.identity.node).is_some() {
@@ -92,8 +94,8 @@ impl Admit for Admission {
             (NodeRole::Server, None) => false,
         };
         let is_configured = self.local.config().servers.iter().any(|server| server.node_uuid == peer.node);
-        // Admit an unknown server with a newer ring map. It may have joined while this server was down, and
-        // may now be the leader from which this server must learn of it.
+        // Admit an unknown server if it has a newer ring map. It may have joined while this server was down.
+        // If it now leads the meta group, this server can learn that it is a member only by admitting it.
         let may_be_new = peer.role == NodeRole::Server && hello.ring_version > self.ring.version();
         if is_known || is_configured || may_be_new { Ok(self.hello()) } else { Err(Refusal::UnknownNode) }
     }

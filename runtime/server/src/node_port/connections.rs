@@ -36,8 +36,9 @@ impl PortConnections {
         sources.map(|(slave, source)| (slave, source.to_string())).collect()
     }
 
-    /// Describes the connected slaves of reusable tokens, which the meta state does not record. The time of
-    /// joining is the time at which the slave's certificate was signed.
+    /// Describes the connected slaves that joined with a reusable token. The meta state does not record such
+    /// slaves, so the time at which a slave's certificate was signed is reported as the time at which it
+    /// joined.
     pub fn unrecorded_slaves(&self, state: &MetaState) -> Vec<(NodeUuid, EnrolledSlave)> {
         let described = |(slave, access): (NodeUuid, Option<(NodeUuid, i64)>)| {
             let (token, from_s) = access?;

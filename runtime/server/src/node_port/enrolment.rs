@@ -1,7 +1,8 @@
-//! Enrols a slave that presents a join token. Local checks come first, so that unauthenticated peers cannot
-//! cause log entries. The meta group makes the final decision when it applies the entry.
+//! Enrols a slave that presents a join token, by signing its first certificate. The server first checks the
+//! token against its own copy of the meta state, so that a peer without a valid token cannot cause log
+//! entries. It then proposes to redeem the token, and the meta group makes the final decision.
 //!
-//! *Invariant:* a server spends a use of the token only if it is able to sign the certificate.
+//! *Invariant:* a server checks that it can sign the certificate before it spends one of the token's uses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +19,8 @@ use sha2::{Digest, Sha256};
 use crate::state::local_node::LocalNode;
 use crate::state::meta_group::MetaGroup;
 
-/// The timeout for redeeming a token. It must be shorter than the handshake timeout, which covers the whole
-/// enrolment.
+/// The timeout for the meta group to redeem a token. After it, the slave gets a temporary failure. It must be
+/// shorter than the handshake timeout, which covers the whole enrolment.
 const REDEEM_MAX: Duration = Duration::from_secs(4);
 
 /// The reason why a machine was not enrolled, as text for the operator.

@@ -1,5 +1,6 @@
-//! Resolves the host names of the peer set for the listener, which reserves part of its connection limit for
-//! the addresses of members. The listener thus recognises a member before its first connection.
+//! Resolves the host names of the servers in the peer set, and passes their IP addresses to the listener. The
+//! listener reserves part of its connection limit for these addresses, so other clients cannot lock out a
+//! server, even one that has never connected before.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -51,18 +51,22 @@ use crate::state::leadership::Leadership;
 use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
-/// The limit on unfinished requests per connection. At the limit, the task stops reading.
+/// The limit on unfinished jobs per connection, such as a Raft message or a batch of reads. At the limit, the
+/// server reads no more frames from the connection until a job finishes. Direct writes do not count, because
+/// they wait in their group's queue.
 const WORK_MAX: usize = 8192;
 /// A ring watch (a long poll for a newer ring map) is answered after this time even if the map has not
 /// changed.
 const RING_WATCH_MAX: Duration = Duration::from_secs(25);
-/// The longest time that an append or a vote request waits for its group to be opened here.
+/// The longest time that a Raft append or vote request waits for this server to open its group. See
+/// `not_open` for the reply.
 const OPENING_MAX: Duration = Duration::from_millis(500);
 const OPENING_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 type Work = BoxFuture<'static, ()>;
 
-/// The services behind every connection. It has no state of its own.
+/// The parts of the server that handle the frames of all connections. This struct only refers to them, and
+/// has no state of its own.
 pub struct NodePort {
     pub requests: Arc<Requests>,
     pub relays: Arc<Relays>,
@@ -79,8 +83,9 @@ pub struct NodePort {
     pub standing: Arc<RollbackCheck>,
 }
 
-/// Serves one admitted connection until it ends. If the peer was a server, the groups that it led then
-/// campaign early, unless it is still connected. If the peer cached reads, the tracking of its keys ends.
+/// Serves one admitted connection until it ends, and then cleans up. If the peer was a server and this server
+/// has lost its outgoing connection to it too, the local replicas of the groups that the peer led start an
+/// election early. If the peer cached reads, the tablets stop tracking its cached keys.
 pub async fn serve(port: Arc<NodePort>, connection: Connection) {
     let sender = connection.sender.clone();
     let server = (connection.alpn == Alpn::Peer).then_some(connection.peer.identity.node);
@@ -116,8 +121,9 @@ async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
                 let batch = held.pass(Vec::new(), *takes_part.borrow_and_update());
                 take_batch(&port, &connection, batch, &mut work);
             }
-            // Check the peer's access on every ring change, because a removed node may send nothing. After
-            // the close, its next handshake is refused with the reason.
+            // Check on every ring change whether the peer has lost its access, because a removed node may
+            // keep an idle connection open. If so, close the connection. The peer learns the reason when its
+            // next handshake is refused.
             _ = ring.changed() => {
                 if let Some(refusal) = port.admission.taken_back(&connection.peer) {
                     return connection.sender.close(&refusal_words(&refusal));
@@ -137,10 +143,11 @@ async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
     }
 }
 
-/// Handles a new connection from another server by resuming replication to it at once.
+/// Handles a new connection from another server. The groups that this server leads and of which that server
+/// is a member resume replication to it at once.
 ///
-/// That server may have restarted and lost its commit index, so the groups that it shares with this leader
-/// are woken. A learner has no election timer and could not wake them itself.
+/// Those groups are woken from hibernation first, because that server may have restarted and lost its commit
+/// index. If it is a learner, it has no election timer and could not wake them itself.
 async fn has_come_back(port: Arc<NodePort>, node: NodeId) {
     let has_it = |group: &Arc<Group>| group.is_leader() && group.membership().nodes.contains(&node);
     let led = || port.replicas.all().into_iter().filter(has_it);
@@ -210,9 +217,9 @@ fn take_batch(
             reads.into_iter().for_each(|read| read.respond.send(answer.clone()));
             continue;
         }
-        // These reads can wait for a pub/sub message or an element, so each gets its own task. They can also
-        // block on the tablet's state behind a slow command, and the connection's task must keep answering
-        // pings meanwhile.
+        // Each `Channels` read gets its own task. Such a read can wait for a pub/sub message or for an
+        // element to pop. It can also block on the tablet's state behind a slow command, and the connection's
+        // task must keep answering pings meanwhile.
         for read in reads.extract_if(.., |read| matches!(read.read, Read::Channels(_))) {
             let group = group.clone();
             let answering = dkc_platform::task::spawn(async move { group.answer_inquiry(read).await });
@@ -222,7 +229,8 @@ fn take_batch(
     }
 }
 
-/// Polls the future once before later frames are handled, so that messages are queued in frame order.
+/// Polls the future once immediately, and adds it to `work` if it has not finished. The first poll puts a
+/// Raft message into its group's queue, so the messages are queued in the order of their frames.
 ///
 /// The poll ignores Tokio's cooperative budget. With an exhausted budget, even a queue with room returns
 /// `Pending`, and a later frame could overtake an earlier one.
@@ -267,8 +275,8 @@ async fn raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
         messages::AcceptPolicy { data: !port.disk.is_short(), leadership: port.leadership.is_willing() };
     match messages::answer(&group, frame.kind, frame.body, accepts).await {
         Ok(body) => send(&sender, Kind::PeerAnswer, frame.id, frame.group, &body),
-        // Send no reply, so the sender runs into its own timeout. The lack of space or the hibernation was
-        // logged when it began.
+        // Send no reply, so the sender runs into its own timeout. Log nothing either, because a lack of space
+        // is logged when it begins and waking from hibernation is normal.
         Err(messages::ReceiveError::ShortOfSpace | messages::ReceiveError::Hibernated) => {}
         Err(error @ messages::ReceiveError::Stopped(_)) => {
             tracing::debug!(group = %frame.group, kind = ?frame.kind, %error, "request failed")
@@ -279,14 +287,15 @@ async fn raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     }
 }
 
-/// Handles a Raft message for a group that is not open here. Appends and vote requests first wait briefly for
-/// the group to open.
+/// Handles a Raft message for a group that is not open here. Appends and vote requests first wait up to
+/// `OPENING_MAX` for the group to open.
 ///
-/// - A leader may replicate to a new member before that member has opened its replica. The append gets an
-///   empty reply, which no release can decode, so the leader retries at once. Otherwise it would wait for the
-///   append timeout, which is sized for slow disks.
-/// - The first replica of a split's child may request votes before the other replicas exist. This function
-///   then returns the group if it has opened, and the caller answers the request.
+/// - A leader may replicate to a new member before that member has opened its replica. After the wait, the
+///   append gets an empty reply, even if the group has opened. No release can decode that reply, so the
+///   leader retries at once. Without a reply it would wait for the append timeout, which is sized for slow
+///   disks.
+/// - The first replica of a split's child may request votes before the other replicas exist. If the group
+///   opens during the wait, this function returns it, and the caller answers the request.
 /// - Other messages get no reply, as if this server were down.
 async fn not_open(port: &NodePort, frame: &Frame, sender: &Sender) -> Option<Arc<Group>> {
     if !matches!(frame.kind, Kind::RaftAppend | Kind::RaftVote) {
@@ -312,7 +321,7 @@ async fn ring_watch(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     let is_newer = |ring: &Option<Arc<_>>| {
         ring.as_ref().is_some_and(|ring: &Arc<dkc_cluster::ring::RingMap>| ring.version > newer_than)
     };
-    // Reply with the current state both after a change and after the timeout.
+    // Reply with the current ring map, whether a newer one has arrived or the wait has timed out.
     let _ = tokio::time::timeout(RING_WATCH_MAX, ring.wait_for(is_newer)).await;
     match port.ring.answer(newer_than, sender.wire_version()) {
         Some((kind, body)) => send(&sender, kind, frame.id, frame.group, &body),

@@ -1,10 +1,12 @@
 //! Offers this server's executable for download to machines that have a join token but no dkc yet.
 //!
-//! A `userdata` script names one program by its digest, and lives on in launch templates after an upgrade.
-//! The server therefore also offers the earlier programs that its host still keeps.
+//! The boot script that `userdata` generates names one executable by its digest. Cloud launch templates keep
+//! that script after the cluster is upgraded, so the server also offers the earlier executables that its host
+//! still keeps.
 //!
-//! *Invariant:* a download requires a valid token id and the executable's digest. Neither can be guessed, so
-//! a peer that was not given them cannot make a server send megabytes.
+//! *Invariant:* a download requires the id of a usable token and the executable's digest (for an earlier
+//! executable, its first `DIRECTORY_DIGITS` digits). The id cannot be guessed, so a peer that was not given
+//! it cannot make a server send megabytes.
 
 use std::fs::File;
 use std::io::Read;
@@ -22,14 +24,14 @@ use crate::state::meta_group::MetaGroup;
 
 /// The path of the running executable. It stays valid after the file has been replaced on disk.
 const OWN_PROGRAM: &str = "/proc/self/exe";
-/// The number of digits of a program's digest that name its directory.
+/// The host keeps each executable in a directory whose name is this many leading hex digits of its digest.
 const DIRECTORY_DIGITS: usize = 16;
 /// The buffer size for hashing the executable.
 const READ_BYTES: usize = 256 * 1024;
 
 pub struct OwnProgram {
     meta: Arc<MetaGroup>,
-    /// The directory in which the host keeps its programs.
+    /// The directory in which the host keeps its dkc executables, including those of earlier releases.
     kept: PathBuf,
     /// The digest, size and architecture, computed on first use.
     view: OnceCell<ProgramView>,
@@ -49,7 +51,8 @@ impl OwnProgram {
         self.view.get_or_try_init(|| reading).await.cloned()
     }
 
-    /// Returns the download for a path of the form `/dkc/TOKEN/DIGEST`, if both parts are valid.
+    /// Returns the executable for a path of the form `/dkc/TOKEN/DIGEST`. Returns `None` unless `TOKEN` is
+    /// the id of a usable token and `DIGEST` names the running executable or an earlier one on this host.
     pub async fn at(&self, path: &str) -> Option<Download> {
         let (token, digest) = path.strip_prefix("/dkc/")?.split_once('/')?;
         let token: TokenId = token.parse().ok()?;
@@ -63,8 +66,8 @@ impl OwnProgram {
         Some(Download { bytes: file.metadata().ok()?.len(), file })
     }
 
-    /// Opens a kept program. Its directory is named after the start of its digest, and the script checks the
-    /// rest.
+    /// Opens an earlier executable that the host keeps. Only the start of `digest`, which names the
+    /// directory, is compared here. The downloading script verifies the whole digest.
     fn earlier(&self, digest: &str) -> Option<File> {
         let is_digest =
             digest.len() == 2 * Sha256::output_size() && digest.bytes().all(|it| it.is_ascii_hexdigit());

@@ -1,11 +1,12 @@
 //! Queues the Raft messages that arrive before the rollback check lets this server participate in Raft
-//! ([`crate::rollback_check`]). They keep their order, and the delay is similar to a slow disk.
+//! ([`crate::rollback_check`]). They keep their order, so to their sender this server only looks like one
+//! with a slow disk.
 
 use dkc_cluster::wire::Frame;
 use dkc_raft::inbound::messages;
 
-/// The limit on queued messages per connection. The connection is closed above this limit or
-/// `HELD_MAX_BYTES`.
+/// The limit on queued messages per connection. The server closes the connection if more messages than this,
+/// or more bytes than `HELD_MAX_BYTES`, are queued.
 const HELD_MAX: usize = 1_024;
 const HELD_MAX_BYTES: usize = 64 * 1024 * 1024;
 

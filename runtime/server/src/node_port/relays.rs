@@ -1,7 +1,7 @@
 //! Relays requests for slaves that cannot reach a tablet's leader, and returns the leader's reply.
 //!
-//! *Invariant:* a request is forwarded unchanged, with its session and sequence number. It is forwarded as an
-//! ordinary request, so it is never relayed twice.
+//! *Invariant:* a request is forwarded unchanged, with its session and sequence number, so the leader still
+//! recognises a retry. It is forwarded as an ordinary request, so the receiver never relays it further.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use crate::state::replicas::Replicas;
 
 /// The limit on concurrent relays. Further requests get `Busy`.
 const RELAYS_MAX: usize = 4096;
-/// The timeout for opening the relay connection to a leader that is known to be responsive.
+/// The timeout for opening the separate connection for relays to a leader. It can be short, because the
+/// leader has just been seen to respond on the ordinary connection. After it, the slave gets `NotLeader`.
 const CONNECT_MAX: Duration = Duration::from_millis(300);
 
 pub struct Relays {
@@ -38,7 +39,7 @@ impl Relays {
         Relays { ring, replicas, transport, places, passed_on: AtomicU64::new(0) }
     }
 
-    /// Returns the number of relayed requests that got a reply since the start.
+    /// Returns the number of relayed requests that a leader has answered since this process started.
     pub fn passed_on(&self) -> u64 {
         self.passed_on.load(Ordering::Relaxed)
     }
@@ -59,9 +60,10 @@ impl Relays {
         }
     }
 
-    /// Forwards the request to the leader that the slave named. `NotLeader` means that the request was not
-    /// executed. It names a leader if this server knows a different one, and none if this server cannot reach
-    /// a leader either.
+    /// Forwards the request to the leader that the slave named, and returns that leader's answer. If it
+    /// cannot, it returns `NotLeader`, which means that the request was not executed. That answer names a
+    /// leader if this server knows of a different one. It names none if this server knows no leader or cannot
+    /// reach it either.
     async fn pass_on(&self, group: GroupId, relay: Relay) -> Answer {
         let ring_version = self.ring.version();
         let nobody = Answer::NotLeader { leader: None, ring_version };
@@ -75,9 +77,9 @@ impl Relays {
                 Some(_) => {}
             }
         }
-        // Raft traffic keeps the ordinary link to the leader open, so its state shows at once whether the
-        // leader responds. A server outside the leader's peer set has no such link and refuses to relay. The
-        // slave then tries the tablet's other replicas.
+        // Raft traffic keeps the ordinary connection to the leader open, so its state shows at once whether
+        // the leader responds. A server outside the leader's peer set normally has no such connection, and
+        // then does not relay. The slave then tries the tablet's other replicas.
         if self.transport.link(relay.leader).and_then(|link| link.answering()).is_none() {
             return nobody;
         }

@@ -26,7 +26,7 @@ use crate::state::known_ring::KnownRing;
 use crate::state::local_node::LocalNode;
 use crate::state::replicas::Replicas;
 
-/// The upper bound on the timeout that a sender can request.
+/// The longest timeout that a request can have. A longer one is shortened to this.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// The reads from one batch of frames, by group.
@@ -63,8 +63,8 @@ fn check_namespace(peer: &Peer, namespace: &Namespace) -> Result<(), String> {
     }
 }
 
-/// Registers the keys of the `Get` commands among these, so that the slave's cache is notified when they
-/// change.
+/// Registers the key of each `Get` in `commands` with the tablet, which then tells the slave on this
+/// connection to drop the key from its cache when it changes.
 fn track(group: &Group, connection: &Connection, commands: &[Command]) {
     let keys = commands.iter().filter_map(|command| match command {
         Command::Read(Read::Get { key }) => Some(key.fingerprint()),
@@ -73,7 +73,7 @@ fn track(group: &Group, connection: &Connection, commands: &[Command]) {
     group.machine.tracking.track(&connection.sender, keys);
 }
 
-/// Returns the deadline after which the sender no longer waits for the reply.
+/// Returns the deadline of a request, which is the sender's `timeout_ms` from now, but at most `TIMEOUT_MAX`.
 fn end_after(timeout_ms: u32) -> Instant {
     Instant::now() + Duration::from_millis(u64::from(timeout_ms)).min(TIMEOUT_MAX)
 }
@@ -88,17 +88,18 @@ impl Requests {
         Requests { local, ring, replicas, disk, reads: AtomicU64::new(0), writes: AtomicU64::new(0) }
     }
 
-    /// Returns the number of reads accepted since the start.
+    /// Returns the number of reads accepted since this process started.
     pub fn reads(&self) -> u64 {
         self.reads.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of writes accepted since the start.
+    /// Returns the number of writes accepted since this process started.
     pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)
     }
 
-    /// Accepts one request. A write is queued at once, and a read is added to `reads`.
+    /// Checks one request, and answers it at once if a check fails. Otherwise a write goes into its group's
+    /// queue, and a read is added to `reads` for the caller to execute.
     pub fn take(&self, frame: Frame, connection: &Connection, reads: &mut Reads) {
         let respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
         let mut request = Request::decode(frame.body);
@@ -125,8 +126,8 @@ impl Requests {
                 .all(|command| check_namespace(&connection.peer, command.namespace()).is_ok())
         };
         let checked = asked.and_then(|asked| {
-            // `Busy` makes the sender retry the reads one by one, so that only the forbidden ones are
-            // refused.
+            // If the peer may not use the namespace of some read, answer the whole frame with `Busy`. The
+            // sender then retries the reads one by one, so that only the forbidden ones are refused.
             if !is_permitted(&asked) {
                 return Err(Answer::Busy);
             }
@@ -149,9 +150,10 @@ impl Requests {
         reads.entry(id).or_insert_with(|| (group, Vec::new())).1.extend(taken);
     }
 
-    /// Accepts the writes of a run (dependent pipelined commands) until a write fails a check.
-    /// Only the first write of the run is ever refused. A later one is left for the sender's next attempt,
-    /// because the writes before it may free the space that it needs.
+    /// Queues the writes of a run (pipelined commands that must be applied in order), up to the first write
+    /// that fails a check. If that is the run's first write, the sender gets the failure. A later write and
+    /// those after it get no answer, and the sender sends them again. Refusing it now could be wrong, because
+    /// the writes before it may free the space that it needs.
     pub fn take_run(&self, frame: Frame, connection: &Connection) {
         let responds = |count| ReplySender::run(connection.sender.clone(), frame.id, frame.group, count);
         let fail = |answer: Answer| responds(1).for_each(|respond: ReplySender| respond.send(answer.clone()));
@@ -202,8 +204,8 @@ impl Requests {
         self.lacks_space(&group, &write).map_or(Ok((group, write)), Err)
     }
 
-    /// Accepts a follower read, and returns it with its group and its staleness bound. Returns `None` if the
-    /// read failed a check and has already been answered.
+    /// Checks a read that any replica may answer, and returns it with its group and the staleness that the
+    /// sender accepts. Returns `None` if the read failed a check and has already been answered.
     pub fn take_any(
         &self,
         frame: Frame,
@@ -236,10 +238,12 @@ impl Requests {
         Some((group, read, Duration::from_millis(u64::from(staleness_max_ms))))
     }
 
-    /// Reports to the sender of a slow request whether this server still leads the request's tablet.
+    /// Tells the sender of a slow request whether this server still leads the request's tablet, and if so
+    /// whether it is replicating or executing. The sender uses this to decide whether to keep waiting.
     pub fn report_progress(&self, id: GroupId, connection: &Connection) {
         let progress = self.replicas.get(id).map_or(Progress::NotLeading, |group| group.request_progress());
-        // Ignore a failed send, because the next read from the connection fails too.
+        // Ignore a failed send. The connection is then broken, which its task notices when it next reads a
+        // frame.
         let _ = connection.sender.send(Kind::ProgressIs, 0, id, &progress.encode());
     }
 
@@ -294,7 +298,8 @@ impl Requests {
     fn check(&self, id: GroupId, epoch: u32, commands: &[Command]) -> Result<Arc<Group>, Answer> {
         let group = self.check_replica(id, epoch, commands)?;
         match group.leader() {
-            // During an election, the group keeps the request until the sender's deadline.
+            // No leader is known, so there is no server to redirect to. Pass the request to the group, which
+            // does not wait for an election. It answers `NotLeader` unless this server has become the leader.
             None => Ok(group),
             Some(leader) if leader == self.local.id() => Ok(group),
             Some(leader) => {
@@ -303,8 +308,9 @@ impl Requests {
         }
     }
 
-    /// Checks the epoch, slots and size limits, and returns the local replica even if it is not the leader.
-    /// It also counts the commands towards the load of their slot and tablet.
+    /// Checks the commands' epoch and slots against the ring map, and their sizes against the limits. Returns
+    /// the local replica even if it is not the leader, or a redirect to the preferred leader if there is no
+    /// local replica. It also counts the commands towards the load of their slot and tablet.
     fn check_replica(&self, id: GroupId, epoch: u32, commands: &[Command]) -> Result<Arc<Group>, Answer> {
         let ring = self.ring.map();
         let ring_version = self.ring.version();
@@ -321,8 +327,8 @@ impl Requests {
             .ok_or(Answer::NotLeader { leader: Some(place.preferred_leader), ring_version });
         let middle = middle_of(place);
         for command in commands {
-            // Check the limits before queueing, so that an oversized request costs no log write and every
-            // entry fits into an append.
+            // Check the size limits before queueing, so that an oversized request costs no log write and
+            // every log entry fits into a Raft append message.
             command
                 .check_limits(self.local.config().parameters.value_max_bytes as usize)
                 .map_err(|over| Answer::Refused(over.to_string()))?;

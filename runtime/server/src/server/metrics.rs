@@ -54,14 +54,16 @@ impl Server {
         text.end()
     }
 
-    /// Records the time of a complete backup for the metrics.
+    /// Stores the time of a completed backup in the node's directory, from which the metric for the last
+    /// backup is read.
     pub async fn record_backup(&self, taken_at_ms: u64) -> std::io::Result<()> {
         let directory = self.home.directory.clone();
         dkc_platform::task::spawn_blocking(move || directory_metrics::record_backup(&directory, taken_at_ms))
             .await?
     }
 
-    /// Adds the free disk space, the redundancy, the age of the last backup and the expiry of certificates.
+    /// Adds the disk space, the redundancy of the tablets, the time of the last backup and the expiry of
+    /// certificates.
     fn risk_metrics(&self, text: &mut Text) {
         let (directory, ring) = (&self.home.directory, self.ring.map());
         let figures = [

@@ -1,5 +1,6 @@
 //! Assembles a server from its parts and starts their loops. Each part owns its state and refers only to the
-//! parts that it needs. The meta group decides where data belongs, and the parts follow it.
+//! parts that it needs. The meta group decides which server holds which replica, and the parts carry out its
+//! decisions.
 
 mod metrics;
 mod status;
@@ -59,10 +60,12 @@ use crate::state::meta_group::MetaGroup;
 use crate::state::replica_error::ReplicaError;
 use crate::state::replicas::Replicas;
 
-/// Timeout for the Raft tasks of all groups to end when the node stops.
+/// The longest wait for the Raft tasks of all groups to end when the node stops. After it, the server logs a
+/// warning and closes the disk anyway.
 const CLOSE_MAX: Duration = Duration::from_secs(5);
 
-/// The inputs of a server: its open disk, certificates and port.
+/// Everything that [`Server::start`] needs from its caller, such as the configuration, the open disk, the
+/// certificates and the bound node port.
 pub struct Parts {
     pub directory: PathBuf,
     pub config: NodeConfig,
@@ -70,11 +73,12 @@ pub struct Parts {
     pub tls: Arc<Tls>,
     pub listener: Listener,
     pub disk: Disk,
-    /// A time by which every earlier process of this node had ended.
+    /// A time by which every earlier process of this node had ended. Such a process may have promised a
+    /// leader not to vote for another one, and the groups count the expiry of that promise from this time.
     pub began: Instant,
     /// Whether the previous process crashed, was killed, or exited with an error.
     pub has_failed_before: bool,
-    /// True once the node is stopping.
+    /// Becomes true when the node is asked to stop.
     pub stopped: watch::Receiver<bool>,
 }
 
@@ -337,8 +341,8 @@ impl Server {
 
     /// Shuts down cleanly after the loops have ended: closes the groups and makes everything durable.
     pub async fn close(&self) -> Result<(), StorageError> {
-        // The loop that empties the memtable has ended, so a group that waited for room in it would never
-        // close.
+        // Stop groups from waiting for room in the memtable. The loop that empties it has ended, so a waiting
+        // group would never close.
         self.disk.store().stop_waiting();
         let groups = self.replicas.all();
         let closing = futures::future::join_all(groups.iter().map(|group| group.close()));
@@ -397,7 +401,8 @@ impl Server {
         &self.cuts
     }
 
-    /// Returns the part that answers requests for the change feed and about the cluster's role.
+    /// Returns the part that answers requests for the change feed, and requests about the cluster's role as a
+    /// primary or standby.
     pub fn standby(&self) -> &Arc<Standby> {
         &self.standby
     }
@@ -415,7 +420,8 @@ impl Server {
     }
 }
 
-/// Creates the transport to other servers. It uses the configured servers until there is a ring map.
+/// Creates the transport to other servers. Until there is a ring map, it connects to the servers that the
+/// configuration lists.
 fn open_transport(local: &Arc<LocalNode>, ring: &Arc<KnownRing>, tls: Arc<Tls>) -> Arc<Transport> {
     let (speaker, known) = (local.clone(), ring.clone());
     let hello = Arc::new(move || speaker.hello(known.version()));
@@ -461,7 +467,7 @@ fn group_context(
     })
 }
 
-/// Opens the meta group, and creates the set of replicas with it. The tablets are opened later.
+/// Opens the meta group, and creates a [`Replicas`] that holds only that group. The tablets are opened later.
 async fn open_meta_group(
     context: GroupContext,
     disk: &Disk,

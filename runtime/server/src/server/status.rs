@@ -21,14 +21,16 @@ impl Server {
         self.status_as(false)
     }
 
-    /// Builds the status report. With `may_be_brief`, it omits the servers outside the peer set, but only if
-    /// recent gossip shows that a voter of the meta group can report on them.
+    /// Builds the status report. With `may_be_brief`, a server that is not connected to all others omits the
+    /// servers outside its peer set, and the running merge. It does so only if it has recent gossip, which
+    /// shows that a voter of the meta group can report on those servers instead.
     pub fn status_as(&self, may_be_brief: bool) -> NodeStatus {
         NodeStatus { config_in_use: self.local.in_use().text(), ..self.status_without_config(may_be_brief) }
     }
 
     /// Builds the reply to a roll call, in which another server collects statuses for the shell. This also
-    /// reloads the certificates. Returns `None` if the shell should inspect this host itself.
+    /// reloads the certificates. Returns `None` if that fails, or if the shell should inspect this host for
+    /// another reason (`NodeHome::config_digest`).
     pub(super) async fn present(&self) -> Option<RollCallAnswer> {
         let (home, certificates) = (self.home.clone(), self.certificates.clone());
         let reading =
@@ -129,7 +131,8 @@ impl Server {
         }
     }
 
-    /// Returns the namespaces of all replicas, in sorted order. A namespace may have become empty.
+    /// Returns the namespaces of the tablets on this server, in sorted order. The list can include namespaces
+    /// that no longer have any keys.
     pub fn namespaces(&self) -> Vec<Namespace> {
         let tablets = self.replicas.tablets();
         let all: BTreeSet<Namespace> = tablets.iter().flat_map(|group| group.machine.namespaces()).collect();
@@ -177,8 +180,8 @@ impl Server {
             .collect()
     }
 
-    /// Returns the tablet's leader. For a tablet without a replica here, the preferred leader is the best
-    /// guess.
+    /// Returns the tablet's leader as its local replica knows it. Without a local replica, this guesses that
+    /// the preferred leader leads, or returns `None` if that server is down.
     fn leader_of(&self, place: &TabletPlace) -> Option<NodeId> {
         match self.replicas.get(place.tablet.group()) {
             Some(group) => group.leader(),
@@ -194,8 +197,8 @@ impl Server {
         ring.tablets.iter().filter(is_leaderless).map(|place| place.tablet).collect()
     }
 
-    /// Returns whether a majority of `voters` is up. The known leader does not show this, because a group
-    /// without a quorum keeps naming its last leader.
+    /// Returns whether a majority of `voters` is up. Callers cannot infer this from `Group::leader`, because
+    /// a group that has lost its quorum keeps naming its last leader.
     fn has_quorum(&self, voters: &[NodeId]) -> bool {
         self.up(voters) > voters.len() / 2
     }
@@ -208,8 +211,9 @@ impl Server {
         self.meta.group().voters().into_iter().collect()
     }
 
-    /// Returns the number of tablets that lack a running replica. Replicas that a planned change is still
-    /// adding do not count as missing.
+    /// Returns the number of tablets that have fewer voters up than they should have. That target is the
+    /// replication factor, or the number of servers in service if that is lower. While a raised replication
+    /// factor is still being carried out, the replicas that it will add do not count as missing.
     pub(super) fn missing_replicas(&self, ring: &RingMap) -> usize {
         let holders = ring.nodes.iter().filter(|node| node.stays() && node.action != MemberAction::Add);
         let (wanted, is_changing) =
@@ -220,8 +224,9 @@ impl Server {
         ring.tablets.iter().filter(is_short).count()
     }
 
-    /// Returns whether a member is down while this number of replicas would lead to a new placement. That
-    /// placement could leave a tablet with replicas only on members that are down.
+    /// Returns whether a request to set the replication factor to `replicas` must be refused. That is so if a
+    /// member is down and the request would lead to a new placement of replicas, which could leave a tablet
+    /// with replicas only on members that are down.
     pub fn blocks_replica_change(&self, replicas: u32) -> bool {
         let state = self.meta.state();
         let awaits_merge = state.has_pending_replicas() && state.merge().is_none();
@@ -268,7 +273,8 @@ fn tablet_status(group: &Group) -> Option<TabletStatus> {
         tablet: group.id.tablet()?,
         leader: group.leader(),
         term: progress.term,
-        // Raft's metrics may not show an entry yet whose reply a client already has.
+        // Raft's metrics can lag behind the state machine. Take the higher index, so that the status includes
+        // every write that a client has seen acknowledged.
         last_index: progress.last_index.max(group.machine.applied().map_or(0, |id| id.index)),
         applied_index: progress.applied_index,
         records,

@@ -1,6 +1,6 @@
-//! Defines the gossip message, which a voter of the meta group sends to servers that are not connected to all
-//! others. Its size grows with the number of unhealthy servers, not with the ring. No election, lease or vote
-//! depends on it.
+//! Defines the gossip message, in which a voter of the meta group reports on all servers to a server that is
+//! not connected to all of them. It lists only the servers that are down or decline leadership, so its size
+//! does not grow with the ring. No Raft election, lease or vote depends on it.
 //!
 //! ```text
 //! u8 oldest wire version | u64 operations a second | (u64 node, u8 0 = down, 1 = declining, u64 silent_ms)…
@@ -12,7 +12,8 @@ use std::time::Duration;
 use bytes::{Buf, BufMut};
 use dkc_base::ids::NodeId;
 
-/// The reason why a server accepts no writes.
+/// The reason why gossip lists a server as unavailable. It has been unreachable for the time `silent`, or it
+/// is up but declines leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnavailableReason {
     Down { silent: Duration },

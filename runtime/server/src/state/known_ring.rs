@@ -1,5 +1,5 @@
 //! Holds the newest ring map that this server has received, for routing and for ring watches (long polls for
-//! a newer map). Safety does not depend on this copy being current.
+//! a newer map). An outdated copy can delay requests, but cannot make their results wrong.
 
 use std::sync::Arc;
 
@@ -13,11 +13,13 @@ use dkc_router::ring_answers::RingAnswers;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// The number of tablets above which a map is large. Per-tablet work for each new map then shows in the write
-/// latency. The simulation uses a lower value, because its rings are small.
+/// A ring map with more tablets than this counts as large. Work for every tablet on each new map would then
+/// raise the write latency, so the server avoids or defers such work. The simulation uses a lower value,
+/// because its rings are small.
 const FEW_TABLETS: usize = if cfg!(feature = "simulation") { 32 } else { 256 };
 
-/// Returns whether the map has many servers or many tablets.
+/// Returns whether the map has more than `dkc_net::ALL_CONNECTED_MAX` servers or more than `FEW_TABLETS`
+/// tablets.
 pub fn is_large_map(ring: &RingMap) -> bool {
     is_large(ring.nodes.len()) || ring.tablets.len() > FEW_TABLETS
 }

@@ -1,10 +1,10 @@
-//! Transfers the leadership of Raft groups. It moves each tablet back to its preferred leader, a few at a
-//! time, once that server is up and has caught up. It also moves all leadership away before this server
-//! stops.
+//! Transfers the leadership of Raft groups. It returns the leadership of each tablet to its preferred leader
+//! (or to a voter in `leader_zone`), a few tablets at a time, once that server is up and has caught up. It
+//! also transfers all leadership to other servers before this server stops.
 //!
 //! A stopping server announces that it declines leadership, and waits for other servers to take over. They
-//! forget the announcement as soon as the server reconnects. Otherwise the last server of a rolling restart
-//! would find no successor.
+//! forget the announcement as soon as that server reconnects. If they kept it, the last server of a rolling
+//! restart would find that all others still decline, and would have no successor.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,22 +23,25 @@ use crate::disk::Disk;
 
 /// The interval at which tablets are checked for a better leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Each round transfers the leadership of one tablet for every this many that have a better leader, up to
-/// `TRANSFERS_MAX`. The rate grows with the backlog, because waiting groups do not hibernate and a new server
-/// may be due to lead a hundred.
+/// Each round divides the number of tablets that have a better leader by this number, rounds up, and starts
+/// that many transfers, but at most `TRANSFERS_MAX`. The rate grows with the backlog, because a tablet cannot
+/// hibernate while it waits for its transfer, and a new server may be due to lead a hundred.
 const DUE_PER_TRANSFER: usize = 8;
 const TRANSFERS_MAX: usize = 5;
-/// A follower that lags by at most this many entries can lead without a noticeable pause.
+/// Leadership is transferred only to a follower that lags by at most this many entries, so that the transfer
+/// causes no noticeable pause.
 const LAG_MAX_ENTRIES: u64 = 16;
-/// The number of balancing rounds for which a tablet is skipped after an attempt to transfer its leadership.
+/// After an attempt to transfer a tablet's leadership, the next attempt comes this many rounds later at the
+/// earliest.
 const POLLS_TO_SKIP: u32 = 10;
-/// The timeout for transferring all groups before a stop. With healthy peers, each takes a few milliseconds.
+/// The longest wait for all leadership transfers before a stop. After it, the server stops anyway. With
+/// healthy peers, each transfer takes a few milliseconds.
 const TRANSFER_ALL_MAX: Duration = Duration::from_secs(5);
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The minimum age of the connection to a server before balancing gives it leadership. Slaves need this time
-/// to reconnect to it.
+/// Balancing gives leadership to a server only after the connection to it has been open for this long. After
+/// a restart of that server, slaves need this time to reconnect to it.
 const STEADY_MIN: Duration = Duration::from_secs(2);
-/// A server that was prepared for a stop and is not stopped accepts leadership again after this time.
+/// If no stop follows [`Leadership::prepare_stop`] within this time, the server accepts leadership again.
 const PREPARED_MAX: Duration = Duration::from_secs(30);
 
 pub struct Leadership {
@@ -48,7 +51,8 @@ pub struct Leadership {
     replicas: Arc<Replicas>,
     disk: Arc<Disk>,
     is_stopping: AtomicBool,
-    /// True once the node is stopping.
+    /// Becomes true when the node is really asked to stop. `is_stopping` is also set when a stop is only
+    /// prepared.
     stopped: watch::Receiver<bool>,
 }
 
@@ -104,8 +108,9 @@ impl Leadership {
         }
     }
 
-    /// Returns the server that should take over a tablet from this leader and can do so now, if any. Voters
-    /// in `leader_zone` come first, then the preferred leader.
+    /// If this server leads the tablet, returns a server that ranks above it as leader and can take over now.
+    /// The voters in `leader_zone` rank first, in an order that depends on the tablet, then the preferred
+    /// leader, then all others.
     pub fn better_leader(&self, group: &Group) -> Option<NodeId> {
         if !group.is_leader() {
             return None;
@@ -148,13 +153,13 @@ impl Leadership {
     }
 
     /// Marks this server as stopping, announces that it declines leadership, and transfers all leadership.
-    /// Returns when other servers lead, when the remaining groups have no possible successor, or after
-    /// `TRANSFER_ALL_MAX`.
+    /// Returns once other servers lead all its groups, once none of the remaining groups has a possible
+    /// successor, or after `TRANSFER_ALL_MAX`.
     pub async fn transfer_all(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         self.decline().await;
         let until = Instant::now() + TRANSFER_ALL_MAX;
-        // Wait only for groups that were led here.
+        // Wait only for the groups that this server leads now, until each is known to have another leader.
         let mut led: Vec<Arc<Group>> =
             self.replicas.all().into_iter().filter(|group| group.is_leader()).collect();
         loop {
@@ -174,7 +179,7 @@ impl Leadership {
         }
     }
 
-    /// Returns whether another voter can lead, now or once it has caught up.
+    /// Returns whether another voter is up and not draining, so that it could lead once it has caught up.
     fn may_have_successor(&self, group: &Group) -> bool {
         let may_lead = |node: &NodeId| {
             *node != self.node && self.liveness.is_up(*node) && !self.liveness.is_draining(*node)
@@ -187,8 +192,8 @@ impl Leadership {
         self.liveness.decline_leadership().await;
     }
 
-    /// Starts a leadership transfer for each group that this server leads and that has an eligible successor.
-    /// The next call repeats failed transfers.
+    /// Starts a leadership transfer for each group that this server leads and that has an eligible successor
+    /// ([`Self::can_lead`]). It does not wait for the results, so call it again to retry failed transfers.
     pub async fn offer(&self) {
         let led = self.replicas.all().into_iter().filter(|group| group.is_leader());
         for (turn, group) in led.enumerate() {
@@ -202,7 +207,8 @@ impl Leadership {
         self.successor_in_turn(group, 0)
     }
 
-    /// Picks an eligible successor. Callers vary `turn` to spread the groups over the other servers.
+    /// Picks one of the other voters that could take over now, selected by `turn`. Callers vary `turn` to
+    /// spread the groups over those servers.
     fn successor_in_turn(&self, group: &Group, turn: usize) -> Option<NodeId> {
         let able: Vec<NodeId> = group
             .voters()

@@ -1,6 +1,10 @@
-//! Tracks which other servers are up, and which are *draining*: about to stop, or unable to lead for another
-//! reason. A server in the peer set is up while a connection to it is open. The state of the other servers
-//! comes from gossip.
+//! Tracks which other servers are up, and which decline leadership because they are about to stop or their
+//! disk is full. A server in the peer set counts as up while this server's connection to it is open. The
+//! state of the other servers comes from gossip.
+//!
+//! After a server has announced that it declines leadership, it is *draining* for `DRAINING_MAX` and gets no
+//! leadership. For the shorter `DECLINING_MAX` it is also *declining*, and the status counts it as accepting
+//! no writes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,22 +21,24 @@ use super::gossip::{GossipSummary, UnavailableReason};
 /// The prefix of a `PeerControl` that announces that a server declines leadership. Its node id (u64) follows.
 const STOPPING: &[u8] = b"\x01stopping";
 
-/// The prefix of the announcement that a server's disk is full. It is sent in addition to `STOPPING`.
+/// The prefix of the announcement that a server's disk is full. Such a server also sends `STOPPING`, to
+/// decline leadership, although it keeps running.
 const FULL: &[u8] = b"\x01full";
 /// The prefix of the announcement that a server's disk has room again.
 const ROOMY: &[u8] = b"\x01roomy";
-/// The time for which a draining peer gets no leadership. A reconnect ends it early, because the peer has
-/// restarted.
+/// After a peer has declined leadership, this server transfers none to it for this long. A new connection
+/// from the peer ends the time early, because it usually means that the peer has restarted.
 const DRAINING_MAX: Duration = Duration::from_secs(30);
 /// The time for which an announcement of declined leadership or of a full disk counts as current. A server
 /// with a full disk repeats both every two seconds.
 const DECLINING_MAX: Duration = Duration::from_secs(5);
-/// Interval of reconnecting lost connections.
+/// The interval at which this server tries to reconnect to the disconnected servers of its peer set.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of polls between sweeps for unused connections outside the peer set. An unused connection is
-/// closed by the first or second sweep.
+/// Once in this many polls, a sweep closes the connections to servers outside the peer set that were not used
+/// since the previous sweep.
 const UNUSED_POLLS: usize = if cfg!(feature = "simulation") { 2 } else { 30 };
-/// The age at which gossip is ignored. Several voters could have been asked within this time.
+/// Gossip of this age or older is ignored, and the servers outside the peer set then count as down. The time
+/// is long enough to try several voters of the meta group.
 const HEARSAY_MAX: Duration = Duration::from_secs(8);
 
 /// The last reply to a request for gossip.
@@ -40,7 +46,7 @@ const HEARSAY_MAX: Duration = Duration::from_secs(8);
 enum GossipReply {
     #[default]
     NotYet,
-    /// The voter runs a release without gossip.
+    /// The voter of the meta group that answered runs a release that does not support gossip.
     Nothing,
     Hearsay(Instant, GossipSummary),
 }
@@ -50,8 +56,8 @@ pub struct Liveness {
     transport: Arc<Transport>,
     /// The draining peers, each with the time until which it gets no leadership.
     draining: Mutex<BTreeMap<NodeId, Instant>>,
-    /// The time at which each server of the peer set was last seen connected, or entered the set. It is
-    /// updated once a second.
+    /// The time at which each server of the peer set was last seen connected, or entered the set if it has
+    /// not been connected since. It is updated once a second.
     seen: Mutex<BTreeMap<NodeId, Instant>>,
     since: Instant,
     /// The time at which each peer last announced a full disk.
@@ -97,8 +103,8 @@ impl Liveness {
             hearsay.map_or(GossipReply::Nothing, |hearsay| GossipReply::Hearsay(Instant::now(), hearsay));
     }
 
-    /// Returns whether the last voter that answered runs a release without gossip. This server must then
-    /// connect to all others.
+    /// Returns whether the last voter of the meta group that answered runs a release without gossip. This
+    /// server must then connect to all other servers to learn their state.
     pub fn is_told_nothing(&self) -> bool {
         matches!(*self.told.lock(), GossipReply::Nothing)
     }
@@ -115,8 +121,8 @@ impl Liveness {
         self.transport.others().into_iter().filter_map(|node| Some((node, hindrance(node)?))).collect()
     }
 
-    /// Returns how long `node` has been unreachable, or `None` if it is up. For a server in the peer set, the
-    /// time counts from its entry into the set at the earliest.
+    /// Returns how long `node` has been unreachable, or `None` if it is up. For a server in the peer set, any
+    /// time before it entered the set is not counted.
     pub fn silent_for(&self, node: NodeId) -> Option<Duration> {
         if self.is_up(node) {
             return None;
@@ -138,8 +144,8 @@ impl Liveness {
         draining.get(&node).is_some_and(|until| Instant::now() < *until)
     }
 
-    /// Returns whether `node` has declined leadership within the last seconds, because it is about to stop or
-    /// accepts no writes.
+    /// Returns whether `node` has declined leadership within the last `DECLINING_MAX`, because it is about to
+    /// stop or its disk is full. For a server outside the peer set, the answer comes from gossip.
     pub fn is_declining(&self, node: NodeId) -> bool {
         if !self.is_watched(node) {
             return self.by_hearsay(|heard| heard.hindered.get(&node) == Some(&UnavailableReason::Declining))
@@ -149,8 +155,9 @@ impl Liveness {
         draining.get(&node).is_some_and(|until| Instant::now() + (DRAINING_MAX - DECLINING_MAX) < *until)
     }
 
-    /// Handles a new connection from `node` by clearing its draining state and the reconnect backoff. Returns
-    /// whether this server is now connected to it.
+    /// Handles a new incoming connection from `node`, which then no longer counts as draining. If `node` is
+    /// in the peer set, this server also connects to it without waiting for the reconnect backoff. Returns
+    /// whether `node` is in the peer set and that outgoing connection is open.
     pub async fn has_come_back(&self, node: NodeId) -> bool {
         self.draining.lock().remove(&node);
         let Some(link) = self.transport.link(node).filter(|_| self.is_watched(node)) else { return false };
@@ -170,8 +177,9 @@ impl Liveness {
             self.seen.lock().retain(|node, _| circle.watched.contains(node));
             self.set_patience(&circle);
             let connected = circle.watched.iter().filter(|node| self.connect(**node)).count();
-            // No server of the peer set is connected, so try one other server in turn. While this server was
-            // down, its whole peer set may have left the ring, or it may have been removed itself.
+            // If no server of the peer set is reachable, also try one of all known servers, a different one
+            // every two rounds. While this server was down, its whole peer set may have left the ring, or it
+            // may have been removed itself. Only a server outside the set could then tell it so.
             if connected == 0 && !circle.is_whole && round > 0 {
                 let others = self.transport.others();
                 if let Some(node) = others.iter().nth(round / 2 % others.len().max(1)) {
@@ -194,8 +202,9 @@ impl Liveness {
         }
     }
 
-    /// Returns whether `node` is connected. If not, starts an attempt whose result the next round sees. Ends
-    /// the process if the peer reports that this server was removed.
+    /// Returns whether `node` is connected. If not, starts to connect in the background, and a later call
+    /// sees the result. Ends the process if `node` has reported that this server was removed from the
+    /// cluster.
     fn connect(&self, node: NodeId) -> bool {
         let Some(link) = self.transport.link(node) else { return false };
         link.note_use();
@@ -224,7 +233,8 @@ impl Liveness {
             .await;
     }
 
-    /// Returns the other servers whose disk is full.
+    /// Returns the other servers that have announced a full disk within the last `DECLINING_MAX`, and have
+    /// not announced free space since.
     pub fn full(&self) -> Vec<NodeId> {
         self.full
             .lock()

@@ -1,8 +1,9 @@
 //! Measures the load of the tablets that this server leads, and tracks the load of other servers. The split
 //! driver uses both to find busy tablets.
 //!
-//! A server with load reports it to its peer set once per window, and a server that reports nothing counts as
-//! idle. In a large ring, the total comes from gossip.
+//! Load is measured in operations per second over consecutive time windows. A server with load reports it to
+//! its peer set once per window, and a server that reports nothing counts as idle. In a large ring, a server
+//! gets reports from only some servers, so it takes the cluster's total from gossip.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,8 +44,8 @@ impl ServerLoads {
         true
     }
 
-    /// Returns the operations per second of the whole cluster. Reports older than `recent` are dropped. The
-    /// total from gossip is used if it is higher.
+    /// Returns the operations per second of the whole cluster. That is `own_per_s` plus the reports that are
+    /// at most `recent` old, or the total from gossip if that is higher. Older reports are deleted.
     pub fn add_up(&self, own_per_s: u64, recent: Duration) -> u64 {
         let mut told = self.told.lock();
         told.retain(|_, (_, at)| at.elapsed() <= recent);
@@ -86,8 +87,9 @@ impl LoadWindows {
         LoadWindows { since: now, counted: BTreeMap::new() }
     }
 
-    /// If the window is over, starts a new one and returns the load of each tablet that was counted at both
-    /// ends. `counted` returns the cumulative operations for the lower and upper half of each tablet's slots.
+    /// Returns `None` until `window` has passed. Then it starts a new window, and returns the load of each
+    /// tablet that `counted` listed at both the start and the end of the old one. `counted` returns the
+    /// cumulative operations for the lower and upper half of each tablet's slots.
     pub fn end(
         &mut self,
         now: Instant,

@@ -15,7 +15,8 @@ use tokio::time::Instant;
 use crate::disk::memory;
 
 pub struct LocalNode {
-    /// The configuration at the start. Its dynamic parameters may be outdated, so read those from `in_use`.
+    /// The configuration as it was when the process started. A reload does not update it, so read reloadable
+    /// parameters from `in_use`.
     config: NodeConfig,
     role: ServerRole,
     in_use: ActiveConfig,

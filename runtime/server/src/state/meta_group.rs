@@ -24,13 +24,14 @@ use super::replica_error::ReplicaError;
 
 /// Pause between two attempts to find the meta group's leader.
 const META_PAUSE: Duration = Duration::from_millis(50);
-/// The longest wait until a forwarded command is also applied on this server.
+/// After the leader has applied a command that this server forwarded, the server waits at most this long
+/// until it has applied the command too. It then returns the reply anyway.
 const KNOWN_HERE_MAX: Duration = Duration::from_secs(1);
 const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The timeout for proposing a command that another server has forwarded.
 const FORWARDED_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time that a merge waits for the first connection to a server, which reveals that server's wire
-/// version.
+/// The longest wait for a first connection to a server whose wire version is still unknown. After it,
+/// [`MetaGroup::all_are_known_to_speak`] treats that server as too old.
 const NEWCOMER_MAX: Duration = Duration::from_secs(1);
 
 pub struct MetaGroup {
@@ -67,9 +68,10 @@ impl MetaGroup {
         &self.group
     }
 
-    /// Returns the time that decides whether a join token is valid. It is `None` until this server has read
-    /// the clocks of a majority of the meta group's voters, so that one wrong clock can neither expire a
-    /// token nor prolong it.
+    /// Returns the agreed time, which decides whether a join token is valid. Returns `None` until this server
+    /// has read the clocks of at least half of the meta group's voters (rounded down), not counting its own.
+    /// On a voter, these and its own clock are a majority. The aim is that one wrong clock can neither expire
+    /// a token nor prolong it.
     pub fn agreed_now_ms(&self) -> Option<u64> {
         let is_agreed = self.group.clock.has_heard_majority(self.node, &self.group.voters());
         (is_agreed || mutant::is_active(Mutant::TokensByOneClock)).then(|| self.group.clock.now_ms())
@@ -94,12 +96,14 @@ impl MetaGroup {
         own.1.clone()
     }
 
-    /// Returns whether every server can apply the commands of this wire version.
+    /// Returns whether every server supports at least this wire version, and so can apply its commands. A
+    /// server whose version is unknown is assumed to support it.
     pub fn all_speak(&self, version: u8) -> bool {
         self.transport.all_speak(version)
     }
 
-    /// Like [`Self::all_speak`], but false if the version of any member is unknown.
+    /// Like [`Self::all_speak`], but first tries to connect to each member whose version is unknown, and
+    /// returns false if a version stays unknown.
     pub async fn all_are_known_to_speak(&self, version: u8) -> bool {
         let state = self.state();
         let members = state.ring().into_iter().flat_map(|ring| &ring.nodes).map(|node| node.node_id);
@@ -155,8 +159,9 @@ impl MetaGroup {
         }
     }
 
-    /// Proposes a meta command if this node leads the meta group. In a large ring, a `Merge` is proposed
-    /// together with its placement, which is recomputed if it has become outdated.
+    /// Proposes a meta command without forwarding it, so it fails with `NotLeader` unless this server leads
+    /// the meta group. If the ring map is large, the leader computes the placement for a `Merge` and proposes
+    /// both together. It computes the placement again if the meta group refuses it as outdated.
     pub async fn propose_here(
         &self,
         command: &MetaCommand,
@@ -179,9 +184,10 @@ impl MetaGroup {
         }
     }
 
-    /// Computes the placement of the next merge on the leader. Returns `None` if every server should compute
-    /// it instead. That is the case when a server's release cannot read plans. It is also the case in a small
-    /// ring, where the computation is cheap and a log without plans keeps a downgrade possible.
+    /// Computes the placement of replicas for the next merge, if this server leads the meta group. Returns
+    /// `None` if each server should compute it when it applies the command. That is the case unless every
+    /// server is known to be able to read a `MergePlan`. It is also the case if the ring map is not large,
+    /// because the computation is then cheap and a log without plans keeps a downgrade possible.
     async fn plan(&self) -> Option<MergePlan> {
         let state = self.state();
         let ring = state.ring().filter(|ring| is_large_map(ring))?;
@@ -212,7 +218,7 @@ impl MetaGroup {
         }
     }
 
-    /// Answers a server that forwarded a command to this one.
+    /// Proposes a meta command that another server has forwarded to this one, and returns the encoded result.
     pub async fn answer_forwarded(&self, body: &[u8]) -> Bytes {
         let result = match MetaCommand::decode(body) {
             Ok(command) => self.propose_here(&command, FORWARDED_TIMEOUT).await,

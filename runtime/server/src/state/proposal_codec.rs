@@ -7,8 +7,8 @@ use dkc_raft::ProposeError;
 
 /// Encodes the reply to a forwarded meta command. The first byte selects the form:
 ///
-/// - `0`: an index at which the command had been applied, and the meta group's reply.
-/// - `1`: the id of the leader, or 0 if it is unknown.
+/// - `0`: the command was applied. The leader's applied index (u64) and the meta group's reply follow.
+/// - `1`: the receiver is not the leader. The leader's id (u64) follows, which is 0 if it is unknown.
 /// - `2`: nothing follows, and the outcome is unknown.
 pub fn encode_proposed(result: &Result<(MetaReply, u64), ProposeError>) -> Bytes {
     let mut out = Vec::new();

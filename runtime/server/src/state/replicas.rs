@@ -1,7 +1,8 @@
-//! Opens, looks up and drops the replicas of this server. Each open replica is a Raft group, of a tablet or
-//! of the meta group.
+//! Opens, looks up and drops the replicas of this server. Each open replica is a [`Group`], which is this
+//! server's member of the Raft group of a tablet or of the meta group.
 //!
-//! *Invariant (D4):* dropping a replica keeps its vote floor (`election/vote_floor.rs` in `dkc-raft`).
+//! *Invariant (D4):* when the server drops a replica, it keeps the replica's vote floor on disk
+//! (`election/vote_floor.rs` in `dkc-raft`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -69,7 +70,8 @@ impl Replicas {
         let id = tablet.group();
         let vote_floor = self.vote_floor(tablet)?;
         if vote_floor.is_some() && !self.is_on_disk(tablet) {
-            // This server may have stopped while it was dropping an earlier replica, so finish that first.
+            // A vote floor without state means that an earlier replica was dropped. The server may have
+            // stopped before it deleted that replica's log, so delete the log first.
             self.drop_log(tablet).await?;
         }
         let store = self.store.tablet(tablet)?;
@@ -90,12 +92,13 @@ impl Replicas {
         self.store.births()
     }
 
-    /// Returns whether a split of a local replica will create `tablet`. In that case, the caller must not
-    /// open it empty.
+    /// Returns whether `tablet`, whose range begins at `first_slot`, is the child of a split that a local
+    /// replica has yet to apply or finish. The split will create the child with its data, so the caller must
+    /// not open it empty.
     ///
-    /// A replica that still waits for its first Raft snapshot does not count, because it will not apply the
-    /// split. No merge runs during a split, so either its snapshot is from after the split, or this server is
-    /// not among the split's voters.
+    /// A parent replica that still waits for its first Raft snapshot does not count, because it will never
+    /// create the child. No merge runs during a split, so either its snapshot is from after the split, or
+    /// this server is not among the split's voters.
     pub fn awaits_split(&self, tablet: TabletId, first_slot: SlotId) -> bool {
         let covers = |group: &Arc<Group>| {
             group.id != tablet.group()
@@ -109,8 +112,9 @@ impl Replicas {
     /// Returns whether the local state of `parent` is from after the split whose child begins at
     /// `first_slot`.
     ///
-    /// A replica that received this state in a Raft snapshot never applies the split itself. It must join the
-    /// child with empty state, because the child may need its vote to elect a first leader.
+    /// A replica that received such a state in a Raft snapshot never applies the split, and so never creates
+    /// the child. The caller must then open the child empty, because the child may need this server's vote to
+    /// elect its first leader.
     pub fn is_past_split(&self, parent: TabletId, first_slot: SlotId) -> bool {
         let slots = self.get(parent.group()).and_then(|parent| parent.machine.slots());
         slots.is_some_and(|slots| !slots.contains(&first_slot))
