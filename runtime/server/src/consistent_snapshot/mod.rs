@@ -16,8 +16,9 @@
 //!
 //! *Invariant:* a server keeps at most one consistent snapshot, and drops it after `IDLE_MAX` without a read.
 //!
-//! Timestamps on entries would be only as accurate as the clocks. A barrier through the meta group would
-//! write to every log, although a read is enough.
+//! Two other designs were rejected. Selecting log entries by timestamp would be only as accurate as the
+//! clocks. A barrier that the meta group coordinates would write to every tablet's log, whereas these rounds
+//! only read.
 
 pub mod snapshots;
 
@@ -44,15 +45,16 @@ use crate::state::replicas::Replicas;
 /// The prefix of the `PeerControl` request and of its reply. In the request, a step byte and the snapshot id
 /// follow.
 const CUT: &[u8] = b"\x01cut";
-/// Timeout of one round at one server.
+/// How long the coordinating server waits for another server's reply in one round.
 const ROUND_MAX: Duration = Duration::from_secs(4);
-/// The limit on attempts to take one consistent snapshot. Retrying helps because attempts fail during
-/// elections and leadership transfers, which are short.
+/// The limit on attempts, including the first, to take one consistent snapshot. After that the request fails.
+/// Retrying helps because attempts fail during elections and leadership transfers, which are short.
 const ATTEMPTS_MAX: u32 = 10;
 /// The number of low bits in a snapshot id that count the attempts.
 const ATTEMPT_BITS: u32 = 8;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
-/// A consistent snapshot that was taken or read within this time is in use, and another backup is refused.
+/// A server refuses to take a snapshot for another backup if its part of the current one was taken or read
+/// within this time. After that, a new snapshot replaces the part.
 const IN_USE: Duration = Duration::from_secs(20);
 /// A consistent snapshot is dropped after this time without a read. Until then, an interrupted backup can be
 /// resumed.
@@ -91,7 +93,7 @@ pub enum ConsistentSnapshotError {
 struct LocalSnapshotPart {
     id: u64,
     tablets: BTreeMap<TabletId, Arc<FrozenTablet>>,
-    /// The tablet that is being read.
+    /// The reader of the tablet that was opened last, kept so that the next page need not open it again.
     open: Option<(TabletId, Arc<FrozenTabletReader>)>,
     used_at: Instant,
 }
@@ -117,7 +119,7 @@ impl ConsistentSnapshots {
         ConsistentSnapshots { local, ring, replicas, transport, kept: Mutex::default(), snapshots }
     }
 
-    /// Returns the snapshots of single tablets, which exports use.
+    /// Returns the snapshots of single tablets, from which exports and standbys read.
     pub fn snapshots(&self) -> &Snapshots {
         &self.snapshots
     }
@@ -285,7 +287,8 @@ impl ConsistentSnapshots {
         Ok(open)
     }
 
-    /// Returns the positions in the change feed of the tablets that this server keeps of the snapshot `id`.
+    /// Returns the change feed position of each tablet in this server's part of the consistent snapshot `id`.
+    /// The list is empty if this server does not keep that snapshot.
     pub fn positions(&self, id: u64) -> Vec<TabletPosition> {
         let position = |(tablet, cut): (&TabletId, &Arc<FrozenTablet>)| {
             let slots = feed_slots(&cut.slots());
@@ -300,8 +303,9 @@ impl ConsistentSnapshots {
             .collect()
     }
 
-    /// Periodically drops idle consistent snapshots, single-tablet snapshots and the changes that no consumer
-    /// of the feed wants any more, until `cuts` itself is dropped.
+    /// Periodically drops consistent snapshots and single-tablet snapshots that are idle, and frees the
+    /// change feed's buffer once no consumer needs it. Returns when the `ConsistentSnapshots` has been
+    /// dropped.
     pub async fn keep_tidy(cuts: Weak<ConsistentSnapshots>) {
         loop {
             tokio::time::sleep(IDLE_POLL_INTERVAL).await;
@@ -390,7 +394,8 @@ fn encode_answer(answer: &Result<Vec<SnapshotRange>, SnapshotFailure>) -> Bytes 
     body.freeze()
 }
 
-/// Decodes a reply. Returns `None` if it is invalid, as the reply of a release without backups is.
+/// Decodes a reply. Returns `None` if it is invalid, for example because the sender runs a release without
+/// backups.
 fn decode_answer(body: &[u8]) -> Option<Result<Vec<SnapshotRange>, SnapshotFailure>> {
     let (tag, rest) = body.strip_prefix(CUT)?.split_first()?;
     match tag {

@@ -1,5 +1,6 @@
-//! Takes snapshots of single tablets, from which an export reads a large collection while applications change
-//! it. The tablet's leader keeps the snapshot, and the exporting server reads it through peer messages.
+//! Takes snapshots of single tablets. An export uses one to read a large collection while applications change
+//! it, and a standby uses them to copy its primary. The tablet's leader keeps the snapshot, and other servers
+//! read it through peer messages.
 //!
 //! Unlike a consistent snapshot of the whole cluster, this snapshot pauses no writes and can exist during a
 //! backup.
@@ -41,7 +42,7 @@ const IDLE_MAX: Duration = Duration::from_secs(120);
 const SHORT_STEP_MAX: Duration = Duration::from_secs(4);
 const READ_MAX: Duration = Duration::from_secs(20);
 
-/// Identifies a single-tablet snapshot of an export, and the server that keeps it.
+/// Identifies a single-tablet snapshot by the server that keeps it and its number there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotId {
     pub node: NodeId,
@@ -63,9 +64,9 @@ impl Snapshots {
         Snapshots { replicas, transport, kept: Mutex::default() }
     }
 
-    /// Takes a snapshot of the key's tablet by asking each voter in turn, of which only the leader agrees.
-    /// Returns `None` during an election, after a split that `ring` does not show yet, or if the leader runs
-    /// a release without these snapshots.
+    /// Takes a snapshot of the key's tablet on its leader, which it finds by asking each voter in turn.
+    /// Returns `None` if no leader is reachable, during a split or before `ring` shows it, or if the leader
+    /// runs a release without these snapshots.
     pub async fn take(&self, ring: &RingMap, key: &Key) -> Option<SnapshotId> {
         self.take_slot(ring, slot_of(&key.namespace, &key.bytes)).await
     }
@@ -85,7 +86,8 @@ impl Snapshots {
         None
     }
 
-    /// Executes a read on the snapshot. Returns `None` if the snapshot is gone or its server does not answer.
+    /// Executes a read on the snapshot. Returns `None` if the snapshot is gone, the read fails, or the server
+    /// that keeps the snapshot does not answer.
     pub async fn read(&self, id: SnapshotId, read: Read) -> Option<Reply> {
         let mut arguments = BytesMut::new();
         encode_command(&Command::Read(read), &mut arguments);

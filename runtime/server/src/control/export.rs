@@ -27,9 +27,11 @@ pub(super) const PAGE_KEYS_MAX: u32 = 1000;
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 /// The number of concurrent key reads. This many values of maximum size can be in memory at once.
 const READ_AT_ONCE: usize = 16;
-/// The number of elements that are requested for one part of a collection.
+/// The number of elements that are requested for one part of a collection. If the reply would be too large,
+/// the read is repeated with a tenth as many.
 const PART_ELEMENTS: u32 = 10_000;
-/// Limit of restarts for one collection, after it changed or after its snapshot was lost.
+/// The limit on attempts, including the first, to read one collection from its beginning. An attempt ends
+/// when the collection changes or its snapshot is lost. After the last one, the export fails.
 const ATTEMPTS_MAX: u32 = 20;
 
 /// The position at which an export continues: after a key, or inside that key if it is a large collection.
@@ -54,15 +56,15 @@ pub(super) struct CollectionProgress {
 /// Where a part of a collection begins.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Position {
-    /// The number of preceding elements for a list, or the scan cursor for a hash, set or sorted set.
+    /// For a list, the index of the part's first element. For a hash, set or sorted set, the scan cursor.
     number: u64,
-    /// The row at which a stream continues. It is empty for other types.
+    /// For a stream, the storage row at which the part begins. It is empty for other types.
     row: Bytes,
 }
 
 /// The result of reading a key, or the next part of a collection.
 pub(super) enum KeyReadResult {
-    /// The record, and the start of the next part if there may be one.
+    /// The exported key or part of a collection, and where the next part begins if more elements may follow.
     Record(ExportedRecord, Option<CollectionProgress>),
     /// The key does not exist.
     Nothing,
@@ -117,7 +119,8 @@ impl ServerControl {
         }
     }
 
-    /// Ends a page where the reading of live keys has stopped.
+    /// Completes a page after `read_all` stopped early on the live cluster. If it stopped at a collection
+    /// that it could not read in one step, the page ends with that collection's first part.
     async fn page_until(
         &self,
         mut records: Vec<ExportedRecord>,
@@ -161,7 +164,8 @@ impl ServerControl {
     }
 
     /// Starts reading a collection that is large or changes quickly, from a snapshot of its tablet if
-    /// possible. `attempts` is the number of earlier restarts, which count towards `ATTEMPTS_MAX`.
+    /// possible. `attempts` is the number of attempts that have already failed, which count towards
+    /// `ATTEMPTS_MAX`.
     async fn first_part(&self, key: &Key, attempts: u32) -> Result<KeyReadResult, DataRequestError> {
         for attempts in attempts..ATTEMPTS_MAX {
             let snapshot = match self.server.ring().map() {
@@ -187,8 +191,8 @@ impl ServerControl {
     ) -> Result<KeyReadResult, DataRequestError> {
         let CollectionProgress { snapshot, attempts, .. } = within;
         match self.read_from(snapshot, attempts, key, Some(&within)).await? {
-            // Start over, so that the reader does not mistake the parts already sent for the whole
-            // collection.
+            // Send the collection again from its beginning. If it no longer exists, fail, because the client
+            // would mistake the parts already sent for the whole collection.
             KeyReadResult::Changed => match self.first_part(key, attempts + 1).await? {
                 KeyReadResult::Nothing => Err(DataRequestError::Bad(format!(
                     "{} was deleted after a part of it was exported; run the export again",
@@ -239,7 +243,7 @@ impl KeyReadResult {
     /// Builds a page from this result. `at` is the cursor after the key.
     pub fn into_page(self, at: Cursor) -> Page {
         match self {
-            // A list whose length is a multiple of the part size ends with an empty part.
+            // Leave out empty parts. A list whose length is a multiple of the part size ends with one.
             KeyReadResult::Record(record, within) if !record.content.is_empty() => {
                 (vec![record], Some(ExportPosition { at, within }))
             }
@@ -262,7 +266,8 @@ pub(super) enum ExportSource<'a> {
 pub(super) struct ReadStop {
     /// The cursor after the last key that was processed.
     pub at: Cursor,
-    /// That key and its first part, if it is a collection that the caller has to read part by part.
+    /// Set if the last key is a collection that could not be read in one step. It holds the key and either
+    /// its first part or `Changed`.
     pub large: Option<(Key, KeyReadResult)>,
 }
 
@@ -282,7 +287,8 @@ impl ExportSource<'_> {
         }
     }
 
-    /// Reads these keys in order, until the page is full or a collection cannot be read in one step.
+    /// Reads these keys in order and skips missing ones. Stops early, with a `ReadStop`, when the page is
+    /// full or a collection cannot be read in one step.
     pub async fn read_all(
         &self,
         tablet: TabletId,
@@ -381,8 +387,8 @@ impl ExportSource<'_> {
     }
 
     /// Reads the part that begins at `position`, with fewer elements if the reply would be too large. Returns
-    /// `None` if the key was deleted or changed its type, or if a hash changed before the expiry times of its
-    /// fields were read.
+    /// `None` if the key was deleted or changed its type, or if the expiry times of a hash's fields could not
+    /// be read from the same version as their values.
     async fn read_part(
         &self,
         key: &Key,
@@ -419,8 +425,8 @@ impl ExportSource<'_> {
         Ok(Some(PartRead { version: *version as u64, expires_at_ms, content, next }))
     }
 
-    /// Reads the expiry times of hash fields. Returns `None` if some fields have an expiry time and the hash
-    /// has changed since `version`.
+    /// Reads the expiry times of the hash fields in `pairs`. Returns `None` if the hash has changed since
+    /// `version`, unless all these fields still exist and none has an expiry time.
     async fn field_times(
         &self,
         key: &Key,
@@ -462,7 +468,7 @@ struct PartRead {
     version: u64,
     expires_at_ms: Option<u64>,
     content: ExportedContent,
-    /// Where the next part begins.
+    /// Where the next part begins, or `None` if this part is the last.
     next: Option<Position>,
 }
 

@@ -1,7 +1,9 @@
 //! Imports the records of an export. A record becomes one write, or several if it is a large collection.
 //! Records of the same key are written in order.
 //!
-//! *Invariant:* importing the same records again leads to the same state, unless existing keys are kept.
+//! *Invariant:* repeating an import from its first record leads to the same state, so a failed import can be
+//! rerun. This does not hold with `keeps_existing`, which also keeps a collection that is only partly
+//! imported.
 
 use std::collections::HashSet;
 
@@ -35,7 +37,8 @@ impl ServerControl {
     ) -> ControlReply {
         let mut kept = Vec::new();
         for mut run in runs(records) {
-            // Skip the later parts of a collection whose existing key was kept.
+            // If a collection's first part was not written because its key already existed, skip its later
+            // parts too.
             let rest: Vec<Blob> = run
                 .extract_if(.., |record| record.continues && kept.contains(&record.key))
                 .map(|record| record.key)

@@ -15,12 +15,14 @@ use super::ServerControl;
 
 /// The maximum number of keys in a reply. The caller continues with the cursor.
 const KEYS_MAX: u32 = 10_000;
-/// The maximum number of scans for one reply. It bounds the work when few keys have the requested prefix.
+/// The maximum number of tablet scans for one reply. It bounds the work when few keys have the requested
+/// prefix. At the limit, the reply has the keys found so far, possibly none, and a cursor to continue from.
 pub(super) const SCANS_MAX: u32 = 64;
 
-/// The maximum number of commands in a request.
+/// The maximum number of commands in an `Execute` or `Run` request. A request with more is refused.
 const COMMANDS_MAX: usize = 1000;
-/// The replies to one `Execute` request have at most this size. A reply that does not fit becomes an error.
+/// The limit on the total size of the replies to one `Execute` request. The reply that reaches it and all
+/// later ones are replaced by errors, although their commands were executed.
 const REPLIES_MAX_BYTES: usize = 48 * 1024 * 1024;
 
 /// The reason why a data request failed.
@@ -180,7 +182,7 @@ pub(super) fn failed(error: DataRequestError) -> ControlReply {
 
 /// Combines Redis commands into one atomic read or write. Rejects commands that concern the connection or the
 /// whole key space, and commands that block. `watched` lists keys with their expected versions, as for
-/// `WATCH`. Several commands require it to be `Some`, even if the list is empty.
+/// `WATCH`. With more than one command, `watched` must be `Some`, even if its list is empty.
 fn as_command(
     namespace: Namespace,
     commands: &[Vec<Bytes>],

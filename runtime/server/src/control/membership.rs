@@ -16,7 +16,8 @@ use tokio::time::Instant;
 
 use crate::state::meta_group::MetaGroup;
 
-/// The time for which a change is retried while the meta group has no leader. It is longer than an election.
+/// How long a server retries a proposal to the meta group before it reports an error. It is longer than an
+/// election. It also limits the waits for a leaving node to lose its vote and for other servers' clocks.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The poll interval while waiting for a leaving node to lose its vote, or for other servers' clock readings.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -82,7 +83,8 @@ impl MetaGroup {
         self.propose_change(MetaCommand::Change { operation, change }).await
     }
 
-    /// Waits until a node that is out of service no longer votes in the meta group. Returns false on timeout.
+    /// Waits until a node that is out of service no longer votes in the meta group. Returns false if it still
+    /// votes after `CHANGE_TIMEOUT`, and true at once for a node that is in service.
     async fn votes_no_more(&self, node: NodeId) -> bool {
         let until = Instant::now() + CHANGE_TIMEOUT;
         // Do not wait for a member that is in service. The meta group refuses to remove it anyway.
@@ -133,7 +135,8 @@ impl MetaGroup {
     }
 
     /// Translates a CHMPX text command into a membership change. Returns `None` if it requires no change.
-    /// `Err` holds the final reply, which is a success if the server is already out of service.
+    /// `Err` holds a reply to send unchanged: a refusal for an unknown address, or a success message if the
+    /// server is already out of service.
     fn change_of(&self, word: &ControlWord) -> Result<Option<MemberChange>, ControlReply> {
         Ok(Some(match word {
             ControlWord::ServiceIn => MemberChange::ServiceIn { node: self.node() },
@@ -150,7 +153,8 @@ impl MetaGroup {
             ControlWord::AbortMerge => MemberChange::AbortMerge,
             ControlWord::SuspendMerge => MemberChange::SuspendMerge,
             ControlWord::NoSuspendMerge => MemberChange::NoSuspendMerge,
-            // Servers send every state change at once, so there is nothing to update.
+            // `UpdateStatus` needs no action, because servers announce every change of their state
+            // immediately.
             ControlWord::UpdateStatus => return Ok(None),
             ControlWord::Version | ControlWord::SelfStatus | ControlWord::AllStatus | ControlWord::Dump => {
                 return Ok(None);

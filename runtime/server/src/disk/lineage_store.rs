@@ -1,6 +1,6 @@
-//! Stores the lineage, which lists this server's runs (starts) and the latest run and log end that each other
-//! server has reported. The file is in the data directory, so restoring an old disk image also restores an
-//! old lineage.
+//! Stores the lineage, with which servers detect that one of them was restored from an old disk image. It
+//! lists this server's *runs* (starts), and the latest run and end of the log that each other server has
+//! reported. The file is in the data directory, so restoring an old disk image also restores an old lineage.
 //!
 //! *Invariant:* this server writes its own run to the file before reporting it. Unless the disk is full, it
 //! also writes another server's new run before answering that server. The log ends of other servers are
@@ -40,8 +40,9 @@ pub struct LineageStore {
 }
 
 impl LineageStore {
-    /// Reads the file and records this start as a new run. This blocks. If the disk is too full for that,
-    /// this start counts as part of the previous run, which is safe because it continues the same log.
+    /// Reads the file and records this start as a new run. This blocks the thread. If the disk is too full to
+    /// write the file, this start counts as part of the previous run, which is safe because it continues the
+    /// same log.
     pub fn open(directory: &Path, log: &SharedLog) -> Result<LineageStore, LineageError> {
         let failed = |source| LineageError::Io { directory: directory.into(), source };
         let text = lineage_file::read(directory).map_err(failed)?;
@@ -74,8 +75,9 @@ impl LineageStore {
         self.lineage.lock().check(remembered, end)
     }
 
-    /// Records another server's report of its runs and log end. A new run is written to the file at once.
-    /// Returns the previous record of that server.
+    /// Records another server's report of its runs (starts) and log end. If that server has started a new
+    /// run, the file is written before this returns. Returns the record of that server from before the
+    /// report.
     pub async fn hear(&self, node: NodeUuid, told: &LineageReport) -> Option<RunMark> {
         let (before, heard) = {
             let mut lineage = self.lineage.lock();
@@ -88,13 +90,15 @@ impl LineageStore {
         before
     }
 
-    /// Forgets the servers for which `is_kept` is false.
+    /// Forgets the servers for which `is_kept` is false, in memory only. The file keeps them until a report
+    /// from another server causes the next write.
     pub fn retain(&self, is_kept: impl Fn(NodeUuid) -> bool) {
         self.lineage.lock().retain(is_kept);
     }
 
-    /// Writes the file if the lineage has changed. On a full disk, the next call retries. Any other error
-    /// ends the process.
+    /// Writes the file if another server's report has changed the lineage since the last write. A call of
+    /// `retain` alone causes no write. On a full disk, the next call retries. Any other error ends the
+    /// process.
     pub async fn persist(&self) {
         let _turn = self.turn.lock().await;
         if !self.is_behind.swap(false, Ordering::Relaxed) || mutant::is_active(Mutant::OthersForgotten) {

@@ -3,13 +3,14 @@
 
 use dkc_cluster::config::{Parameters, ServerRole};
 
-/// This and the following shares are in sixteenths of the budget.
+/// The memtables' share of `memory_bytes`, in sixteenths. The following shares use the same unit.
 const MEMTABLE_SIXTEENTHS: u64 = 6;
 const BLOCK_CACHE_SIXTEENTHS: u64 = 2;
 const ROW_CACHE_SIXTEENTHS: u64 = 1;
 const LOG_CACHE_SIXTEENTHS: u64 = 1;
 const LOG_QUEUE_SIXTEENTHS: u64 = 2;
-/// The minimum size of a group's log cache.
+/// The minimum size of a Raft group's log cache. With many groups, the caches together can therefore exceed
+/// their share of the budget.
 const GROUP_CACHE_BYTES_MIN: u64 = 64 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,8 +24,8 @@ pub struct MemorySplit {
     pub row_cache_bytes: u64,
     /// The budget of each group for its newest log entries, which serve slightly lagging followers.
     pub group_cache_bytes: u64,
-    /// The budget for entries that wait for the log writer, and for writes that are not yet batched into an
-    /// entry.
+    /// The budget for entries that wait for the log writer. Client writes that are not yet durable have a
+    /// separate limit of the same size (see [`queue_bytes`]).
     pub log_queue_bytes: u64,
 }
 

@@ -1,7 +1,7 @@
 //! Owns this server's shared log, state store and lineage, and tracks the free disk space.
 //!
-//! A server stops acknowledging writes before the disk is full. Once the state store has hit a full disk, it
-//! accepts no more writes until a restart.
+//! A server stops acknowledging writes before the disk is full, because the storage engine cannot recover
+//! from running out of space. If that happens anyway, the state store accepts no more writes until a restart.
 
 #[cfg(not(feature = "simulation"))]
 mod lineage_file;
@@ -20,13 +20,14 @@ use dkc_storage::{Storage, StorageError, StorageOptions};
 use lineage_store::{LineageError, LineageStore};
 use memory::MemorySplit;
 
-/// The free space below which the server accepts no log entries. The state store needs it to write the
-/// applied rows to its files, and for one compaction.
+/// The free space below which the server refuses new log entries that carry data. The state store needs this
+/// space to write the applied rows to its files, and for one compaction.
 const RESERVE_BYTES: u64 = 128 * 1024 * 1024;
-/// The free space at which the server accepts entries again. It is above `RESERVE_BYTES` to avoid flapping.
+/// The free space at which a server that fell below `RESERVE_BYTES` accepts log entries again. It is higher
+/// to avoid flapping. It is also the base of the threshold for `is_full` (see `Disk::reserve_bytes`).
 const ENOUGH_BYTES: u64 = dkc_cluster::control::StateSize::BASE_RESERVE_BYTES;
 
-/// The extra free space that is needed to leave the `is_full` state, also to avoid flapping.
+/// While `is_full` is set, its threshold is higher by this much, so that the flag does not flap.
 const FULL_MARGIN_BYTES: u64 = 16 * 1024 * 1024;
 
 #[derive(Debug, thiserror::Error)]
@@ -54,16 +55,17 @@ pub struct Disk {
     log: SharedLog,
     store: Storage,
     lineage: LineageStore,
-    /// The first level of low space. The server declines leadership but still accepts log entries. A tablet
-    /// that has no quorum without such servers accepts only writes that add no data, because the remaining
-    /// space is needed for reclaiming.
+    /// The first level of low space: less than `reserve_bytes()` is free. The server declines leadership but
+    /// still accepts log entries. A tablet that needs such a server for its quorum refuses writes that add
+    /// data, because the compactions that free space need the rest.
     is_full: AtomicBool,
-    /// The second level, with even less space. The server accepts no log entries at all.
+    /// The second level of low space, which begins below `RESERVE_BYTES`. The server accepts no client
+    /// writes, not even deletions, and no new log entries that carry data.
     is_short: AtomicBool,
 }
 
-/// Returns whether the server has too little space to accept log entries. The threshold is higher if it was
-/// already short, to avoid flapping.
+/// Returns whether the server has too little space to accept log entries. If it was already short of space,
+/// it needs `ENOUGH_BYTES` instead of `RESERVE_BYTES`, to avoid flapping.
 fn is_short(was_short: bool, free_bytes: u64) -> bool {
     free_bytes < if was_short { ENOUGH_BYTES } else { RESERVE_BYTES }
 }
@@ -82,7 +84,8 @@ impl Disk {
         Ok(Disk { log, store, lineage, is_short: AtomicBool::new(false), is_full: AtomicBool::new(false) })
     }
 
-    /// Opens the log and the state store without recording a new run in the lineage. This blocks.
+    /// Opens the log and the state store without recording a server start in the lineage. This blocks the
+    /// thread.
     pub fn open_log_and_store(
         directory: &Path,
         config: &NodeConfig,
@@ -160,7 +163,8 @@ impl Disk {
         }
     }
 
-    /// Returns the free space below which the disk counts as full.
+    /// Returns the free space below which `is_full` is set: a base amount, the room that compactions need,
+    /// and a margin against flapping while the flag is set.
     pub fn reserve_bytes(&self) -> u64 {
         ENOUGH_BYTES + self.store.reclaim_room_bytes() + if self.is_full() { FULL_MARGIN_BYTES } else { 0 }
     }

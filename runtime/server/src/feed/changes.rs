@@ -17,14 +17,16 @@ use tokio::time::Instant;
 use super::Feed;
 use super::messages::{PeerReply, PeerRequest};
 
-/// A page ends with the tablet that brings it to this size.
+/// Once a page of changes has reached this size, no further tablet's changes are added to it.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
-/// The number of tablets that are read at once for the first page. Further pages use fewer, because the
-/// tablets that do not fit into a page are read in vain.
+/// The number of tablets that are read concurrently for the first page of changes.
 const FIRST_AT_ONCE: usize = 16;
+/// The number of tablets that are read concurrently for later pages. It is lower because these pages are
+/// likely to fill up, and changes that do not fit into the page are discarded and read again.
 const LATER_AT_ONCE: usize = 2;
 const READ_MAX: Duration = Duration::from_secs(3);
-/// How long a replica waits until it has applied the last entry that it is asked for.
+/// How long a lagging replica waits to apply the last requested log entry. After that it answers without
+/// changes, and the next replica is asked.
 const CATCH_UP_MAX: Duration = Duration::from_millis(300);
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -37,7 +39,8 @@ impl Feed {
             from.0.iter().map(|part| (part.tablet, part.index)).collect();
         let mut wanted = Vec::new();
         for part in to.0.iter().filter(|part| cursor.is_none_or(|cursor| part.tablet >= cursor.tablet)) {
-            // A tablet that the consumer does not know yet comes from a split, which is its entry 0.
+            // A tablet that is missing from `from` was created by a later split. The split counts as its log
+            // entry 0, so its changes start at index 1.
             let index = reached.get(&part.tablet).map_or(1, |index| index.saturating_add(1));
             let start = cursor.filter(|cursor| cursor.tablet == part.tablet);
             wanted
@@ -69,8 +72,9 @@ impl Feed {
         FeedReply::Changes(entries, None)
     }
 
-    /// Asks the tablet's replicas in turn. It reports a gap only if a quorum lacks the changes and no replica
-    /// is about to have them, because a gap costs the consumer a new copy.
+    /// Asks the tablet's replicas in turn for its changes from `start` to the log index `last`. Returns `Gap`
+    /// only if a majority of the voters has lost them and no replica is still catching up, because a gap
+    /// forces the consumer to make a new copy. Other failures return `Unavailable`.
     async fn tablet_changes(
         &self,
         start: ChangeCursor,
@@ -99,7 +103,7 @@ impl Feed {
         FeedReply::Unavailable(format!("the changes of tablet {}: {why}", start.tablet))
     }
 
-    /// Reads a page from this server's replica.
+    /// Reads one page of a tablet's recorded changes from this server's replica, up to the log index `last`.
     pub(super) async fn local_changes(
         &self,
         start: ChangeCursor,
@@ -118,10 +122,12 @@ impl Feed {
             let Some(feed) = group.machine.feed() else { return PeerReply::NoReplica };
             PeerReply::Feed(match feed.page((start.index, start.offset), last) {
                 Ok(page) => decode(start.tablet, page, namespace.as_ref()),
-                // A replica that has stopped, or that waits for its first snapshot, will not record them.
+                // A running replica that is behind can still record the changes. A replica that has stopped
+                // or waits for its first Raft snapshot never will, so it reports a gap below.
                 Err(Missing::NotYet) if !group.machine.is_stopped() && feed.progress().1.term > 0 => {
                     // A replica that applied nothing during the wait may be stuck, for example on a full
-                    // disk. Waiting for it could keep the consumer from ever learning of a gap.
+                    // disk. It answers as if it did not exist, because `Unavailable` could hide a gap from
+                    // the consumer forever.
                     if applied == Some(feed.progress().1.index) {
                         return PeerReply::NoReplica;
                     }

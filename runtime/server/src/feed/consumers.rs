@@ -1,7 +1,8 @@
-//! Remembers how far each lasting consumer of the change feed has come, for the status and the metrics.
+//! Tracks the progress of the change feed's named consumers (continuous backups and the standby), for the
+//! status and the metrics.
 //!
-//! Continuous backups are also saved in a file. Otherwise a restart of the servers would end the alert about
-//! a backup that has stopped. A standby needs no such file, because it reports its own lag.
+//! The progress of continuous backups is also saved in a file. Otherwise a restart of the servers would end
+//! the alert about a backup that has stopped. A standby needs no such file, because it reports its own lag.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,6 +18,7 @@ use tokio::sync::Notify;
 
 /// A consumer that has been silent for this long is forgotten. Until then its lag grows and raises alerts.
 const SILENCE_MAX_MS: u64 = 7 * 24 * 3_600_000;
+/// The limit on tracked consumers. Beyond it, the consumer that has been silent longest is forgotten.
 const CONSUMERS_MAX: usize = 32;
 const NAME_MAX_CHARS: usize = 120;
 /// The progress of the backups is saved this often. A new or removed backup is saved at once.
@@ -28,7 +30,8 @@ const FILE_MODE: u32 = 0o600;
 struct Consumer {
     kind: ConsumerKind,
     stored_ms: Option<u64>,
-    /// When it first reported that it has no complete copy.
+    /// When the consumer began its current copy, which is its first report without `stored_ms`. Its lag
+    /// counts from this time while `stored_ms` is `None`.
     copying_since_ms: u64,
     heard_ms: u64,
 }
@@ -39,7 +42,8 @@ pub struct Consumers {
     must_save: Notify,
 }
 
-/// Returns a name that is safe in a metric's label and on a terminal.
+/// Makes a consumer's name safe for a metric label and a terminal. Truncates it to `NAME_MAX_CHARS`, and
+/// replaces control characters, double quotes and backslashes with `_`.
 pub fn safe(name: &str) -> String {
     let is_unsafe = |character: char| character.is_control() || matches!(character, '"' | '\\');
     name.chars()
@@ -49,7 +53,7 @@ pub fn safe(name: &str) -> String {
 }
 
 impl Consumers {
-    /// Starts with the backups in `file`. A missing or damaged file counts as empty.
+    /// Loads the saved progress of continuous backups from `file`. A missing or damaged file counts as empty.
     pub fn load(file: PathBuf) -> Consumers {
         let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         Consumers { all: Mutex::new(saved.unwrap_or_default()), file, must_save: Notify::new() }
@@ -93,7 +97,7 @@ impl Consumers {
         all
     }
 
-    /// Keeps the file up to date. Never returns.
+    /// Writes the progress of continuous backups to the file when it has changed. Never returns.
     pub async fn keep_saved(self: Arc<Self>) {
         let mut saved = self.backups();
         loop {

@@ -1,4 +1,5 @@
-//! Serves snapshots of single tablets as changes and digests, from which a standby makes its copy.
+//! Lets a standby copy a tablet from a snapshot of it. The standby can read digests of the keys, to find out
+//! which differ from its own, and the keys themselves, in the form of changes that create them.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use super::Feed;
 use super::messages::{PeerReply, PeerRequest};
 
 const STEP_MAX: Duration = Duration::from_secs(20);
-/// The number of pages of a copy, of about a megabyte each, that one reply with digests covers.
+/// The limit on pages of keys, of about a megabyte each, that a server hashes for one `Digest` request. If
+/// more remain, the reply contains a cursor for the next request.
 const DIGEST_PAGES: usize = 16;
 
 impl Feed {

@@ -1,16 +1,16 @@
 //! Takes markers, which are positions of the change feed that the cluster really had at one moment.
 //!
 //! 1. The coordinating server asks all servers to record changes, and sees which of them answer.
-//! 2. These servers close their gates, so that they apply no further entries, and report each replica's
-//!    index.
-//! 3. They report again, and open their gates.
+//! 2. These servers pause applying log entries (they close their *gates*), and report each replica's index.
+//! 3. They report the indexes again, and resume applying.
 //!
 //! *Invariant (C2):* if the highest index of every tablet is the same in both reports, then at a moment
 //! between them no server had made a later entry visible, and every entry up to these indexes was committed.
-//! A server that does not answer cannot be further than the tablet's leader, as long as a quorum is still in
-//! the leader's term. The marker checks that too.
+//! A server that does not answer cannot be ahead of the tablet's leader, as long as a quorum has not moved to
+//! a later term than the leader's. The coordinating server checks that too.
 //!
-//! A marker writes no log entry and wakes no hibernating tablet. Clocks only give it a name.
+//! Taking a marker writes no log entry and wakes no hibernating tablet. Clocks only supply the marker's
+//! timestamp, and its consistency does not depend on them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,9 +28,11 @@ use super::{AskError, Feed};
 
 const ATTEMPTS_MAX: u32 = 4;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(100);
-/// A server that needs longer for the first round takes no part in the marker.
+/// The timeout of the first round (`Prepare`) and of the last (`Open`). A server that misses the first is
+/// left out of this attempt to take a marker.
 const PREPARE_MAX: Duration = Duration::from_secs(1);
-/// The bounds on the time after which a gate opens by itself. It normally opens after one round trip.
+/// The lower and upper bound on the timeout after which a server resumes applying log entries if no `Open`
+/// request arrives. `Open` normally arrives after one round trip.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 pub const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -64,7 +66,9 @@ impl Feed {
                 Err(AskError::Silent(_)) => {}
             }
         }
-        // Every gate stays closed until the last server has answered, so an outlier is left out at first.
+        // In the next round, all servers pause applying log entries until the slowest has answered. To keep
+        // that pause short, the first attempt leaves out servers that took more than twice the median time
+        // plus `PAUSE_MIN`. Later attempts include them, because a quorum may need them.
         answered.sort_unstable();
         if let Some((median, _)) = answered.get(answered.len() / 2).copied().filter(|_| attempt == 0) {
             answered.retain(|(took, _)| *took <= median * 2 + PAUSE_MIN);
@@ -100,7 +104,9 @@ impl Feed {
     }
 }
 
-/// Returns the position that the two rounds prove, or the reason why they prove none.
+/// Returns the consistent feed position from two rounds of replica reports. Fails if a tablet advanced
+/// between the rounds, if a tablet has no leader that a quorum confirms, or if the tablets do not cover every
+/// slot exactly once.
 fn position_of(first: &Reports, second: &Reports) -> Result<FeedPosition, String> {
     let mut highest_before = BTreeMap::new();
     for report in first.values().flatten() {
@@ -123,7 +129,8 @@ fn position_of(first: &Reports, second: &Reports) -> Result<FeedPosition, String
         let leads = |report: &&ReplicaReport| {
             !report.led_voters.is_empty() && report.led_voters.iter().all(|voters| has_quorum(report, voters))
         };
-        // Of two replicas at the same index, one may not have finished applying a split.
+        // Take the replica with the highest index. At equal indexes prefer the smaller slot range, because
+        // the other replica has not finished applying a split.
         let furthest =
             replicas.values().max_by_key(|report| (report.index, std::cmp::Reverse(report.slots.last)));
         let Some(furthest) = furthest.filter(|_| replicas.values().any(leads)) else {

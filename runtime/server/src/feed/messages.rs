@@ -5,34 +5,39 @@ use dkc_cluster::feed::{ChangeCursor, ConsumerReport, CopyRequest, FeedReply};
 use dkc_kv::change::Slots;
 use serde::{Deserialize, Serialize};
 
-/// The prefix of the `PeerControl` request and of its reply. The rest is packed.
+/// The first bytes of a `PeerControl` request or reply that concerns the feed. A [`PeerRequest`] or
+/// [`PeerReply`] follows, encoded with `pack`.
 pub const PREFIX: &[u8] = b"\x01feed";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum PeerRequest {
-    /// Announces a marker, which starts the recording of changes.
+    /// The first round of taking a marker. The server starts or continues recording changes, and notes the
+    /// consumer's progress if a report is included.
     Prepare(Option<ConsumerReport>),
-    /// Closes the gate for the marker with this number, for at most these milliseconds, and reports.
+    /// The second round of taking a marker. The server pauses applying log entries and reports its replicas'
+    /// indexes. The fields are the marker's number and the longest pause in milliseconds.
     Close(u64, u32),
-    /// Reports again, and opens the gate.
+    /// The third round of taking the marker with this number. The server reports its replicas' indexes again,
+    /// and ends the pause that `Close` began.
     Open(u64),
     Forget(String),
-    /// Returns the changes from a cursor up to this index of the cursor's tablet.
+    /// Asks for one page of a tablet's changes, from the cursor up to and including this log index. If a
+    /// namespace is given, only its changes are returned.
     Changes(ChangeCursor, u64, Option<Namespace>),
-    /// Uses the snapshot with this number.
+    /// Describes, reads or drops the single-tablet snapshot that the server keeps under this number.
     Copy(u64, CopyRequest),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum PeerReply {
     Reports(Vec<ReplicaReport>),
-    /// The reply in the form in which the consumer gets it.
+    /// A reply of the type that consumers get, which the asking server can pass on.
     Feed(FeedReply),
-    /// The server has no replica of the tablet.
+    /// The server has no replica of the tablet, or its replica is behind and makes no progress.
     NoReplica,
 }
 
-/// See [`dkc_raft::group::FeedReport`].
+/// One replica's log index and term, for taking a marker. See [`dkc_raft::group::FeedReport`] for the fields.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ReplicaReport {
     pub tablet: TabletId,

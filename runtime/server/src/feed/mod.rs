@@ -29,9 +29,10 @@ use crate::state::known_ring::KnownRing;
 use crate::state::liveness::Liveness;
 use crate::state::replicas::Replicas;
 
+/// How long a server waits for another one to forget a consumer. A server that does not answer is skipped.
 const FORGET_MAX: Duration = Duration::from_secs(2);
 
-/// The reason why another server gave no reply.
+/// The reason why another server gave no usable reply.
 #[derive(Debug, thiserror::Error)]
 enum AskError {
     #[error("a server runs a release without the change feed")]
@@ -60,7 +61,8 @@ impl Feed {
         self.consumers.statuses(self.now_ms())
     }
 
-    /// Answers a consumer. Requests about the cluster's role are refused, because `Standby` answers them.
+    /// Answers a consumer of the feed, such as a backup or a standby. Refuses requests about the cluster's
+    /// role and about certificates, which `Standby` handles.
     pub async fn serve(&self, request: FeedRequest) -> FeedReply {
         match request {
             FeedRequest::Mark(consumer) => self.mark(consumer).await,
@@ -139,6 +141,7 @@ impl Feed {
         })
     }
 
+    /// Returns whether this server leads a tablet that is in a standby mode. It then refuses to take markers.
     /// A standby applies changes to its tablets at different times, so its markers would not be consistent.
     fn is_standby(&self) -> bool {
         let is_standby = |mode| matches!(mode, Mode::Loading | Mode::Following | Mode::Applying);

@@ -1,14 +1,14 @@
 //! Makes a standby equal to its primary by comparing their keys. This is the first copy, and also the repair
 //! after a gap in the feed.
 //!
-//! The primary's tablets are read one after another, each from a snapshot of its own. Only the keys of
-//! buckets whose digests differ are sent. Meanwhile the driver keeps reading the feed, and stages every
-//! change that is newer than its slot's snapshot. The copied keys followed by these changes give the state at
-//! one marker.
+//! The primary's tablets are read one after another, each from a snapshot of its own. Keys are hashed into
+//! *buckets*, and the primary sends only the buckets whose digests differ between the clusters. Meanwhile the
+//! driver keeps reading the feed, and stages every change that is newer than its slot's snapshot. Applying
+//! the copied keys and then these changes gives the primary's state at one marker.
 //!
-//! A standby that has a consistent state keeps it, and keeps serving it, until all of that is staged. A
-//! standby without one applies the copied keys at once, so an interrupted first copy does not send them
-//! again.
+//! A standby that already has a complete copy keeps serving it unchanged until the copied keys and the
+//! changes are all staged. A standby without one applies the copied keys at once, so the primary need not
+//! send them again if the first copy is interrupted.
 
 use dkc_cluster::feed::{
     BUCKETS_MAX, CopyRequest, CopyScope, CopySource, FeedPosition, FeedReply, FeedRequest, Marker,
@@ -23,7 +23,8 @@ use super::follow::{ATTEMPT_PAUSE, ATTEMPTS_MAX, patiently};
 use super::queue::{Queue, segments};
 use super::session::Session;
 
-/// The average number of keys in a bucket. One differing key makes the primary send its whole bucket.
+/// The intended average number of keys in a bucket (a group of keys with one digest). One differing key makes
+/// the primary send its whole bucket. Buckets are larger if a tablet would need more than `BUCKETS_MAX`.
 const BUCKET_KEYS: u64 = 4;
 const GAP: &str =
     "the primary's changes came faster than this standby could store them; raise feed_buffer_bytes";
@@ -36,9 +37,10 @@ enum Side {
 
 struct Comparison<'s, 'c> {
     session: &'s mut Session<'c>,
-    /// The positions of the primary's snapshots so far.
+    /// The feed positions of the primary's tablet snapshots that were opened so far. Only later changes in
+    /// their slots are staged.
     floor: FeedPosition,
-    /// The marker up to which `changed` has the feed.
+    /// The marker up to which the primary's feed has been read into `changed`.
     reached: Marker,
     next_marker_at: Instant,
     copied: Queue,
@@ -90,7 +92,8 @@ impl Comparison<'_, '_> {
         }
     }
 
-    /// Reads the feed if a marker is due, so that the primary's buffer does not overflow during a long copy.
+    /// Stages the primary's new changes if `next_marker_at` has passed, so that the primary's buffer does not
+    /// overflow during a long copy. Also keeps the primary's open snapshot from being dropped as idle.
     async fn keep_up(&mut self) -> Result<(), String> {
         if Instant::now() < self.next_marker_at {
             return Ok(());
@@ -98,7 +101,8 @@ impl Comparison<'_, '_> {
         if let Some(source) = self.source {
             self.ask(Side::Primary, &FeedRequest::Copy(source.id, CopyRequest::Describe)).await?;
         }
-        // An election on the primary must not cost the whole comparison.
+        // Retry, because an error would restart the whole comparison, and an election on the primary is
+        // short.
         let mut marked = self.session.mark(Some(&self.reached.position)).await;
         for _ in 1..ATTEMPTS_MAX {
             if marked.is_err() {
@@ -125,7 +129,8 @@ impl Comparison<'_, '_> {
         }
     }
 
-    /// Compares the primary's tablet that has the slot `first`, from that slot on. Returns the slots done.
+    /// Compares one tablet of the primary with the standby's keys, from the slot `first` to the tablet's last
+    /// slot, and copies the buckets that differ. Returns that range of slots.
     async fn compare_tablet(&mut self, first: u16) -> Result<Slots, String> {
         let (source, position) = self.open_recent(first).await?;
         let slots = position.slots;
@@ -167,8 +172,9 @@ impl Comparison<'_, '_> {
         Ok(slots)
     }
 
-    /// Takes a snapshot of the primary's tablet with the slot `first`. The changes of its slots up to
-    /// `reached` were dropped, so it must include them.
+    /// Takes a snapshot of the primary's tablet with the slot `first`, and retries while the snapshot is
+    /// older than the marker `reached`. The feed's changes for these slots up to `reached` were discarded, so
+    /// they must be in the snapshot.
     async fn open_recent(&self, first: u16) -> Result<(CopySource, TabletPosition), String> {
         for _ in 0..ATTEMPTS_MAX {
             let source = self.open(Side::Primary, first).await?;
@@ -183,7 +189,8 @@ impl Comparison<'_, '_> {
         Err("a leader of the primary is behind its followers".into())
     }
 
-    /// Takes a snapshot of the standby's own tablet with the slot `first`, and returns its part of `slots`.
+    /// Takes a snapshot of the standby's own tablet with the slot `first`. Also returns the range from
+    /// `first` to the end of that tablet or of `slots`, whichever comes first.
     async fn open_own(&self, first: u16, slots: Slots) -> Result<(CopySource, Slots), String> {
         let own = self.open(Side::Standby, first).await?;
         Ok((own, Slots { first, last: own.position.slots.last.min(slots.last) }))

@@ -1,4 +1,5 @@
-//! Runs the driver on the server that leads the tablet with slot 0, for as long as it has work.
+//! Runs the standby driver on the server that leads the tablet with slot 0. The driver is active only while a
+//! role change is requested, the cluster is a standby, or a former primary must still be fenced.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,8 @@ fn has_work(state: &Option<StandbyState>) -> bool {
     state.as_ref().is_some_and(is_busy)
 }
 
-/// Never returns.
+/// Runs the driver while this server leads the tablet with slot 0. Restarts it after an error, and when a new
+/// order (a request to change the cluster's role) is stored. Never returns.
 pub async fn run(context: &Context, router: &Router) {
     loop {
         let Some(group) = first_replica(context).filter(|group| group.is_leader()) else {
@@ -72,7 +74,9 @@ async fn drive(context: &Context, router: &Router) -> Result<(), String> {
     let note = Note::of(&state)?;
     let order = note.open_order(&state);
     let mut session = Session::new(context, tablets, note);
-    // A primary has nothing staged, and its order gives the mode to every tablet anyway.
+    // Only a standby can have staged changes that the previous driver left unapplied. In the other roles the
+    // mode of the tablets changes only for a requested role change, and `carry_out` then sets it in every
+    // tablet.
     if session.note.role == dkc_cluster::feed::ClusterRole::Standby {
         session.take_over().await?;
     }

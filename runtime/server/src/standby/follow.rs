@@ -1,4 +1,5 @@
-//! Brings a standby from one marker of its primary to the next.
+//! Keeps a standby up to date. It repeatedly asks the primary for a marker (a consistent position in the
+//! change feed), and fetches and applies the changes up to that marker.
 
 use std::time::Duration;
 
@@ -12,10 +13,11 @@ use tokio::sync::Notify;
 use super::queue::{Queue, Staged};
 use super::session::Session;
 
-/// A marker without changes is saved only this often.
+/// While the primary has no new changes, the driver stores its newest marker at most this often.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The number of attempts at a request that a server cannot answer yet, for example during an election.
+/// The limit on attempts, including the first, at a request that fails temporarily, for example during an
+/// election. The last failure is returned to the caller.
 pub const ATTEMPTS_MAX: u32 = 10;
 pub const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
 
@@ -24,7 +26,7 @@ pub fn consumer_name(standby: &dkc_base::ids::ClusterName) -> String {
     format!("standby {standby}")
 }
 
-/// Repeats a request that may succeed later.
+/// Calls `ask` up to `ATTEMPTS_MAX` times, until its result is neither an error nor `Unavailable`.
 pub async fn patiently<Asking>(ask: impl Fn() -> Asking) -> Result<FeedReply, String>
 where
     Asking: Future<Output = Result<FeedReply, String>>,
@@ -39,7 +41,8 @@ where
 }
 
 impl Session<'_> {
-    /// Returns a marker of the primary that is not before `reached`, and the time to wait for the next one.
+    /// Asks the primary for a new marker, and reports this standby's progress to it. Returns the marker and
+    /// the time to wait before asking again. Fails if the marker is behind the position `reached`.
     pub async fn mark(&self, reached: Option<&FeedPosition>) -> Result<(Marker, Duration), String> {
         let stored_ms = self.note.marker.as_ref().map(|marker| marker.time_ms);
         let report = ConsumerReport {
@@ -58,7 +61,9 @@ impl Session<'_> {
         }
     }
 
-    /// Stages the changes between two positions that come after `floor`. Returns false if the feed has a gap.
+    /// Fetches the primary's changes between `from` and `to`, and stages them in `queue`. Drops the changes
+    /// that `floor` already includes, and changes in slots that `floor` does not cover. Returns false if the
+    /// primary no longer has all changes (a gap).
     pub async fn fetch(
         &self,
         (from, to): (&FeedPosition, &FeedPosition),
@@ -86,7 +91,8 @@ impl Session<'_> {
         }
     }
 
-    /// Stages the changes up to a marker. Returns false for a gap. Unless it succeeds, `staged` is as before.
+    /// Stages the primary's changes up to `marker`, and advances `staged` to it. Returns false if the primary
+    /// no longer has all of them. After false or an error, `staged` keeps its previous marker and segments.
     async fn stage_to(&self, marker: Marker, staged: &mut Staged) -> Result<bool, String> {
         let (from, segments) = (&staged.marker.position, staged.queue.segments);
         let fetched = self.fetch((from, &marker.position), from, &mut staged.queue).await;
@@ -98,8 +104,9 @@ impl Session<'_> {
         fetched
     }
 
-    /// Keeps staging the feed until `is_done` is notified. The primary's buffer would otherwise overflow
-    /// while a large batch is applied, and the comparison after that gap would build the next large batch.
+    /// Keeps fetching and staging the primary's newer changes while a batch is applied, until `is_done` is
+    /// notified. During a large batch the primary's buffer would otherwise overflow. The standby would then
+    /// have to compare all keys, which would produce the next large batch.
     pub async fn read_ahead(&self, is_done: &Notify) -> Option<Staged> {
         let (mut staged, mut pause) = (Staged::after(self.note.marker.clone()?), marker_interval(0));
         while tokio::time::timeout(pause, is_done.notified()).await.is_err() {
@@ -117,8 +124,8 @@ impl Session<'_> {
         Some(staged)
     }
 
-    /// Applies the changes up to a new marker. Returns the time to wait for the next one, or `None` if the
-    /// keys must be compared instead.
+    /// Fetches and applies the primary's changes up to a new marker. Returns the time to wait before the next
+    /// call, or `None` if the standby cannot follow the feed and must compare all keys with the primary's.
     pub async fn follow_once(&mut self) -> Result<Option<Duration>, String> {
         let Some(reached) = self.note.marker.clone().filter(|_| !self.note.must_compare) else {
             return Ok(None);

@@ -1,7 +1,8 @@
 //! Connects a server to its partner cluster.
 //!
-//! The server enrols there with the pairing's token, like a sidecar, and keeps the certificate only in
-//! memory. It enrols again for every new connection, so no certificate has to be renewed or distributed.
+//! The server enrols in the partner cluster as a slave would, with the join token that it got when the
+//! clusters were paired. It keeps the certificate only in memory and enrols again for every new connection,
+//! so no certificate has to be renewed or distributed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,29 +15,33 @@ use dkc_kv::codec::{pack, unpack};
 use dkc_net::{Alpn, Client, Identity, NodeRole, Target, Tls};
 use parking_lot::Mutex;
 
-/// The timeout of one request. The connection's pings detect a lost site much sooner.
+/// The timeout of one request to the partner cluster. It can be long, because the connection's pings detect
+/// an unreachable server much sooner.
 const REQUEST_MAX: Duration = Duration::from_secs(60);
 
 /// A server's connection to one server of the partner.
 #[derive(Default)]
 pub struct Link {
-    /// Held while connecting.
+    /// Held while connecting, so that concurrent requests share one new connection.
     connecting: tokio::sync::Mutex<()>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// The open connection, and the token with which it was made.
+    /// The open connection, and the id of the token with which it was made.
     client: Option<(Client, dkc_cluster::token::TokenId)>,
-    /// The number of failures so far. It selects the server that is tried first.
+    /// The number of failed requests and connection attempts. Modulo the number of the partner's servers, it
+    /// selects the server to connect to, so each failure moves on to the next one.
     failures: usize,
-    /// The token of the last connection, with the servers and authorities that the partner had then.
+    /// The token of the last connection, updated with the server addresses and certificate authorities that
+    /// the partner reported then.
     refreshed: Option<JoinToken>,
 }
 
 impl Link {
-    /// Sends a request. After a failure, the next request goes to another server.
+    /// Sends a request to the partner cluster. After an error or an `Unavailable` reply, it drops the
+    /// connection, and the next request connects to the partner's next server.
     pub async fn ask(&self, token: &JoinToken, request: &FeedRequest) -> Result<FeedReply, String> {
         let client = self.client(token).await?;
         let answer = client.request(Kind::Feed, GroupId::META, &pack(request), REQUEST_MAX).await;
@@ -49,7 +54,8 @@ impl Link {
         reply
     }
 
-    /// Returns the token with the partner's servers and authorities as of the last connection.
+    /// Returns `token` with the server addresses and certificate authorities that the partner reported at the
+    /// last connection. Returns it unchanged unless that connection used the same token.
     pub fn refreshed(&self, token: &JoinToken) -> JoinToken {
         self.state
             .lock()
@@ -111,7 +117,7 @@ async fn enrol(token: &JoinToken, address: &NodeAddress) -> Result<(Arc<Tls>, Jo
     Ok((tls.map_err(|error| error.to_string())?, refreshed))
 }
 
-/// A simulated node only claims its identity.
+/// A simulation has no certificates, so the server skips the enrolment and simply states an identity.
 #[cfg(feature = "simulation")]
 async fn enrol(token: &JoinToken, _: &NodeAddress) -> Result<(Arc<Tls>, JoinToken), String> {
     let identity =

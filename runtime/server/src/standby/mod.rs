@@ -1,8 +1,9 @@
 //! Makes a cluster the standby of another one, and changes their roles.
 //!
 //! One server of each cluster is its *driver*: the leader of the tablet with slot 0. That tablet stores the
-//! driver's note and the latest order, so a new leader continues where the old one stopped. The shell and the
-//! partner only store orders and wait for their outcome.
+//! driver's durable state (the *note*) and the latest request to change the cluster's role or partner (the
+//! *order*), so a new leader continues where the old one stopped. The shell and the *partner* (the other
+//! cluster) only store orders and wait for their outcome.
 //!
 //! ```text
 //!  primary                     standby's driver                          standby's tablets
@@ -40,7 +41,8 @@ use tablets::Tablets;
 
 use crate::feed::Feed;
 
-/// How long a server waits for the outcome of an order. The order stays valid after that.
+/// How long a server waits for the driver to carry out an order (a request to change the cluster's role).
+/// After that the sender gets `Unavailable`, but the order stays stored and the driver keeps working on it.
 const OUTCOME_MAX: Duration = Duration::from_secs(30);
 const OUTCOME_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -56,15 +58,16 @@ impl Standby {
         Standby { context, certificates, router: OnceLock::new() }
     }
 
-    /// Drives the cluster whenever this server is its driver. Never returns.
+    /// Runs the standby driver whenever this server leads the tablet with slot 0. Never returns.
     pub async fn run(self: Arc<Self>, router: Router) {
         driver::run(&self.context, self.router.get_or_init(|| router)).await;
     }
 
-    /// Returns the newest settings among this server's replicas, or `None` if it has no replica.
+    /// Returns the standby settings with the highest generation (number of promotions) among this server's
+    /// replicas. Returns `None` if no replica here has applied an entry yet.
     fn settings(&self) -> Option<Settings> {
         let replicas = self.context.feed.replicas.tablets();
-        // A replica that waits for its first snapshot knows nothing yet.
+        // Skip replicas that still wait for their first Raft snapshot, because they have no settings yet.
         let started = replicas
             .iter()
             .filter(|group| group.machine.feed().is_some_and(|feed| feed.progress().1.term > 0));
@@ -91,7 +94,8 @@ impl Standby {
         FeedReply::Role(RoleView { role, generation, partner, link })
     }
 
-    /// Describes the cluster's role and partner, if it has one and this server is its driver.
+    /// Describes the cluster's role and its partner cluster. Returns `None` if there is no partner, or if
+    /// this server does not lead the tablet with slot 0.
     pub fn status(&self) -> Option<StandbyStatus> {
         let group = driver::first_replica(&self.context).filter(|group| group.is_leader())?;
         let note = Note::of(group.machine.standby().borrow().as_ref()?).ok()?;
@@ -113,12 +117,14 @@ impl Standby {
         })
     }
 
-    /// Answers the shell, which may make any request.
+    /// Answers a request without checking who sent it. The shell may make any request, and `serve_peer`
+    /// checks other senders first.
     pub async fn serve(&self, request: FeedRequest) -> FeedReply {
         match request {
             FeedRequest::Role => self.role(),
             FeedRequest::Order(number, order) => self.order(number, order).await,
-            // A backup that kept following would claim to have moments whose writes went to the partner.
+            // A fenced cluster (a former primary) gives out no markers. A continuous backup would otherwise
+            // look up to date, although new writes go to the partner cluster.
             FeedRequest::Mark(_) if self.settings().is_some_and(|it| it.mode == Mode::Fenced) => {
                 FeedReply::Refused(FENCED.into())
             }
@@ -126,7 +132,8 @@ impl Standby {
         }
     }
 
-    /// Answers a slave, or a server of the partner.
+    /// Answers a request at the node port, from a slave or from a server of the partner cluster. Any peer may
+    /// ask for the role. Other requests depend on the peer's certificate.
     pub async fn serve_peer(&self, peer: &Peer, request: FeedRequest) -> FeedReply {
         if request == FeedRequest::Role {
             return self.role();
@@ -134,11 +141,14 @@ impl Standby {
         let Some(pairing) = self.pairing() else {
             return FeedReply::Unavailable(format!("this server knows no partner of {}", self.context.name));
         };
-        // The slaves of the partner have the same access id as its servers, but never this namespace.
+        // Only the partner's servers count as the partner. The certificates of its slaves have the same
+        // access id, but never allow the staging namespace.
         let is_partner = cfg!(feature = "simulation")
             || peer.access == Some(NodeUuid(pairing.accepts.0)) && peer.may_use(staging());
         match request {
-            // A slave that the partner has revoked must not get a new identity there by way of this cluster.
+            // Forward the request only for this cluster's own slaves. Every peer whose certificate came
+            // through the pairing (`is_link`) is refused. Otherwise a slave that the partner has revoked
+            // could use this cluster to get a new certificate from the partner.
             FeedRequest::PartnerCertificate(signing, namespaces)
                 if !peer.access.is_some_and(is_link) && namespaces.iter().all(|it| peer.may_use(it)) =>
             {
@@ -164,7 +174,9 @@ impl Standby {
         }
     }
 
-    /// Signs a certificate for a slave of the partner. Revoking the partner's token revokes it too.
+    /// Signs a certificate with which a slave of the partner cluster can use this cluster. Its access id is
+    /// the id of the token with which the partner connects here, so revoking that token revokes the
+    /// certificate.
     fn certify(
         &self,
         pairing: &Pairing,
@@ -189,7 +201,8 @@ impl Standby {
         })
     }
 
-    /// Stores an order and waits for its outcome.
+    /// Stores an order (a request to change the cluster's role) in the tablet with slot 0, and waits up to
+    /// `OUTCOME_MAX` for the driver to record the outcome.
     async fn order(&self, number: u64, order: Order) -> FeedReply {
         let Some(router) = self.router.get() else {
             return FeedReply::Unavailable("the server is starting".into());

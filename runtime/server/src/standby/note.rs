@@ -1,4 +1,4 @@
-//! Defines the driver's durable state, which the tablet with slot 0 stores.
+//! Defines the *note*, which is the standby driver's durable state. The tablet with slot 0 stores it.
 //!
 //! *Invariant:* these types are stored with postcard. A new field needs a new state format.
 
@@ -10,7 +10,8 @@ use dkc_kv::codec::{pack, unpack};
 use dkc_kv::standby::{Mode, Settings, StandbyState};
 use serde::{Deserialize, Serialize};
 
-/// The slots are divided into regions of this size, to record which tablets a batch of changes concerns.
+/// The number of consecutive slots in a *region*. The driver records which regions a batch of changes
+/// touches, so that it pauses reads only in tablets that overlap them.
 const REGION_SLOTS: u16 = 64;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,33 +19,40 @@ pub struct Note {
     pub role: ClusterRole,
     pub generation: u64,
     pub pairing: Option<Pairing>,
-    /// The state of the primary that this standby has once `pending` is applied. `None` means that it has no
-    /// complete copy.
+    /// The marker (consistent feed position) of the primary that this standby's data matches once `pending`
+    /// is applied. It is `None` until the standby has a complete copy, and in the other roles.
     pub marker: Option<Marker>,
-    /// Changes that are staged completely and must be applied.
+    /// A batch of changes that is stored completely on the standby. This driver or the next must finish
+    /// applying it.
     pub pending: Option<Pending>,
-    /// The feed cannot continue from `marker`, so the keys must be compared.
+    /// Whether the standby must compare all keys with the primary's before it follows the feed again. It is
+    /// set when the primary no longer has the changes after `marker`, or when a change did not match the
+    /// data.
     pub must_compare: bool,
-    /// This standby may have fenced its primary, so it must not give up the promotion.
+    /// Whether a planned promotion has reached the point at which this standby fences the primary (makes it
+    /// refuse all requests). From then on errors are retried, because giving up could leave no primary.
     pub is_promoting: bool,
-    /// This primary was promoted by force, and the former one has not confirmed its fence.
+    /// Whether this cluster was promoted by force and must still fence the former primary (make it refuse all
+    /// requests). The driver retries until the former primary confirms.
     pub must_fence: bool,
-    /// This primary was promoted by force, so the former one may have writes that it lacks.
+    /// Whether this cluster was promoted by force, so that it may lack the last writes of the former primary.
     pub was_forced: bool,
-    /// The number of the last order that was carried out, and the reason if it failed.
+    /// The number of the last order (request to change the cluster's role) that the driver has finished, and
+    /// its result. An error holds the reason for the refusal.
     pub outcome: Option<(u64, Result<(), String>)>,
 }
 
 /// A batch of staged changes that leads from one marker to a later one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pending {
-    /// The id and the number of segments of each queue, in the order in which they are applied.
+    /// The id and the segment count of each queue of staged changes. The queues are applied in this order.
     pub queues: Vec<(u64, u32)>,
-    /// The number under which the tablets know the first segment.
+    /// The sequence number of the batch's first segment. The following segments count up from it, and tablets
+    /// use these numbers to skip segments that they have already applied.
     pub first_segment: u64,
 }
 
-/// A set of regions of slots.
+/// The slots that a batch of changes touches, rounded to blocks of `REGION_SLOTS` slots.
 #[derive(Default)]
 pub struct Regions(BTreeSet<u16>);
 
@@ -70,13 +78,14 @@ impl Note {
         unpack(&state.note, "state of the standby").map_err(|bad| bad.to_string())
     }
 
-    /// Returns the stored order with its number, unless it has been carried out.
+    /// Returns the stored order (request to change the cluster's role) and its number. Returns `None` if
+    /// there is none, or if this note already records its outcome.
     pub fn open_order(&self, state: &StandbyState) -> Option<(u64, Order)> {
         let order: (u64, Order) = unpack(&state.order, "order").ok()?;
         self.outcome.as_ref().is_none_or(|(done, _)| *done != order.0).then_some(order)
     }
 
-    /// Returns whether the driver has work apart from orders.
+    /// Returns whether the driver has ongoing work: following the primary, or fencing the former primary.
     pub fn has_duties(&self) -> bool {
         self.role == ClusterRole::Standby || self.must_fence
     }

@@ -1,4 +1,5 @@
-//! Carries out the orders that change a cluster's role, and the lasting duties of that role.
+//! Carries out *orders*, which are requests to change a cluster's role or partner. Also runs the ongoing work
+//! of a role: following the primary, or fencing the former primary (making it refuse all requests).
 //!
 //! *Invariant (C4):* in a planned promotion, every tablet of the old primary refuses writes before the
 //! standby takes its last marker. The standby accepts writes only after it has applied that marker.
@@ -15,17 +16,21 @@ use super::follow::consumer_name;
 use super::note::Note;
 use super::session::Session;
 
-/// Before it fences the primary, a standby catches up until one step takes less than this, or for this many
-/// steps. The last step, during which writes wait, is then short.
+/// In a planned promotion, the standby fences the primary (stops its writes) once a round of fetching and
+/// applying changes takes less than this. The final round, during which neither cluster accepts writes, is
+/// then short.
 const CAUGHT_UP: Duration = Duration::from_millis(500);
+/// After this many rounds, the standby fences the primary even if no round was faster than `CAUGHT_UP`.
 const CATCH_UP_STEPS_MAX: u32 = 5;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The outcome of an order. The outer error means that the driver must start over and try again.
+/// The result of an order (a request to change the cluster's role). The inner result is final and goes to the
+/// sender. The outer error means that the driver must restart and retry the order.
 type Outcome = Result<Result<(), String>, String>;
 
 impl Session<'_> {
-    /// Carries out an order, and records its outcome. Repeating an interrupted order is safe.
+    /// Changes the cluster's role or partner as `order` requests, sets the matching mode in every tablet, and
+    /// stores the outcome under `number`. Repeating an interrupted order is safe.
     pub async fn carry_out(&mut self, number: u64, order: Order) -> Result<(), String> {
         let outcome = self.change_role(order).await?;
         // The outcome is recorded last, because it tells the sender that all tablets have the new mode.
@@ -89,7 +94,8 @@ impl Session<'_> {
     }
 
     async fn become_primary(&mut self, was_forced: bool) -> Result<(), String> {
-        // Writes wait from now on, so that a slave which sees one open tablet is not refused by another.
+        // In `Promoting`, tablets delay writes instead of refusing them. They later switch to `Primary` one
+        // by one, and a slave whose write one tablet has accepted must not get `READONLY` from another.
         self.set_mode(Mode::Promoting).await?;
         (self.note.marker, self.note.was_forced) = (None, was_forced);
         (self.note.role, self.note.is_promoting, self.note.must_compare) =
@@ -112,7 +118,8 @@ impl Session<'_> {
         }
     }
 
-    /// Gets so close to the primary that writes will pause only briefly. Returns the primary's generation.
+    /// Applies the primary's changes for up to `CATCH_UP_STEPS_MAX` rounds, so that few remain and the
+    /// promotion pauses writes only briefly. Returns the primary's generation (number of promotions).
     async fn catch_up(&mut self) -> Result<u64, String> {
         for _ in 0..CATCH_UP_STEPS_MAX {
             let began = Instant::now();
@@ -151,7 +158,8 @@ impl Session<'_> {
         self.become_primary(false).await.map(Ok)
     }
 
-    /// Does the work of the cluster's role. It returns when there is none left.
+    /// Fences the former primary if that is still needed, retrying until it confirms. On a standby, follows
+    /// the primary and returns only with an error.
     pub async fn do_duties(&mut self) -> Result<(), String> {
         while self.note.must_fence {
             match self.fence_partner().await {
@@ -170,7 +178,8 @@ impl Session<'_> {
             let interval = match self.follow_once().await {
                 Ok(Some(interval)) => interval,
                 Ok(None) => self.compare().await.map(|()| Duration::ZERO)?,
-                // Starting over would wake every tablet, although only the primary is away.
+                // No tablet was written, because only the request for a marker failed. Retry here, since
+                // restarting the driver would write to every tablet and wake the hibernating ones.
                 Err(why) if self.is_clean => {
                     self.context.report_trouble(Some(why));
                     tokio::time::sleep(RETRY_INTERVAL).await;

@@ -1,4 +1,5 @@
-//! Stages changes in the standby's own tablets before they are applied.
+//! *Stages* the primary's changes: stores them in a reserved namespace of the standby's own tablets until
+//! they are applied. They are stored in *segments*, each of which is a list of changes under one key.
 //!
 //! A standby cannot undo a change. It therefore applies a batch only once all of it is stored durably, so
 //! that it can finish the batch even if the primary and the driver are both lost.
@@ -15,17 +16,20 @@ use dkc_kv::standby::staging;
 use super::note::Regions;
 use super::tablets::{Tablets, slots_of};
 
-/// The size of a segment, unless it has a single larger change. One segment is one write for each tablet.
+/// The size limit of a segment (a list of changes that is staged under one key). A single larger change gets
+/// a segment of its own. Applying a segment normally takes one write in each tablet that it affects.
 const SEGMENT_BYTES: usize = if cfg!(feature = "simulation") { 2 * 1024 } else { 1024 * 1024 };
 
-/// A sequence of staged segments.
+/// A sequence of staged segments (lists of changes). Their keys consist of `id` and a number below
+/// `segments`.
 pub struct Queue {
     pub id: u64,
     pub segments: u32,
     pub regions: Regions,
 }
 
-/// Changes that are staged but not committed, and the marker to which they lead.
+/// Changes that are stored on the standby but not yet scheduled to be applied, and the marker of the primary
+/// that the standby reaches by applying them.
 pub struct Staged {
     pub queue: Queue,
     pub marker: Marker,
@@ -41,12 +45,13 @@ pub fn segment_key(queue: u64, number: u32) -> Key {
     Key { namespace: staging().clone(), bytes: format!("{queue:x}:{number}").into() }
 }
 
-/// Divides changes into segments.
+/// Divides changes into lists of about `SEGMENT_BYTES`, and keeps their order.
 pub fn segments(changes: Vec<Change>) -> Vec<Vec<Change>> {
     if changes.is_empty() { Vec::new() } else { group_by_size(changes, SEGMENT_BYTES, packed_bytes) }
 }
 
-/// Moves the flushes to the front, joins adjacent ones, and drops the changes that they make void.
+/// Moves the flushes to the front, and joins flushes of one namespace whose slot ranges touch or overlap.
+/// Drops every change that a later flush would erase, so the result of applying the list stays the same.
 ///
 /// A `FLUSHALL` arrives as one flush for each tablet of the primary. Joined, they cover whole tablets of the
 /// standby, which can then flush in constant time instead of deleting key by key.

@@ -1,10 +1,11 @@
-//! Holds the state of one driver from its claim until its first error, and applies staged batches.
+//! Holds the in-memory state of one run of the standby driver, and applies batches of staged changes. When
+//! the driver restarts, it builds a new session from its stored state, the note.
 //!
 //! Every step can be interrupted. The next driver finishes a batch that the note lists as pending, and
 //! discards any other staged changes.
 //!
-//! *Invariant (C3):* no tablet serves a read with a change of a batch before every tablet that the batch
-//! concerns has stopped serving the state before it.
+//! *Invariant (C3):* every tablet that a batch affects pauses its reads before any tablet serves a change of
+//! that batch. A reader therefore never sees the state before the batch after it has seen a part of it.
 
 use std::sync::Arc;
 
@@ -24,20 +25,22 @@ use super::queue::{Queue, Staged, segment_key};
 use super::tablets::Tablets;
 use crate::feed::Feed;
 
-/// A segment's number has the driver's epoch in the bits above these, so the numbers grow across drivers.
+/// The number of low bits in a segment's sequence number that count the segments of one session. The higher
+/// bits hold the driver's epoch, so a later driver always uses higher numbers.
 const SEGMENT_BITS: u32 = 36;
 const DELETIONS_AT_ONCE: usize = 64;
 
-/// The facts about the driver that are not in its note.
+/// The driver's progress and last error, for the status report. They are kept only in memory.
 #[derive(Debug, Clone, Default)]
 pub struct Activity {
-    /// The time of the newest marker. The note has it only after a few seconds if nothing has changed.
+    /// The time of the newest marker that the standby has reached. The stored note can be some seconds older,
+    /// because a marker without changes is not saved at once.
     pub moment_ms: Option<u64>,
     pub copied_percent: Option<u8>,
     pub trouble: Option<String>,
 }
 
-/// The parts of a server that its driver uses.
+/// The parts of a server that the standby driver uses.
 pub struct Context {
     pub name: ClusterName,
     pub feed: Arc<Feed>,
@@ -46,7 +49,8 @@ pub struct Context {
 }
 
 impl Context {
-    /// Records why the driver's last attempt failed, or that it succeeded. Only a new reason is logged.
+    /// Records why the driver's last attempt failed, or `None` after a success. Logs the reason only if it
+    /// differs from the previous one.
     pub fn report_trouble(&self, trouble: Option<String>) {
         let before = std::mem::replace(&mut self.activity.lock().trouble, trouble.clone());
         if let Some(why) = trouble.filter(|why| before.as_ref() != Some(why)) {
@@ -60,12 +64,13 @@ pub struct Session<'c> {
     pub tablets: Tablets,
     pub note: Note,
     pub saved_at: Instant,
-    /// False while a step has written to the tablets and is not finished. After an error in such a step, the
-    /// driver must start over from the stored note.
+    /// False from the moment `follow_once` may write to the tablets until it succeeds. After an error while
+    /// this is false, the driver must restart from its stored note. While it is true, a plain retry is safe.
     pub is_clean: bool,
-    /// The changes after the note's marker that were read while the last batch was applied.
+    /// The primary's changes after `note.marker` that were fetched and staged while the last batch was
+    /// applied. The next batch starts with them.
     pub staged: Option<Staged>,
-    /// The number of segments that this driver has numbered.
+    /// How many segment numbers `number_segments` has handed out in this session.
     segments: u64,
 }
 
@@ -82,7 +87,8 @@ impl<'c> Session<'c> {
         }
     }
 
-    /// Shuts out the previous driver in every tablet, and finishes its work.
+    /// Writes this driver's epoch to every tablet, so that they refuse the previous driver's writes. Then
+    /// applies the batch that the note lists as pending, if any, and deletes all other staged changes.
     pub async fn take_over(&mut self) -> Result<(), String> {
         if self.note.pending.is_some() {
             self.set_mode(Mode::Applying).await?;
@@ -117,13 +123,14 @@ impl<'c> Session<'c> {
         reply.map_err(|why| format!("{} does not answer: {why}", pairing.name))
     }
 
-    /// Reserves numbers for this many segments, and returns the first.
+    /// Reserves `count` consecutive sequence numbers for segments, and returns the first.
     pub fn number_segments(&mut self, count: u64) -> u64 {
         self.segments += count;
         (self.tablets.epoch << SEGMENT_BITS) + self.segments - count
     }
 
-    /// Makes the standby show `marker`, by applying these queues in order.
+    /// Applies the staged changes of `queues` in order, which brings the standby to the primary's state at
+    /// `marker`. The batch is first recorded in the note, so that another driver can finish it.
     pub async fn commit(&mut self, queues: &[Queue], marker: Marker) -> Result<(), String> {
         let mut regions = Regions::default();
         queues.iter().for_each(|queue| regions.extend(&queue.regions));
@@ -134,8 +141,9 @@ impl<'c> Session<'c> {
         self.note.must_compare = false;
         self.save().await?;
         let is_concerned = |slots| was_loading || regions.touches(slots);
-        // A tablet that is split meanwhile passes its mode on, even to a child that is not concerned. So the
-        // closed slots are recorded, to open exactly those again.
+        // Pause reads in the affected tablets, and record their slot ranges. If such a tablet splits
+        // meanwhile, both halves stay paused, even a half that the batch does not affect. The recorded ranges
+        // resume both.
         let closed = Mutex::new(Vec::new());
         let close = |slots| is_concerned(slots).then(|| closed.lock().push(slots)).is_some();
         self.tablets.set(&self.note.settings(Mode::Applying), &close).await?;
@@ -143,7 +151,8 @@ impl<'c> Session<'c> {
         self.apply_pending(&|slots| closed.iter().any(|closed| closed.common(slots).is_some())).await
     }
 
-    /// Applies the pending batch, and opens the tablets that `is_closed` selects.
+    /// Applies the batch that the note lists as pending, and deletes its staged segments. Once it is applied,
+    /// reads resume in the tablets for whose slot range `is_closed` returns true.
     async fn apply_pending(&mut self, is_closed: &(dyn Fn(Slots) -> bool + Sync)) -> Result<(), String> {
         let Some(pending) = self.note.pending.take() else { return Ok(()) };
         let keys =

@@ -1,4 +1,4 @@
-//! Sends the driver's writes to the tablets of its own cluster, while these split and move.
+//! Sends the standby driver's writes to the tablets of its own cluster, even while tablets split or move.
 
 use std::time::Duration;
 
@@ -15,11 +15,13 @@ use tokio::time::Instant;
 
 /// The number of tablets that are written to at once.
 const AT_ONCE: usize = 64;
-/// How long the driver waits for a ring map that shows a split.
+/// How long `write_each` retries when a tablet has split but the ring map does not show it yet. Then it
+/// fails.
 const SPLIT_MAX: Duration = Duration::from_secs(10);
 const SPLIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The tablets, as one driver may write to them.
+/// One driver's handle for writing to the tablets of its own cluster. Each write carries the driver's
+/// `epoch`, and a tablet refuses it after it has seen the higher epoch of a later driver.
 pub struct Tablets {
     router: Router,
     pub epoch: u64,
@@ -42,7 +44,8 @@ fn state_in(reply: Reply) -> Result<StandbyState, String> {
 }
 
 impl Tablets {
-    /// Takes over from any earlier driver, and returns the state that it has left.
+    /// Makes the caller the current driver, by raising the epoch in the tablet with slot 0. Returns that
+    /// tablet's standby state, as the previous driver left it.
     pub async fn claim(router: Router) -> Result<(Tablets, StandbyState), String> {
         let mut tablets = Tablets { router, epoch: 0 };
         let state = state_in(tablets.write_first(StandbyAction::Claim).await?)?;
@@ -50,7 +53,8 @@ impl Tablets {
         Ok((tablets, state))
     }
 
-    /// Reads the state of the tablet with slot 0, including every write that it has acknowledged.
+    /// Reads the standby state of the tablet with slot 0. The result includes every write that the tablet has
+    /// acknowledged.
     pub async fn state(router: Router) -> Result<StandbyState, String> {
         let tablets = Tablets { router, epoch: 0 };
         let tablet = tablets.ring().await?.tablet_of_slot(SlotId(0));
@@ -58,7 +62,7 @@ impl Tablets {
         state_in(reply.map_err(|error| error.to_string())?)
     }
 
-    /// Stores an order for the driver.
+    /// Stores an order (a request to change the cluster's role) for the driver, replacing the previous one.
     pub async fn order(router: Router, order: Bytes) -> Result<(), String> {
         Tablets { router, epoch: 0 }.write_first(StandbyAction::Order(order)).await.map(drop)
     }
@@ -68,7 +72,8 @@ impl Tablets {
         self.router.ring().borrow().clone().ok_or_else(|| "no ring map".into())
     }
 
-    /// Writes to the tablet with slot 0. A split never takes that slot away.
+    /// Writes to the tablet with slot 0. This is always the same tablet, because a split leaves slot 0 with
+    /// the parent.
     pub async fn write_first(&self, action: StandbyAction) -> Result<Reply, String> {
         let tablet = self.ring().await?.tablet_of_slot(SlotId(0));
         self.write(tablet, None, action).await
@@ -88,7 +93,7 @@ impl Tablets {
     }
 
     pub async fn stage(&self, key: Key, segment: Option<Bytes>) -> Result<(), String> {
-        // The router ignores the tablet of a write that has a key.
+        // `TabletId(0)` is a placeholder, because the router routes this write by its key.
         self.write(TabletId(0), None, StandbyAction::Stage(key, segment)).await.map(drop)
     }
 
@@ -104,7 +109,7 @@ impl Tablets {
         }
     }
 
-    /// Gives the settings to every tablet that `is_wanted` selects by its slots.
+    /// Stores `settings` in every tablet for whose slot range `is_wanted` returns true.
     pub async fn set(
         &self,
         settings: &Settings,
@@ -115,7 +120,9 @@ impl Tablets {
             .map(drop)
     }
 
-    /// Applies a segment. Returns false if a change did not fit the data.
+    /// Sends each tablet the changes of `segment` that affect its slots. Tablets use `number` to skip changes
+    /// that they have already applied. Returns false if a change did not match the standby's data, such as an
+    /// edit of a missing key.
     pub async fn apply(&self, number: u64, segment: &[Change]) -> Result<bool, String> {
         let concerned: Vec<Slots> = segment.iter().map(slots_of).collect();
         let action = |slots: Slots| {
@@ -127,8 +134,9 @@ impl Tablets {
         self.write_each(&action).await
     }
 
-    /// Writes to the tablets of all slots. `action` returns `None` for a tablet that needs no write. A tablet
-    /// that is split afterwards passes the result on to its child. Returns false if a change did not fit.
+    /// Calls `action` with the slot range of every tablet, and writes the result to that tablet unless it is
+    /// `None`. If a tablet splits before its write, both halves are written. If it splits afterwards, the new
+    /// tablet inherits the effect. Returns false if a tablet reports a change that did not match its data.
     pub async fn write_each(
         &self,
         action: &(dyn Fn(Slots) -> Option<StandbyAction> + Sync),
