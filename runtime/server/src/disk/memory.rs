@@ -24,12 +24,12 @@ pub struct MemorySplit {
     pub row_cache_bytes: u64,
     /// The budget of each group for its newest log entries, which serve slightly lagging followers.
     pub group_cache_bytes: u64,
-    /// The budget for entries that wait for the log writer. Client writes that are not yet durable have a
+    /// The budget for entries that wait for the log writer. Client writes that are not yet applied have a
     /// separate limit of the same size (see [`queue_bytes`]).
     pub log_queue_bytes: u64,
 }
 
-/// Returns the memory budget for writes that are not yet durable.
+/// Returns the memory budget for writes that are not yet applied.
 pub fn queue_bytes(parameters: &Parameters) -> u64 {
     parameters.memory_bytes / 16 * LOG_QUEUE_SIXTEENTHS
 }
