@@ -62,8 +62,8 @@ impl Resp {
         }
     }
 
-    /// Makes the command in `held` ready to run. It waits for the end of `CLIENT PAUSE`, refreshes the
-    /// function libraries and the ACL user, and registers `keys` for `CLIENT TRACKING`.
+    /// Makes the command in `held` ready to run. It waits for the end of `CLIENT PAUSE`, reloads the function
+    /// libraries and the connection's ACL user if necessary, and registers `keys` for `CLIENT TRACKING`.
     async fn prepare(&mut self, keys: Vec<Bytes>, output: &mut Output) {
         let Some((words, mut request)) = self.held.take().map(|held| *held) else { return };
         self.service.common.clients.end_of_pause(self.is_write(&request)).await;
@@ -93,8 +93,9 @@ impl Resp {
     }
 
     /// Executes one command, after fetching its keys from the upstream if the pair has one. It reserves
-    /// memory for the reply of a read. The reply of a write is kept even when memory is short, because it
-    /// cannot be fetched again. It is small or holds removed data.
+    /// memory for the reply of a read. The reply of a write is kept even when memory is short, because the
+    /// write cannot be repeated to get it again. Such a reply is usually small, or holds data that the write
+    /// removed, as for `LPOP`.
     pub(super) async fn carry_out_bounded(&self, command: Command, share: &Arc<MemoryShare>) -> Outcome {
         if let Some(upstream) = &self.service.upstream {
             upstream.prepare(&[&command]).await.into_iter().collect::<Result<(), RouteError>>()?;
@@ -105,7 +106,8 @@ impl Resp {
         }
     }
 
-    /// Executes a write, records it for the read cache, and mirrors it to the upstream if that is configured.
+    /// Executes a write, records it so that later reads get no older value from the cache or a follower, and
+    /// copies the written keys to the upstream if that is configured.
     pub(super) async fn write_through(&self, command: Command) -> Outcome {
         let (upstream, near) = (&self.service.upstream, self.service.near());
         if upstream.is_none() && near.is_none() {

@@ -55,8 +55,9 @@ impl Resp {
         Flow::GoOn
     }
 
-    /// Writes the elements of an array as they arrive, without collecting them. After the array's header has
-    /// been written, a failure appears as an error in place of its element.
+    /// Writes the reply to an `MGET` across slots element by element, as the outcomes arrive. If the first
+    /// key fails, the whole reply is that error. A later failure appears as an error in place of its element,
+    /// because the array's header has already been written.
     fn each(&mut self, count: usize, part: Part<'_>, output: &mut Output) -> Flow {
         for outcome in part.outcomes.iter_mut().map(take) {
             if self.elements_left == 0 {
@@ -69,7 +70,7 @@ impl Resp {
             }
             self.elements_left -= 1;
             match outcome {
-                // As in Redis, a key of another type is nil.
+                // As in Redis, `MGET` returns nil for a key that is not a string.
                 Ok(Reply::WrongType | Reply::Value(Value::Fault(_))) => self.write(&Value::Nil, output),
                 outcome => self.tell_outcome(outcome, output),
             }
@@ -144,7 +145,8 @@ fn take(outcome: &mut Outcome) -> Outcome {
 pub(super) fn partly_done(error: RouteError) -> RouteError {
     match error {
         RouteError::Unreachable { after_ms, why } => RouteError::Unknown { after_ms, why },
-        // Every tablet of a standby refuses.
+        // The read-only error of a standby cluster stays definite. All its tablets refuse writes, so no other
+        // key can have been written.
         RouteError::Refused(why) if why != dkc_kv::standby::READ_ONLY => {
             RouteError::Unknown { after_ms: 0, why }
         }

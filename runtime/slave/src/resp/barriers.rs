@@ -1,6 +1,6 @@
-//! Lets scripts, transactions, messages and multi-key commands join a batch as barriers. A barrier is one
-//! command that keeps its order with all other commands (`Protocol::is_barrier`). It shares their log entry
-//! if they are for the same tablet.
+//! Lets scripts, transactions, `PUBLISH` and multi-key commands join a batch as barriers. A *barrier* is a
+//! command that takes effect after all earlier commands of the pipeline and before all later ones
+//! (`Protocol::is_barrier`). It can share a log entry with its neighbours if they are for the same tablet.
 
 use std::sync::Arc;
 
@@ -15,10 +15,11 @@ use super::answer::value_of;
 use super::{Alone, Answer, Resp, as_command};
 use crate::protocol::{CommandTarget, Commands, Outcome, ParseOutcome, Request};
 
-/// How the reply to a barrier is built from its tablet's answer.
+/// How the slave builds the client's reply to a script, transaction or similar request from the answer of the
+/// tablet that executed it.
 #[derive(Debug, Clone)]
 pub(crate) enum Form {
-    /// The answer is the reply.
+    /// The client gets the tablet's answer unchanged.
     Plain,
     /// The answer holds a script's result and the messages that it could not publish (see `Script::answer`).
     Script,
@@ -29,7 +30,8 @@ pub(crate) enum Form {
     /// The slave publishes this pub/sub message after its transaction, because the channels are in another
     /// slot. It appends the result to the tablet's answers.
     Message(Message),
-    /// The answer is an array, unless the transaction has failed.
+    /// A transaction, with one form for each queued command. The tablet's answer is an array of results. Any
+    /// other answer, such as nil after a watched key has changed, goes to the client unchanged.
     Transaction(Arc<[Form]>),
 }
 

@@ -17,7 +17,8 @@ use tokio::time::Instant;
 use super::{Resp, as_command};
 use crate::output::Output;
 
-/// The polling interval if the leader runs an older release without wait queues.
+/// How often a blocked command checks for an element if the leader refuses to put it in a wait queue, as an
+/// older release without wait queues does.
 const POLL: Duration = Duration::from_millis(20);
 
 impl Resp {
@@ -84,8 +85,8 @@ impl Resp {
         }
     }
 
-    /// Waits in the leader's wait queue for a limited time. Returns the waiter's ticket, and whether to
-    /// attempt the pop now.
+    /// Waits in the leader's wait queue for a limited time. Returns the ticket with which the client keeps
+    /// its place in the queue in the next call, and whether to attempt the pop now.
     async fn turn(&self, pop: &Operation, wait: Wait) -> Result<(Option<u64>, bool), RouteError> {
         let key = Key { namespace: self.namespace.clone(), bytes: pop.key.clone() };
         let inquiry = LeaderQuery { key, question: LeaderQueryKind::Wait(wait) };
@@ -139,8 +140,9 @@ impl Resp {
     }
 }
 
-/// Replaces each `+` in `XREAD` with `$`, because a client waits only if those streams are empty. Returns the
-/// original operation if it has a `+`. That must be tried once, after the ends of the streams were fixed.
+/// Replaces each `+` (the last entry) in `XREAD` with `$` (only new entries), because the client waits only
+/// if those streams are empty. Returns the original operation if it has a `+`. The caller must try that once
+/// before it waits, but after `fix_ends` has resolved `$`, so that no entry is missed in between.
 fn wait_for_new_entries(operation: &mut Operation) -> Option<Operation> {
     let Act::Compound(act) = &operation.act else { return None };
     let CompoundAct::ReadStreams { others, starts, count } = &**act else { return None };

@@ -24,7 +24,7 @@ use crate::tracked::InvalidationSink;
 /// The pause after a failed poll.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The broadcasts of one pair. Each lasts as long as a client uses it.
+/// The `BCAST` polling tasks of one pair, by namespace. Each task runs as long as a client uses it.
 #[derive(Default)]
 pub struct Broadcasts(tokio::sync::Mutex<HashMap<Namespace, Weak<Broadcast>>>);
 
@@ -34,18 +34,19 @@ pub struct Broadcast {
     _task: JoinSet<()>,
 }
 
-/// The prefixes of a client, and the client.
+/// The key prefixes that a client tracks, and the destination for its invalidations.
 type Receiver = (Vec<Bytes>, Weak<dyn InvalidationSink>);
 
 #[derive(Default)]
 struct Receivers(Mutex<Vec<Receiver>>);
 
-/// The position of each tablet, by a key that routes a poll to it.
+/// For each tablet, a key that routes a poll to it, and the position in the tablet's list of changed keys at
+/// which the next poll continues.
 type Positions = Vec<(Key, ChangePosition)>;
 
 impl Broadcasts {
-    /// Sends a client the changes of the keys with these prefixes, for as long as the result and `sink`
-    /// exist.
+    /// Starts sending invalidations to `sink` for changed keys with one of these prefixes. The caller must
+    /// keep both `sink` and the returned `Broadcast` alive for as long as it wants them.
     pub async fn join(
         &self,
         router: &Router,
@@ -88,7 +89,8 @@ impl Receivers {
     }
 }
 
-/// Returns one key for each tablet that holds a part of the namespace.
+/// Returns one made-up key for each tablet that holds a part of the namespace. The keys only serve to route
+/// polls to the tablets.
 fn routing_keys(ring: &RingMap, namespace: &Namespace) -> Vec<Key> {
     let wanted = if namespace.tag().is_some() { 1 } else { ring.tablets.len() };
     let mut keys: BTreeMap<TabletId, Bytes> = BTreeMap::new();
@@ -111,7 +113,8 @@ async fn poll(router: &Router, key: &Key, since: Option<ChangePosition>) -> Resu
     }
 }
 
-/// Makes every tablet record its changes.
+/// Sends a first poll to each tablet of the namespace, which makes its leader start recording changed keys.
+/// Returns the positions from which to continue polling.
 async fn start(router: &Router, namespace: &Namespace) -> Result<Positions, RouteError> {
     router.tablets().await?;
     let ring = router.ring().borrow().clone();
@@ -126,8 +129,8 @@ async fn follow(router: Router, namespace: Namespace, mut positions: Positions, 
         let count = positions.len();
         let tablets =
             join_all(positions.iter().map(|(key, at)| follow_tablet(&router, key, *at, &receivers)));
-        // After a split, the new tablet needs a poll of its own. The polls of a one-slot namespace follow its
-        // slot automatically.
+        // After a tablet split, the slave restarts polling, so that the new tablet is polled too. A namespace
+        // whose keys are all in one slot needs no restart, because its only poll is routed by that slot.
         let has_split = |ring: &Option<Arc<RingMap>>| {
             namespace.tag().is_none() && ring.as_ref().is_some_and(|ring| ring.tablets.len() != count)
         };

@@ -49,7 +49,8 @@ pub struct ClientDetails {
     pub topics: [usize; 3],
     pub queued: Option<usize>,
     pub last: Option<(&'static str, Instant)>,
-    /// Ends the current blocking command. Sending true ends it with an error, and false as a timeout.
+    /// Lets `CLIENT UNBLOCK` end this client's blocking command, such as `BLPOP`. After true, the client gets
+    /// an `UNBLOCKED` error. After false, it gets the same reply as for a timeout.
     pub unblock: Option<oneshot::Sender<bool>>,
     /// While `CLIENT TRACKING` is on, the id of the client that receives the invalidations, or 0 for this
     /// client.
@@ -64,8 +65,8 @@ pub struct Clients {
     /// The end of the current `CLIENT PAUSE`, and whether it also pauses reads.
     pause: Mutex<Option<(Instant, bool)>>,
     unpaused: Notify,
-    /// Set once `MONITOR` or `CLIENT PAUSE` has been used. Until then, commands check only this flag and take
-    /// no lock.
+    /// True once any client of the pair has used `MONITOR` or `CLIENT PAUSE`, and never reset. While it is
+    /// false, commands skip the locks on `monitors` and `pause`.
     is_attended: AtomicBool,
 }
 
@@ -84,8 +85,9 @@ impl Clients {
         self.end_monitor(id);
     }
 
-    /// Closes this pair's connections of these deleted ACL users, except for the client `except`. Their
-    /// connections to other pairs close when they next refresh their user.
+    /// Closes the connections to this pair that are logged in as one of these deleted ACL users, except for
+    /// the client with the id `except`. Connections to other pairs close when they next reload their user and
+    /// find it gone.
     pub fn end_those_of(&self, users: &[&str], except: u64) {
         let all: Vec<_> = self.all.lock().values().filter(|client| client.id != except).cloned().collect();
         for client in all {
@@ -292,7 +294,8 @@ impl Resp {
         }
     }
 
-    /// Shows the commands that a script has called, if its answer has a trace.
+    /// Sends the commands that a script has called to the `MONITOR` clients. The script's answer lists them
+    /// only if the slave asked for a trace, which it does while a client is monitoring.
     pub(super) fn tell_monitors_of_script(&self, answer: &Value) {
         for words in Script::trace(answer) {
             self.write_to_monitors("lua", dkc_resp::whole_name(&words), &words);

@@ -1,6 +1,8 @@
 //! Implements `CONFIG GET` and `CONFIG SET`. Only the operator can change parameters, so a client may set a
-//! parameter only to its current value. There are two exceptions. `notify-keyspace-events` is stored for the
-//! selected database. The settings of the slow log and the latency monitor last until the pair is reopened.
+//! parameter only to its current value. There are two exceptions. A client may change
+//! `notify-keyspace-events`, which the cluster stores for the selected database. It may also change the
+//! settings of the slow log and the latency monitor, which the slave keeps in memory until it reopens the
+//! pair.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
@@ -66,7 +68,8 @@ impl Resp {
         let read = Operation { key: Bytes::new(), act: Act::Namespace(NamespaceAct::Events) };
         match self.service.router.execute(as_command(Operations::one(self.namespace.clone(), read))).await {
             Ok(Reply::Value(Value::Text(letters))) => Ok(String::from_utf8_lossy(&letters).into()),
-            // A server that does not support this query has no key events.
+            // A server that does not support this query cannot send keyspace notifications either, so report
+            // them as turned off.
             Ok(_) | Err(RouteError::Refused(_)) => Ok(String::new()),
             Err(error) => Err(words_of(&error)),
         }

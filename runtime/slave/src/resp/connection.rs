@@ -217,7 +217,8 @@ impl Resp {
         (0..DATABASES).filter(is_open).map(|number| 1 << number).sum()
     }
 
-    /// Returns the number of followers that have every acknowledged write, in addition to the leader.
+    /// Returns how many followers are guaranteed to have each acknowledged write: a majority of the voters,
+    /// minus the leader. It is the lowest such number over all tablets, or 0 without a ring map.
     pub(super) fn durable_followers(&self) -> usize {
         let ring = self.service.router.ring().borrow().clone();
         ring.iter().flat_map(|ring| &ring.tablets).map(|place| place.voters.len() / 2).min().unwrap_or(0)

@@ -1,8 +1,9 @@
 //! Answers `CLUSTER` and `SENTINEL` on a pair that emulates one of the two.
 //!
-//! Every slave can serve every key, so each names itself as the only primary, and its siblings as replicas
-//! and Sentinels. A client that loses its slave asks a sibling, and then uses that one. The slaves do not
-//! watch each other, so a sibling is always reported as healthy.
+//! Every slave can serve every key, so each names itself as the only primary, and its *siblings* (the other
+//! pairs that emulate the same deployment for the same namespace) as replicas and Sentinels. A client that
+//! loses its slave asks a sibling, and then uses that one. The slaves do not watch each other, so a sibling
+//! is always reported as healthy.
 
 use bytes::Bytes;
 use dkc_base::ids::NodeAddress;

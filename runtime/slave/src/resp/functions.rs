@@ -17,8 +17,8 @@ use super::settings::{Setting, SettingsByName};
 use super::{CommandResult, Resp, text};
 use crate::memory::MemoryShare;
 
-/// Limits the threads that run library code during `FUNCTION LOAD`. Such code can hang permanently in a
-/// pattern match.
+/// At most two threads of the process run library code for `FUNCTION LOAD` or `RESTORE`, because such code
+/// can hang permanently in a Lua pattern match. Further loads wait, and fail after `LOAD_MAX`.
 static LOADING: Semaphore = Semaphore::const_new(2);
 const LOAD_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
@@ -160,9 +160,12 @@ impl Resp {
         }
     }
 
-    /// Compiles and stores libraries under the policy `how`. Returns the name of the first library.
+    /// Compiles libraries and stores them in the cluster. If `how` is `flush`, all existing libraries are
+    /// deleted first. If it is `replace`, a library may overwrite another of the same name. Otherwise a
+    /// duplicate name is an error. Returns the name of the first library.
     async fn load(&self, sources: Vec<Bytes>, how: &[u8], share: &Arc<MemoryShare>) -> CommandResult {
-        // Run an empty script first. If the servers refuse scripts, the slave must not run Lua code either.
+        // Send an empty script to a server, to test whether the cluster allows scripts. If not, the load
+        // fails here, because compiling a library would run its Lua code in the slave.
         let nothing =
             self.script_operation(Box::new(Script { is_read_only: true, ..Script::default() }), false)?;
         self.run_script(nothing, share).await.map_err(|error| words_of(&error))?;

@@ -1,9 +1,10 @@
 //! Multiplexes the subscribers of one namespace on one pair. The servers see this *hub* as a single listener
-//! (`dkc_kv::channels`). One task long-polls the leader for messages as long as there are subscribers.
+//! (`dkc_kv::channels`). While there are subscribers, one task long-polls for messages at the leader of the
+//! tablet that holds the channels.
 //!
 //! *Invariant (P1):* a subscriber receives every message that is published between the confirmations of its
 //! subscribe and its unsubscribe, exactly once and in order. If the hub cannot guarantee that, it closes the
-//! connection.
+//! subscriber's connection.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -22,7 +23,8 @@ use super::answer::value_of;
 use super::inbox::{Inbox, PushItem};
 
 /// The size limit for a hub's *topics* (subscribed channels and patterns), each counted once per subscriber.
-/// All topics must fit into one query to the leader, which keeps them in memory.
+/// All topics must fit into one query to the leader, which keeps them in memory. A subscribe that would
+/// exceed the limit gets an error, and its connection is closed.
 const TOPICS_MAX_BYTES: usize = 32 * 1024 * 1024;
 /// The estimated overhead of a topic, in addition to its name.
 const TOPIC_BYTES: usize = 128;
@@ -124,16 +126,22 @@ struct Hub {
     topics: BTreeMap<Topic, HashMap<usize, Member>>,
     topics_bytes: usize,
     generation: u64,
-    /// The generation of the topic list that the leader has, or 0 if it has none.
+    /// The version (`generation`) of the hub's topic list that the leader has confirmed. If it is 0, the
+    /// leader has no list, and the next poll sends all topics instead of only the changes.
     known: u64,
     reached: Option<u64>,
     /// The topics whose subscriber count has changed since the leader's last reply.
     changed: BTreeSet<Topic>,
-    /// The subscribe and unsubscribe requests that wait for the leader's next reply.
+    /// The requests that wait for the reply to the next poll. That poll tells the leader of the subscribes,
+    /// and the reply confirms them. The unsubscribes are not sent yet. They only wait to learn the leader's
+    /// current message position from the reply, and then move to `draining`.
     asked: Vec<Change>,
-    /// The unsubscribes that wait until all messages up to a position have been delivered.
+    /// The unsubscribes that are not applied yet, each with the leader's message position just after the
+    /// client asked. The subscriber stays subscribed until the hub has delivered all messages up to that
+    /// position.
     draining: VecDeque<(u64, Change)>,
-    /// The unsubscribes that are applied locally and wait for the leader's confirmation.
+    /// The unsubscribes whose subscribers have been removed from `topics`. The next poll reports that to the
+    /// leader, and the clients get their confirmations after its reply.
     ended: Vec<Change>,
 }
 
@@ -250,7 +258,8 @@ impl Hub {
         self.ended.push(change);
     }
 
-    /// Closes all subscribers, so that they learn that messages may have been lost.
+    /// Disconnects all subscribers of the hub, so that the clients learn that messages may have been lost.
+    /// Pending requests fail with `error`.
     fn give_up(&mut self, namespace: &Namespace, error: RouteError) {
         tracing::warn!(%namespace, %error, "subscribers closed");
         let lost = std::mem::replace(

@@ -11,7 +11,8 @@ use tokio::sync::Notify;
 
 use crate::memory::MemoryShare;
 
-/// The size limit for the queued messages, not counting the newest one. A client above it is disconnected.
+/// If a message arrives while more than this many bytes are already queued for a client, the slave drops the
+/// queue and disconnects the client. A single message may therefore be larger.
 const WAITING_MAX_BYTES: usize = 32 * 1024 * 1024;
 /// [`Inbox::take`] stops after the message that reaches this size, which bounds one write to the client.
 const TAKEN_BYTES: usize = 64 * 1024;
@@ -22,7 +23,8 @@ pub enum PushItem {
         /// The pattern that matched the channel, for a pattern subscription.
         pattern: Option<Bytes>,
         message: Arc<Message>,
-        /// This subscriber's part of the message's memory, which all receivers share.
+        /// The bytes that are charged to this subscriber's memory budget. The subscribers of a topic share
+        /// one copy of the message, so each is charged a fraction of it.
         counted_bytes: usize,
     },
     /// A line of `MONITOR`.
@@ -89,8 +91,8 @@ impl Inbox {
         self.changed.notify_one();
     }
 
-    /// Removes and returns the oldest messages, if there are any. Returns `None` once the inbox is closed and
-    /// empty.
+    /// Removes and returns the oldest messages, up to about [`TAKEN_BYTES`]. The list is empty if none are
+    /// queued. Returns `None` once the inbox is closed and empty.
     pub fn take(&self) -> Option<Vec<PushItem>> {
         let mut waiting = self.waiting.lock();
         let (mut letters, before) = (Vec::new(), waiting.bytes);

@@ -44,7 +44,8 @@ fn bytes(name: &str, count: u64) -> String {
     format!("{name}:{count} {name}_human:{human} ")
 }
 
-/// The figures of the selected database. Each is `None` if it was not needed or the cluster did not answer.
+/// The figures of the selected database. Each is `None` if no requested section needs it or the cluster did
+/// not answer in time. `quota` is also `None` if the database has no quota.
 #[derive(Clone, Copy)]
 struct DatabaseFigures {
     /// The quota and the number of evicted keys.
@@ -88,7 +89,8 @@ impl Resp {
                 service.traffic.blocked()
             ),
             ("Memory", _) => memory_fields(figures),
-            // Every acknowledged write is already durable.
+            // Report that nothing is waiting to be saved, because every acknowledged write is already
+            // durable.
             ("Persistence", _) => format!(
                 "loading:0 async_loading:0 rdb_changes_since_last_save:0 rdb_bgsave_in_progress:0 \
                  rdb_last_save_time:{} rdb_last_bgsave_status:ok aof_enabled:1 aof_rewrite_in_progress:0 \
@@ -111,7 +113,8 @@ impl Resp {
             // Monitoring tools require exactly three numbers in this line, so the size is a separate field.
             ("Keyspace", Some((records @ 1.., bytes))) => {
                 let expiry = figures.expiry.unwrap_or_default();
-                // Flushed keys count as expiring until they are swept.
+                // Cap the number of expiring keys at the number of keys. After a flush, the servers still
+                // count the flushed keys as expiring until they have removed them in the background.
                 let (expiring, ttl_ms) = (expiry.expiring.min(records), expiry.average_ttl_ms(now_ms));
                 format!(
                     "db{}:keys={records},expires={expiring},avg_ttl={ttl_ms} keyspace_bytes:{bytes}",
@@ -156,8 +159,9 @@ impl Resp {
     }
 }
 
-/// With a quota, `used_memory` is the part of it that is in use, because alerts divide it by `maxmemory`.
-/// Without one, it is the slave's resident memory.
+/// Returns the fields of `INFO memory`. If the database has a quota, `used_memory` is the size of its data
+/// and `maxmemory` is the quota, because alerts divide one by the other. Without a quota, `used_memory` is
+/// the slave's resident memory.
 fn memory_fields(DatabaseFigures { quota, counted, .. }: DatabaseFigures) -> String {
     let resident = resident_bytes();
     let peak = getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| usage.max_rss() as u64 * 1024);

@@ -10,7 +10,7 @@ use super::{CommandResult, Resp, text};
 use crate::activity::{CommandTime, SlowEntry};
 use crate::protocol::CommandTarget;
 
-/// The only event of the latency monitor.
+/// The only event name that `LATENCY` reports. Redis has further ones, such as `fork`.
 const EVENT: &str = "command";
 
 fn integer(number: u64) -> Value {

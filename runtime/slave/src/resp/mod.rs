@@ -69,7 +69,8 @@ use crate::upstream::Dialect;
 
 const NOAUTH: &str = "NOAUTH Authentication required.";
 const SYNTAX: &str = "ERR syntax error";
-/// The size limit for a command before the login. Redis applies the same limit to each argument.
+/// Before the login, the slave closes a connection whose incomplete command would exceed this size. Redis
+/// applies the same limit to each argument.
 const BEFORE_LOGIN_MAX_BYTES: usize = 16 * 1024;
 const NO_ROOM: &str = "OOM command not allowed: no memory for it in this slave (slave_memory_bytes)";
 
@@ -98,37 +99,41 @@ pub(super) struct Resp {
     service: Arc<Service<Resp>>,
     admission: Admission,
     meter: Meter,
-    /// The name of the command that was parsed last. It is empty if that was refused.
+    /// The name of the command that was parsed last, for statistics. It is empty if the command was invalid
+    /// or was refused at once, for example by the ACL check.
     command: &'static str,
     parser: Parser,
     version: Version,
     namespace: Namespace,
     /// The selected database.
     database: u32,
-    /// A bit mask of the databases whose namespaces the servers are known to accept under this slave's
-    /// certificate.
+    /// Bit N is set once the slave knows that its certificate allows the namespace of database N. `SELECT`
+    /// then skips asking a server.
     databases_allowed: u32,
     client: Arc<Client>,
     /// The ACL user and its name, or `None` for the user `default`.
     user: Option<(String, Arc<User>)>,
     tracking: Option<Tracking>,
-    /// The command that waits until [`Alone::Prepare`] has run, with its raw arguments.
+    /// A parsed command and its raw arguments, set aside while [`Alone::Prepare`] does the waiting that the
+    /// command needs, for example for the end of `CLIENT PAUSE`.
     held: Option<Box<(Vec<Bytes>, dkc_resp::Request)>>,
     /// The seed for commands that need random numbers, such as `SPOP`.
     seed: u64,
     transaction: Transaction,
-    /// The replies that are still owed for a deferred `WATCH` and the requests after it (see `watch.rs`).
+    /// Counts the replies that the slave holds back while it defers a `WATCH`: those to the `WATCH`, and to
+    /// the `MULTI` and queued commands after it (see `watch.rs`).
     preamble: Preamble,
     /// A parsed request that waits until the deferred `WATCH` before it has run.
     postponed: Option<Box<ParseOutcome<Resp>>>,
     /// Present while the connection has subscriptions.
     subscriber: Option<Subscriber>,
     unanswered: ReplySuppression,
-    /// `CLIENT REPLY` suppresses the reply to the command that was parsed last.
+    /// True if `CLIENT REPLY` suppresses the reply to the command that was parsed last.
     is_unheard: bool,
     /// Partial results of a multi-key command that continues in the next batch.
     gathered: Vec<Value>,
-    /// The number of elements that are still missing from an array whose header has been written.
+    /// The number of elements that the slave has yet to write for an `MGET` across slots, after the array's
+    /// header. It is 0 between such replies.
     elements_left: usize,
     is_closing: bool,
 }
@@ -141,13 +146,15 @@ pub(super) enum Answer {
     /// The reply is the outcome of a single command.
     One {
         is_read: bool,
-        /// The command counts keys, so a missing key gives 0 instead of nil.
+        /// True for `DEL` or `UNLINK` of one key, whose reply for a missing key is 0 instead of nil.
         is_count: bool,
     },
-    /// The reply combines the outcomes of this number of commands.
+    /// The request, such as an `MGET` across slots, was split into one command per key. The fields say how to
+    /// combine the outcomes into one reply, and how many commands there are.
     Gathered(ReplyAggregation, usize),
-    /// The reply to a barrier, such as a script or a transaction, which is built from the outcome of its
-    /// single command.
+    /// The reply to a *barrier*: a request, such as a script or a transaction, that runs after all earlier
+    /// commands of its batch and before all later ones. The reply is built from the outcome of its single
+    /// command.
     Barrier {
         form: Form,
         is_heard: bool,
@@ -170,8 +177,8 @@ pub(super) enum Alone {
         in_pairs: bool,
     },
     Server(dkc_resp::Request),
-    /// Does the waiting that the command in `Resp::held` needs before it can run. The argument lists the keys
-    /// to register for `CLIENT TRACKING`.
+    /// Prepares the command in `Resp::held`: waits for the end of `CLIENT PAUSE`, reloads outdated ACL users
+    /// and function libraries, and registers the given keys for `CLIENT TRACKING`.
     Prepare(Vec<Bytes>),
     Watch {
         keys: Vec<Bytes>,
@@ -182,7 +189,8 @@ pub(super) enum Alone {
     Subscription(Subscription),
 }
 
-/// The commands of a request on several keys. Every batch clones it, so a clone must not copy the commands.
+/// The commands of a request on several keys. Every batch clones this iterator, so the clones share one list
+/// of commands instead of copying it.
 #[derive(Clone)]
 pub(super) struct Many {
     commands: Arc<Vec<Command>>,
@@ -320,8 +328,8 @@ impl Protocol for Resp {
         Flow::Stop
     }
 
-    /// Counts an error for every command, because Redis clients read one reply per command before they report
-    /// any.
+    /// Discards the commands in the input, and counts one error reply for each. A single error would not do,
+    /// because Redis clients read one reply per pipelined command before they report any error.
     fn skip(&mut self, input: &mut BytesMut) -> usize {
         let mut count = usize::from(self.held.take().is_some() | self.postponed.take().is_some());
         loop {
@@ -358,7 +366,8 @@ impl Protocol for Resp {
         self.subscriber.is_some() || self.client.inbox.get().is_some()
     }
 
-    /// Another client may redirect its invalidations to a RESP3 connection at any time.
+    /// Every RESP3 connection must watch for pushes, because another client can name it in
+    /// `CLIENT TRACKING ... REDIRECT` at any time.
     fn may_get_pushes(&self) -> bool {
         self.version == Version::Three
     }
@@ -606,7 +615,9 @@ impl Resp {
     }
 
     fn operation(&mut self, operation: Operation) -> ParseOutcome<Resp> {
-        // A message may announce earlier writes to any tablet, so `PUBLISH` becomes a barrier.
+        // A subscriber may react to a message by reading keys that the publisher wrote just before, on any
+        // tablet. `PUBLISH` must therefore wait for all earlier commands, and is not treated as a single-key
+        // command.
         let is_single = operation.keys().nth(1).is_none() && !matches!(operation.act, Act::Publish(_));
         if is_single {
             let is_read = !operation.act.is_write();
@@ -619,7 +630,8 @@ impl Resp {
         }
         if self.is_in_one_slot(operation.keys()) {
             // A batch orders ordinary commands by their single key. This one has several keys or is a
-            // `PUBLISH`, so `as_barrier` later turns it into a barrier.
+            // `PUBLISH`, so `as_barrier` later turns it into a barrier, which keeps its order with all other
+            // commands.
             return ParseOutcome::Alone(Alone::Operation(operation));
         }
         let Some((operations, gather)) = operation.split() else { return self.refused(self.cross_slot()) };

@@ -10,12 +10,13 @@ pub(super) enum ReplySuppression {
     #[default]
     None,
     All,
-    /// This number of commands.
+    /// The replies to this many further commands are suppressed.
     Some(u8),
 }
 
 impl ReplySuppression {
-    /// Applies `CLIENT REPLY`. This runs before that command's own reply, so `SKIP` suppresses two replies.
+    /// Applies `CLIENT REPLY`. `SKIP` suppresses two replies: the reply to `CLIENT REPLY SKIP` itself, which
+    /// is not yet written, and the reply to the next command.
     pub fn choose(&mut self, replies: Replies) {
         *self = match replies {
             Replies::On => ReplySuppression::None,

@@ -17,13 +17,13 @@ use super::scan_positions::ScanPosition;
 use super::{Resp, as_command};
 use crate::keys::slot_of_row;
 
-/// The most tablet reads for one `SCAN` call. A call may therefore return no keys and still have a next
-/// cursor.
+/// The most tablet reads for one `SCAN` call. At the limit, the call returns the keys that it has found,
+/// possibly none, and a cursor from which the client continues.
 const REPLIES_MAX: usize = 64;
-/// The most keys that one `SCAN` call returns, and the page size for `KEYS` and for the search for a cursor's
-/// position. A tablet returns no more keys at once.
+/// The most keys that one `SCAN` call returns. A larger `COUNT` is reduced to it, because a tablet returns no
+/// more keys at once. It is also the page size for `KEYS` and for the search for a cursor's position.
 const COUNT_MAX: u32 = 10_000;
-/// The number of keys from which `RANDOMKEY` picks one.
+/// `RANDOMKEY` reads up to this many consecutive keys, and picks one of them.
 const DRAWN_KEYS: u32 = 1000;
 /// `KEYS` fails only if it finds more than this many keys and they also exceed `ANSWER_MAX_BYTES`.
 const KEYS_OF_ANY_LENGTH: usize = 100_000;
@@ -81,7 +81,8 @@ impl Resp {
         Ok(Value::texts(found))
     }
 
-    /// Returns one of the first keys after a random slot, wrapping around at the end.
+    /// Implements `RANDOMKEY`. It reads a page of keys, starting at a random slot, and returns a random key
+    /// of that page. If no key follows that slot, it starts over at the first slot.
     pub(super) async fn random_key(&self) -> Result<Value, RouteError> {
         let slot = (dkc_platform::random::unique_u64() % u64::from(SLOTS)) as u32;
         for mut after in [Some(Cursor { slot, hash: 0 }.row()), Some(Bytes::new())] {
@@ -119,14 +120,16 @@ impl Resp {
         Ok((found, Some(next)))
     }
 
-    /// Returns the cursor for a scan position, and remembers the position.
+    /// Returns the numeric cursor for continuing a scan after the row `after`. Unless that is the start of a
+    /// slot, the slave remembers the row, which does not fit into the cursor.
     fn cursor(&self, after: Bytes, last: Option<&Bytes>) -> Cursor {
         let slot = slot_of_row(&after);
         if after == (Cursor { slot: slot.0.into(), hash: 0 }).row() {
             return Cursor { slot: slot.0.into(), hash: 0 };
         }
-        // The cursor holds a hash of the last returned key, by which another slave finds the position. If no
-        // key was returned, that slave restarts the slot.
+        // The cursor holds a hash of the last returned key, by which another slave finds the position. If
+        // this call returned no key, the hash matches none, and the other slave scans the slot from its
+        // start.
         let cursor =
             last.map_or_else(|| Cursor::behind(slot, &after), |key| Cursor::behind(self.slot(key), key));
         self.service.common.places.note(&self.namespace, cursor, ScanPosition::Behind(after));

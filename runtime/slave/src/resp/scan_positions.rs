@@ -1,6 +1,7 @@
 //! Remembers the scan positions of `SCAN` cursors. Clients expect a cursor to be a number, which has no room
-//! for a key. It holds only the slot and a hash of the last returned key. The slave that issued the cursor
-//! remembers the exact position. Without that entry, a slave searches the slot for the key (see `scan.rs`).
+//! for a key. The number holds only the slot and a hash of the last returned key. The slave that issued the
+//! cursor remembers the exact position. Without that entry, a slave searches the slot for the key (see
+//! `scan.rs`).
 
 use std::collections::{HashMap, VecDeque};
 
@@ -18,7 +19,8 @@ const BYTES_MAX: usize = 1024 * 1024;
 pub enum ScanPosition {
     /// The scan continues after this row.
     Behind(Bytes),
-    /// The search for the last returned key has reached this row without finding it.
+    /// The exact position is not known yet. The slave is searching the cursor's slot for the key whose hash
+    /// is in the cursor, and the next `SCAN` resumes that search after this row.
     Sought(Bytes),
 }
 

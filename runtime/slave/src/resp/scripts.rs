@@ -18,15 +18,18 @@ use super::Resp;
 use crate::batch::names_publish;
 use crate::memory::MemoryShare;
 
-/// The size limit for the script cache of one pair. The least used scripts are evicted first.
+/// The size limit for the script cache of one pair. Beyond it, the cache evicts scripts. It prefers rarely
+/// used ones, but promises no strict order. `EVALSHA` of an evicted script fails with `NOSCRIPT`.
 const KEPT_MAX_BYTES: u64 = 16 * 1024 * 1024;
 const KEPT_USUALLY: usize = 100;
 /// The estimated overhead of a cached script, in addition to its source.
 const ENTRY_BYTES: u64 = 200;
-/// The size limit for a script, because it is compiled on a thread that also serves other connections.
+/// Larger scripts are refused, because the slave compiles a script on a thread that also serves other
+/// connections.
 const SOURCE_MAX_BYTES: usize = 1024 * 1024;
 
-/// The number of scripts and libraries for which the result of `names_publish` is cached.
+/// The most scripts and libraries for which a pair caches whether their source contains `PUBLISH`. After an
+/// eviction, the slave searches the source again.
 const SEARCHED_MAX: usize = 1024;
 
 struct BySize;
@@ -59,7 +62,8 @@ impl Scripts {
 
     /// Returns whether the source contains `PUBLISH`. The result is cached.
     pub fn names_publish(&self, script: &Script) -> bool {
-        // In a transaction, only the first call of a script has the source.
+        // If a transaction calls a script several times, only the first call carries the source. The result
+        // for that call covers the later ones.
         if script.source.is_empty() {
             return false;
         }
@@ -135,7 +139,8 @@ impl Resp {
         Ok(self.end_script(answer, share).await)
     }
 
-    /// Publishes the messages that the script's tablet could not publish, and returns the script's result.
+    /// Returns the script's result, after publishing the pub/sub messages that the script left to the slave
+    /// because the channels are in another slot. Returns an error instead if one of them fails.
     pub(super) async fn end_script(&self, answer: Value, share: &Arc<MemoryShare>) -> Value {
         self.tell_monitors_of_script(&answer);
         let (returned, unpublished) = Script::unpack(answer);

@@ -1,8 +1,8 @@
 //! Caches the ACL users or the function libraries of a pair's namespace (`dkc_resp::settings`). They are read
 //! on demand, so a pair that uses neither causes no load on the servers.
 //!
-//! *Invariant:* a command uses a copy that is at most [`FRESH`] old and includes every change made through
-//! this pair.
+//! *Invariant:* a command uses a cached copy only if it is less than [`FRESH`] old, and otherwise reads from
+//! the cluster first. The copy includes every change made through this pair.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use super::{CommandResult, Resp, as_command};
 use crate::protocol::Service;
 
 const FRESH: Duration = Duration::from_secs(1);
-/// The most attempts of a change that conflicts with concurrent changes.
+/// The most attempts to change the users or libraries while other clients change them too. After that, the
+/// client gets `TRYAGAIN`.
 const ATTEMPTS_MAX: usize = 16;
 
 /// A value that is stored as text in one field of a hash, such as a user or a library.
@@ -42,8 +43,9 @@ struct SettingsSnapshot<T> {
 #[derive(Default)]
 pub struct Settings<T> {
     last: Mutex<Option<SettingsSnapshot<T>>>,
-    /// Makes callers take turns to read from the cluster. A caller reuses another's result only if that read
-    /// began after its own call. A caller that has waited for `FRESH` goes ahead without the lock.
+    /// Makes callers take turns to read from the cluster, so that waiting callers can share one read. A
+    /// caller reuses another's result only if that read began after its own call. After waiting one second
+    /// (`FRESH`) for the lock, a caller reads without it.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -97,8 +99,8 @@ impl<T: Setting> Settings<T> {
         Ok((version, all))
     }
 
-    /// Runs the actions on the hash as a transaction. Returns no replies if `version` is given and does not
-    /// match.
+    /// Runs the actions as one transaction on the hash that stores the users or libraries. If `version` is
+    /// given and the hash has a different version, nothing runs and the result is empty.
     async fn run(
         service: &Service<Resp>,
         version: Option<u64>,

@@ -70,7 +70,8 @@ async fn filled(inbox: &Option<Arc<Inbox>>) {
 
 impl Resp {
     /// Returns the special reply that a subscribed RESP2 client gets, or `None` if the command runs normally.
-    /// RESP2 cannot distinguish replies from messages, so it allows only a few commands while subscribed.
+    /// A RESP2 client cannot distinguish replies from messages, so while it is subscribed, most commands get
+    /// an error and `PING` gets a reply in the form of a message.
     pub(super) fn answer_to_subscriber(&self, words: &[Bytes], request: &Request) -> Option<Value> {
         if self.subscriber.is_none()
             || self.version == Version::Three

@@ -24,16 +24,19 @@ pub struct Tracking {
     keeper: Arc<dyn InvalidationSink>,
     /// True for `OPTIN`, false for `OPTOUT`, and `None` if all reads are tracked.
     opts_in: Option<bool>,
-    /// `CLIENT CACHING` has been sent, and applies to the next command or transaction.
+    /// True if the client has sent `CLIENT CACHING`, which turns tracking on (`OPTIN`) or off (`OPTOUT`) for
+    /// its next command or transaction.
     has_opted: bool,
-    /// For `BCAST`, the prefixes and the sources of the invalidations. Reads are then not tracked.
+    /// In `BCAST` mode, the key prefixes that the client tracks, and the polling tasks that report changed
+    /// keys. The slave then does not track the keys that the client reads.
     broadcast: Option<(Vec<Bytes>, Sources)>,
 }
 
-/// The broadcast of each database that the client has used while it was tracking.
+/// Keeps the `BCAST` polling task alive for each database that the client has selected while it was tracking.
 type Sources = BTreeMap<Namespace, Arc<Broadcast>>;
 
-/// The most prefixes of one client. Each changed key is compared with all of them.
+/// The most `BCAST` prefixes of one client, because each changed key is compared with all of them. A
+/// `CLIENT TRACKING` that would exceed it is refused.
 const PREFIXES_MAX: usize = 1024;
 
 struct Receiver(Arc<Inbox>);
@@ -102,7 +105,8 @@ impl Resp {
                 let broadcast =
                     if is_broadcast { Some(self.join_broadcast(prefixes, &keeper).await?) } else { None };
                 // Replacing the tracking state stops the invalidations for keys that were read earlier, so
-                // invalidate all of them now.
+                // tell the client now to drop its whole cache. That is not needed from `BCAST` to `BCAST`,
+                // which keeps the earlier prefixes.
                 if self.tracking.as_ref().is_some_and(|before| before.broadcast.is_none() || !is_broadcast) {
                     keeper.invalidate(None);
                 }
@@ -203,8 +207,8 @@ impl Resp {
         ])
     }
 
-    /// Returns the keys that the client may cache after this command. Call it exactly once per command,
-    /// because it consumes `CLIENT CACHING`.
+    /// Returns the keys that the slave must track for this command, because the client may cache their
+    /// values. Call it exactly once per command, because it uses up a preceding `CLIENT CACHING`.
     pub(super) fn keys_to_track(&mut self, request: &Request) -> Vec<Bytes> {
         let Some(tracking @ Tracking { broadcast: None, .. }) = &mut self.tracking else { return Vec::new() };
         let operations = match request {
@@ -228,7 +232,7 @@ impl Resp {
 
     /// Registers the keys for invalidations, locally and with the servers. It sends a plain get with
     /// `is_tracked` for each key, which makes the server track a key of any type. If a registration fails,
-    /// all keys of the client are invalidated.
+    /// the slave tells the client to drop its whole cache.
     pub(super) async fn track(&self, keys: Vec<Bytes>) {
         let (Some(Tracking { keeper, .. }), tracked) = (&self.tracking, &self.service.near.own.tracked)
         else {

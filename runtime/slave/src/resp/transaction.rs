@@ -1,11 +1,13 @@
 //! Implements `MULTI`, `EXEC` and `DISCARD`. The slave queues the commands and sends them to their tablet as
-//! one log entry. All keys of a transaction, including the watched keys, must be in one slot.
+//! one command, which takes one log entry if it writes or has watched keys. All keys of a transaction,
+//! including the watched keys, must be in one slot.
 //!
-//! Commands that the slave executes itself, such as `SELECT`, run before or after that entry, according to
-//! their position in the queue. In a one-slot namespace, commands on all keys are part of the entry.
+//! The slave executes some commands itself, such as `SELECT`. They run before that entry if no key is watched
+//! and no command on keys precedes them, and otherwise after it. If a namespace keeps all keys in one slot
+//! and the pair has no upstream, commands on all keys, such as `FLUSHDB`, are part of the entry.
 //!
-//! *Invariant:* no part of a transaction is applied before `EXEC`. The entry is then applied completely or
-//! not at all.
+//! *Invariant:* no queued command changes a key before `EXEC`. The entry is then applied completely or not at
+//! all.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -33,10 +35,12 @@ pub(super) const QUEUED: Value = Value::Word(Bytes::from_static(b"QUEUED"));
 pub(super) struct Transaction {
     is_open: bool,
     is_spoiled: bool,
-    /// A command was refused with `CROSSSLOT`. `EXEC` repeats that error, since some clients show no other.
+    /// True if a command was refused with `CROSSSLOT` when it was queued. The error of `EXEC` then includes
+    /// that text, because some clients show only the error of `EXEC`.
     has_crossed_slots: bool,
-    /// A command that the slave executes after the log entry, such as `SELECT`, has been queued. No further
-    /// command on keys can be queued, because it would run before that one.
+    /// True once `SELECT` or a command on several slots, such as `KEYS`, has been queued after a `WATCH` or a
+    /// command on keys. The slave runs it after the transaction's log entry. It therefore refuses further
+    /// commands on keys, which would be part of the entry and so run out of order.
     is_sealed: bool,
     queue: Vec<QueuedCommand>,
     /// The size of the queued commands, without `restored_bytes`.
@@ -98,8 +102,8 @@ impl Transaction {
         self.watched.drain(first..).map(|(key, _)| key).collect()
     }
 
-    /// Returns whether `EXEC` needs only one command for a tablet, possibly followed by pub/sub messages that
-    /// the slave publishes.
+    /// Returns whether the slave can execute `EXEC` by sending exactly one command to a tablet, and possibly
+    /// publishing pub/sub messages afterwards. Such an `EXEC` can join a batch.
     pub fn is_one_command(&self) -> bool {
         let is_for_tablet = |queued: &QueuedCommand| !matches!(queued, QueuedCommand::Known(_));
         let is_for_slave = |queued: &QueuedCommand| matches!(queued, QueuedCommand::Server(_));
@@ -118,7 +122,8 @@ impl Transaction {
             && self.operations().next().is_none()
     }
 
-    /// Ends the transaction and returns its command, if `is_one_command`.
+    /// Empties the transaction, and returns it as one command with the description of how to build its reply.
+    /// Returns `None` and changes nothing unless `is_one_command` is true.
     pub fn take_as_command(&mut self, namespace: &Namespace) -> Option<(Command, Form)> {
         if !self.is_one_command() {
             return None;
@@ -137,7 +142,8 @@ impl Transaction {
                 QueuedCommand::Matching { operation, pattern, in_pairs } => {
                     (Some(operation), Form::Matching { pattern, in_pairs })
                 }
-                // A transaction without keys runs in the slot of the channels.
+                // A transaction without keys is sent to the slot of the pub/sub channels, so its `PUBLISH`
+                // commands can be part of it.
                 QueuedCommand::Message(message) if first_key.is_none() => {
                     (Some(Operation { key: channels::KEY, act: Act::Publish(message) }), Form::Plain)
                 }
@@ -150,8 +156,9 @@ impl Transaction {
         let key = Key { namespace: namespace.clone(), bytes: first_key.unwrap_or(channels::KEY) };
         let (operations, form) =
             (Operations { key, watched: Some(watched), all }, Form::Transaction(forms.into()));
-        // Send a transaction with messages as a write. The reply of a read may be dropped and fetched again,
-        // which would lose the results that the slave appends for the messages.
+        // If the slave has to publish messages after the transaction, send it as a write even if it only
+        // reads. The slave appends the results of `PUBLISH` to the tablet's reply, and would lose them if it
+        // dropped and fetched that reply again, as it may for a read.
         let command = if form.has_messages() {
             Command::Write(Write::Operations(Box::new(operations)))
         } else {
@@ -203,7 +210,8 @@ impl Resp {
             dkc_resp::Request::Blocking(blocking) => QueuedCommand::Operation(blocking.operation),
             dkc_resp::Request::Known(value) => {
                 // `ECHO` and `PING` keep their argument until `EXEC`, so it counts towards the transaction's
-                // size limit. As with an operation, only the commands that follow can be refused for it.
+                // size limit. The limit is checked before a command is counted, so only later commands can be
+                // refused because of this one.
                 let answer = self.queue(QueuedCommand::Known(value));
                 self.transaction.queued_bytes += bytes;
                 return answer;
@@ -325,8 +333,9 @@ impl Resp {
         self.write(&Value::Array(answers), output);
     }
 
-    /// Builds the replies to the queued commands in order. `values` holds the tablet's answers. Messages and
-    /// the slave's own commands are executed here.
+    /// Builds the replies to the queued commands in order. `values` holds the tablet's answers. This also
+    /// executes the queued `PUBLISH` commands and the commands that the slave handles itself, such as
+    /// `SELECT`.
     async fn answers(
         &mut self,
         queue: Vec<QueuedCommand>,

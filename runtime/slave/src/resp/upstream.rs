@@ -77,8 +77,8 @@ impl Dialect for RedisDialect {
         put(&[b"ROLE"], out);
     }
 
-    /// Assumes a primary if `ROLE` fails, because `ROLE` is in the ACL category `@dangerous`, which many
-    /// users lack.
+    /// If the server answers `ROLE` with an error, the slave assumes that it is a primary. `ROLE` is in the
+    /// ACL category `@dangerous`, which many Redis users may not run.
     fn is_primary(&self, input: &mut BytesMut) -> Result<Option<bool>, String> {
         let read = parse(input, 0)?;
         Ok(taken(input, read)
@@ -96,8 +96,8 @@ impl Dialect for RedisDialect {
     fn asked(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String> {
         let read = parse_many(input, 0, ASKED_ANSWERS)?;
         let Some(mut all) = taken(input, read) else { return Ok(None) };
-        // The upstream has no such database, so it lacks the key. The other replies describe a different
-        // database.
+        // `SELECT` failed, because the upstream has no such database, so the key counts as missing. The
+        // remaining replies come from the previously selected database and must be ignored.
         if is_no_database(&all[0]) {
             return Ok(Some(Lookup::Nothing));
         }

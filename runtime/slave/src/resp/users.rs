@@ -1,8 +1,8 @@
 //! Implements `ACL`, and enforces the rights of a connection that has logged in as a named user.
 //!
-//! *Invariant:* such a connection runs no command and receives no message under a copy of its rights that is
-//! older than one second (`FRESH` in `settings.rs`). It is closed if its user has been deleted or cannot be
-//! read.
+//! *Invariant:* before such a connection runs a command or receives a message, the slave reloads its rights
+//! if the cached copy is one second old or more (`FRESH` in `settings.rs`). The slave closes the connection
+//! if the user has been deleted or cannot be read from the cluster.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -85,8 +85,8 @@ impl Resp {
         Ok(self.admission.count_user_login(user.is_some()))
     }
 
-    /// Returns whether the connection's ACL user matches the pair's cached copy, and that copy is recent
-    /// enough to use.
+    /// Returns whether the connection can use its ACL rights without reloading them: the pair read its users
+    /// less than a second ago, and the connection has that version of its user. Always true for `default`.
     pub(super) fn is_user_fresh(&self) -> bool {
         let Some((name, user)) = &self.user else { return true };
         self.service
@@ -96,8 +96,8 @@ impl Resp {
             .is_some_and(|all| all.get(name).is_some_and(|now| Arc::ptr_eq(now, user)))
     }
 
-    /// Refreshes the connection's ACL user. Returns false if the connection must close, because the user is
-    /// gone, cannot be read, or may no longer use its subscriptions or `MONITOR`.
+    /// Reloads the connection's ACL user if its copy is outdated. Returns false if the connection must close,
+    /// because the user is gone, cannot be read, or may no longer use its subscriptions or `MONITOR`.
     pub(super) async fn renew_user(&mut self) -> bool {
         let Some((name, _)) = self.user.as_ref().filter(|_| !self.is_user_fresh()) else { return true };
         let common = &self.service.common;
@@ -114,7 +114,8 @@ impl Resp {
             self.is_closing = true;
             return false;
         };
-        // The queued commands were checked against the old rights, so the transaction must fail.
+        // If the rights have changed, make an open transaction fail at `EXEC`, because its queued commands
+        // were checked against the old rights.
         if self
             .user
             .replace((name.clone(), user.clone()))

@@ -1,13 +1,15 @@
 //! Implements `WATCH`, which reads the versions of keys for the next transaction.
 //!
-//! That read would have to wait for the earlier writes of a pipeline, and `EXEC` for the read. So a `WATCH`
-//! is deferred while the input goes on with `WATCH`, `MULTI` and queued commands. If `EXEC` comes next, the
-//! `WATCH` takes effect at the same moment as the transaction, and its keys need no check. After any other
-//! request, or at the end of the input, the versions are read.
+//! In a pipeline, that read would have to wait for the earlier writes, and `EXEC` would have to wait for the
+//! read. To save those round trips, the slave *defers* a `WATCH` while only `WATCH`, `MULTI` and queued
+//! commands follow it in the input. If `EXEC` comes next and needs just one command, the `WATCH` counts as
+//! taking effect at the same moment as the transaction, so its keys need no check. In any other case,
+//! including the end of the input, the slave reads the versions before it continues.
 //!
 //! *Invariant:* the reply to a `WATCH` is sent only after its versions were read or its transaction has run.
 //!
-//! *Invariant:* no command runs between a deferred `WATCH` and the transaction that drops it.
+//! *Invariant:* if a transaction skips the check of a deferred `WATCH`, no command of the connection has run
+//! between the two.
 
 use bytes::Bytes;
 use dkc_kv::{Command, Operations, Value};
@@ -20,7 +22,8 @@ use super::{Alone, Answer, Resp, as_command};
 use crate::output::Output;
 use crate::protocol::{ParseOutcome, Request};
 
-/// Counts the replies that are still owed for a deferred `WATCH` and the requests after it.
+/// Counts the replies that the slave holds back while it defers a `WATCH`: those to the `WATCH` commands, and
+/// to the `MULTI` and queued commands after them.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Preamble {
     watches: usize,

@@ -13,14 +13,14 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::dialect::{line, spoken};
 
-/// The size limit for the reply to `AUTH`.
+/// The login fails if the slave has read this many bytes of the reply to `AUTH` without finding a line end.
 const ANSWER_MAX_BYTES: usize = 4096;
 
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-/// Connects and logs in. If `access.sentinel` is set, a refused password is ignored, because a Sentinel need
-/// not have the password of its primary.
+/// Connects and logs in. `access.sentinel` is set if the server is a Sentinel that gets its primary's
+/// password. A refused password is then ignored, because a Sentinel often requires none.
 pub async fn open(address: &NodeAddress, access: &UpstreamAccess) -> Result<Box<dyn Stream>, String> {
     let stream = names::connect(address.host.as_str(), address.port)
         .await

@@ -1,5 +1,6 @@
-//! Reads keys from an upstream. A missing key and a failed lookup are never confused. A key that the upstream
-//! lacks may be marked as settled, after which it is never fetched. A key whose lookup failed must not be.
+//! Reads keys from an upstream, and strictly distinguishes a missing key from a failed lookup. If the
+//! upstream lacks a key, the slave may write the key's mark, a hidden key that stops all further fetches.
+//! After a failed lookup it must not, because the upstream may hold a value that would then be lost.
 
 use std::sync::atomic::Ordering;
 
@@ -18,8 +19,8 @@ impl Upstream {
             .nodes
             .exchange(&keys, |at, sent| self.dialect.ask(&keys[at], sent), |input| self.dialect.asked(input))
             .await;
-        // If the configured database does not exist, every key would look missing and could wrongly be marked
-        // as settled.
+        // If the upstream lacks the configured database, every key looks missing. Report an error instead, or
+        // the slave could permanently stop fetching keys that exist in the intended database.
         let first = self.nodes.first_database();
         let answers = if answers.is_ok() && self.has_database(first).await != Ok(true) {
             Err(format!("it has no database {first}"))
@@ -52,7 +53,7 @@ impl Upstream {
         held
     }
 
-    /// Fetches the keys that turned out to be collections, in a second exchange.
+    /// Fetches the keys that turned out not to be strings, such as hashes and lists, in a second round trip.
     async fn ask_collections(
         &self,
         keys: &[UpstreamKey],
@@ -84,7 +85,7 @@ impl Upstream {
 
     fn unpacked(&self, dump: Lookup) -> Result<Lookup, String> {
         let Lookup::Found { content: Content::String(payload), flags, left_ms } = dump else {
-            // The key was deleted after the first exchange.
+            // The key was deleted in the upstream between the first lookup and this second one.
             return Ok(Lookup::Nothing);
         };
         match self.dialect.unpack(&payload) {

@@ -9,7 +9,8 @@ pub(crate) use dkc_resp::topology::Topology;
 /// The client side of one protocol. Requests are pipelined, and each gets one reply, in order.
 ///
 /// The methods come in pairs. One appends a request to `out`, and the other removes its reply from `input`.
-/// The second returns `Ok(None)` while the reply is incomplete, and its outer error ends the connection.
+/// The second returns `Ok(None)` while the reply is incomplete. If it returns `Err`, the slave closes the
+/// connection to the upstream.
 pub(crate) trait Dialect: Send + Sync {
     /// Appends a request for a key's value, flags and TTL.
     fn ask(&self, key: &UpstreamKey, out: &mut BytesMut);
@@ -34,7 +35,8 @@ pub(crate) trait Dialect: Send + Sync {
         Ok(Some(false))
     }
 
-    /// Returns the request that asks a Sentinel about the named primary, or a cluster node about its cluster.
+    /// Returns the request that finds the upstream's primaries. With a name in `primary`, it asks a Sentinel
+    /// for that primary. With `None`, it asks a Redis Cluster node for the primaries of all slots.
     fn locate(&self, _primary: Option<&str>) -> BytesMut {
         BytesMut::new()
     }

@@ -1,8 +1,9 @@
 //! Finds the primaries of an upstream by asking its Sentinels or cluster nodes, and learns the addresses of
-//! the others from their answers.
+//! further Sentinels or nodes from their answers.
 //!
-//! Several of them are asked at once, and the answer with the highest Redis configuration epoch wins. One
-//! that was down or cut off during a failover still names the old primary, under a lower epoch.
+//! The slave asks several of them at once, and the answer with the highest Redis configuration epoch wins. A
+//! Sentinel or node that was down or cut off during a failover still names the old primary, under a lower
+//! epoch.
 
 use std::time::Duration;
 
@@ -17,10 +18,11 @@ use super::link::Link;
 /// The most Sentinels or cluster nodes that one refresh asks. This covers all Sentinels of a usual
 /// deployment.
 const ASKED_MAX: usize = 5;
-/// No more addresses are learned once this many are known.
+/// The most addresses of Sentinels or cluster nodes that the slave keeps. It ignores further ones.
 const KNOWN_MAX: usize = 64;
-/// For this long after a configuration epoch was seen, an answer with a lower one is treated as outdated.
-/// After that it is accepted, because an operator who sets up the Sentinels again resets the epoch.
+/// For this long after the last accepted answer, the slave rejects answers with a lower Redis configuration
+/// epoch as outdated. Then it accepts them, because an operator who sets up the Sentinels again resets the
+/// epoch.
 const EPOCH_MEMORY: Duration = Duration::from_secs(30);
 
 pub(super) struct Discovery {
@@ -43,8 +45,8 @@ impl Discovery {
         let seeds: Vec<_> = std::iter::once(address).chain(access.seeds.iter().cloned()).collect();
         let primary_name = access.sentinel.clone();
         let access = match &access.sentinel_password_file {
-            // The Sentinels have their own password, so a refusal must be an error. `open` ignores a refusal
-            // unless `sentinel` is cleared.
+            // The Sentinels have their own password, so a failed login must be an error. Clear `sentinel`,
+            // because `open` ignores a failed login while that field is set.
             Some(path) => UpstreamAccess {
                 user: access.sentinel_user.clone(),
                 password_file: Some(path.clone()),
@@ -65,8 +67,9 @@ impl Discovery {
         discovery
     }
 
-    /// Asks the first known Sentinels or cluster nodes, and updates the list of known ones. Returns the
-    /// answer with the highest configuration epoch, or the reason why there is none.
+    /// Asks the first [`ASKED_MAX`] known Sentinels or cluster nodes for the primaries, and updates the list
+    /// of known ones. Returns the answer with the highest configuration epoch, or the reason why there is
+    /// none.
     pub async fn newest_topology(&mut self) -> Result<Topology, String> {
         let asked = &self.known[..self.known.len().min(ASKED_MAX)];
         let answers = join_all(asked.iter().map(|link| self.ask(link))).await;
@@ -96,8 +99,8 @@ impl Discovery {
             self.known.retain(|link| kept.iter().any(|list| list.contains(&link.address)));
             self.learn(&peers);
         }
-        // Prefer a view that reports a failover, because so far only the Sentinel that leads it may know of
-        // it.
+        // Among the answers with the highest epoch, prefer an answer that reports a failover in progress. The
+        // Sentinel that leads the failover may be the only one that knows of it yet.
         let view = views.into_iter().min_by_key(|view| !view.is_failing_over);
         let view = view.ok_or_else(|| error.unwrap_or_default())?;
         self.accepted = Some((epoch, Instant::now()));

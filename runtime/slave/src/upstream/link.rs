@@ -1,8 +1,9 @@
 //! Manages the connection pool and the circuit breaker for one server of an upstream.
 //!
-//! *Invariant:* a caller waits at most [`ANSWER_MAX`] for a free connection, and at most that long for each
-//! round trip. While the server keeps failing, callers fail at once. Only one exchange after each pause tests
-//! whether the server is back.
+//! *Invariant:* a caller waits at most [`ANSWER_MAX`] for a free connection, and at most that long for its
+//! replies. If no connection is idle, it gets that time once more for TLS and once more for the login, where
+//! those are configured. While the server keeps failing, callers fail at once. After each pause, one caller
+//! may test whether the server is back.
 
 use std::time::Duration;
 
@@ -20,9 +21,11 @@ use super::dialect::Dialect;
 /// The timeout for one round trip to the upstream. Applications wait for it, so it is short.
 pub(super) const ANSWER_MAX: Duration = Duration::from_millis(250);
 /// The most concurrent exchanges with one upstream server. An *exchange* sends pipelined requests and reads
-/// their replies, on a connection of its own.
+/// their replies, on a connection of its own. A further exchange waits for its turn, and fails after
+/// [`ANSWER_MAX`].
 const EXCHANGES_MAX: usize = 8;
-/// The number of consecutive failures after which the circuit breaker opens.
+/// The number of consecutive failures at which the circuit breaker opens, so that requests to this server
+/// fail at once for a while.
 const FAILURES_MAX: u32 = 3;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -31,7 +34,8 @@ const READ_BYTES: usize = 16 * 1024;
 pub(super) struct Link {
     pub address: NodeAddress,
     access: UpstreamAccess,
-    /// If set, every exchange ends by checking in this dialect that the server is still a primary.
+    /// If set, the slave appends a role query (`ROLE`) in this protocol to every group of requests, and fails
+    /// the group if the server has become a replica.
     role_check: Option<&'static dyn Dialect>,
     last_connected: Mutex<Option<Instant>>,
     turns: Semaphore,
@@ -43,7 +47,7 @@ pub(super) struct Link {
 #[derive(Default)]
 struct Breaker {
     failures: u32,
-    /// Exchanges fail at once until this time.
+    /// The breaker is open until this time: requests fail at once, without contacting the server.
     until: Option<Instant>,
     pause: Duration,
     why: Option<String>,
@@ -114,7 +118,8 @@ impl Link {
                 return Err(breaker.why.clone().unwrap_or_default());
             }
         }
-        // A timeout here means that the slave is busy, so it does not count as a failure of the upstream.
+        // A timeout here means that the slave's other requests occupy all connections to this server. The
+        // circuit breaker does not count it as a failure of the upstream.
         let turn = tokio::time::timeout(ANSWER_MAX, self.turns.acquire()).await;
         let _turn = turn.map_err(|_| format!("{EXCHANGES_MAX} other questions are on their way"))?;
         // A new connection needs extra round trips for the TLS handshake and the login.
@@ -154,8 +159,9 @@ impl Link {
             self.idle.lock().push(stream);
             return Ok(answers);
         }
-        // The server may have closed an idle connection. Resending is safe, because the requests are
-        // idempotent: they set a key's whole state instead of modifying it.
+        // There was no idle connection, or it has failed, perhaps because the server closed it. Use a new
+        // one. Resending is safe, because the requests are idempotent: they read a key or set its whole
+        // state.
         let mut stream = open(&self.address, &self.access).await?;
         *self.last_connected.lock() = Some(Instant::now());
         let answers = exchange_on(&mut stream, sent, count, &read, self.role_check).await?;

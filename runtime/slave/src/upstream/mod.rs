@@ -1,24 +1,27 @@
 //! Migrates keys from an existing memcached or Redis, the *upstream* of a pair. If a command needs a key that
 //! the cluster lacks, the slave first copies the key from the upstream. The command then runs as usual.
 //!
-//! A key is *settled* once it has been written or deleted through a pair with an upstream. A *mark*, which is
-//! a hidden companion key in the same slot, records this. The upstream is not asked for a key that has a
-//! mark.
+//! When a client writes or deletes a key through a pair with an upstream, the slave also writes the key's
+//! *mark*, a hidden empty key in the same slot. A key that has a mark is *settled*: only the cluster's state
+//! counts for it, and no slave fetches it from the upstream again. Copying a key does not settle it. A pair
+//! can also *mirror* its writes, which means that it copies each written key back to the upstream.
 //!
 //! *Invariant:* a value from the upstream never replaces a later write and never revives a deleted key,
 //! whichever slaves are involved. The mark is written before the command that writes or deletes the key. A
 //! value from the upstream is stored only if neither the key nor its mark exists, and the log entry that
 //! stores it checks both.
 //!
-//! A plain set with a long TTL or none is the exception: its mark is written after it, but before the reply.
-//! In between, the key itself keeps the old value out. If the set fails, the old value remains available.
+//! An unconditional set with no TTL, or one of at least an hour, is the exception: the slave writes its mark
+//! after the set, but before the reply. In between, the upstream's old value cannot be stored, because the
+//! key exists. If the set fails, the key has no mark, so the old value can still be fetched.
 //!
 //! *Invariant:* an unresponsive upstream delays each round trip by at most [`link::ANSWER_MAX`]. A plain get
-//! then reports a miss, and any other command that needs the key is refused. A key whose value is needed but
-//! unknown is not settled.
+//! then reports a miss, and any other command that needs the key is refused. The slave writes no mark for a
+//! key that it failed to fetch, so a later command can still fetch it.
 //!
-//! Two simpler designs do not work. Deleting keys in the upstream instead of marking them would make a
-//! rollback impossible. Copying with a plain `add` would revive keys that were deleted in the meantime.
+//! Two simpler designs do not work. Deleting written keys in the upstream, instead of writing marks, would
+//! make it impossible to switch back to the upstream. Copying with a plain `add` would revive keys that were
+//! deleted in the meantime.
 
 mod access;
 mod asking;
@@ -56,31 +59,33 @@ use crate::statistics::{add, counters};
 /// The name suffix of the temporary key that holds a fetched memcached item with flags until it is renamed to
 /// its real key.
 const STAGED: &str = "arriving";
-/// The TTL of a mark, the hidden key that stops its key from being fetched again. A migration is expected to
-/// end within this time.
+/// The TTL of a mark, the hidden key which records that a client wrote or deleted a key. Once the mark has
+/// expired, a deleted key could be fetched from the upstream again, so a migration must end within this time.
 const MARK_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
-/// The most settled keys that a pair remembers, so that further commands on them need not read or write their
-/// marks.
+/// The most keys for which a pair remembers that they have a mark (a hidden record of a client's write). This
+/// cache saves reading or writing the mark for each command. When it is full, the pair empties it.
 const SETTLED_MAX: usize = 65_536;
-/// How long a pair remembers that a key is settled. The time is limited, because another slave may flush the
-/// namespace, including the marks.
+/// How long a pair trusts its cached knowledge that a key has a mark (a hidden record of a client's write).
+/// The time is limited, because another slave may flush the namespace, which deletes the marks too.
 const SETTLED_LIFE: Duration = Duration::from_secs(60);
-/// The most keys in one round trip to the upstream. With eight concurrent round trips, this bounds the values
-/// in memory.
+/// The most keys in one round trip to the upstream. More keys are split over several round trips. Each server
+/// has at most eight at once, so this bounds the number of values in transit.
 const EXCHANGE_KEYS_MAX: usize = 16;
-/// The shortest TTL with which a plain set may run before its key is marked as settled. Until the mark is
-/// written, only the new value keeps the upstream's old one out, so it must not expire first, even on a slow
-/// cluster.
+/// A set with at least this TTL, or none, runs before the slave writes the key's mark, the hidden key that
+/// stops fetches from the upstream. Until then, only the existence of the new value keeps the old one from
+/// being copied in. The value must therefore not expire before the mark is written, even on a slow cluster.
 const STAYS_MIN: Duration = Duration::from_secs(3600);
-/// The most attempts to mirror a key that other clients keep changing.
+/// The most attempts to copy a written key to the upstream. The slave repeats the copy if another client has
+/// changed the key meanwhile. After the last attempt, it counts the key in `upstream_unwritten`.
 const TELLS_MAX: usize = 3;
-/// The most attempts to copy a key that other clients are storing at the same time.
+/// The most attempts to copy a key from the upstream into the cluster. An attempt fails if another client
+/// writes or copies the key meanwhile. After the last one, the slave treats the key's fetch as failed.
 const ROUNDS_MAX: usize = 8;
 
 counters!(
     /// The counters of one upstream, in keys. The first four count the keys that were looked up, found,
-    /// stored in the cluster, and could not be fetched. The last two count the mirrored writes that succeeded
-    /// and failed.
+    /// stored in the cluster, and could not be fetched. The last two count the written keys that were, and
+    /// were not, copied back to the upstream.
     UpstreamCounters:
     upstream_asked,
     upstream_found,
@@ -101,7 +106,8 @@ pub(crate) struct Upstream {
     settled: Mutex<HashMap<Key, Instant>>,
     /// Caches whether each database other than 0 exists in the upstream.
     databases: Mutex<HashMap<u32, bool>>,
-    /// The upstream's error for the last mirrored write, if it refused that write.
+    /// The error with which the upstream refused the last write that the slave copied to it, for the status
+    /// report. `None` if it accepted that write.
     refusal: Mutex<Option<String>>,
     pub counters: Arc<UpstreamCounters>,
     started: Instant,
@@ -112,13 +118,16 @@ pub(crate) struct Upstream {
 /// The result of copying a set of keys from the upstream.
 #[derive(Default)]
 struct FetchReport {
-    /// The keys that may now be in the cluster.
+    /// The keys that are worth reading from the cluster again: it has the key, or a mark which says that a
+    /// client wrote or deleted the key.
     there: HashSet<Key>,
-    /// The keys that could not be copied or marked. A command that needs one of them is refused.
+    /// The keys for which the copy from the upstream, or the write of the key's mark, has failed. A command
+    /// that needs one of them is refused, unless it is a plain get.
     failed: HashMap<Key, RouteError>,
 }
 
-/// A key that may still have to be fetched from the upstream, and the name of the mark that would settle it.
+/// A key that the slave may still have to fetch from the upstream, because no client is known to have written
+/// or deleted it. `mark` is the name of the hidden key that would record such a write.
 struct UnsettledKey {
     key: Key,
     mark: Bytes,
@@ -171,8 +180,8 @@ impl Upstream {
         }
     }
 
-    /// Returns whether the key is internal to the migration: the mark of a settled key, or the temporary copy
-    /// of a fetched item.
+    /// Returns whether the key is internal to the migration: a mark, which records a client's write of
+    /// another key, or the temporary copy of a fetched item.
     pub fn is_own(key: &[u8]) -> bool {
         [UPSTREAM_MARK, STAGED].iter().any(|what| {
             let Some(rest) = key.strip_suffix(what.as_bytes()) else { return false };
@@ -185,9 +194,10 @@ impl Upstream {
         })
     }
 
-    /// Copies the keys that these commands read from the upstream, and marks the keys that they write as
-    /// settled, so that those are never fetched again. Plain sets with a long TTL or none are left to
-    /// `settle`. Returns one result per command. A command with an error must not be executed.
+    /// Call this before executing the commands. For each key that they read, it fetches the upstream's value
+    /// if necessary. For each key that they write, it writes a mark, the hidden key that stops further
+    /// fetches. It skips unconditional sets with a long TTL or none, whose marks `settle` writes afterwards.
+    /// Returns one result per command. A command with an error must not be executed.
     pub async fn prepare(&self, commands: &[&Command]) -> Vec<Result<(), RouteError>> {
         let uses = all_uses_of(commands.iter().copied().filter(|command| overwritten(command).is_none()));
         let failed = self.bring(uses).await.failed;
@@ -198,9 +208,9 @@ impl Upstream {
         commands.iter().map(|command| why(command).map_or(Ok(()), Err)).collect()
     }
 
-    /// Marks the keys of successful plain sets as settled, where `prepare` has left that until after the set.
-    /// If a mark cannot be written, the outcome of the set becomes unknown, because the upstream's old value
-    /// could return.
+    /// Call this after executing the commands. For each successful set that `prepare` has skipped, it writes
+    /// the key's mark, the hidden key that stops fetches from the upstream. If that fails, the outcome of the
+    /// set becomes unknown, because the upstream's old value could return once the new one is gone.
     pub async fn settle<'c>(&self, done: impl Iterator<Item = (&'c Command, &'c mut Outcome)>) {
         let (mut wanted, mut outcomes) = (Vec::new(), HashMap::<Key, Vec<&mut Outcome>>::new());
         for (command, outcome) in done.filter(|(_, outcome)| matches!(outcome, Ok(Reply::Stored { .. }))) {
@@ -220,20 +230,22 @@ impl Upstream {
         }
     }
 
-    /// Copies keys that a get has missed from the upstream. Returns the keys that may now be in the cluster.
+    /// Fetches keys from the upstream for gets, if the cluster lacks them. Returns the keys that may now be
+    /// in the cluster, which are worth reading again.
     pub async fn look_up(&self, keys: impl Iterator<Item = Key>) -> HashSet<Key> {
         let uses = keys.map(|key| (key, KeyAccess { reads: true, writes: false })).collect();
         // Errors are dropped, so the get reports its original miss.
         self.bring(uses).await.there
     }
 
-    /// Returns whether the pair mirrors its writes to the upstream.
+    /// Returns whether the pair also copies its clients' writes to the upstream (`--upstream-writes both`).
     pub fn gets_writes(&self) -> bool {
         self.configured.writes == UpstreamWrites::Both
     }
 
-    /// Mirrors the keys that these commands have written, if the pair is configured to. Commands that
-    /// definitely failed are skipped, because the upstream may hold the only copy of their keys.
+    /// Copies the keys that these commands have written from the cluster to the upstream, if the pair is
+    /// configured to. Commands that definitely failed are skipped, because the upstream may hold the only
+    /// copy of their keys.
     pub async fn tell_written<'c>(&self, done: impl Iterator<Item = (&'c Command, &'c Outcome)>) {
         let is_done = |outcome: &Outcome| !outcome.as_ref().is_err_and(RouteError::is_not_carried_out);
         let keys: HashSet<Key> = match self.configured.writes {
@@ -253,9 +265,9 @@ impl Upstream {
         }
     }
 
-    /// Flushes the upstream's database for this namespace. It fails if the pair does not mirror its writes.
-    /// Call this before flushing the cluster, and do not flush the cluster if it fails, because the keys
-    /// would be copied back.
+    /// Flushes the upstream's database for this namespace. It fails if the pair is configured not to write to
+    /// the upstream. Call this before flushing the cluster, and do not flush the cluster if it fails, because
+    /// the keys would be copied back.
     pub async fn flush(&self, namespace: &Namespace) -> Result<(), RouteError> {
         let address = &self.configured.address;
         if self.configured.writes == UpstreamWrites::Cluster {
@@ -281,8 +293,9 @@ impl Upstream {
         told.into_iter().collect()
     }
 
-    /// Copies the keys that are read from the upstream, unless the cluster has them or they are settled. Then
-    /// it marks the keys that are written as settled.
+    /// Fetches each key that a command will read from the upstream, unless the cluster has the key or its
+    /// mark (the hidden record that a client wrote or deleted it). Then writes the mark of each key that a
+    /// command will write.
     async fn bring(&self, uses: HashMap<Key, KeyAccess>) -> FetchReport {
         let mut brought = FetchReport::default();
         let wanted = uses.into_iter().filter_map(|(key, of)| self.unsettled(key, of));
@@ -304,9 +317,9 @@ impl Upstream {
         brought
     }
 
-    /// Reads the versions of the keys and their marks. Returns the keys for which the cluster has neither,
-    /// which must be looked up in the upstream. An existing key that is about to be written and has no mark
-    /// goes to `to_mark`.
+    /// Checks whether the cluster has each key and its mark (the hidden record that a client wrote or deleted
+    /// it). Returns the keys for which it has neither, which must be looked up in the upstream. A key that
+    /// exists without a mark and is about to be written is added to `to_mark`.
     async fn look_at(
         &self,
         unknown: Vec<UnsettledKey>,
@@ -322,7 +335,8 @@ impl Upstream {
                 Ok([0, 0]) => absent.push(wanted),
                 Ok([_, 0]) => brought.has(wanted, to_mark),
                 Ok(_) => {
-                    // The key is settled, so the cluster's state counts even if the key is absent.
+                    // The mark exists, so a client has written or deleted the key. The slave must not fetch
+                    // it from the upstream, even if the cluster lacks it.
                     self.remember(&wanted.key);
                     brought.there.insert(wanted.key);
                 }
@@ -331,8 +345,9 @@ impl Upstream {
         absent
     }
 
-    /// Looks up these keys in the upstream, and returns the records that it has. A key that it lacks goes to
-    /// `to_mark` if it is about to be written. Failed lookups are recorded in `brought`.
+    /// Looks up these keys in the upstream, and returns the records that it has. If it lacks a key that is
+    /// about to be written, the key is added to `to_mark`, the keys that the slave will stop fetching. Failed
+    /// lookups are recorded in `brought`.
     async fn ask_all(
         &self,
         absent: Vec<UnsettledKey>,
@@ -357,8 +372,8 @@ impl Upstream {
         if is_settled {
             return None;
         }
-        // A key that is too long for a mark, or has `}` but no hash tag, always counts as settled. It is
-        // never fetched from the upstream.
+        // The slave cannot name a mark (the hidden record of a client's write) for a key that is too long, or
+        // has `}` but no hash tag. It therefore never fetches such a key from the upstream.
         let mark = companion(&key.bytes, UPSTREAM_MARK).filter(|mark| mark.len() <= dkc_kv::KEY_MAX_BYTES)?;
         Some(UnsettledKey { key, mark, of })
     }
@@ -366,14 +381,15 @@ impl Upstream {
     fn remember(&self, key: &Key) {
         let mut settled = self.settled.lock();
         if settled.len() >= SETTLED_MAX {
-            // Forgetting all settled keys is safe, because their marks remain. It costs one more version
-            // check or mark for each key.
+            // Emptying this cache is safe, because the marks themselves remain in the cluster. It only costs
+            // one more read or write of each key's mark.
             settled.clear();
         }
         settled.insert(key.clone(), Instant::now());
     }
 
-    /// Writes the marks of these keys, and records failures in `brought`.
+    /// Writes each key's mark, the hidden key that stops all slaves from fetching the key from the upstream.
+    /// Records failures in `brought`.
     async fn mark(&self, wanted: Vec<UnsettledKey>, brought: &mut FetchReport) {
         let call = |wanted: &UnsettledKey| {
             let all = vec![mark_of(wanted)];
@@ -389,8 +405,8 @@ impl Upstream {
     }
 
     /// Copies the current state of these keys to the upstream, and repeats that for keys that changed
-    /// meanwhile. Concurrent writers do the same, so the last one copies the final state. Returns false on
-    /// failure.
+    /// meanwhile. Concurrent writers do the same, so the last one copies the final state. Returns false on an
+    /// error, or if a key has changed again during the last attempt.
     async fn tell(&self, keys: &[Key]) -> bool {
         let mut keys = keys.to_vec();
         for key in &keys {
@@ -446,8 +462,10 @@ impl Upstream {
         let mut all = Vec::new();
         for (key, outcome) in keys.iter().zip(self.router.execute_all(gets.collect()).await) {
             all.push(match outcome.ok()? {
-                // Delete the key in the upstream if the record is stale or a reader is recomputing it, as for
-                // the placeholder of `mg N`. The upstream would serve it as a fresh value.
+                // `None` makes the caller delete the key in the upstream. That is right for a record that
+                // memcached's meta commands have invalidated or that a client is recomputing, such as the
+                // placeholder of `mg N`. A copy would lose that state, and the upstream would serve it as a
+                // valid value.
                 Reply::Record(record) if record.recache != Recache::default() => (record.version, None),
                 Reply::Record(record) => {
                     let content = Content::String(record.value);
@@ -475,7 +493,8 @@ impl Upstream {
                 let expires_at_ms = u64::try_from(*until_ms).ok();
                 Some((*version as u64, Some(UpstreamRecord { content, flags: 0, expires_at_ms })))
             }
-            // A hash with expiring fields cannot be dumped, so the key is deleted in the upstream.
+            // A hash with expiring fields cannot be dumped. `None` makes the caller delete the key in the
+            // upstream, so that no outdated value remains there.
             [Value::Integer(version), _, Value::Error(_)] => Some((*version as u64, None)),
             // The key was deleted in the meantime.
             [_, _, Value::Nil] => Some((0, None)),
@@ -497,7 +516,8 @@ impl Upstream {
 }
 
 impl FetchReport {
-    /// Records that the cluster has this key, and queues it for marking if it is about to be written.
+    /// Records that the cluster has this key. If a command is about to write it, the key is added to
+    /// `to_mark`, the keys that the slave will stop fetching from the upstream.
     fn has(&mut self, wanted: UnsettledKey, to_mark: &mut Vec<UnsettledKey>) {
         self.there.insert(wanted.key.clone());
         if wanted.of.writes {
@@ -506,7 +526,7 @@ impl FetchReport {
     }
 }
 
-/// Returns the key if the command is a plain set whose value lives for at least [`STAYS_MIN`].
+/// Returns the key if the command is an unconditional set with no TTL, or one of at least [`STAYS_MIN`].
 fn overwritten(command: &Command) -> Option<&Key> {
     let stays = |expiry: &Expiry| match expiry {
         Expiry::Never => true,
@@ -553,8 +573,8 @@ fn unexpected(reply: &Reply) -> RouteError {
     RouteError::Refused(format!("unexpected reply to a look at a key: {reply:?}"))
 }
 
-/// Turns an unknown outcome into a definite error. That is correct for the application, because its command
-/// has not begun. Only the slave's own write of a mark or a copied value is in doubt.
+/// Turns the unknown outcome of one of the slave's own migration commands into a definite error. That is
+/// correct for the application, because the slave has not sent the application's command yet.
 fn not_carried_out(outcome: Result<Reply, RouteError>) -> Result<Reply, RouteError> {
     outcome.map_err(|error| match error {
         RouteError::Unknown { after_ms, why } => RouteError::Unreachable { after_ms, why },

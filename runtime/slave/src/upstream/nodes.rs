@@ -1,10 +1,11 @@
 //! Routes keys to the servers of an upstream: its only server, the primary that the Sentinels name, or the
 //! primary of the key's slot in a Redis Cluster.
 //!
-//! *Invariant:* a server that lost a key in a failover causes an error, never the answer "no such key". A
-//! cluster node refuses such keys itself. A former primary under Sentinel does not: it can restart empty and
-//! call itself a primary for many seconds. So its answers count only if the Sentinels named it after the
-//! connection was opened, and `ROLE` confirms it, as Redis's Sentinel client specification requires.
+//! *Invariant:* after a failover in the upstream, asking the former primary gives an error, never a false "no
+//! such key". A cluster node refuses keys that it no longer owns. A former primary under Sentinel does not:
+//! it can restart empty and call itself a primary for many seconds. So the slave accepts its answers only if
+//! the Sentinels have named it after the connection was opened, and `ROLE` does not report a replica, as
+//! Redis's Sentinel client specification requires.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -22,7 +23,8 @@ use super::dialect::{Dialect, Topology, UpstreamKey};
 use super::discovery::Discovery;
 use super::link::Link;
 
-/// A request refreshes the list of primaries if it is older than this.
+/// Before a request, the slave asks the Sentinels or cluster nodes for the primaries again if its last
+/// attempt ended at least this long ago.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which even an idle pair refreshes the primaries, so that it knows the other Sentinels or
 /// cluster nodes before the configured one fails.
@@ -34,7 +36,8 @@ type Primaries = Arc<Vec<(u16, Arc<Link>)>>;
 pub(super) struct Nodes {
     access: UpstreamAccess,
     dialect: &'static dyn Dialect,
-    /// `None` for a single server. The lock is held during a refresh, so that requests share one.
+    /// `None` for a single server. The lock is held while the slave asks for the current primaries, so that
+    /// concurrent requests wait for that one refresh instead of starting their own.
     discovery: Option<tokio::sync::Mutex<Discovery>>,
     state: Mutex<State>,
 }
@@ -61,7 +64,8 @@ async fn refresh_while_idle(nodes: Weak<Nodes>) {
 }
 
 impl Nodes {
-    /// Starts a background task if the upstream has Sentinels or is a cluster.
+    /// Creates the routing state for an upstream. If the upstream has Sentinels or is a cluster, this also
+    /// starts a task that refreshes the list of primaries periodically.
     pub fn start(address: NodeAddress, access: UpstreamAccess, dialect: &'static dyn Dialect) -> Arc<Nodes> {
         if !access.cluster && access.sentinel.is_none() {
             let primaries = Arc::new(vec![(u16::MAX, Arc::new(Link::new(address, access.clone())))]);
@@ -143,8 +147,9 @@ impl Nodes {
         )
     }
 
-    /// Performs an exchange. Under Sentinel, it fails unless the Sentinels have named this server as the
-    /// primary since its newest connection was opened, because the server may have restarted empty.
+    /// Sends pipelined requests to one server, and returns `count` replies. Under Sentinel, it fails unless
+    /// the Sentinels have named this server as the primary since its newest connection was opened, because
+    /// the server may have restarted empty.
     async fn exchange_with<T>(
         &self,
         link: &Link,

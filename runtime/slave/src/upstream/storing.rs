@@ -22,9 +22,9 @@ struct StagedItem {
 }
 
 impl Upstream {
-    /// Stores the fetched records, except where the key or the mark that settles it has appeared in the
-    /// meantime. Returns the keys that lost such a race with another client. The caller must check them
-    /// again.
+    /// Stores the records that were fetched from the upstream. A record is not stored if the cluster
+    /// meanwhile has its key, or the key's mark, a hidden key which records that a client wrote or deleted
+    /// the key. Returns the keys that lost such a race. The caller must check them again.
     pub(super) async fn store(
         &self,
         found: Vec<(UnsettledKey, UpstreamRecord)>,
@@ -66,8 +66,9 @@ impl Upstream {
                     }
                 },
                 Ok(_) => unknown.push(wanted),
-                // For example, the value is too large for one write. Out-of-space errors pass unchanged,
-                // because clients recognise them by the prefix `OOM`.
+                // The cluster refuses the value, for example because it is too large for one write. The slave
+                // adds an explanation, except to out-of-space errors, which clients recognise by the prefix
+                // `OOM`.
                 Err(RouteError::Refused(why)) if !why.starts_with(NO_SPACE) => {
                     add(&self.counters.upstream_failed, 1);
                     brought.failed.insert(wanted.key, RouteError::Refused(self.not_taken(&why)));
@@ -78,9 +79,9 @@ impl Upstream {
         unknown
     }
 
-    /// Stores the items that have flags under temporary names in their keys' slots. Only memcached's store
-    /// command can write flags, and it cannot be part of a transaction. The transaction therefore renames the
-    /// staged item.
+    /// Stores the memcached items with non-zero flags under temporary names in their keys' slots. Only
+    /// memcached's store command can write flags, and it cannot be part of the transaction of
+    /// `store_if_absent`. That transaction therefore renames the temporary item to its real key.
     async fn stage(
         &self,
         found: &[(UnsettledKey, UpstreamRecord)],
@@ -110,8 +111,9 @@ impl Upstream {
     }
 }
 
-/// Returns the transaction that stores a record unless its key or its mark exists. It renames the staged item
-/// if there is one.
+/// Returns the transaction that stores a fetched record, unless the cluster has its key or the key's mark
+/// (the hidden record that a client wrote or deleted it). If `staged` names a temporary copy of the record,
+/// the transaction renames that copy to the key.
 fn store_if_absent(
     wanted: &UnsettledKey,
     held: &UpstreamRecord,
@@ -124,8 +126,8 @@ fn store_if_absent(
         Some(until_ms) => Expiry::After(until_ms.saturating_sub(now_ms)),
     };
     let on_key = |act| Operation { key: wanted.key.bytes.clone(), act: Act::Key(act) };
-    // Do not mark the key as settled here. If the value is refused, the key must remain fetchable from the
-    // upstream.
+    // This transaction must not write the key's mark, which stops fetches from the upstream. If the cluster
+    // refuses the value, a later command must be able to fetch it again.
     let all = match staged {
         Some(StagedItem { name, version }) => {
             watched.push((name.clone(), *version));
