@@ -3,8 +3,9 @@
 //! *Invariant:* an unauthenticated connection can only log in. It has `LOGIN_MAX` (see `timeouts.rs`) and a
 //! limited number of attempts to do so.
 //!
-//! *Invariant:* the number of unauthenticated connections is limited, but the limit locks no client out. A
-//! new connection evicts the oldest one from the IP address that has the most.
+//! *Invariant:* the number of connections that have never logged in is limited, but the limit locks no client
+//! out. At the limit, the slave accepts a new connection and closes the oldest such connection of the IP
+//! address that has the most of them.
 //!
 //! Applications do not use client certificates. Those would have to be renewed, and a certificate from the
 //! cluster's authority could also open connections to servers. A password is 32 random bytes that dkc
@@ -22,7 +23,8 @@ use crate::statistics::{Traffic, add};
 
 /// The user name that goes with the pair's own password.
 pub(super) const USER: &[u8] = b"default";
-/// The number of wrong passwords after which a connection is closed.
+/// A connection is closed once it has sent this many wrong passwords in total. A successful login does not
+/// reset the count.
 const WRONG_MAX: u32 = 10;
 /// Unauthenticated connections are limited to `connections_max` divided by this, so that they cannot crowd
 /// out authenticated ones.
@@ -34,7 +36,8 @@ pub(crate) struct Admission {
     login: Arc<Login>,
     traffic: Arc<Traffic>,
     is_admitted: bool,
-    /// Counts the connection as unauthenticated until its first successful login.
+    /// The connection's slot within the limit on unauthenticated connections. The first successful login
+    /// frees it.
     _place: Option<HandshakeSlot>,
     wrong: u32,
     /// The client's address, for `CLIENT LIST` and `MONITOR`. `None` on a Unix socket.
@@ -81,8 +84,8 @@ impl Admission {
         self.credentials.has_password()
     }
 
-    /// Completes when a password that the connection has presented is dropped. The connection must then
-    /// close.
+    /// Completes when a reload removes a password on which the connection's access depends. The connection
+    /// must then close.
     pub fn revoked(&self) -> impl Future<Output = ()> + Send + use<> {
         let login = self.credentials.has_any_password().then(|| self.login.clone());
         async move {
@@ -106,7 +109,9 @@ impl Admission {
         self.count_login(user == USER && self.credentials.log_in(&self.login, password))
     }
 
-    /// Records the result of an ACL user's password check, and returns `is_right`.
+    /// Records the result of a login as a named Redis ACL user, whose password the caller has checked, and
+    /// returns `is_right`. On success the connection is admitted, and no longer depends on the pair's
+    /// password.
     pub fn count_user_login(&mut self, is_right: bool) -> bool {
         if is_right {
             self.login.forget_own();
@@ -126,9 +131,9 @@ impl Admission {
         is_right
     }
 
-    /// Records that the client has presented another pair's password, so that it may select the databases
-    /// which that password protects. Returns false if there are none, or if the connection has not logged in
-    /// to its own pair yet.
+    /// Checks whether this is the password of another pair that serves one of this pair's databases. If so,
+    /// it lets the connection select those databases and returns true. It returns false if the connection is
+    /// not admitted yet, or the user is not `default`.
     pub fn unlock(&mut self, user: &[u8], password: &[u8]) -> bool {
         let is_right = self.is_admitted() && user == USER && self.credentials.unlock(&self.login, password);
         if is_right {

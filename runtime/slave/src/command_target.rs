@@ -8,7 +8,8 @@ use dkc_kv::{Command, Expiry, Key, Operations};
 pub(crate) struct CommandTarget {
     pub key: Option<Key>,
     pub is_write: bool,
-    /// How to fetch a reply that was too large for the batch. `None` if the reply is always sent.
+    /// How to fetch the reply if only its size has arrived. `None` if it cannot be fetched again, in which
+    /// case the server is asked for the whole reply at once.
     pub fetch: Option<Fetch>,
     /// For an increment that creates a missing counter: the same increment without the initial value. It is
     /// the fallback in a namespace that is over its quota, where existing counters can still change.

@@ -1,7 +1,8 @@
 //! Holds the passwords that a pair accepts, and lets them change while its connections stay open.
 //!
-//! *Invariant:* a connection stays open only while the passwords that it has presented are accepted. A login
-//! and a change of the passwords take the same lock, so no login can slip between the two.
+//! *Invariant:* if a reload removes a password on which a connection's access depends, that connection is
+//! closed. A login checks the password and registers the connection under one lock, which a reload takes too.
+//! So either the reload finds the connection, or the login sees the new passwords.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -21,7 +22,7 @@ pub(crate) struct Credentials {
 }
 
 struct State {
-    /// The pair's own passwords, the current one first.
+    /// The pair's own passwords: the current one and, during a rotation, the old one after it.
     passwords: Vec<PasswordHash>,
     databases: Databases,
     logins: Vec<Weak<Login>>,
@@ -31,13 +32,14 @@ struct State {
 #[derive(Default)]
 pub(super) struct Login {
     presented: Mutex<Presented>,
-    /// Notified when the connection must close, because one of its passwords was dropped.
+    /// Notified when the connection must close, because a reload has removed a password that it depends on.
     pub revoked: Notify,
 }
 
 #[derive(Default)]
 struct Presented {
-    /// The pair's own password. `None` before the login, and for an ACL user.
+    /// The pair's password with which the connection has logged in. `None` before the login, and for an ACL
+    /// user.
     own: Option<PasswordHash>,
     /// The passwords of other pairs, which unlock those pairs' namespaces.
     others: Vec<PasswordHash>,
@@ -92,12 +94,14 @@ impl Credentials {
         self.has_password
     }
 
-    /// Returns whether the pair or one of its databases has a password. That never changes.
+    /// Returns whether the pair or one of its databases has a password. The result is constant, because a
+    /// reload that would change it reopens the pair with new `Credentials`.
     pub fn has_any_password(&self) -> bool {
         self.has_password || self.state.lock().databases.protected().next().is_some()
     }
 
-    /// Returns whether this is one of the pair's own passwords, and records it if so.
+    /// Returns whether this is one of the pair's own passwords. If so, it records the password in `login`, so
+    /// that removing the password closes the connection.
     pub(super) fn log_in(&self, login: &Arc<Login>, password: &[u8]) -> bool {
         let mut state = self.state.lock();
         let Some(matched) = state.passwords.iter().copied().find(|wanted| wanted.is_of(password)) else {
@@ -110,7 +114,8 @@ impl Credentials {
         true
     }
 
-    /// Returns whether this is the password of one of the databases, and records it if so.
+    /// Returns whether this is the password of one of the pair's other databases. If so, it records the
+    /// password in `login`, which lets the connection select that database.
     pub(super) fn unlock(&self, login: &Arc<Login>, password: &[u8]) -> bool {
         let (password, mut state) = (PasswordHash::of(password), self.state.lock());
         if !state.databases.have(&password) {
@@ -124,12 +129,14 @@ impl Credentials {
         true
     }
 
-    /// Returns whether the namespace needs no further password, or the connection has presented one of them.
+    /// Returns whether the connection may select the database with this namespace. It may if the database has
+    /// no password, shares a password with this pair, or has a password that the connection has presented.
     pub(super) fn opens(&self, login: &Login, namespace: &Namespace) -> bool {
         self.state.lock().opens(&login.presented.lock(), namespace)
     }
 
-    /// Returns whether [`Self::replace`] can change the databases to `wanted`.
+    /// Returns whether a reload can change the databases to `wanted` with [`Self::replace`], without
+    /// reopening the pair.
     pub fn can_become(&self, wanted: &Databases) -> bool {
         self.state.lock().databases.are_all_in(wanted)
     }
@@ -154,8 +161,8 @@ impl Credentials {
         }
     }
 
-    /// Returns the number of open connections that depend on one of these passwords, for their own pair or
-    /// for another database.
+    /// Returns the number of open connections that have presented one of these passwords, to log in or to
+    /// unlock another database.
     pub fn connections_with(&self, passwords: &[PasswordHash]) -> usize {
         let has_one = |login: &Arc<Login>| {
             let presented = login.presented.lock();

@@ -3,8 +3,9 @@
 //! too.
 //!
 //! *Invariant:* if another pair serves a database and has a password, a connection must present that password
-//! to select the database. The exception is a database that is also served on a TCP port without a password.
-//! A client of a pair without a password is local and could use that port, so it needs no password.
+//! to select the database. There is one exception: no password is needed if the connection's own pair has
+//! none, and some pair also serves the database on a TCP port without one. Such a client is local, so it
+//! could simply use that port.
 
 use dkc_base::ids::Namespace;
 pub(super) use dkc_cluster::config::DATABASES;
@@ -47,8 +48,8 @@ impl Databases {
     }
 
     /// Returns whether the pair's connections may stay open when a reload replaces these databases with
-    /// `others`. That holds if no database was removed, each keeps one of its passwords or its lack of one,
-    /// and no added database has a password.
+    /// `others`. That requires three things: no database is removed, no added database has a password, and
+    /// every other database is unchanged or keeps at least one of its passwords.
     pub fn are_all_in(&self, others: &Databases) -> bool {
         let is_new = |database: &&Database| !self.0.iter().any(|it| it.namespace == database.namespace);
         let stays_as = |database: &Database, other: &Database| {

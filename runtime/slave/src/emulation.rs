@@ -1,4 +1,5 @@
-//! Holds the deployment that a pair reports to clients of Redis Cluster and Sentinel.
+//! Holds the mode and the addresses that a pair reports to its clients when it emulates Redis Cluster or
+//! Sentinel.
 
 use dkc_base::ids::NodeAddress;
 use dkc_cluster::config::{Emulation, Pair};
@@ -18,7 +19,8 @@ impl PairEmulation {
         emulation
     }
 
-    /// Takes over the addresses of a reloaded pair.
+    /// Sets the reported addresses to the pair's `announce` list, or to its listen address if that list is
+    /// empty.
     pub fn announce(&self, pair: &Pair) {
         *self.addresses.lock() = if pair.announce.is_empty() {
             pair.listen.parse().into_iter().collect()

@@ -16,7 +16,8 @@ use futures::future::BoxFuture;
 use crate::Slave;
 use crate::timeouts::Limits;
 
-/// Added to the request deadline to bound how long a write can be in flight. Deadlines are not exact.
+/// A write can stay in flight slightly beyond `request_deadline_ms`. A reload assumes that it ends at most
+/// this much later.
 const IN_FLIGHT_MARGIN: Duration = Duration::from_secs(1);
 
 impl Handler for Slave {
@@ -34,7 +35,8 @@ impl Handler for Slave {
                     if self.has_other_namespaces() {
                         self.router.reconnect().await;
                     }
-                    // Servers may have refused the previous certificate, so reconnect without waiting.
+                    // Servers may have refused the previous certificate, so retry the failed connections now
+                    // instead of after their backoff.
                     self.router.try_again().await;
                     reply
                 }
@@ -89,7 +91,7 @@ impl Slave {
     }
 
     /// Applies the dynamic parameters and the pairs from the configuration file. Returns once the new pairs
-    /// are open and the old ones have released their addresses.
+    /// are open and the removed ones have released their addresses.
     async fn reload(&self) -> Result<ConfigChange, ReloadError> {
         let reload = self.in_use.read_again().await?;
         let (now, wanted) = (self.in_use.config(), reload.wanted.clone());

@@ -3,7 +3,7 @@
 //!
 //! Redis probes after 300 s and gives up after 600 s. memcached uses the kernel's default of two hours. A
 //! slave gives up after `client_stall_timeout_ms` (60 s by default), so that a vanished worker cannot consume
-//! later jobs. An idle connection costs four probes a minute.
+//! later jobs. With that default, an idle connection costs four probes a minute.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ pub(super) fn keep(stream: &TcpStream, silence_max: Duration) {
     let _ = setsockopt(stream, sockopt::TcpKeepCount, &PROBES);
     let _ = setsockopt(stream, sockopt::KeepAlive, &true);
     // The kernel sends no probes while a reply is unacknowledged, and retransmits for about 15 minutes.
-    // `TCP_USER_TIMEOUT` shortens that. A loopback peer cannot vanish, so it is exempt, and a slow local
-    // reader keeps its connection.
+    // `TCP_USER_TIMEOUT` shortens that to `silence_max`, but also disconnects a live client that stops
+    // reading. So do not set it for a loopback peer, whose host cannot vanish.
     if stream.peer_addr().is_ok_and(|peer| !peer.ip().is_loopback()) {
         let silence_max_ms = u32::try_from(silence_max.as_millis()).unwrap_or(u32::MAX);
         let _ = setsockopt(stream, sockopt::TcpUserTimeout, &silence_max_ms);

@@ -48,7 +48,8 @@ pub(crate) fn all_uses_of<'c>(commands: impl Iterator<Item = &'c Command>) -> Ha
     uses
 }
 
-/// Returns false for actions whose key is used only for routing.
+/// Returns whether the action accesses its keys. It is false if the key only selects the tablet, as for
+/// `PUBLISH` or a script without keys.
 fn has_keys(act: &Act) -> bool {
     match act {
         Act::Publish(_) | Act::Namespace(_) => false,
@@ -70,8 +71,8 @@ fn overwrites(act: &Act) -> bool {
     }
 }
 
-/// Returns whether the command consists only of plain gets. These report a miss instead of an error when the
-/// upstream is unavailable.
+/// Returns whether the command only gets string values, as `GET` and `MGET` do. Such a command reports a miss
+/// instead of an error if a key cannot be fetched from the upstream.
 pub(crate) fn may_miss(command: &Command) -> bool {
     let is_get = |operation: &Operation| {
         matches!(operation.act, Act::String(StringAct::Get | StringAct::GetMany { .. }))

@@ -84,9 +84,10 @@ impl<P: Protocol> Service<P> {
         soon(self.count(namespace)).await?.ok()
     }
 
-    /// Returns the numbers of expiring and expired keys. Returns `None` if a tablet fails, is too old to
-    /// count them, or does not answer in time. If a tablet is still counting when the time is up, the result
-    /// is too low, and a later call continues the count.
+    /// Returns the numbers of expiring and expired keys. Tablets count in steps, so this asks repeatedly
+    /// until all have finished. If it runs out of time or a tablet fails, it returns the last sum, which is
+    /// too low, and a later call continues the count. Returns `None` if not even the first round succeeds,
+    /// for example because a server's release cannot count these keys.
     pub async fn expiry_counts_soon(&self, namespace: &Namespace) -> Option<ExpiryCounts> {
         let mut latest = None;
         let count = async {
@@ -110,8 +111,9 @@ impl<P: Protocol> Service<P> {
         Ok(self.ring()?.tablet_of_slot(slot))
     }
 
-    /// Returns the last slot of a tablet. Call this after the tablet has answered a scan. If the tablet was
-    /// split during the scan, its reply covers only the slots up to its new last slot.
+    /// Returns the last slot of a tablet in the current ring map. Call this after the tablet has answered a
+    /// scan, not before. A split during the scan shortens the tablet, and continuing after its old last slot
+    /// would skip keys.
     fn last_slot_of(&self, tablet: TabletId) -> Result<u32, RouteError> {
         let ring = self.ring()?;
         let place = ring.place_of(tablet).ok_or_else(|| RouteError::Refused("no such tablet".into()))?;
@@ -138,7 +140,8 @@ impl<P: Protocol> Service<P> {
         }
     }
 
-    /// Returns whether the key is an internal key of the upstream migration, which applications must not see.
+    /// Returns whether listings must omit the key, because the pair has an upstream and the key is internal
+    /// to the migration, such as a mark.
     pub fn is_hidden(&self, key: &[u8]) -> bool {
         self.upstream.is_some() && Upstream::is_own(key)
     }

@@ -26,15 +26,66 @@
 //! ```
 //!
 //! The slave saves the latest ring map on disk, so it can start even if all servers in its configuration have
-//! been replaced. A reload changes the pairs and the dynamic parameters without a restart.
+//! been replaced. A *reload* rereads the configuration file, and changes the pairs and the dynamic parameters
+//! without a restart.
+//!
+//! # Terms
+//!
+//! The cluster:
+//!
+//! - A *namespace* is a separate set of keys. Redis *database* 0 of a pair is the pair's namespace, and
+//!   database N is the namespace `NAMESPACE-N`. A *record* is a key's value with its flags, version and
+//!   expiry.
+//! - Keys hash to *slots*. A *one-slot namespace* has all its keys in one. A *tablet* is a range of slots
+//!   with its own Raft group, whose *leader* writes *log entries*. Each entry costs a round of replication,
+//!   so the slave tries to share entries between commands. The *ring map* lists the servers and tablets.
+//! - A *primary* cluster may have a read-only *standby* cluster, and each is the other's *partner*.
+//!
+//! Requests:
+//!
+//! - A *client* is an application's connection, and a *request* is one message from it. A request becomes any
+//!   number of *commands*, for example one per key of a multi-get. A *call* is a command with its routing
+//!   options, and an *outcome* is its reply or error. A *place* is a command's index in its batch.
+//! - A *batch* holds the pipelined requests of one connection that are executed together. A request that
+//!   cannot join a batch, such as `BLPOP`, runs *alone*: after all earlier requests and before all later
+//!   ones.
+//! - A command *depends on* an earlier one if it must take effect after it. A *barrier*, such as a script or
+//!   a transaction, depends on all earlier commands, and all later ones depend on it.
+//! - A *lane* holds a batch's commands for one tablet, if some of them depend on each other. Its writes, and
+//!   the reads that must precede them, form a *run*: a sequence that the leader applies in order, normally in
+//!   one log entry.
+//! - A *plain get* is a `get` or `GET`. A *plain set* is a `set` or `SET` that neither checks nor returns the
+//!   old value, and does not keep its TTL. A *get-and-touch* (`gat`) reads a value and changes its expiry.
+//! - memcached's meta commands can flag a record as *stale*. The first `mg` (meta get) that finds it *claims*
+//!   the job of recomputing the value, with an extra write. The other readers keep using the stale value.
+//!
+//! Connections:
+//!
+//! - A connection is *admitted* once it has logged in, or at once if its pair has no password.
+//! - A connection's *share* is the memory that it has reserved from the budget, `slave_memory_bytes`. Its
+//!   *backlog* buffers requests and replies while the client is not reading.
+//! - A *follower read* is answered by any replica, and may be out of date. An *invalidation* tells a cache
+//!   that a key has changed. Servers name the key by its *fingerprint*, a 64-bit hash of namespace and key.
+//! - A *push* is a message that a client receives without a request, such as a pub/sub message. It waits in
+//!   the client's *inbox*. A *hub* fetches the pub/sub messages for all subscribers of one namespace on a
+//!   pair.
+//! - A pair can *emulate* Redis Cluster or Sentinel. Its *siblings* are the pairs on other slaves to which
+//!   its clients may fail over.
+//!
+//! Migration:
+//!
+//! - An *upstream* is the old Redis or memcached from which a pair *fetches* (copies) the keys that the
+//!   cluster lacks. A pair may also *mirror* its writes, that is, copy the written keys back to the upstream.
+//! - A key is *settled* once it has been written or deleted through such a pair, and is then no longer
+//!   fetched. Its *mark*, a hidden key in the same slot, records that. (`MemoryShare::settle` is unrelated.)
 //!
 //! # Invariants
 //!
 //! - A failure is reported to the application as a definite error (nothing happened) or as `outcome unknown`,
-//!   never as a wrong reply. The exception is a plain get, which reports a miss if only an unavailable
-//!   upstream could have its key.
-//! - Pipelined commands on the same key take effect in order, unless both only read it. Dependent commands
-//!   for one tablet are sent as a *run*, whose order the router and the leader keep (O1).
+//!   never as a wrong reply. There is one exception: if the cluster lacks a key and the upstream is
+//!   unavailable, a plain get or an `MGET` reports a miss.
+//! - Pipelined commands on the same key take effect in order, unless both only read it. The router and the
+//!   leader keep the order within a run (O1 in `ARCHITECTURE.md`).
 //! - A subscriber receives every message exactly once and in order. If the slave cannot guarantee that, it
 //!   closes the connection (P1).
 //! - Every read reflects the earlier writes through the same slave, even with a cache or follower reads.
@@ -128,21 +179,23 @@ pub(crate) struct Slave {
     pairs: Pairs,
     pub router: Router,
     pub certificates: Arc<Certificates>,
-    /// The namespaces of the certificate with which the router has connected.
+    /// The namespaces that the slave's certificate granted when the router last connected. If a reloaded
+    /// certificate grants other ones, the router must reconnect.
     pub granted: parking_lot::Mutex<Vec<Namespace>>,
     pub traffic: Arc<Traffic>,
     pub memory: Arc<Memory>,
     pub timeouts: Arc<Timeouts>,
     pub connections_max: Arc<AtomicU32>,
     pub started: Instant,
-    /// The partner of the slave's cluster, once the slave has a certificate for it.
+    /// The state of the connection to the partner cluster, for `status`. `None` until the slave has a
+    /// certificate for a partner.
     pub partner: parking_lot::Mutex<Option<PartnerLink>>,
 }
 
 impl Slave {
-    /// Returns the servers that may sign this slave's certificate: those that are in service and not leaving,
-    /// or the configured servers until there is a ring map. A certificate from a leaving server would be
-    /// refused after that server's removal.
+    /// Returns the servers that the slave may ask to renew its certificate: the members that are in service
+    /// and not leaving, or the configured servers until there is a ring map. A certificate that a leaving
+    /// server has signed would be refused after that server's removal.
     fn servers(&self) -> Vec<Target> {
         match &*self.router.own_ring().borrow() {
             Some(ring) => {
@@ -291,9 +344,11 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
         started: started_at,
         partner: parking_lot::Mutex::default(),
     });
-    // This comes before the pairs serve, so that no command goes to a cluster that is no longer the primary.
+    // Load the saved choice between this cluster and its partner before opening the pairs, so that no command
+    // goes to a cluster that is known to be no longer the primary.
     let partner = partner::Follower::load(slave.clone(), own.clone());
-    // At startup no write is in flight, and the pairs have nothing to wait for.
+    // Open the pairs without delay. Unlike a reload, a start has no writes in flight and no reconnect to wait
+    // for.
     slave.pairs.replace(&possible, sockets, Duration::ZERO, &async {}.boxed().shared());
     let mut tasks = serve(&slave);
     tasks.spawn(of_this_node(partner.run()));

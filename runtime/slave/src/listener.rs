@@ -28,7 +28,8 @@ use crate::timeouts::{WaitReason, WaitState};
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The most unsent output that the TLS layer buffers, which is one TLS record.
 const TLS_OUTPUT_MAX_BYTES: usize = 16 * 1024;
-/// How long connections may take to finish their current requests when their pair stops.
+/// How long connections may take to finish their current requests when their pair stops. After that, they are
+/// aborted.
 const STOP_MAX: Duration = Duration::from_secs(5);
 /// How often a stopping pair checks whether its connections have finished.
 const STOP_INTERVAL: Duration = Duration::from_millis(10);

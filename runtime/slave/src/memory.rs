@@ -16,18 +16,20 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The granularity of reservations.
 const UNIT_BYTES: usize = 1024;
-/// The base reservation of every connection. It covers the task, one read buffer and [`FREE_BYTES`].
+/// The *base reservation*, which every connection holds while it is open. It covers the task, one read buffer
+/// and [`FREE_BYTES`].
 const CONNECTION_UNITS: usize = 16;
-/// The base reservation already includes this many bytes, so a connection reserves more only beyond them.
+/// A connection may use this many bytes for requests and replies without reserving more than its base
+/// reservation.
 const FREE_BYTES: usize = 8 * 1024;
-/// Values up to this size, such as numbers, are covered by every connection's base reservation.
+/// A reply value up to this size, such as a number, is always accepted and is not counted against the budget.
 pub(super) const UNCOUNTED_MAX_BYTES: usize = 64;
 /// A connection that uses at most this much memory may draw on the reserve, the last quarter of the budget.
 /// Values up to this size also need no `InFlightPermit`.
 const SMALL_MAX_BYTES: usize = 64 * 1024;
 /// The limit on the bytes of large values in flight from the servers, for all client connections together.
-/// All replies from a server share one TLS connection, so a small reply may have to wait behind this many
-/// bytes.
+/// Further reads of large values wait. All replies from a server share one TLS connection, so this limit
+/// bounds how long a small reply is stuck behind large ones.
 const LARGE_IN_FLIGHT_MAX_BYTES: usize = 16 * 1024 * 1024;
 
 /// The memory budget of one slave.
@@ -37,6 +39,7 @@ pub(crate) struct Memory {
     reserve: Pool,
     /// Enforces [`LARGE_IN_FLIGHT_MAX_BYTES`], with one permit per unit.
     in_flight: Semaphore,
+    /// The number of connections that are waiting for memory.
     waiting: AtomicUsize,
 }
 
@@ -54,8 +57,8 @@ struct HeldMemory {
     reserve_units: usize,
 }
 
-/// A resizable pool of memory units. If the pool shrinks below the amount in use, it records the difference
-/// as a debt, which later releases pay off.
+/// A resizable pool of memory units. If the pool shrinks below the amount in use, it records the excess in
+/// `owed`. Released units then reduce `owed` before any of them become free.
 struct Pool {
     free: Semaphore,
     size: Mutex<PoolSize>,
@@ -171,7 +174,8 @@ impl Memory {
     }
 }
 
-/// Permission to have large values in flight. It is released on drop.
+/// A part of `LARGE_IN_FLIGHT_MAX_BYTES`, held while large values are read from the servers. It is released
+/// on drop.
 pub(crate) struct InFlightPermit<'a> {
     _permits: SemaphorePermit<'a>,
 }
@@ -243,8 +247,8 @@ impl MemoryShare {
         true
     }
 
-    /// Records that the connection now uses `used_bytes`, and releases the memory that it has reserved beyond
-    /// that. The base reservation stays.
+    /// Sets the connection's usage to `used_bytes`, and returns any memory reserved beyond that to the
+    /// budget. It never reserves more, and the base reservation stays.
     pub fn settle(&self, used_bytes: usize) {
         let mut held = self.held();
         held.used_bytes = used_bytes;

@@ -11,7 +11,8 @@ use tokio::io::AsyncWrite;
 
 /// Values of at least this size are not copied.
 const SHARED_MIN_BYTES: usize = 16 * 1024;
-/// A buffer with a larger capacity is freed once it is empty.
+/// An output buffer with a larger capacity is freed once it is empty, so that an idle connection holds little
+/// memory.
 const KEEP_MAX_BYTES: usize = 16 * 1024;
 /// The most pieces that one vectored write sends.
 const SLICES_MAX: usize = 64;

@@ -1,12 +1,14 @@
 //! Keeps the open pairs of a slave, and replaces them when the configuration is reloaded.
 //!
-//! *Invariant:* either all pairs change or none does. Every new address is bound before anything else
-//! happens.
+//! *Invariant:* a reload changes either all pairs or none. It binds every new address first, and changes
+//! nothing if that fails.
 //!
 //! *Invariant:* an unchanged pair keeps its listener and its connections. A changed pair keeps its socket, so
-//! that clients never find the address closed. It loses its connections, because they may have logged in with
-//! a password that is no longer valid. A pair also counts as changed when one of its databases is removed or
-//! gets a password. A step of a password rotation keeps the pair open (see `credentials.rs`).
+//! that clients never find the address closed. Its connections are closed, because they may have logged in
+//! with a password that is no longer valid. A pair also counts as changed if one of its databases is no
+//! longer served by another pair, or starts to need a password. It counts as unchanged if only its `announce`
+//! list differs, or if its passwords change and one of them stays valid, as in a rotation (see
+//! `credentials.rs`).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -89,7 +91,8 @@ impl Pairs {
     /// Closes the pairs that were removed or changed, and opens the new ones on the sockets from
     /// [`Self::bind`]. They accept connections once `ready` has completed. `in_flight_max` is the longest
     /// time that a write in flight can still take. If the cache or follower reads are switched on for the
-    /// first time, reads go to the leaders for that long. Must be called inside a Tokio runtime.
+    /// first time, reads go to the leaders for at least that long, because those writes were not recorded.
+    /// Must be called inside a Tokio runtime.
     pub fn replace(
         &self,
         wanted: &[Pair],
@@ -173,7 +176,9 @@ impl Pairs {
         Activity::merged(self.state.lock().open.iter().map(|endpoint| endpoint.activity.report(slave)))
     }
 
-    /// Returns the open connections that use an old password, and the logins with one so far.
+    /// Returns two numbers that show whether a password rotation can end: the open connections that have
+    /// presented a pair's old password, and the logins with an old password since the current pairs were
+    /// opened.
     pub fn old_password_use(&self) -> (u64, u64) {
         let open = &self.state.lock().open;
         let old: Vec<_> = open.iter().filter_map(|endpoint| endpoint.pair.old_password_sha256).collect();

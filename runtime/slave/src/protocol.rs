@@ -36,8 +36,8 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     type Common: Default + Send + Sync;
     /// An iterator over the commands of a request that has several, such as a multi-get.
     type Many: Iterator<Item = Command> + Clone + Send + Sync;
-    /// The information needed to write a request's reply, such as its form and flags (quiet, opaque). It is
-    /// cloned for a request whose commands do not fit into one batch.
+    /// The data that the protocol keeps from parsing a request until it writes the reply, such as memcached's
+    /// `noreply` flag. It is cloned for a request whose commands do not fit into one batch.
     type Answer: Clone + Send + Sync;
     /// A request that runs outside any batch, after all earlier requests and before all later ones.
     type Alone: Send;
@@ -55,8 +55,8 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
 
     fn meter(&mut self) -> &mut Meter;
 
-    /// Returns the command name of the request that [`Self::parse`] has just returned, for statistics. It is
-    /// empty if the request is no valid command.
+    /// Returns the command name of the request that [`Self::parse`] has just returned, for the latency
+    /// statistics. It is empty for a request that they ignore, such as an invalid command.
     fn name_of(&self, answer: &Self::Answer) -> &'static str;
 
     /// Like [`Self::name_of`], for a request that runs outside a batch. Returns `None` if the request mostly
@@ -64,23 +64,26 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     fn name_of_alone(&self, request: &Self::Alone) -> Option<&'static str>;
 
     /// Parses the next request from the input. Until the connection is admitted, an implementation must
-    /// accept only logins and must not wait for a large input.
+    /// accept only logins and must reject large requests, so that an unauthenticated client costs little
+    /// memory.
     fn parse(&mut self, input: &mut BytesMut) -> ParseOutcome<Self>;
 
-    /// Returns a request that [`Self::parse`] has deferred while waiting for more input, such as a Redis
-    /// `WATCH`. Called when no more input has arrived.
+    /// Returns a request that [`Self::parse`] has held back to see which request follows it, such as a Redis
+    /// `WATCH`. The connection calls this when the input has no further complete request, and runs the
+    /// result.
     fn take_deferred(&mut self) -> Option<Self::Alone> {
         None
     }
 
-    /// Returns whether [`Self::next`] may issue a write that other requests for the same keys could see.
-    /// Those requests then do not run concurrently with this one.
+    /// Returns whether the follow-up from [`Self::next`] may create or change the key, as for memcached's
+    /// `mg` with the flag `N` or `R`. The request is then ordered like a write, and later requests for its
+    /// key wait for the next batch.
     fn may_write(_answer: &Self::Answer) -> bool {
         false
     }
 
-    /// Returns whether [`Self::next`] issues a write if the request finds a stale record. That write claims
-    /// the right to recompute the record, as memcached's `mg` does.
+    /// Returns whether [`Self::next`] issues a write if the request finds a stale record that no reader has
+    /// claimed. That write claims the job of recomputing the value, as memcached's `mg` does.
     fn may_recache(_answer: &Self::Answer) -> bool {
         false
     }
@@ -91,23 +94,26 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         false
     }
 
-    /// Returns the commands that the slave must run after a barrier and before it answers the batch, such as
-    /// the publication of a script's messages. Each comes with the index of its part of the reply.
+    /// Returns the commands that publish the pub/sub messages of a script or transaction, whose tablet could
+    /// not publish them because the channels are in another slot. The slave runs them before it answers the
+    /// batch. Each comes with the index of the element of `reply` to which its outcome belongs.
     fn afterwards(_answer: &Self::Answer, _touched: &CommandTarget, _reply: &Reply) -> Vec<(usize, Command)> {
         Vec::new()
     }
 
-    /// Returns whether [`Self::afterwards`] may publish a message, as for a script whose source contains
-    /// `PUBLISH`. The batch itself checks whether a script's arguments contain that word.
+    /// Returns whether [`Self::afterwards`] may return messages for this request, as for a script whose
+    /// source contains `PUBLISH`. The batch then accepts no command whose message could overtake them. The
+    /// batch itself searches a script's arguments for that word.
     fn leaves_messages(_answer: &Self::Answer) -> bool {
         false
     }
 
-    /// Records the outcome of a command from [`Self::afterwards`] in its part of the reply. Called in the
-    /// order of the commands.
+    /// Records the outcome of a command from [`Self::afterwards`] in the element `part` of the reply. Called
+    /// in the order of the commands.
     fn note_afterwards(_answer: &Self::Answer, _reply: &mut Reply, _part: usize, _outcome: Outcome) {}
 
-    /// Returns the follow-up command that this reply requires, if any. It must use the same key.
+    /// Returns the *follow-up*, if any: a further command on the same key that must run before the request is
+    /// answered. For example, memcached's `mg N` creates the record after a miss.
     fn next(_answer: &Self::Answer, _touched: &CommandTarget, _reply: &Reply) -> Option<Command> {
         None
     }
@@ -122,11 +128,12 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         None
     }
 
-    /// Appends the reply to a request, or to a part of it. Called in request order.
+    /// Appends the reply to a request, or to the commands of it that are in `part`. Called in request order.
+    /// [`Flow::Stop`] means that the reply is complete, so the request's remaining commands are dropped.
     fn answer(&mut self, answer: &Self::Answer, part: Part<'_>, output: &mut Output) -> Flow;
 
-    /// Executes a request outside any batch and appends its reply. It may wait as long as the protocol
-    /// allows. Memory for a large reply is reserved in `share` and released once the reply is sent.
+    /// Executes a request outside any batch and appends its reply. It may block, as `BLPOP` does. It reserves
+    /// the memory for a large reply in `share`, and the connection releases that after sending the reply.
     fn alone(
         &mut self,
         request: Self::Alone,
@@ -138,9 +145,9 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// it, and discards its remaining bytes. [`Flow::Stop`] ends the connection.
     fn refuse_unfinished(&mut self, input: &mut BytesMut, output: &mut Output) -> Flow;
 
-    /// Removes requests from the input without executing them, because the client reads no replies and there
-    /// is no memory to buffer more of its pipeline. Returns how many additional errors the client must
-    /// receive. [`Self::parse`] is never called after this.
+    /// Removes requests from the input without executing them, because the client reads no replies and its
+    /// backlog is full. Returns how many errors the client must receive for the requests that this call has
+    /// removed. [`Self::parse`] is never called after this.
     fn skip(&mut self, input: &mut BytesMut) -> usize;
 
     /// Appends one of the errors that [`Self::skip`] has counted.
@@ -149,13 +156,15 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// Returns whether the request changes nothing, so that it can be dropped if the client has disconnected.
     fn only_reads(request: &Self::Alone) -> bool;
 
-    /// Returns whether the client receives pushed messages. If so, the idle timeout does not apply, and the
-    /// connection awaits [`Self::pushed`] as well as requests.
+    /// Returns whether the client expects pushes, as a pub/sub subscriber does. If so, the idle timeout does
+    /// not apply, and the connection awaits [`Self::pushed`] as well as requests.
     fn is_subscribed(&self) -> bool {
         false
     }
 
-    /// Returns whether the connection must await [`Self::pushed`] although it is not subscribed.
+    /// Returns whether a client that is not subscribed may still get pushes, such as invalidations that
+    /// another client redirects to it. The connection then awaits [`Self::pushed`], but the idle timeout
+    /// applies.
     fn may_get_pushes(&self) -> bool {
         false
     }
@@ -183,7 +192,8 @@ pub(crate) enum Fallback {
     /// Cleans up after the failure. The client receives the original error, or the clean-up's error if that
     /// fails too.
     CleanUp(Command),
-    /// The client gets this command's reply. If the key does not exist, it gets the original error.
+    /// Tries a weaker form of the failed command. The client gets this command's outcome, or the original
+    /// error if the key does not exist.
     Retry(Command),
 }
 
@@ -245,7 +255,8 @@ pub(crate) struct Part<'a> {
     pub is_last: bool,
 }
 
-/// Whether to continue with the rest of a request, or with the connection.
+/// Whether to continue. From `Protocol::answer` it refers to the rest of the request, and from other methods
+/// to the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Flow {
     GoOn,
@@ -272,6 +283,7 @@ pub(crate) struct Service<P: Protocol> {
     pub timeouts: Arc<Timeouts>,
     pub statistics: Arc<P::Statistics>,
     pub common: P::Common,
+    /// The counter values at the last `stats reset` or `CONFIG RESETSTAT`.
     pub reset: CounterBaseline,
     pub connections_max: Arc<AtomicU32>,
     /// When the slave started, for `uptime`.
@@ -279,13 +291,15 @@ pub(crate) struct Service<P: Protocol> {
 }
 
 impl<P: Protocol> Service<P> {
-    /// Returns the read cache, or `None` if no pair of the slave has used a cache or follower reads yet.
+    /// Returns the pair's access to the cache and to follower reads, or `None` if no pair of the slave has
+    /// ever enabled either. A pair that enables neither needs it too, to record its writes for the other
+    /// pairs.
     pub fn near(&self) -> Option<&ReadCache> {
         self.near.own.is_needed().then_some(&self.near)
     }
 
-    /// Records a write, so that later reads of its keys get no older value from the cache or a follower.
-    /// Needed for writes that bypass the ordinary batch path.
+    /// Records a write, so that later reads of its keys get no older value from the cache or a follower. Call
+    /// this for every write that does not go through `Connection::execute`, which records its writes itself.
     pub fn note_write(&self, command: &Command) {
         self.near().into_iter().for_each(|near| near.own.note(command));
     }

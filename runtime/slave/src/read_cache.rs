@@ -28,8 +28,8 @@ use crate::key_access::uses_of;
 use crate::statistics::{add, counters};
 use crate::tracked::TrackedKeys;
 
-/// The number of buckets in a table of write times. Keys in the same bucket are indistinguishable, so a
-/// collision costs an unnecessary read from the leader.
+/// The number of buckets in `WriteTimes`. Keys are hashed to buckets, and a write counts for all keys in its
+/// bucket. A collision thus only costs an unnecessary read from the leader or a value that is not cached.
 const WRITTEN_PLACES: usize = 4096;
 /// The TTL limit for entries for which no server will send an invalidation, because the read was relayed by
 /// another server or answered by an older release.
@@ -58,14 +58,17 @@ struct WriteTimes {
 /// The recent writes and the read cache, shared by all pairs of a slave.
 pub(crate) struct RecentWrites {
     started: Instant,
-    /// Set once any pair has used a cache or follower reads. Until then, writes are not recorded.
+    /// Set once a pair with a cache or follower reads has been opened, and never cleared. Until then, writes
+    /// are not recorded.
     is_needed: AtomicBool,
+    /// The times of the writes through this slave.
     written: WriteTimes,
     /// The times of invalidations from servers. Only the cache uses them, because follower reads are allowed
     /// to miss the writes of other slaves.
     told: WriteTimes,
-    /// When the last reply arrived for whose key no server will send an invalidation. The reads that were in
-    /// flight at that time are cached for at most `UNTRACKED_TTL_MAX`.
+    /// When the router last reported an *untracked* read, for whose key no server will send an invalidation.
+    /// It does not say which read, so all reads that were in flight then are cached for at most
+    /// `UNTRACKED_TTL_MAX`.
     untracked: AtomicU64,
     /// The cached records by key fingerprint. Created when the first pair with a cache opens.
     cache: OnceLock<Cache<u64, CachedRecord, Weight>>,
@@ -81,6 +84,7 @@ struct CachedRecord {
     record: Record,
     /// When the read was sent. The entry's age counts from here.
     asked: Instant,
+    /// A server will send an invalidation if the key changes.
     is_tracked: bool,
 }
 
@@ -141,9 +145,12 @@ impl RecentWrites {
         }
     }
 
-    /// Sizes the cache for these pairs, and starts recording writes if one of them needs it. Call this before
-    /// opening the pairs. Writes that are already in flight are not recorded. They end within `unnoted_max`,
-    /// so every key counts as written until then.
+    /// Sets the shared cache's size to the sum of these pairs' cache sizes. Call this before opening the
+    /// pairs.
+    ///
+    /// It also starts recording writes when a pair first enables a cache or follower reads. The writes in
+    /// flight at that moment were not recorded, and may take another `unnoted_max`. Until then every key
+    /// counts as just written, so it is read from the leader and not cached.
     pub fn serve(&self, pairs: &[Pair], unnoted_max: Duration) {
         let bytes: u64 = pairs.iter().filter_map(|pair| pair.cache.as_ref()).map(|cache| cache.bytes).sum();
         match bytes {
@@ -182,7 +189,8 @@ impl RecentWrites {
 
     fn drop_one(&self, written: &WriteTimes, fingerprint: u64) {
         written.note(fingerprint, self.now_ms());
-        // Evict after recording the time. A concurrent `keep` checks that time again after its insert.
+        // Record the time before evicting. A concurrent `keep` checks the time again after its insert, so
+        // either that check or this eviction removes its outdated value.
         self.cache.get().into_iter().for_each(|cache| drop(cache.remove(&fingerprint)));
     }
 
@@ -191,6 +199,8 @@ impl RecentWrites {
         self.cache.get().into_iter().for_each(Cache::clear);
     }
 
+    /// Caches a record, unless it is too large or its key may have changed since the read was sent at
+    /// `asked`.
     fn keep(&self, key: &Key, record: &Record, asked: Instant, asked_ms: u64) {
         let Some(cache) = self.cache.get() else { return };
         let fingerprint = key.fingerprint();
@@ -254,7 +264,8 @@ impl ReadCache {
         }
     }
 
-    /// Returns the cached record for a plain get, if it is within the TTL and has not expired.
+    /// Returns the cached record for a plain get, if the entry is within the pair's `cache.ttl_ms` and the
+    /// record itself has not expired.
     pub fn cached(&self, command: &Command) -> Option<Record> {
         let (Command::Read(Read::Get { key }), Some(ttl)) = (command, self.cache_ttl) else { return None };
         let cached = self.own.cache.get()?.get(&key.fingerprint());

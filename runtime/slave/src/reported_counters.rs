@@ -1,5 +1,6 @@
-//! Provides the counters that a pair reports in `stats` and `INFO`. They count from the start of the slave,
-//! or from the last reset by one of the pair's clients.
+//! Provides the counters that a pair reports in `stats` and `INFO`. The traffic counters count from the
+//! slave's start, and the command counters from the opening of the pair. After a client of the pair resets
+//! the statistics, both count from that reset.
 
 use crate::protocol::{Protocol, Service};
 use crate::statistics::counts;

@@ -1,6 +1,6 @@
-//! Attributes connections to local users, so that one user of the host cannot lock out the others. Below
-//! `connections_max` every connection is accepted. Above it there is a *reserve* of extra connections, which
-//! admits only users with few connections.
+//! Attributes connections to the host's Unix users, so that one user cannot lock out the others. This limit
+//! refuses no connection while fewer than `connections_max` are open. Beyond that there is a *reserve* of
+//! extra connections, which admits only local users with few connections.
 //!
 //! A TCP connection does not identify its user, but the kernel's socket tables in `/proc` do. The slave reads
 //! them only for connections that need the reserve, and one read serves all waiting connections.
@@ -19,8 +19,9 @@ use tokio::time::Instant;
 /// The minimum interval between reads of the kernel's tables. With many connections a read takes
 /// milliseconds.
 const READ_PAUSE: Duration = Duration::from_millis(200);
-/// The reserve of extra connections is `connections_max` divided by this. A user may draw on it while that
-/// user's connections number at most the reserve divided by this.
+/// The reserve of extra connections is `connections_max` divided by this. A user may draw on it if that
+/// user's connections, including the new one, number at most the reserve divided by this again. For example,
+/// with a `connections_max` of 1600, the reserve has 400 connections, for users with up to 100.
 const RESERVE_PART: u32 = 4;
 
 /// Where an accepted connection comes from.
@@ -60,7 +61,8 @@ impl Drop for UnixConnectionGuard {
     }
 }
 
-/// The local users that owned the TCP connections to the pairs at one reading of the kernel's socket tables.
+/// The result of one read of the kernel's socket tables: which local user owns each TCP connection to the
+/// pairs, and how many connections each user has.
 struct Census {
     begun: Instant,
     users: HashMap<SocketAddr, u32>,

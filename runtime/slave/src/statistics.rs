@@ -54,7 +54,8 @@ pub(crate) struct Traffic {
     connections: AtomicU32,
     /// The number of connections that wait in a blocking command.
     blocked: AtomicU32,
-    /// The connections that have not authenticated yet.
+    /// The connections to pairs with a password that have not logged in yet. `admission.rs` limits their
+    /// number.
     pub logins: Handshakes,
     pub counters: TrafficCounters,
     /// The time from sending a batch's commands to receiving their last outcome.

@@ -18,12 +18,12 @@ use crate::statistics::{Traffic, add};
 
 /// How often connections are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The shorter timeout, in ticks of `POLL_INTERVAL`, for logins, unfinished requests and unread replies. It
-/// applies to all connections while any connection waits for memory.
+/// While any connection waits for memory, all logins, unfinished requests and unread replies time out after
+/// more than this many ticks (3 to 4 seconds), so that slow clients release their memory.
 const SHORT_MAX_POLLS: u32 = 3;
 
-/// A connection has at most this long for its TLS handshake and login together. It has less time if
-/// `client_stall_timeout_ms` is shorter, or while any connection waits for memory.
+/// The timeout for a connection's TLS handshake and login together. A shorter `client_stall_timeout_ms` or
+/// `SHORT_MAX_POLLS` takes precedence. Counting in ticks adds one to two seconds.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
 
 /// The event that a connection is waiting for.
@@ -35,7 +35,7 @@ pub(crate) enum WaitReason {
     Request = 1,
     /// The rest of an incomplete request.
     Rest = 2,
-    /// The client must read its replies.
+    /// The client's reading of replies that the slave is trying to send.
     Taking = 3,
     /// A TLS handshake or a password.
     Login = 4,
@@ -53,9 +53,10 @@ impl WaitReason {
 /// The configured timeouts of client connections.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
-    /// How long a connection may wait for the next request.
+    /// How long a client may stay silent between requests before its connection is closed.
     pub idle: Duration,
-    /// How long a client may take to finish a request or to read its replies.
+    /// How long a client may take to finish sending a request, or to read its replies, before its connection
+    /// is closed.
     pub stall: Duration,
 }
 
@@ -135,7 +136,8 @@ impl Timeouts {
         *self.limits.lock() = limits;
     }
 
-    /// Returns how long an application may take to finish a request or to read its replies.
+    /// Returns `client_stall_timeout_ms`: how long a client may take to finish sending a request or to read
+    /// its replies.
     pub fn stall(&self) -> Duration {
         self.limits.lock().stall
     }
@@ -155,7 +157,8 @@ impl Timeouts {
         self.connections.lock().push((noted, task));
     }
 
-    /// Closes the idle connections of stopped pairs. Connections with a request in progress stay open.
+    /// Closes the connections of stopped pairs that are in one of the states `WaitReason::IDLE`. Connections
+    /// that are executing a non-blocking request or sending replies stay open.
     pub fn end_waiting(&self) {
         let connections = self.connections.lock();
         let ending = connections.iter().filter(|(noted, _)| noted.is_ending() && noted.is_idle());

@@ -13,9 +13,12 @@ use bytes::Bytes;
 use dkc_kv::Key;
 use parking_lot::Mutex;
 
-/// The interval at which all keys are invalidated. This bounds staleness, because a leader that is cut off
-/// from the other servers sends no invalidations.
+/// The interval at which the slave tells the tracking clients to drop all cached keys. This bounds how long
+/// they keep an outdated value, because a leader that is cut off from the other servers sends no
+/// invalidations.
 const TRUSTED_MAX: Duration = Duration::from_secs(60);
+/// The memory for the tracked keys of all clients. Beyond it, the slave invalidates arbitrary keys to make
+/// room.
 const TRACKED_MAX_BYTES: usize = 16 * 1024 * 1024;
 /// The estimated overhead of a tracked key, in addition to its bytes.
 const ENTRY_BYTES: usize = 128;

@@ -1,10 +1,11 @@
 //! Counts the calls and latencies of each command, for `INFO commandstats` and `LATENCY HISTOGRAM`.
 
-/// Bucket `n` holds the latencies up to 2^n microseconds. The last one, at 134 seconds, holds all longer
-/// ones.
+/// The number of histogram buckets. Bucket `n` counts the latencies above the previous bucket's bound and up
+/// to 2^n microseconds. The last one, whose bound is 134 seconds, also counts all longer latencies.
 const BUCKETS: usize = 28;
 
-/// Compares two command names. Equal names are nearly always the same constant, which is faster to compare.
+/// Returns whether two command names are equal. It compares their addresses first, which is faster and nearly
+/// always enough for equal names, because they are the same constant.
 #[inline]
 pub(super) fn is_same_name(one: &str, other: &str) -> bool {
     std::ptr::eq(one, other) || one == other
@@ -32,7 +33,8 @@ impl CommandTime {
     }
 }
 
-/// The totals of all commands that were called. The frequent ones drift to the front, where a search starts.
+/// The totals of all commands that were called. Lookups search the list from the front, so frequent commands
+/// are gradually moved there.
 #[derive(Default)]
 pub(crate) struct CommandTimes(Vec<CommandTime>);
 
@@ -53,7 +55,8 @@ impl CommandTimes {
         self.entry(name).calls += count;
     }
 
-    /// Records the latency of `count` calls. An empty name stands for a request that was no valid command.
+    /// Records `count` calls that each took `took_us`. It ignores an empty name, which stands for a request
+    /// such as an invalid command. Only [`Self::count_calls`] raises `calls`.
     pub(super) fn record(&mut self, name: &'static str, took_us: u64, count: u64) {
         if name.is_empty() {
             return;

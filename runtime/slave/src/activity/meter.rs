@@ -1,4 +1,4 @@
-//! Holds the part of the measurement that belongs to one connection, and therefore needs no lock.
+//! Holds the request statistics of one connection. Only that connection updates them, so they need no lock.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl ClientLabel {
     }
 }
 
-/// The totals of one connection, which `CLIENT LIST` reads from other connections.
+/// The totals of one connection. They are atomic, because other connections read them for `CLIENT LIST`.
 #[derive(Default)]
 pub(crate) struct ClientTotals {
     pub commands: AtomicU64,
@@ -42,7 +42,7 @@ pub(crate) struct Meter {
     /// The namespace of the selected database.
     pub namespace: Namespace,
     pub totals: Arc<ClientTotals>,
-    /// The commands that were begun since the last batch, each with its number of calls.
+    /// The number of calls of each Redis command since `flush_calls` last added them to the pair's totals.
     calls: Vec<(&'static str, u64)>,
 }
 
@@ -70,7 +70,7 @@ impl Meter {
             times.count_calls(name, count);
             total += count;
         }
-        // Only this connection writes its total.
+        // A separate load and store are safe, because only this connection writes its total.
         self.totals.commands.store(total, Ordering::Relaxed);
     }
 }

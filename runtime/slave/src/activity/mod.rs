@@ -1,10 +1,10 @@
 //! Measures the requests of a pair, to name its slow commands, hot keys, big keys and busy clients.
 //!
 //! The measurement is always on, so it must be cheap. A connection takes the pair's lock once for each batch.
-//! Keys are sampled, and the lists keep only their heaviest rows (`top_list.rs`).
+//! Hot keys are found by sampling, and each list keeps only its top entries (`top_list.rs`).
 //!
-//! *Invariant:* memory use is bounded, and no value is ever stored. Keys are copied and truncated, so that
-//! they do not keep a connection's input buffer alive.
+//! *Invariant:* memory use is bounded, and the values of keys are never stored. Keys are truncated, and are
+//! copied so that they do not keep a connection's input buffer alive.
 
 mod command_times;
 mod meter;
@@ -31,7 +31,8 @@ use crate::command_target::CommandTarget;
 
 /// Longer keys and client names are truncated in reports.
 const TEXT_MAX_BYTES: usize = 200;
-/// A slow command stays in the report for this long. `SLOWLOG` keeps it until newer ones displace it.
+/// A slow command stays in the report for `dkc top` for this long. `SLOWLOG` keeps it until newer ones
+/// displace it.
 const SLOW_REPORTED_MS: u64 = 60_000;
 
 /// The measurements of one pair.
@@ -48,12 +49,13 @@ struct State {
 /// The commands of an answered batch.
 pub(crate) struct AnsweredBatch<'a> {
     pub targets: &'a [CommandTarget],
-    /// For each command, the size of its request and its reply together.
+    /// For each command, the bytes that it has written plus the bytes of the value that it has returned.
     pub sizes: &'a [usize],
     pub began: Instant,
 }
 
-/// Copies a key or a client name, and marks it with `...` if it was truncated.
+/// Copies a key or a client name. A text longer than `TEXT_MAX_BYTES` is cut to that length, and `...` is
+/// appended.
 fn shortened(text: &[u8]) -> Bytes {
     if text.len() <= TEXT_MAX_BYTES {
         Bytes::copy_from_slice(text)
@@ -80,9 +82,10 @@ impl PairActivity {
         state.recent.advance(now);
         meter.flush_calls(&mut state.times);
         let (mut request_count, mut command_count, mut all_bytes) = (0, 0, 0);
-        // The commands of a batch end together. The request with the most data is blamed for a slow batch.
+        // All commands of a batch finish together, so their own durations are unknown. If the batch is slow,
+        // the slow log names the request with the most data.
         let mut heaviest: Option<(usize, &'static str, usize)> = None;
-        // Consecutive requests of one command are recorded together.
+        // To save lookups, consecutive requests with the same command name are recorded in one call.
         let (mut run_name, mut run_length, mut is_counted) = ("", 0, true);
         for (name, places) in requests {
             command_count += places.len().max(1);
@@ -139,7 +142,8 @@ impl PairActivity {
         MutexGuard::map(self.0.lock(), |state| &mut state.times)
     }
 
-    /// Returns the estimated number of recent requests for a key. It is 0 for a key that is not hot.
+    /// Returns the estimated number of requests for a key in the last 10 to 20 seconds. It is 0 if the key
+    /// has too few samples to count as hot.
     pub fn recent_requests(&self, key: &Key) -> u64 {
         let recent = &mut self.0.lock().recent;
         recent.advance(Instant::now());

@@ -11,12 +11,13 @@ use super::meter::ClientLabel;
 use super::top_list::{Row, TopList};
 use super::{Meter, shortened_key};
 
-/// The lists cover the current period and the previous one.
+/// Requests are counted in periods of this length. Reports cover the current period and the previous one.
 const PERIOD: Duration = Duration::from_secs(10);
-/// A key is big if a request for it and the reply have this size together.
+/// A key is reported as big if one command's written and returned data total at least this size.
 const BIG_MIN_BYTES: usize = 10 * 1024;
-/// Every request is sampled at the start of a period. After each further this many requests, the average gap
-/// between samples grows by one. A million requests thus cost about 25,000 samples.
+/// Controls the sampling of hot keys. At the start of a period every request is sampled. After this many
+/// requests, one in two is sampled on average, after twice as many one in three, and so on. A million
+/// requests thus cost about 25,000 samples.
 const REQUESTS_PER_GAP: u64 = 4096;
 /// A key with fewer samples is not reported as hot, because its rate would be mostly noise.
 const SAMPLES_MIN: u64 = 4;
@@ -78,10 +79,11 @@ pub(super) struct RecentLoad {
     hot: TopList<KeyRequests>,
     big: TopList<KeySize>,
     clients: TopList<ClientLoad>,
-    /// The requests for keys in the current period.
+    /// The number of key accesses in the current period, sampled or not.
     requests: u64,
-    /// The number of requests to skip before the next sample, and the average gap that it was drawn from.
+    /// The number of requests to skip before the next sample.
     skip: u64,
+    /// The current average distance between samples. The next sample counts as this many requests.
     gap: u64,
     random: u64,
 }
@@ -134,7 +136,8 @@ impl RecentLoad {
         });
         row.requests += requests as u64;
         row.bytes += bytes as u64;
-        // The row's copy keeps its bytes alive, so a new name has another address.
+        // Update the row if the client has changed its name. Comparing addresses is enough: the row keeps the
+        // old name's bytes alive, so a new name cannot have the same address.
         if !std::ptr::eq(&*row.client.name, &*client.name) {
             row.client.name = client.name.clone();
         }

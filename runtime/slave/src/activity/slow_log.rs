@@ -10,12 +10,14 @@ use dkc_platform::clock;
 use super::meter::ClientLabel;
 use super::{Meter, shortened};
 
-/// The highest value of `slowlog-max-len`.
+/// The highest value that `CONFIG SET` accepts for `slowlog-max-len`.
 pub(crate) const SLOW_LOG_MAX: usize = 10_000;
-/// The number of seconds with a spike that `LATENCY HISTORY` remembers, as in Redis.
+/// The most spikes that `LATENCY HISTORY` keeps, as in Redis. A *spike* is a second in which a request took
+/// at least `latency-monitor-threshold`. Beyond this number, the oldest spike is dropped.
 const SPIKES_MAX: usize = 160;
 
-/// A slow command. Its other arguments are not kept, because they may be values.
+/// An entry of the slow log. Of the command's arguments it keeps only the key, because the others may hold
+/// application data.
 #[derive(Debug, Clone)]
 pub(crate) struct SlowEntry {
     pub id: u64,
@@ -40,9 +42,10 @@ pub(crate) struct SlowLog {
     /// The newest entry comes first.
     entries: VecDeque<SlowEntry>,
     next_id: u64,
-    /// The second and the highest latency in milliseconds of each spike, the oldest first.
+    /// For each spike, its Unix time in seconds and its highest latency in milliseconds. The oldest comes
+    /// first.
     pub spikes: VecDeque<(u64, u64)>,
-    /// The highest latency since the last reset, in milliseconds.
+    /// The highest latency of any spike since the last `LATENCY RESET`, in milliseconds.
     pub worst_ms: u64,
 }
 

@@ -1,7 +1,8 @@
-//! Keeps the heaviest rows of a stream in bounded memory.
+//! Finds the top keys or clients in bounded memory. Each has a *row* with a *weight*, such as its number of
+//! requests.
 //!
-//! When the list is full, its lighter half is dropped. A row with more than about 1 % of the stream gains
-//! enough weight in the meantime to stay in the heavier half.
+//! When the list is full, the half with the lowest weights is dropped. A key or client with more than about 1
+//! % of all requests gains enough weight between two such cuts to stay in the list.
 
 use std::cmp::Reverse;
 
@@ -17,7 +18,8 @@ pub(super) trait Row: Clone {
     fn absorb(&mut self, earlier: &Self);
 }
 
-/// The heaviest rows of the current and the previous period, by a 64-bit identity.
+/// The rows with the highest weights in the current and the previous period, indexed by key fingerprint or
+/// connection number.
 pub(super) struct TopList<R> {
     current: FxHashMap<u64, R>,
     previous: FxHashMap<u64, R>,
@@ -40,12 +42,12 @@ impl<R: Row> TopList<R> {
         self.current.entry(id).or_insert_with(new)
     }
 
-    /// Begins a new period, and forgets the one before the current one.
+    /// Begins a new period. The current rows become the previous ones, and the older rows are dropped.
     pub fn turn(&mut self) {
         self.previous = std::mem::take(&mut self.current);
     }
 
-    /// Returns a row's sum over both periods.
+    /// Returns the row with this id, merged over both periods with [`Row::absorb`].
     pub fn get(&self, id: u64) -> Option<R> {
         let mut rows = [&self.current, &self.previous].into_iter().filter_map(|rows| rows.get(&id));
         let mut sum = rows.next()?.clone();
@@ -53,7 +55,7 @@ impl<R: Row> TopList<R> {
         Some(sum)
     }
 
-    /// Returns up to `count` rows, summed over both periods, the heaviest first.
+    /// Returns up to `count` rows, merged over both periods, the highest weight first.
     pub fn heaviest(&self, count: usize) -> Vec<R> {
         let only_previous = self.previous.keys().filter(|id| !self.current.contains_key(id));
         let mut rows: Vec<R> =

@@ -1,9 +1,9 @@
 //! Splits a batch when one of its commands cannot be completed within a run.
 //!
-//! A write joins a batch behind memcached's `mg` or `gat` on the assumption that the record is small and
-//! *fresh*, that is, not invalidated. On a pair with an upstream, it also assumes that its key can be fetched
-//! from there. The connection checks both before it executes the batch. Where an assumption is wrong, it
-//! executes the batch in parts, one after the other.
+//! A write that depends on memcached's `mg` or `gat` joins its batch on the assumption that the record is
+//! small, and is not a stale one that must be claimed. On a pair with an upstream, the batch also assumes
+//! that its keys can be fetched from there. The connection checks both before it executes the batch. If an
+//! assumption is wrong, it executes the batch in parts, one after the other.
 
 use dkc_kv::{Command, Key};
 
@@ -22,7 +22,8 @@ impl<P: Protocol> PipelineBatch<P> {
     }
 
     /// Returns the positions and keys of the `mg` and `gat` commands whose records must be read before the
-    /// batch runs, to see whether they are small and not stale (see `connection/probes.rs`).
+    /// batch runs, to see whether the commands can be part of a run (see `connection/probes.rs`). The list is
+    /// empty if no later command depends on any of them.
     pub fn probes(&self) -> Vec<(usize, Key)> {
         let open = (0..self.calls.len()).filter(|place| self.roles[*place].probe_max_bytes.is_some());
         if !open.clone().any(|place| self.has_dependent(place)) {
@@ -36,8 +37,9 @@ impl<P: Protocol> PipelineBatch<P> {
             .collect()
     }
 
-    /// Records that a probe found the command's key absent or not stale, with a value of this size. If the
-    /// value is small enough, later commands may follow the command within a run.
+    /// Records that a probe found a value of this size, and that the command need not claim the record: it is
+    /// absent, not stale, or already claimed. If the size is within the command's `probe_max_bytes`, later
+    /// commands may follow the command within a run.
     pub fn note_fresh(&mut self, place: usize, value_bytes: usize) {
         let role = &mut self.roles[place];
         if role.probe_max_bytes.is_some_and(|max_bytes| value_bytes <= max_bytes) {

@@ -2,7 +2,8 @@
 //! order. A batch knows the keys and sizes of its commands, but nothing about the protocol.
 //!
 //! A *lane* consists of the batch's commands for one tablet, and exists only if some of them depend on each
-//! other. The writes of a lane are sent as a *run*, which the leader executes in order in one log entry.
+//! other. The lane's writes, and the reads that must precede them, are sent as a *run*, which the leader
+//! executes in order, normally in one log entry. The lane's other reads are sent after the run.
 //!
 //! *Invariant:* if a command depends on another command of the batch (see `order.rs`), both are in the same
 //! lane and take effect in order. All other commands run concurrently.
@@ -23,7 +24,8 @@ use crate::protocol::{CommandTarget, Commands, Fetch, Outcome, Part, Protocol, R
 
 /// The most commands in a batch. A longer pipeline is executed in several batches.
 pub(super) const BATCH_MAX: usize = 128;
-/// The most requests in a batch. Many requests have no command, for example those that a transaction queues.
+/// The most requests in a batch. `BATCH_MAX` does not limit the requests that have no command, such as those
+/// that a transaction queues.
 const REQUESTS_MAX: usize = 8 * BATCH_MAX;
 /// A batch is full once the values of its writes reach this size.
 const WRITES_MAX_BYTES: usize = 8 * 1024 * 1024;
@@ -44,8 +46,8 @@ pub(super) struct PipelineBatch<P: Protocol> {
     written_bytes: usize,
     /// Created when a command first depends on another one.
     lanes: Option<Lanes>,
-    /// A script or transaction of the batch may leave pub/sub messages that the slave publishes after the
-    /// batch. A later message must not overtake them.
+    /// A script or transaction of the batch may produce pub/sub messages that the slave publishes only after
+    /// the batch. A command that publishes directly would overtake them, so it must wait for the next batch.
     leaves_messages: bool,
     /// The number of leading commands whose script arguments have been searched for `PUBLISH`, to set
     /// `leaves_messages`.
@@ -57,9 +59,9 @@ pub(super) struct PipelineBatch<P: Protocol> {
 #[derive(Clone)]
 struct Lanes {
     placement: Placement,
-    /// The tablet of each call that [`Self::locate`] has processed so far.
+    /// The tablet of each call that [`Self::locate`] has processed so far. `None` for a call without a key.
     tablets: Vec<Option<TabletId>>,
-    /// The tablets whose commands must take effect in order.
+    /// The tablets that have a lane, because some of their commands depend on each other.
     open: BTreeSet<TabletId>,
 }
 
@@ -78,8 +80,8 @@ pub(super) struct Plan {
     pub runs: Vec<Vec<usize>>,
     /// The commands outside the lanes. They run at the same time as the runs.
     pub concurrent: Vec<usize>,
-    /// The other reads of the lanes, and the get-and-touch commands that may need to be postponed. They
-    /// follow the runs as ordinary commands.
+    /// The lanes' other reads, and their get-and-touch commands whose values may be too large for a run. They
+    /// are sent as ordinary commands once the runs have finished.
     pub reads: Vec<usize>,
     pub has_barrier: bool,
 }
@@ -91,6 +93,7 @@ pub(super) struct PendingRequest<A> {
     pub name: &'static str,
     /// The positions of its commands.
     pub places: Range<usize>,
+    /// False if the request has further commands, which wait for the next batch.
     pub is_last: bool,
 }
 
@@ -127,9 +130,9 @@ impl<P: Protocol> PipelineBatch<P> {
         self.has_writes
     }
 
-    /// Adds a request, or as many of its commands as there is room for. Returns the rest, which has to wait
-    /// until this batch is answered. If `router` is `None`, the batch forms no runs, so a request that
-    /// depends on an earlier one has to wait too.
+    /// Adds a request, or returns it if it has to wait for the next batch. A request is split only if it has
+    /// too many commands for an empty batch. Its remaining commands are then returned. If `router` is `None`,
+    /// the batch forms no lanes, so a request that depends on an earlier one has to wait.
     pub fn offer(
         &mut self,
         mut request: Request<P>,
@@ -155,7 +158,8 @@ impl<P: Protocol> PipelineBatch<P> {
 
     fn role(&self, command: &Command, answer: &P::Answer) -> Role {
         let mut role = Role::of(command, P::may_write(answer), P::is_barrier(answer));
-        // A get-and-touch is postponed if its value is large, and a stale record needs a further write.
+        // A get-and-touch of a large value and an `mg` of a stale record both need a further write after the
+        // batch. Predict from the batch's earlier writes to the key whether that can happen.
         let is_touch = matches!(command, Command::Write(Write::GetAndTouch { .. }));
         if !role.has_sequel && (is_touch || P::may_recache(answer)) {
             let earlier = if self.has_writes { &self.calls[..] } else { &[] };
@@ -183,9 +187,9 @@ impl<P: Protocol> PipelineBatch<P> {
         self.calls.push(Call { reply_is_bounded, ..Call::from(command) });
     }
 
-    /// Returns whether the request can join the batch, and opens the lanes that it needs. An empty batch
-    /// accepts any request. Otherwise all commands must fit, and a lane must be able to keep each one behind
-    /// the commands that it depends on.
+    /// Returns whether the request can join the batch, and if so creates the lanes that it needs. A batch
+    /// without commands accepts any request. Otherwise all the request's commands must fit, and each must be
+    /// able to join the lane of all commands that it depends on.
     fn makes_room_for(&mut self, request: &Request<P>, router: Option<&Router>) -> bool {
         if self.calls.is_empty() {
             return true;
@@ -227,8 +231,9 @@ impl<P: Protocol> PipelineBatch<P> {
         if before.peek().is_none() {
             return true;
         }
-        // If the batch has only reads, this command starts a new batch. That costs no extra log entry,
-        // whereas a run would put those reads into the log.
+        // The command depends on an earlier one. If the batch has no write so far, leave the command for the
+        // next batch. That costs no extra log entry, whereas a run would put the earlier reads into the log.
+        // A command without a key cannot join a lane either.
         let Some(key) = key.filter(|_| self.has_writes) else { return false };
         if self.lanes.is_none() {
             let placement = router.and_then(Router::placement);
@@ -256,7 +261,7 @@ impl<P: Protocol> PipelineBatch<P> {
         self.leaves_messages
     }
 
-    /// Returns whether a command of the batch may depend on another one.
+    /// Returns whether the batch has a lane, that is, dependent commands that it plans to send as a run.
     pub fn has_lanes(&self) -> bool {
         self.lanes.as_ref().is_some_and(|lanes| !lanes.open.is_empty())
     }
@@ -294,7 +299,7 @@ impl<P: Protocol> PipelineBatch<P> {
             let is_write = matches!(self.calls[place].command, Command::Write(_));
             if (is_write && !self.roles[place].has_sequel) || run.iter().any(is_needed_by) {
                 run.push(place);
-                // The reply cannot be fetched again, because a second read would see the later writes.
+                // Forbid fetching this reply again, because a second read would see the run's later writes.
                 self.touched[place].fetch = None;
             } else {
                 plan.reads.push(place);
@@ -324,7 +329,8 @@ impl<P: Protocol> PipelineBatch<P> {
         &self.touched[place]
     }
 
-    /// Returns the command that fetches the large reply of the command at this position, if there is one.
+    /// Returns the command that fetches the reply at this position after only its size has arrived. Returns
+    /// `None` if the reply cannot be fetched again.
     pub fn fetch(&self, place: usize) -> Option<Command> {
         let touched = &self.touched[place];
         Some(match touched.fetch.as_ref()? {

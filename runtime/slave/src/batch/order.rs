@@ -3,9 +3,10 @@
 //! *Invariant:* two commands on the same key keep their order unless both only read it, so that an
 //! application sees its own writes.
 //!
-//! *Invariant:* a push or a delete follows the earlier writes of other kinds, even to other keys.
-//! Applications use both as signals: a job must not appear before its data, and a lock must not disappear
-//! before the writes that it protects.
+//! *Invariant:* a write that adds to a queue (`Push`) or removes something (`Delete`) takes effect after all
+//! earlier writes of a different `WriteKind`, even if they are for other keys. Applications use both as
+//! signals: a job must not appear before its data, and a lock must not disappear before the writes that it
+//! protects.
 //!
 //! *Invariant:* a barrier, such as a script or a transaction, keeps its order with every other command.
 
@@ -13,7 +14,8 @@ use dkc_cluster::ring::slot_of;
 use dkc_kv::operation::{Act, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct};
 use dkc_kv::{Command, Expiry, Key, Operations, StoreMode, Write, channels};
 
-/// The largest value that an `mg` or `gat` is expected to return from within a run.
+/// An `mg` or `gat` is put into a run only if its value is expected to be at most this large. For a larger
+/// value, the commands that depend on it are executed separately, after it.
 pub(crate) const SMALL_MAX_BYTES: usize = 8 * 1024;
 
 /// The properties of a command that decide its order.
@@ -23,11 +25,11 @@ pub(super) struct Role {
     kind: Option<WriteKind>,
     pub is_barrier: bool,
     /// The command may need a further write (a *sequel*) after the batch, for example to claim a stale record
-    /// or to run a postponed get-and-touch. No command that is executed together with this one may then
-    /// depend on it.
+    /// or to run a get-and-touch once there is memory for its value. A command that depends on this one must
+    /// wait for that write, so it cannot be in the same run.
     pub has_sequel: bool,
-    /// Present if a *probe*, a read of the record before the batch, can rule out the further write. The probe
-    /// must find a record that is not stale and whose value has at most this many bytes.
+    /// Present if a *probe*, a read of the record before the batch, can rule out the sequel. The probe must
+    /// find that the record needs no claim, and that its value has at most this many bytes.
     pub probe_max_bytes: Option<usize>,
 }
 
@@ -56,7 +58,8 @@ impl Role {
     }
 }
 
-/// The state in which the earlier commands of a batch leave a key.
+/// Predicts the state of a key after the batch's earlier writes, to decide whether an `mg` or `gat` of that
+/// key can be part of a run. *Small* means at most `SMALL_MAX_BYTES`.
 pub(super) enum Forecast {
     /// The key is absent, or has a small value that is not stale.
     SmallAndFresh,
@@ -91,8 +94,9 @@ pub(super) fn forecast<'c>(
     Forecast::IfAtMost(SMALL_MAX_BYTES - bytes)
 }
 
-/// Returns whether the command may publish a pub/sub message in its own log entry. That is possible only in
-/// the slot that holds the namespace's channels.
+/// Returns whether the command may publish a pub/sub message directly, in its own log entry. That holds for a
+/// `PUBLISH` or a script in the slot that stores the namespace's channels. In other slots, the slave
+/// publishes a command's messages after the batch.
 pub(super) fn may_publish_at_once(command: &Command) -> bool {
     operations_of(command).is_some_and(|all| {
         all.has(|act| matches!(act, Act::Publish(_) | Act::Script(_))) && is_beside_channels(all)
@@ -124,7 +128,8 @@ fn is_beside_channels(operations: &Operations) -> bool {
     slot_of(namespace, bytes) == slot_of(namespace, &channels::KEY)
 }
 
-/// Classes of writes for ordering. Writes of one kind to different keys run concurrently.
+/// Classes of writes for ordering. Between different keys, a `Push` or a `Delete` waits for the earlier
+/// writes of the other two kinds. A `Data` write waits for none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WriteKind {
     Data,
@@ -135,7 +140,8 @@ enum WriteKind {
 }
 
 impl WriteKind {
-    /// Classifies a command. A read counts as `Data`, because it waits for no write to another key.
+    /// Classifies a command. A read that may write in a follow-up, such as `mg N`, counts as `Data`, so that
+    /// it waits for no write to another key.
     fn of(command: &Command) -> WriteKind {
         let Command::Write(write) = command else { return WriteKind::Data };
         match write {

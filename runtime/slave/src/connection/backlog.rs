@@ -1,6 +1,7 @@
 //! Buffers the requests and replies of a client that is not reading yet.
 //!
-//! *Invariant:* a backlog grows only after `reserve` has succeeded, and an empty backlog holds no memory.
+//! *Invariant:* bytes stay in a backlog only if `reserve` has succeeded for them, and an empty backlog holds
+//! no memory.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,14 +10,14 @@ use bytes::{Buf, BytesMut};
 
 use crate::memory::{Memory, MemoryShare};
 
-/// The largest allocation of a queue. Small allocations can be freed as the queue drains.
+/// A queue stores its bytes in chunks of at most this size, so that it can free memory as it drains.
 pub(super) const CHUNK_BYTES: usize = 16 * 1024;
 /// A backlog up to this size needs no reservation, because every connection's base reservation covers it.
 pub(super) const UNCOUNTED_BYTES: usize = 1024;
 /// Memory that is reserved beyond the queued bytes, because each of the two queues may have a partly used
 /// chunk at both ends.
 const SLACK_BYTES: usize = 4 * CHUNK_BYTES;
-/// One backlog may use `slave_memory_bytes` divided by this.
+/// One backlog may use `slave_memory_bytes` divided by this. Beyond that, `reserve` fails.
 const MEMORY_DIVISOR: usize = 2;
 
 /// A queue of bytes.

@@ -1,5 +1,5 @@
-//! Runs the fallback commands that a protocol requests after commands of a batch have failed. They finish
-//! before the batch is answered, and before the next batch starts.
+//! Runs the *fallback* that a protocol requests for a failed command, such as deleting the old value after a
+//! refused `set`. Fallbacks finish before the batch is answered, and before the next batch starts.
 
 use dkc_kv::Reply;
 use dkc_router::Call;

@@ -1,7 +1,8 @@
-//! Executes a batch in which some commands depend on others, according to its [`Plan`].
+//! Executes a batch that has lanes or a barrier, according to its [`Plan`].
 //!
-//! The runs and the independent commands go first, all at the same time. The remaining reads follow. Last,
-//! the slave publishes the pub/sub messages that scripts and transactions have left to it.
+//! The runs and the commands outside the lanes go first, all at the same time. The lanes' remaining reads
+//! follow. Last, the slave publishes the pub/sub messages of scripts and transactions whose tablets could not
+//! publish them.
 
 use std::sync::Arc;
 
@@ -68,8 +69,9 @@ impl<P: Protocol> Execution<'_, '_, P> {
         places.iter().for_each(|place| self.connection.service.note_write(&self.calls[*place].command));
     }
 
-    /// Executes the commands at these positions in order. The router ends a run at a refused command, so this
-    /// handles the refusal and then continues with the rest.
+    /// Executes the commands at these positions in order. The router executes nothing after a refused
+    /// command, so this function resolves the refusal with `settle_refusal` and sends the remaining commands
+    /// as a new run.
     async fn run(&self, places: &[usize]) -> Vec<Outcome> {
         let mut outcomes = Vec::with_capacity(places.len());
         self.note_writes(places);
@@ -93,10 +95,12 @@ impl<P: Protocol> Execution<'_, '_, P> {
         Some(self.connection.share.clone())
     }
 
+    /// Returns the final outcome of a run's refused command, after repeating a read or running a write's
+    /// fallback.
     async fn settle_refusal(&self, place: usize, refusal: Outcome) -> Outcome {
         if let read @ Command::Read(_) = &self.calls[place].command {
-            // The read may have been refused only because it was part of a run's log entry. No later write of
-            // the run has started, so it can be repeated as an ordinary read.
+            // A read in a run goes through the log, so it can be refused for a reason that applies only to
+            // writes. No later write of the run has started, so it is safe to repeat it as an ordinary read.
             let calls = vec![Call::from(read.clone())];
             return self.connection.service.router.execute_admitted(calls, self.admit()).await.remove(0);
         }
@@ -106,6 +110,7 @@ impl<P: Protocol> Execution<'_, '_, P> {
         outcomes.swap_remove(place)
     }
 
+    /// Publishes the messages from `Protocol::afterwards` in order, and records the results in `outcomes`.
     async fn afterwards(&self, outcomes: &mut [Outcome]) {
         let (mut origins, mut commands) = (Vec::new(), Vec::new());
         for pending in self.batch.answers() {
@@ -119,8 +124,8 @@ impl<P: Protocol> Execution<'_, '_, P> {
         }
         let mut done = 0;
         while done < commands.len() {
-            // Send at most `BATCH_MAX` at a time, because a router session has room for a limited number of
-            // unanswered writes.
+            // Send at most `BATCH_MAX` messages at a time, because the router can have only a limited number
+            // of unanswered writes for one tablet.
             let next = commands[done..].iter().take(BATCH_MAX).cloned().collect();
             for outcome in self.connection.service.router.execute_in_order(next, None).await {
                 let ((answer, place, part), is_refused) =
@@ -129,7 +134,7 @@ impl<P: Protocol> Execution<'_, '_, P> {
                     P::note_afterwards(answer, reply, part, outcome);
                 }
                 done += 1;
-                // The commands behind a refused one have not started.
+                // The commands after a refused one were not executed. The outer loop sends them again.
                 if is_refused {
                     break;
                 }

@@ -1,5 +1,5 @@
-//! Answers a batch in which some values are *missing*: only their size is known, because they exceeded
-//! `REPLY_BOUNDED_MAX_BYTES` or there was no memory for them.
+//! Answers a batch in which some values are *missing*: the key exists, but the slave has only the size of its
+//! value, because the value exceeded `REPLY_BOUNDED_MAX_BYTES` or there was no memory for it.
 //!
 //! The connection sends the replies before the first missing value, and drops the later replies that it can
 //! read again. It then reserves memory and reads the values again in order, in groups of at most
@@ -21,10 +21,12 @@ use crate::batch::PipelineBatch;
 use crate::memory::{MemoryShare, UNCOUNTED_MAX_BYTES};
 use crate::protocol::{Flow, Outcome, Protocol, Service};
 
-/// The most attempts to read a value that keeps outgrowing its reservation.
+/// The most times that a missing value is read again. A read can fail again if the value has grown beyond the
+/// reserved memory. After the last attempt, the client gets an out-of-memory error.
 const READS_MAX: usize = 3;
 
-/// Memory reserved for values before they are requested.
+/// Memory that was reserved for values before they were requested. Arriving values use it up, and a value
+/// that no longer fits must get free memory at once or is dropped.
 pub(super) struct ValueReservation {
     share: Arc<MemoryShare>,
     left_bytes: AtomicUsize,
@@ -44,8 +46,9 @@ impl AdmitValue for ValueReservation {
     }
 }
 
-/// Fetches the missing values and appends all replies. Returns `Stop` if the request that continues in the
-/// next batch already has its complete reply.
+/// Fetches the missing values and appends all replies. Returns `Stop` if the batch's last request has
+/// commands left for the next batch, but an error has already ended its reply. The caller then drops those
+/// commands.
 pub(super) async fn answer<P: Protocol>(
     connection: &mut Connection<'_, P>,
     batch: &PipelineBatch<P>,
@@ -63,13 +66,14 @@ pub(super) async fn answer<P: Protocol>(
                 if connection.socket.is_broken() && batch.touched(place).is_repeatable() {
                     continue;
                 }
-                // Hold no memory while waiting for memory, so that connections do not block each other.
+                // Release this connection's memory before waiting for more, so that connections do not block
+                // each other: drop the later replies and send the earlier ones.
                 let_go(batch, &mut outcomes, place);
                 connection.write().await;
                 read_again(connection, batch, &mut outcomes, place).await;
             }
-            // Run the follow-up commands only now. A reply that is dropped above is read again, and would
-            // lose the result of an earlier follow-up.
+            // Run each command's follow-up just before its reply is written. If follow-ups ran earlier,
+            // `let_go` could drop a reply together with the follow-up's result.
             recache::carry_out(connection, batch, place..place + 1, &mut outcomes).await;
             let part = batch.part(pending, place..place + 1, &mut outcomes);
             of_this = connection.protocol.answer(&pending.answer, part, &mut connection.output);
@@ -143,7 +147,8 @@ async fn read_again<P: Protocol>(
     }
 }
 
-/// Reads one group of missing values, starting at `place`. Returns `Break` if another attempt is pointless.
+/// Reads one group of missing values, starting at `place`. Returns `Break` if the value at `place` cannot be
+/// fetched, or if a wait for memory or for an `InFlightPermit` has failed.
 async fn read_from<P: Protocol>(
     connection: &Connection<'_, P>,
     batch: &PipelineBatch<P>,
@@ -178,8 +183,9 @@ async fn read_from<P: Protocol>(
     ControlFlow::Continue(())
 }
 
-/// Returns the positions and total size of the next missing values that fit within `IN_FLIGHT_MAX_BYTES`. The
-/// first value may exceed that limit. The group is empty if the value at `place` cannot be fetched.
+/// Returns the positions and total size of the next missing values that together fit within
+/// `IN_FLIGHT_MAX_BYTES`. The first value may exceed that limit. The group ends before a value that cannot be
+/// fetched again, such as a reply from a run, so it may be empty.
 fn group<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &[Outcome], place: usize) -> (Vec<usize>, usize) {
     let (mut places, mut sum_bytes) = (Vec::new(), 0);
     for at in (place..outcomes.len()).filter(|at| is_missing(&outcomes[*at])) {

@@ -1,8 +1,9 @@
-//! Serves one client connection. It parses all input received so far into a batch, executes the batch, and
-//! sends the replies in order with one write. There is one task per connection and none per command.
+//! Serves one client connection. It parses the requests received so far into a batch, executes the batch, and
+//! sends all its replies together, in order. There is one task per connection and none per command.
 //!
-//! *Invariant:* a write that was received completely is executed even if the client has disconnected, unless
-//! it waits behind a blocking command or the pipeline is too long (see `sending.rs`).
+//! *Invariant:* a client's disconnect does not cancel a write that the slave has received completely. The
+//! exceptions are writes behind a blocking command, and writes that are skipped because the pipeline is too
+//! long (see `sending.rs`).
 
 mod backlog;
 mod fallback;
@@ -43,14 +44,15 @@ use crate::timeouts::{WaitReason, WaitState};
 
 /// The size of the read buffer for small requests.
 const READ_BYTES: usize = 4 * 1024;
-/// The most bytes allocated at once for an incoming value, so that a client cannot claim much memory merely
-/// by announcing a length.
+/// The input buffer grows by at most this many bytes for one read, so that a client cannot claim much memory
+/// merely by announcing a large value.
 const READ_AHEAD_MAX_BYTES: usize = 256 * 1024;
 /// An input buffer with a larger capacity is freed once it is empty.
 const BUFFER_KEEP_BYTES: usize = 16 * 1024;
 /// How long a connection waits for memory before it replies with an out-of-memory error.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
-/// Input is in memory twice during execution: in the input buffer and in the queue to the server.
+/// The factor by which a reservation exceeds the input's size. During execution the input is in memory twice:
+/// in the input buffer and in the queue to the server.
 const COPIES: usize = 2;
 
 /// Serves one client until it disconnects, quits, or violates the protocol.
@@ -117,7 +119,8 @@ pub(super) struct Connection<'a, P: Protocol> {
     /// The last read has filled the buffer, so the socket probably holds more.
     has_filled_input: bool,
     pub output: Output,
-    /// A parsed request, or the rest of one, that waits for the batch before it.
+    /// A parsed request, or its remaining commands, that could not join the current batch and starts the next
+    /// one.
     held: Option<Request<P>>,
     window: Window,
     /// The number of errors that the client must still receive for skipped requests. Set once the pipeline
@@ -136,7 +139,8 @@ enum Next<P: Protocol> {
 }
 
 impl<P: Protocol> Connection<'_, P> {
-    /// Returns whether the pair has stopped and no request is partly answered.
+    /// Returns whether the connection must end because its pair has stopped. A request in `held` is finished
+    /// first.
     fn is_over(&self) -> bool {
         self.noted.is_ending() && self.held.is_none()
     }
@@ -202,7 +206,8 @@ impl<P: Protocol> Connection<'_, P> {
         true
     }
 
-    /// Adds requests to a batch until the next one does not fit.
+    /// Parses requests into the batch until it is full, the next request cannot join it, or the input runs
+    /// out.
     fn fill(&mut self, batch: &mut PipelineBatch<P>) -> Next<P> {
         loop {
             if batch.is_full() {
@@ -232,8 +237,9 @@ impl<P: Protocol> Connection<'_, P> {
         }
     }
 
-    /// Executes a batch in which some commands depend on others. It executes the batch in parts if a record
-    /// turns out to be large or stale, or if a key cannot be fetched from the upstream.
+    /// Executes a batch with lanes. It first fetches the keys from the upstream, if any, and probes the
+    /// records of `mg` and `gat` commands (see `probes.rs`). If either step shows that the commands cannot be
+    /// sent as runs, it splits the batch, and executes and answers the parts in turn.
     async fn check_and_carry_out(&mut self, mut batch: PipelineBatch<P>) {
         self.note(WaitReason::Nothing);
         if let Some(upstream) = &self.service.upstream {
@@ -341,9 +347,9 @@ impl<P: Protocol> Connection<'_, P> {
         self.route(calls).await
     }
 
-    /// Passes the calls to the router. Servers normally return only the size of a large value. If recent
-    /// values were large and memory for more of them can be reserved without waiting, it asks for whole
-    /// values instead.
+    /// Passes the calls to the router. For a value above `REPLY_BOUNDED_MAX_BYTES` a server normally returns
+    /// only the size, which costs a second read. To avoid that, this function asks for whole values if recent
+    /// values were that large and it can reserve memory for them without waiting.
     async fn route(&self, mut calls: Vec<Call>) -> Vec<Outcome> {
         let (router, share) = (&self.service.router, &self.share);
         if let Some(bytes) = self.window.expected_bytes(&calls)
@@ -357,8 +363,8 @@ impl<P: Protocol> Connection<'_, P> {
         router.execute_admitted(calls, Some(admit)).await
     }
 
-    /// Appends the replies. Returns `Stop` if the request that continues in the next batch already has its
-    /// complete reply.
+    /// Appends the replies. Returns `Stop` if the batch's last request has commands left for the next batch,
+    /// but an error has already ended its reply. The caller then drops those commands.
     fn answer(&mut self, batch: &PipelineBatch<P>, mut outcomes: Vec<Outcome>) -> Flow {
         let mut flow = Flow::GoOn;
         for pending in batch.answers() {
@@ -421,6 +427,8 @@ impl<P: Protocol> Connection<'_, P> {
         add(&self.protocol.meter().totals.bytes_read, bytes as u64);
     }
 
+    /// Records the event that the connection now waits for, which selects its timeout. Until the connection
+    /// is admitted, the login timeout always applies.
     fn note(&self, waiting: WaitReason) {
         let is_admitted = self.protocol.admission().is_admitted();
         let waiting = if is_admitted { waiting } else { WaitReason::Login };

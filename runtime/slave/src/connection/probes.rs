@@ -1,10 +1,11 @@
-//! Reads the records of `mg` and `gat` commands before their batch runs, so that later writes can share their
-//! log entry. A stale record needs a further write, and a large value needs reserved memory. Neither is
-//! possible in the middle of a run. A probe is an ordinary read and costs no log entry.
+//! Finds out whether an `mg` or `gat` can be part of a run, and so share a log entry with the writes after
+//! it. It cannot if its record is stale and must be claimed, or if its value is large and needs reserved
+//! memory, because a run cannot pause for either. So before the batch is executed, the slave *probes* the
+//! record with an ordinary read, which costs no log entry.
 //!
-//! Another client may change a record between the probe and the run. A value that has grown is still
-//! returned. If a record has become stale, the reader claims the right to recompute it after the run,
-//! provided that its version is unchanged.
+//! Another client may change a record between the probe and the run. A value that has grown is still returned
+//! if there is memory for it. If a record has become stale, the reader claims it after the run, provided that
+//! its version is unchanged.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,8 +24,9 @@ impl AdmitValue for SmallValues {
     }
 }
 
-/// Probes the batch's records and notes which are small and fresh, with at most `reads_max` reads in flight.
-/// Returns false if the batch needed no probe.
+/// Reads the records that [`PipelineBatch::probes`] lists, at most `reads_max` at a time. It tells the batch
+/// the size of each one that needs no claim, because it is absent, not stale, or already claimed by a reader.
+/// Returns false if there was nothing to probe.
 pub(super) async fn probe<P: Protocol>(
     router: &Router,
     batch: &mut PipelineBatch<P>,
@@ -45,7 +47,8 @@ pub(super) async fn probe<P: Protocol>(
         for (key, outcome) in keys.iter().zip(&outcomes) {
             sizes.extend(outcome.as_ref().ok().and_then(size_if_fresh).map(|bytes| (*key, bytes)));
         }
-        // Stop probing, because every further read would wait for the same timeout.
+        // No server has answered in time. Stop probing, because each further group of reads would probably
+        // wait for the whole timeout too.
         if outcomes.iter().any(|outcome| matches!(outcome, Err(RouteError::Unreachable { .. }))) {
             break;
         }
@@ -58,8 +61,8 @@ pub(super) async fn probe<P: Protocol>(
     !probes.is_empty()
 }
 
-/// Returns the size of the value, or `None` if the record is stale and no reader has claimed the right to
-/// recompute it. Only such a record needs a further write.
+/// Returns the size of the value, which is 0 for an absent key. Returns `None` if the record is stale and no
+/// reader has claimed it yet, because an `mg` would then need a further write to claim it.
 fn size_if_fresh(reply: &Reply) -> Option<usize> {
     match reply {
         Reply::Record(record) if record.recache.is_stale && record.recache.winner == Winner::Nobody => None,

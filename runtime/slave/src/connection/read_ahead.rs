@@ -1,6 +1,8 @@
-//! Reads the rest of a pipeline before its first writes are sent, so that all of them share one log entry.
+//! Reads more of a pipeline before its first writes are sent, so that more writes share one batch and log
+//! entry.
 //!
-//! Single commands are not delayed: a connection reads ahead only if there is a sign of more input.
+//! Single commands are not delayed. A batch starts reading ahead only if the input ends in the middle of a
+//! request, or if the last read has filled the buffer.
 
 use std::time::Duration;
 
@@ -9,7 +11,7 @@ use futures::FutureExt;
 use super::{BUFFER_KEEP_BYTES, COPIES, Connection, READ_AHEAD_MAX_BYTES};
 use crate::protocol::Protocol;
 
-/// The most bytes that one batch reads ahead.
+/// A batch stops reading ahead at about this many bytes. The remaining input goes into later batches.
 const TOTAL_MAX_BYTES: usize = 1024 * 1024;
 /// The total time that a batch waits for the rest of a long pipeline that arrives in pieces.
 const WAIT_MAX: Duration = Duration::from_millis(10);
@@ -22,9 +24,10 @@ pub(super) struct ReadAhead {
 }
 
 impl<P: Protocol> Connection<'_, P> {
-    /// Reads more input for a batch that has writes, and returns whether any has arrived. It waits only in
-    /// the middle of a long pipeline, for at most `WAIT_MAX` per batch. The next ordinary read notices the
-    /// end of the stream.
+    /// Reads more input for a batch that has writes, and returns whether any has arrived. It waits for input
+    /// only if a request is incomplete and the batch has already read `BUFFER_KEEP_BYTES` ahead, and then for
+    /// at most `WAIT_MAX` per batch. At the end of the stream it just returns false, and `read` later ends
+    /// the connection.
     pub(super) async fn read_ahead(&mut self, ahead: &mut ReadAhead, bytes_min: usize) -> bool {
         let is_begun = !self.input.is_empty() || bytes_min > 1;
         let is_allowed = ahead.bytes + bytes_min <= TOTAL_MAX_BYTES

@@ -10,8 +10,8 @@ use super::Connection;
 use crate::batch::PipelineBatch;
 use crate::protocol::{Outcome, Protocol};
 
-/// The most rounds of follow-ups. Other clients may keep creating and deleting the record between two
-/// commands. After the last round, the client receives the latest reply.
+/// The most follow-ups for one command. Without a limit they might never end while other clients keep
+/// creating and deleting the record. After the last one, the client receives the latest reply.
 const ROUNDS_MAX: usize = 6;
 
 /// Runs the follow-ups of the commands at the positions `among`, and merges their results into `outcomes`.

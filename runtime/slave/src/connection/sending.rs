@@ -1,9 +1,9 @@
 //! Sends replies without a deadlock when the client reads only after it has sent its whole pipeline.
 //!
-//! While such a client does not read, the connection keeps receiving into its backlog. It executes requests
-//! only while they take more memory than the unsent replies. A pipeline of reads therefore waits mostly as
-//! requests and a pipeline of writes mostly as replies, and the backlog stays below about twice the smaller
-//! of the two totals.
+//! While such a client does not read, the connection keeps receiving its requests into the backlog. It
+//! executes more of them only while the queued requests are larger than the unsent replies. So reads, whose
+//! replies are large, mostly wait unexecuted, and writes, whose replies are small, are mostly executed. The
+//! backlog thus stays below about twice the pipeline's requests or twice its replies, whichever is smaller.
 //!
 //! When the backlog is full and the client still does not read, the rest of the pipeline is skipped. The
 //! client gets the replies to all executed requests, then errors, and the connection is closed.
@@ -21,13 +21,15 @@ use crate::protocol::Protocol;
 use crate::statistics::add;
 use crate::timeouts::WaitReason;
 
-/// A client that accepts no byte for this long is considered not to be reading. A client that reads steadily
-/// is slowed down by TCP instead, which costs no memory.
+/// If no reply byte can be sent for this long, the client counts as not reading, and the connection starts to
+/// receive its requests into the backlog. A client that reads steadily gets no backlog. TCP flow control
+/// slows it down instead, which costs no memory.
 const STALL_DELAY: Duration = Duration::from_millis(20);
 /// How long a client with a full backlog may take to start reading. After that, the rest of its pipeline is
 /// skipped.
 const FULL_TIMEOUT: Duration = Duration::from_secs(3);
-/// `client_stall_timeout_ms` starts over whenever this many bytes have been sent or queued.
+/// While replies are unsent, `client_stall_timeout_ms` starts over each time this many bytes have been sent
+/// to the client or received into its backlog. A slower client times out.
 const PROGRESS_BYTES: usize = 1024 * 1024;
 /// The number of errors for skipped requests that one write sends.
 const ERRORS_PER_WRITE: usize = 32;
@@ -39,13 +41,14 @@ enum Event {
 }
 
 impl<P: Protocol> Connection<'_, P> {
-    /// Sends the replies, or moves them to the backlog if the client is not reading. They are moved only if
-    /// the backlog also holds requests, so the connection's next read does not wait for the client.
+    /// Sends the replies and releases their memory. If the client is not reading, it may move them to the
+    /// backlog instead. It does so only if the backlog also holds requests, so that the connection never
+    /// waits for new input while it has unsent replies.
     pub(super) async fn write(&mut self) {
         self.send(true).await;
     }
 
-    /// Sends all replies.
+    /// Like [`Self::write`], but waits until all replies are sent, including those in the backlog.
     pub(super) async fn flush(&mut self) {
         self.send(false).await;
     }
@@ -112,8 +115,9 @@ impl<P: Protocol> Connection<'_, P> {
             return false;
         }
         let (backlog, bytes) = (&mut self.socket.backlog, self.output.len());
-        // Queueing restarts the stall timeout. The margin of one chunk keeps a client from restarting it by
-        // sending single bytes.
+        // After queueing, the connection executes more requests, which restarts `client_stall_timeout_ms`.
+        // Require a whole extra chunk of requests, so that a client cannot avoid that timeout by sending
+        // single bytes.
         let should_queue = backlog.requests.len() > backlog.replies.len() + bytes + CHUNK_BYTES
             && backlog.reserve(&self.service.memory, bytes);
         if should_queue {
@@ -122,7 +126,9 @@ impl<P: Protocol> Connection<'_, P> {
         should_queue
     }
 
-    /// Waits until bytes are sent or, if the client is not reading, received.
+    /// Waits until bytes are sent or, if the client is not reading, received. It times out after
+    /// `STALL_DELAY` if the client has counted as reading so far, and after `FULL_TIMEOUT` if the backlog is
+    /// full.
     async fn next_event(&mut self) -> Event {
         let (socket, is_skipping) = (&mut self.socket, self.skipped.is_some());
         let may_receive = !socket.has_ended() && self.protocol.admission().is_admitted();

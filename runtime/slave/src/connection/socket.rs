@@ -14,7 +14,8 @@ use super::backlog::{Backlog, CHUNK_BYTES, Queue};
 use crate::memory::Memory;
 use crate::output::Output;
 
-/// A blocking command in a long pipeline has this long to succeed before the rest of the pipeline is read.
+/// How long [`Socket::closed`] waits before it reads the rest of a long pipeline into the backlog. A blocking
+/// command that succeeds within this time thus needs no backlog.
 const BLOCKED_AFTER: Duration = Duration::from_millis(200);
 
 /// A TCP, TLS or Unix stream. The box hides its type, so that the code of a connection is compiled only once.
@@ -28,7 +29,7 @@ pub(super) struct Socket {
     pub backlog: Backlog,
     /// The client has stopped reading. The next successful write resets this.
     pub is_stalled: bool,
-    /// TLS may still hold the end of the last write.
+    /// The stream was written to since its last flush, so the TLS layer may still hold unsent bytes.
     needs_flush: bool,
     /// The stream has no more input, but the backlog may.
     has_ended: bool,
@@ -61,7 +62,8 @@ impl Socket {
         self.needs_flush || !output.is_empty() || !self.backlog.replies.is_empty()
     }
 
-    /// Fills the spare capacity of `input` as far as bytes are available. Returns 0 at the end.
+    /// Appends bytes to `input`, from the backlog if it has any, and otherwise from the stream. Returns their
+    /// number, which is 0 at the end of the input.
     pub async fn read(&mut self, input: &mut BytesMut) -> io::Result<usize> {
         let queued = self.backlog.requests.front();
         if queued.is_empty() {
@@ -76,9 +78,9 @@ impl Socket {
         Ok(count)
     }
 
-    /// Waits until the client disconnects. Its input goes to `input` until that holds `input_max_bytes`, and
-    /// then to the backlog, because the end of the stream comes only after all input. If the backlog gets no
-    /// more memory, this never completes and misses a later disconnect.
+    /// Waits until the client disconnects, so that its blocking command can be cancelled. A disconnect shows
+    /// only after all input has been read, so this reads into `input` until that holds `input_max_bytes`, and
+    /// then into the backlog. If the backlog cannot grow, it stops reading and never completes.
     pub async fn closed(&mut self, input: &mut BytesMut, input_max_bytes: usize, memory: &Arc<Memory>) {
         while input.len() < input_max_bytes {
             input.reserve(1);

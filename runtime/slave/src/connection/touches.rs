@@ -1,8 +1,9 @@
 //! Reserves memory for the reply of a get-and-touch before the command runs. The reply cannot be read again
 //! afterwards, because the touch may have expired the record or another client may have replaced it.
 //!
-//! The length of each value is read first. Commands with small values run with their batch. The others are
-//! postponed: their outcome is `NoRoom`, and `large_replies` runs them when there is memory.
+//! The slave first reads the length of each value. The commands run with their batch as long as their values
+//! total at most `REPLY_BOUNDED_MAX_BYTES` and memory is free. The others are *postponed*: they get the
+//! outcome `NoRoom` without having run, and `large_replies.rs` runs them once it has reserved memory.
 
 use dkc_cluster::wire::REPLY_BOUNDED_MAX_BYTES;
 use dkc_kv::operation::{Act, StringAct};
@@ -12,8 +13,8 @@ use dkc_router::{Call, RouteError};
 use super::Connection;
 use crate::protocol::{Outcome, Protocol};
 
-/// Returns whether the call is a get-and-touch whose value's length must be read first. It is postponed if
-/// the value is large.
+/// Returns whether the call is a get-and-touch for whose reply no memory is reserved yet, so that the length
+/// of its value must be read first.
 pub(super) fn needs_size(call: &Call) -> bool {
     key_of(call).is_some()
 }
@@ -50,7 +51,8 @@ pub(super) async fn ask<P: Protocol>(connection: &Connection<'_, P>, calls: Vec<
         let mut error = None;
         if needs_size(&call) {
             error = reserve(lengths.next().expect("one for each get-and-touch")).err();
-            // The reply is kept even if the value has grown in the meantime.
+            // Ask for the whole value even if it has grown since its length was read, because the command
+            // cannot be repeated.
             call.reply_is_bounded = false;
         }
         running.extend(error.is_none().then_some(call));

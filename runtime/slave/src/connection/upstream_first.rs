@@ -32,17 +32,18 @@ pub(super) async fn execute<P: Protocol>(
     outcomes
 }
 
-/// Fetches the keys of a batch with dependent commands from the upstream. If that fails for any key, the
-/// batch is executed in parts instead of runs. Each part then fetches its own keys, because an earlier part
-/// may have overwritten the failed key by then.
+/// Fetches the keys of a batch with lanes from the upstream. If a command would be refused because that
+/// fails, the batch gives up its lanes and is executed in parts. Each part then tries to fetch its own keys,
+/// which it may no longer need if an earlier part has overwritten them.
 pub(super) async fn prepare<P: Protocol>(upstream: &Upstream, batch: &mut PipelineBatch<P>) {
     let calls = batch.calls();
     let is_written_before = |place: usize, key: &Key| {
         let writes_it = |call: &Call| matches!(&call.command, Command::Write(it) if it.key() == Some(key));
         calls[..place].iter().any(writes_it)
     };
-    // A get that a later command depends on cannot be repeated after a miss, so fetch its key now. Do so
-    // before the other keys are prepared, because that marks written keys as settled, which prevents a fetch.
+    // A plain get normally fetches its key only after a miss, and is then repeated. If a later command
+    // depends on the get, the repetition would see that command's write, so fetch the key now. Do so before
+    // `refused`, which marks the keys of writes as settled and so prevents their fetch.
     let unrepeatable = calls.iter().enumerate().filter_map(|(place, call)| {
         plain_read(&call.command).filter(|key| batch.has_dependent(place) && !is_written_before(place, key))
     });
@@ -75,9 +76,9 @@ pub(super) async fn execute_plan<P: Protocol>(
     outcomes
 }
 
-/// Fetches the keys that plain gets have missed from the upstream, and repeats those gets. It then marks the
-/// keys of plain sets as settled, and mirrors the writes if the pair is configured to. `is_repeatable` tells
-/// by position which gets may be repeated.
+/// Completes a batch that the cluster has executed. If a plain get has found no key, it fetches the key from
+/// the upstream and repeats the get, provided that `is_repeatable` is true for its position. It then marks
+/// the keys of plain sets as settled, and mirrors the writes if the pair is configured to.
 async fn finish<P: Protocol>(
     connection: &Connection<'_, P>,
     upstream: &Upstream,
@@ -99,8 +100,9 @@ async fn finish<P: Protocol>(
     upstream.tell_written(calls.iter().map(|call| &call.command).zip(&*outcomes)).await;
 }
 
-/// Fetches the keys that the calls need, and returns an error for each call that must not run. One such error
-/// refuses all calls of the same request, none of which has begun.
+/// Prepares all calls except plain gets with [`Upstream::prepare`], which fetches the keys that they read and
+/// marks the keys that they write. Returns an error for each call that must not run because that has failed.
+/// The other calls of the same request get that error too, so that no part of the request is executed.
 async fn refused(upstream: &Upstream, calls: &[Call], requests: &[Range<usize>]) -> Vec<Option<RouteError>> {
     let others: Vec<usize> =
         (0..calls.len()).filter(|at| plain_read(&calls[*at].command).is_none()).collect();

@@ -1,8 +1,11 @@
 //! Limits the number of commands that one connection has in flight. The limit shrinks when replies are large.
 //!
-//! *Invariant:* servers send at most [`IN_FLIGHT_MAX_BYTES`] for a connection that has not reserved memory.
-//! For a large value they return only its size. The replies of a run are the exception, because they cannot
-//! be fetched again.
+//! The limit aims at [`IN_FLIGHT_MAX_BYTES`] of values per batch. It is an estimate from recent replies, so a
+//! batch can exceed that size if its values are suddenly larger.
+//!
+//! *Invariant:* unless the connection has reserved memory, a server sends at most `REPLY_BOUNDED_MAX_BYTES`
+//! for one get, and only the size of a larger value. The replies of a run are the exception, because they
+//! cannot be fetched again.
 
 use dkc_cluster::wire::REPLY_BOUNDED_MAX_BYTES;
 use dkc_router::{Call, RouteError};
@@ -10,7 +13,8 @@ use dkc_router::{Call, RouteError};
 use crate::batch::BATCH_MAX;
 use crate::protocol::Outcome;
 
-/// The most bytes of values in flight to one connection, unless a single value is larger.
+/// The target for the total size of the values that one connection requests at a time. A larger value is
+/// requested on its own.
 pub(super) const IN_FLIGHT_MAX_BYTES: usize = 1024 * 1024;
 
 /// One connection's estimate of its reply sizes, from which the batch size follows.
@@ -30,7 +34,7 @@ impl Default for Window {
 }
 
 impl Window {
-    /// Returns the most commands that the next batch may have.
+    /// Returns the most commands that the next batch may have while it contains no write.
     pub fn calls_max(&self) -> usize {
         (IN_FLIGHT_MAX_BYTES / self.value_bytes.max(1)).clamp(1, BATCH_MAX)
     }
@@ -48,7 +52,9 @@ impl Window {
         self.seen_bytes = largest.max(self.seen_bytes / 2);
     }
 
-    /// Returns the expected total size of these calls' values, or `None` if recent values were small.
+    /// Returns the memory to reserve for the values of these calls, assuming that each is as large as the
+    /// largest recent one. Returns `None` if no call fetches a value, or if that size is at most
+    /// `REPLY_BOUNDED_MAX_BYTES`.
     pub fn expected_bytes(&self, calls: &[Call]) -> Option<usize> {
         let reads = calls.iter().filter(|call| call.reply_is_bounded).count();
         (self.value_bytes > REPLY_BOUNDED_MAX_BYTES && reads > 0).then(|| reads * self.value_bytes)

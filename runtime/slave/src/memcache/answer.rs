@@ -91,7 +91,8 @@ fn answer_meta(
     }
 }
 
-/// Writes the `VALUE` blocks of a get. If any key of this part has failed, it writes only one error.
+/// Writes the `VALUE` blocks for the keys in `part`, and `END` after the get's last key. If one of these keys
+/// has failed or holds no string, it writes a single error instead and returns `Stop`, which ends the reply.
 fn answer_get(
     service: &Service<Memcache>,
     part: Part<'_>,

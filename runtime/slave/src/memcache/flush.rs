@@ -30,11 +30,12 @@ pub(super) async fn flush_all(service: &Service<Memcache>, when: Expiry) -> Resu
     outcomes?.into_iter().try_for_each(|outcome| outcome.map(drop)).map_err(partly_done)
 }
 
-/// Turns a definite error into an unknown outcome, because other tablets may already be flushed.
+/// Turns one tablet's definite error into an unknown outcome for the whole flush, because other tablets may
+/// already be flushed.
 fn partly_done(error: RouteError) -> RouteError {
     match error {
         RouteError::Unreachable { after_ms, why } => RouteError::Unknown { after_ms, why },
-        // Every tablet of a standby refuses.
+        // A standby's read-only error stays definite, because all its tablets refuse and none is flushed.
         RouteError::Refused(why) if why != dkc_kv::standby::READ_ONLY => {
             RouteError::Unknown { after_ms: 0, why }
         }

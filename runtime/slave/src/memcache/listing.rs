@@ -13,7 +13,7 @@ use super::answer::answer_error;
 use crate::output::Output;
 use crate::protocol::{Outcome, Service};
 
-/// The number of keys in one page.
+/// The most keys in one page.
 const PAGE_KEYS: u32 = 200;
 
 /// The progress of a key listing.
@@ -75,7 +75,7 @@ async fn page(
     Ok(is_more)
 }
 
-/// Returns a read of the key's expiry time, version and length, without its value.
+/// Returns a command that reads the key's expiry time, version and value length, but not the value.
 fn about(service: &Service<Memcache>, key: &Bytes) -> Command {
     let acts = [
         Act::Key(KeyAct::ExpiresAt { in_seconds: true }),

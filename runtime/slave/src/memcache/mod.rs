@@ -56,9 +56,11 @@ pub(super) struct Memcache {
     has_begun: bool,
     /// The key listing in progress. No further request is parsed until it ends.
     walk: Option<ListingProgress>,
-    /// The parser's result for a store whose value was discarded for lack of memory. It is handled next, in
-    /// place of that store.
+    /// The parser's result for a storage command, such as `set`, whose value was discarded for lack of
+    /// memory. The next call of `parse` handles it instead of reading the input, so the error keeps its place
+    /// among the replies.
     refused: Option<Found>,
+    /// Like `refused`, for the binary protocol.
     refused_packet: Option<Packet>,
     /// `skip` has already counted the one `PIPELINE_TOO_LONG` error that the client receives.
     has_skipped: bool,
@@ -81,7 +83,8 @@ pub(super) enum Answer {
         is_set: bool,
         noreply: bool,
     },
-    /// The value was refused and the key's old value is deleted. `why` is the error text.
+    /// The value of a `set` or `ms` was refused, for example because it is too large. As in memcached, the
+    /// request deletes the key's old value instead, and the client gets the error text `why`.
     Unstored {
         why: &'static [u8],
         noreply: bool,
@@ -243,11 +246,11 @@ impl Protocol for Memcache {
     fn follow(answer: &Answer, outcome: &mut Outcome, next: Outcome) {
         match (answer, &mut *outcome, next) {
             (Answer::Meta { meta, .. }, Ok(reply), Ok(next)) => meta.follow(reply, next, clock::now_ms()),
-            // The write that claims the right to recompute the record failed, but the value is still usable.
-            // Tell the client that another reader recomputes it.
+            // The write that claims the record has failed, but the value is still usable. Return it as if
+            // another reader had the claim, so that this client does not recompute it.
             (_, Ok(Reply::Record(record)), Err(_)) => record.recache.winner = Winner::Other,
-            // The quota prevents `mg N` from creating the record. Report a plain miss, as a full memcached
-            // does.
+            // The namespace is over its quota, so `mg N` cannot create the missing record. Report an ordinary
+            // miss, as a full memcached does.
             (_, Ok(Reply::NotFound), Err(error)) if is_over_quota(&error) => {}
             (_, _, next) => *outcome = next,
         }

@@ -37,7 +37,8 @@ counters!(
 pub(crate) struct Statistics {
     pub commands: CommandCounters,
     pub prefixes: Prefixes,
-    /// The access history of keys, which `mg` and `me` report. As in memcached, a reset does not clear it.
+    /// The recent accesses to keys through this pair, from which `mg` and `me` report whether and when a key
+    /// was last accessed. As in memcached, `stats reset` does not clear it.
     pub uses: AccessTable,
 }
 
@@ -108,7 +109,8 @@ pub(crate) enum WriteKind {
 }
 
 impl WriteKind {
-    /// Returns the usual command of this kind, for the slow log.
+    /// Returns the command name under which statistics report all writes of this kind. For example, `add` and
+    /// `append` appear as `set`.
     pub fn name(self) -> &'static str {
         match self {
             WriteKind::Store => "set",

@@ -48,7 +48,8 @@ impl Dialect for MemcacheDialect {
                 block(input, after, length).map(|(value, end)| {
                     let left_ms = u64::try_from(left_s).ok().map(|left_s| left_s * 1000);
                     let found = Lookup::Found { content: Content::String(value), flags: item_flags, left_ms };
-                    // An item that expires within this second counts as missing.
+                    // Treat an item with a remaining TTL of 0 seconds as missing, because it is about to
+                    // expire.
                     (if left_ms == Some(0) { Lookup::Nothing } else { found }, end)
                 })
             }
@@ -94,8 +95,8 @@ impl Dialect for MemcacheDialect {
         let Some((head, after)) = line(input, 0) else { return Ok(None) };
         let told = match head {
             b"HD" | b"NF" | b"OK" => Ok(()),
-            // For example, memcached has no room for the item. It has consumed the value, so the connection
-            // remains usable.
+            // Only this write has failed, for example because memcached has no room for the item. memcached
+            // has consumed the value, so the connection remains usable.
             _ if head.starts_with(b"SERVER_ERROR ") => Err(unexpected(head)),
             _ => return Err(unexpected(head)),
         };

@@ -1,9 +1,13 @@
 //! Makes the slave send its commands to whichever is the primary: its own cluster or that cluster's partner.
 //!
-//! When a primary gets a standby, it obtains a certificate of the standby for each of its slaves. The slave
-//! then stays connected to both clusters and asks both for their role. It does not depend on its own cluster
-//! to learn of a promotion, so it also follows after that cluster is lost. The slaves of a standby that has
-//! never been the primary get no such certificate, and keep reading from the standby.
+//! When a primary gets a standby, each of its slaves obtains a certificate for the standby through the
+//! primary. The slave then stays connected to both clusters and asks both for their role. It does not depend
+//! on its own cluster to learn that the standby was promoted to primary, so it also switches if its own
+//! cluster is lost. The slaves of a standby that has never been the primary get no such certificate, and keep
+//! reading from the standby.
+//!
+//! A cluster's *generation* is the number of promotions so far. A *fenced* cluster is a former primary, which
+//! refuses all requests. The *link* is the token with which a cluster connects to its partner.
 //!
 //! *Invariant:* the slave changes clusters only for a primary of a higher generation than any it has seen.
 
@@ -30,21 +34,24 @@ use crate::Slave;
 const ALONE_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which a slave asks both clusters for their roles.
 const PAIRED_INTERVAL: Duration = Duration::from_secs(1);
-/// The shortest interval, which applies while commands wait for a new primary.
+/// The pause after each check of the roles. A reply that a cluster is fenced triggers a check at once, so
+/// this pause limits the rate of checks while commands wait for a new primary.
 const URGENT_INTERVAL: Duration = Duration::from_millis(20);
 const ROLE_TIMEOUT: Duration = Duration::from_secs(1);
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(20);
-/// A slave that cannot reach the partner asks for a new certificate this often, because its own may have
-/// expired or the partner may have new servers.
+/// If the partner has not answered for this long, the slave asks its own cluster for a new certificate for
+/// the partner, which also lists the partner's servers. The old certificate may have expired, or the servers
+/// may have changed. The slave repeats that at this interval.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
-/// After the link was renewed, a slave asks for a new certificate this often until it has one.
+/// If its cluster has renewed the link to the partner, the slave asks for a new certificate at this interval
+/// until it gets one.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 
 struct Partner {
     saved: SavedPartner,
     router: Router,
     reached_at: Instant,
-    /// Renews the certificate.
+    /// The task that renews the slave's certificate for the partner. It ends when this value is dropped.
     _tasks: JoinSet<()>,
 }
 
@@ -117,9 +124,10 @@ impl Follower {
         self.last_error = error;
     }
 
-    /// Never returns.
+    /// Checks the roles of both clusters periodically, and at once when one of them answers that it is
+    /// fenced. Never returns.
     pub async fn run(mut self) {
-        // The first question waits until the router has connected.
+        // Delay the first check, to give the router time to connect.
         let mut interval = PAIRED_INTERVAL;
         loop {
             let partner_is_fenced = async {
@@ -159,8 +167,9 @@ impl Follower {
         let (granted, known) = (self.slave.granted.lock().clone(), self.partner.as_ref());
         let is_used = known.is_some_and(|partner| partner.saved.is_used);
         let is_same = known.map(|partner| partner.saved.cluster) == home.partner;
-        // A renewed link may have another authority. Connections that carry commands are not replaced for
-        // that.
+        // After the link is renewed, the partner may have another certificate authority, so the slave gets a
+        // new certificate. That means reconnecting, so it is put off while commands go to the partner and the
+        // partner answers.
         let may_renew =
             !(is_used && other.is_some()) && self.asked_at.is_none_or(|at| at.elapsed() > RENEWAL_INTERVAL);
         let is_usable = |partner: &Partner| {
@@ -169,7 +178,8 @@ impl Follower {
                 && (partner.saved.link == home.link || !may_renew)
         };
         match home.partner {
-            // A slave that uses a cluster stays there when that cluster ends the pairing.
+            // The slave sends its commands to the partner, but its own cluster no longer names that partner.
+            // Keep using the partner.
             _ if is_used && !is_same => Ok(()),
             None if known.is_some() => {
                 (self.partner, *self.slave.partner.lock()) = (None, None);
@@ -182,10 +192,12 @@ impl Follower {
         }
     }
 
-    /// Asks the slave's own cluster for a certificate of the partner, and connects with it.
+    /// Asks the slave's own cluster for a certificate that the partner accepts, saves it, and connects to the
+    /// partner with it.
     async fn obtain(&mut self, home: RoleView) -> Result<(), String> {
         let known = self.partner.as_mut().filter(|partner| Some(partner.saved.cluster) == home.partner);
-        // A fenced cluster has the generation of its successor.
+        // A fenced cluster reports the generation of the primary that has replaced it. Subtract one, so that
+        // this primary counts as newer and the slave switches to it.
         let own_generation = home.generation.saturating_sub(u64::from(home.role == ClusterRole::Fenced));
         let (generation, is_used) = known.map_or((own_generation, false), |partner| {
             partner.reached_at = Instant::now();
@@ -221,7 +233,8 @@ async fn on_disk(work: impl FnOnce() -> std::io::Result<()> + Send + 'static) ->
 }
 
 impl Partner {
-    /// Sends the commands of both routers to the chosen cluster.
+    /// Makes the router of the unused cluster forward its commands to the other router. `saved.is_used` says
+    /// whether the partner is the cluster in use.
     fn direct(&self, home: &Router) {
         let (from, to) = if self.saved.is_used { (home, &self.router) } else { (&self.router, home) };
         to.forward_to(None);

@@ -20,13 +20,15 @@ pub struct SavedPartner {
     pub cluster: ClusterId,
     /// The slave's identity in the partner cluster.
     pub node: NodeUuid,
-    /// The link under which the certificate was obtained.
+    /// The id of the token that linked the two clusters when the certificate was obtained. If the id changes,
+    /// the slave asks for a new certificate.
     pub link: Option<TokenId>,
     pub namespaces: Vec<Namespace>,
     pub servers: Vec<ServerEntry>,
     /// The highest generation of a primary that the slave has seen.
     pub generation: u64,
-    /// Whether that primary is the partner.
+    /// True if the slave sends its commands to the partner, because the partner is the primary with
+    /// `generation`.
     pub is_used: bool,
 }
 
