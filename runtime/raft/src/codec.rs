@@ -18,15 +18,15 @@ use crate::types::{
     Entry, LogId, Membership, Payload, Proposal, SnapshotMeta, StoredMembership, Types, Vote, log_id,
 };
 
-/// The version of every layout in this file.
+/// The version byte that begins every encoding in this file. The decoders reject any other version.
 const VERSION: u8 = 1;
-/// The maximum number of members in a decoded membership. It exceeds the size of the largest meta group,
-/// including recently removed servers, and limits the allocation that a damaged count can cause.
+/// The decoder rejects a membership with more members than this, so that a damaged count cannot cause a huge
+/// allocation. The limit exceeds the size of the largest meta group, including recently removed servers.
 const MEMBERS_MAX: usize = 2 * dkc_cluster::ring::SERVERS_MAX;
 /// The size of the smallest entry in an append request: index, length, version, kind and term.
 const ENTRY_MIN_BYTES: usize = 8 + 4 + 1 + 1 + 8;
-/// The maximum number of voter sets in a decoded membership. Joint consensus needs two, and the rest is a
-/// reserve.
+/// The decoder rejects a membership with more voter sets than this. Joint consensus needs two, and the rest
+/// is a reserve.
 const CONFIGURATIONS_MAX: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -207,7 +207,8 @@ pub fn decode_stored_membership(bytes: Bytes) -> Decoded<StoredMembership> {
     Ok(stored)
 }
 
-/// Encodes an entry for the log or the network. The index is stored separately.
+/// Encodes an entry for the log or the network. The bytes do not include the entry's index, which the caller
+/// stores beside them.
 pub fn encode_entry(entry: &Entry) -> Bytes {
     let mut out = versioned(9 + payload_bytes(entry));
     put_entry(&mut out, entry);
@@ -276,7 +277,8 @@ pub fn decode_append(bytes: Bytes) -> Decoded<AppendEntriesRequest<Types>> {
     let prev_log_id = reader.log_id()?;
     let leader_commit = reader.log_id()?;
     let count = reader.u32()? as usize;
-    // A damaged count cannot allocate more than the frame's size.
+    // The count may be damaged, so reserve room only for about as many entries as the remaining bytes can
+    // hold.
     let mut entries = Vec::with_capacity(count.min(reader.bytes.remaining() / ENTRY_MIN_BYTES + 1));
     for _ in 0..count {
         let (index, length) = (reader.u64()?, reader.u32()? as usize);
@@ -315,7 +317,8 @@ pub fn decode_append_answer(bytes: Bytes) -> Decoded<AppendEntriesResponse<Types
     Ok(answer)
 }
 
-/// Encodes a vote request. A pre-vote does not change the term of any node.
+/// Encodes a request for a vote or a pre-vote. A pre-vote only asks whether the receiver would grant its
+/// vote, and starts no new term.
 pub fn encode_vote_request(request: &VoteRequest<Types>, is_pre_vote: bool) -> Bytes {
     let mut out = versioned(36);
     out.put_u8(u8::from(is_pre_vote));

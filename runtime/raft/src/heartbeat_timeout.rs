@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend};
 
-/// The timeout of an append or heartbeat. It is long because the reply waits for the follower's disk. The
-/// connection detects a silent peer sooner.
+/// How long the leader waits for the reply to a heartbeat or a small append. Large appends get extra time. It
+/// is long because the reply waits for the follower's disk. A silent peer is detected sooner, by the
+/// connection itself.
 pub const APPEND_MAX: Duration = Duration::from_secs(5);
 
 /// The runtime `R`, with every relative timeout raised to at least [`APPEND_MAX`].

@@ -1,9 +1,9 @@
 //! Stops the timers of an idle replica, like TiKV's hibernate region, so that an idle tablet uses no
 //! processor time.
 //!
-//! The leader's node then sends each follower node one beat, which replaces the heartbeats of all its
-//! hibernating groups. A follower that misses the beats wakes up. `drivers/hibernation.rs` in `dkc-server`
-//! sends the beats and decides when a group hibernates.
+//! The leader's node then periodically sends each follower node one message, the beat, which replaces the
+//! heartbeats of all its hibernating groups. A follower that misses the beats wakes up.
+//! `drivers/hibernation.rs` in `dkc-server` sends the beats and decides when a group hibernates.
 //!
 //! *Invariant:* only the timers stop. Votes, leases and acknowledgements always follow Raft's rules, so
 //! waking late delays an answer but never makes it wrong. The read lease expires during hibernation, and a
@@ -22,7 +22,8 @@ use crate::machine::Raft;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderProcess {
     pub leader: NodeId,
-    /// A random number that identifies the process, because a restarted server is no longer the leader.
+    /// A random number that identifies the leader's process. After a restart the server no longer leads, so
+    /// its beats must not keep the replica in hibernation.
     pub run: u64,
 }
 
@@ -32,9 +33,9 @@ pub struct Hibernation {
     node: NodeId,
     /// Whether the group was used since the last call of `take_idle`.
     is_used: AtomicBool,
-    /// True while `keeper` is `None`. It can be read without the lock.
+    /// Mirrors whether `keeper` is `None`, so that requests to an awake group need not take the lock.
     is_awake: AtomicBool,
-    /// `None` while the timers run.
+    /// The leader process whose beats keep this replica in hibernation. `None` while the replica is awake.
     keeper: Mutex<Option<LeaderProcess>>,
 }
 
@@ -73,14 +74,14 @@ impl Hibernation {
         if was.leader == self.node {
             let raft = self.raft.clone();
             dkc_platform::task::spawn(async move {
-                // It fails only when the group has stopped.
+                // The error is ignored, because the call fails only after the group has been closed.
                 let _ = raft.trigger().heartbeat().await;
             });
         }
     }
 
-    /// Stops the timers and returns true. On the leader, returns false instead if the group was used since
-    /// the last call of [`Self::take_idle`].
+    /// Starts hibernation under this leader process: stops the timers and returns true. On the leader,
+    /// returns false instead if the group was used since the last call of [`Self::take_idle`].
     pub fn rest(&self, under: LeaderProcess) -> bool {
         let mut keeper = self.keeper.lock();
         self.is_awake.store(false, Ordering::SeqCst);
@@ -103,7 +104,7 @@ impl Hibernation {
         *self.keeper.lock()
     }
 
-    /// Returns whether the group was idle since the last call.
+    /// Returns whether the group was unused since the last call, and starts a new period of observation.
     pub fn take_idle(&self) -> bool {
         !self.is_used.swap(false, Ordering::SeqCst)
     }

@@ -1,7 +1,8 @@
 //! Injects faults into a server for whole-program tests. Only builds with debug assertions have this module.
 //!
 //! A test creates the file `injected-faults` in the server's directory before the server starts, and may
-//! rewrite it at any time. Each line names a fault and a word, for example `panic-apply poison`.
+//! rewrite it at any time. Each line names a fault and its argument, called the word. For example,
+//! `panic-apply poison` panics when a batch that contains "poison" is applied.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -24,14 +25,16 @@ pub fn word(fault: &str) -> Option<String> {
     text.lines().find_map(|line| Some(line.strip_prefix(fault)?.strip_prefix(' ')?.to_owned()))
 }
 
-/// Panics if the request contains the fault's word.
+/// Panics if the file names this fault and the request's debug text contains the fault's word.
 pub fn panic_at(fault: &str, request: &dyn std::fmt::Debug) {
     if word(fault).is_some_and(|word| format!("{request:?}").contains(&word)) {
         panic!("injected {fault}");
     }
 }
 
-/// Panics for `panic-apply`, or flips the last bit of every value that ends with the word of `flip-value`.
+/// Injects faults into a batch that was just applied. `panic-apply` panics if the batch contains its word.
+/// `flip-value` flips the last bit of every changed value that ends with its word, so that this replica
+/// differs from the others.
 pub fn after_apply(batch: &Batch, mut changes: Changes) -> Changes {
     panic_at("panic-apply", batch);
     let Some(word) = word("flip-value") else { return changes };

@@ -20,6 +20,23 @@
 //!                           dkc-storage             dkc-log    dkc-net
 //! ```
 //!
+//! # Terms
+//!
+//! - A *tablet* is a range of hash *slots* with its own Raft group. Its data is stored as *rows* in the state
+//!   store. A *split* moves the upper slots of a parent tablet to a new child tablet.
+//! - The *meta group* stores the cluster's own state, including the *ring map*, which says where each replica
+//!   is. A tablet's *epoch* rises when its voters change or it is split.
+//! - A *slave* is a proxy that sends the requests of applications to the servers. It is not a replica. The
+//!   answer `Busy` tells it that this attempt was not executed and may be retried.
+//! - The *proposer* is the task that puts a tablet's writes into log entries. The leader *evaluates* a script
+//!   before that, and logs only its effects.
+//! - A *stopped* replica applies no entries, because one has failed or it is being rebuilt. It still votes
+//!   and stores the log. A *hibernating* replica is idle and has switched off its timers.
+//! - A *storage snapshot* is a local, read-only view of the rows. A *Raft snapshot* sends such a view to a
+//!   follower. A *consistent snapshot* has one view of every tablet, all from the same moment.
+//! - The *change feed* streams a cluster's changes to backups and to a *standby*, a read-only cluster that
+//!   follows a *primary*. A *gap* means that changes which a consumer needs are not available.
+//!
 //! # Invariants
 //!
 //! - Every queued write is answered exactly once. If its entry may have been appended but the outcome is not

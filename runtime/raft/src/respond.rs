@@ -1,9 +1,9 @@
 //! Delivers the answer to a key-value request, either on the connection that carried the request or to a task
 //! of this process.
 //!
-//! *Invariant:* small answers are always sent. If a connection is congested, a large answer is replaced by
-//! `Unknown` (or `Busy`, in a shared frame), and the caller may retry. Only the answers to a run wait for
-//! room.
+//! *Invariant:* a frame with little data is always sent. On a congested connection, a single large answer is
+//! replaced by `Unknown`. If the answers to several reads share a large frame, all of them are replaced by
+//! `Busy`. The caller may retry in both cases. Only the answers to a run wait for room.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ const RUN_ANSWERS_MAX_BYTES: usize = FRAME_MAX_BYTES - 8 * 1024 * 1024;
 
 const READ_FAILED: &str = "the read failed because of a bug in the server; its log has the details";
 
-/// Returns the placeholder reply for a read that panicked. It is sent as a refusal, which every protocol can
-/// report.
+/// Returns the placeholder reply for a read that panicked. [`ReplySender`] recognises it and sends a refusal
+/// instead, which every client protocol can report.
 pub(super) fn failed_read() -> Reply {
     Reply::Value(Value::Error(READ_FAILED.into()))
 }
@@ -50,7 +50,8 @@ struct Answers {
     group: GroupId,
     /// The answers, and how many of them have been given. Each starts as `Busy`.
     given: Mutex<(Vec<Answer>, usize)>,
-    /// The answers to a run cannot be asked for again, so they wait for room on the connection.
+    /// Whether the requests are the writes of a run. Their answers cannot be asked for again, so on a
+    /// congested connection they wait for room and are not replaced by `Busy`.
     is_run: bool,
 }
 
@@ -214,7 +215,8 @@ impl Drop for ReplySender {
     }
 }
 
-/// Replaces a large reply with its size if `is_bounded` is set.
+/// If `is_bounded` is set, replaces a reply whose values exceed `REPLY_BOUNDED_MAX_BYTES` with `TooLarge`,
+/// which carries only their size.
 pub(super) fn bounded(answer: Answer, is_bounded: bool) -> Answer {
     match &answer {
         Answer::Reply(reply) if is_bounded && reply.value_bytes() > REPLY_BOUNDED_MAX_BYTES => {

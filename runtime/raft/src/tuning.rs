@@ -17,7 +17,8 @@ use crate::write_budget::WriteBudget;
 pub const QUEUE_ROOM_MAX: usize = 1_000_000;
 
 /// The reloadable parameters of all groups on a node. It also holds the state that the groups share: the
-/// memory budget for writes, the quotas, and the key events that wait to be published.
+/// memory budget for writes, the quotas, the key events that wait to be published, and the change feed's
+/// buffer.
 pub struct Tuning {
     asks_majority: AtomicBool,
     queue_max: AtomicUsize,

@@ -28,7 +28,8 @@ impl fmt::Display for Proposal {
 /// The outcome of an applied entry, for the leader that proposed it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ApplyOutcome {
-    /// A blank or membership entry, or a split that a stopped replica has not applied.
+    /// The entry has no outcome. It is a blank or membership entry, or a split or undecodable entry that this
+    /// replica did not apply.
     Nothing,
     /// The outcomes of a batch, one for each item, in order.
     Batch(Vec<Outcome>),

@@ -23,7 +23,8 @@ impl WriteBudget {
         Arc::new(WriteBudget { bytes_max: bytes_max as usize, taken_bytes: AtomicUsize::new(0) })
     }
 
-    /// Reserves `bytes`, or returns `None` if they exceed the remaining budget.
+    /// Reserves `bytes`, or returns `None` if they exceed the remaining budget. If nothing is reserved, any
+    /// size is granted.
     pub fn take(self: &Arc<Self>, bytes: usize) -> Option<WriteReservation> {
         let fits = |taken: usize| (taken == 0 || taken + bytes <= self.bytes_max).then_some(taken + bytes);
         self.taken_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;

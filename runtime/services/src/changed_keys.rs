@@ -1,6 +1,7 @@
 //! Records the names of recently changed keys, which slaves poll for `CLIENT TRACKING BCAST`.
 //!
-//! A replica records a namespace only while slaves poll it. The record is not replicated.
+//! A replica keeps one list of changed key names, called a record, for each namespace that slaves poll.
+//! Records are not replicated.
 //!
 //! *Invariant:* a poll returns every key that changed after its position, or says that any key may have
 //! changed. A write never waits for a slave.
@@ -15,7 +16,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The size limit of one namespace's record. The oldest keys are dropped first.
+/// The size limit of one namespace's record. Beyond it the oldest names are dropped, and a slave that has not
+/// polled them yet learns that any key may have changed.
 const RECORD_MAX_BYTES: usize = 2 * 1024 * 1024;
 /// A record is dropped when no slave has polled it for this long.
 const IDLE_MAX: Duration = Duration::from_secs(10);
@@ -75,7 +77,8 @@ impl ChangeRecords {
     }
 
     /// Returns the keys that have changed since a position. If there are none, it waits for some, at most
-    /// until `until`.
+    /// until `until`. If the position is missing or no longer in the record, the reply says at once that any
+    /// key may have changed.
     pub async fn poll(&self, namespace: &str, since: Option<ChangePosition>, until: Instant) -> ChangedKeys {
         loop {
             let changed = self.changed.notified();

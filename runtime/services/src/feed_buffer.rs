@@ -1,7 +1,8 @@
 //! Keeps the recent changes of a server's replicas in memory, for the consumers of the change feed.
 //!
 //! Every replica records the same changes, so a consumer continues at another replica after a restart, an
-//! election or a move. Nothing is recorded unless a consumer has asked for a marker recently.
+//! election or a move. Nothing is recorded unless a consumer has recently asked for a marker, which is a set
+//! of log positions that all tablets had at one moment.
 //!
 //! *Invariant (C1):* a replica returns every change in a range of its log, or says that it lacks some.
 //!
@@ -21,18 +22,20 @@ use tokio::time::Instant;
 
 use crate::feed_gate::FeedGate;
 
-/// A server stops recording after this long without a marker.
+/// A server stops recording changes once no consumer has asked for a marker for this long.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
-/// The same limit for a consumer that was removed. A running consumer asks again within this time.
+/// After a consumer was removed, the server records for it at most this much longer. A consumer that is still
+/// running asks for a marker within this time, which prolongs the recording.
 const REMOVED_IDLE_MAX: Duration = Duration::from_secs(10);
-/// The memory of one recorded entry apart from its changes.
+/// The bytes that each recorded entry counts towards the buffer's limit in addition to its changes.
 const ENTRY_BYTES: u64 = 128;
-/// A page ends with the change that brings it to this size.
+/// A page, which is one reply to a consumer, ends with the change that brings it to this size.
 const PAGE_BYTES: usize = if cfg!(test) { 1024 } else { 2 * 1024 * 1024 };
-/// The number of log entries that one page covers at most.
+/// The maximum number of recorded entries in one page. Entries without changes do not count.
 const PAGE_ENTRIES_MAX: usize = 16 * 1024;
 
-/// The state that all replicas of a server share.
+/// The memory limit, the recording switch and the gate of the change feed, which all replicas of a server
+/// share.
 #[derive(Default)]
 pub struct FeedBuffer {
     pub gate: FeedGate,
@@ -81,7 +84,8 @@ impl FeedBuffer {
         self.is_recording.store(true, Ordering::SeqCst);
     }
 
-    /// Lets the recording end soon, unless another consumer wants it.
+    /// Ends the recording for a removed consumer after `REMOVED_IDLE_MAX` at the latest. Recording continues
+    /// while another consumer wants it.
     pub fn release(&self, consumer: &str) {
         if let Some(until) = self.queue.lock().wanted_until.get_mut(consumer) {
             *until = (*until).min(Instant::now() + REMOVED_IDLE_MAX);
@@ -118,7 +122,8 @@ pub struct ReplicaFeed {
 }
 
 struct State {
-    /// The last entry that has passed the gate. It is committed, and no later entry is visible here.
+    /// The index of the last entry that [`ReplicaFeed::admit`] has allowed the replica to apply. That entry
+    /// is committed, and readers of this replica see no later one.
     admitted: u64,
     applied: ReplicaPosition,
     /// `entries` has the changes of all applied entries after this index.
@@ -136,9 +141,9 @@ impl State {
 /// The reason why a replica cannot return a range of changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Missing {
-    /// It has not applied the last entry yet.
+    /// The replica has not applied the last entry of the range yet.
     NotYet,
-    /// It has dropped some of the changes, or never recorded them.
+    /// The replica has dropped some of the changes, or never recorded them.
     Lost,
 }
 
@@ -146,7 +151,8 @@ pub enum Missing {
 #[derive(Debug, Default)]
 pub struct Page {
     pub changes: Vec<(u64, Captured)>,
-    /// The entry and the number of the change at which the next page starts.
+    /// Where the next page starts: a log index, and the number of that entry's changes to skip. `None` if
+    /// this page completes the range.
     pub next: Option<(u64, u32)>,
 }
 
@@ -161,7 +167,8 @@ impl ReplicaFeed {
         Arc::new(ReplicaFeed { buffer, state: Mutex::new(state) })
     }
 
-    /// Waits at the server's gate. The replica must call this before it makes an entry visible.
+    /// Waits while a marker is being taken (see [`FeedGate`]), and then records that the entry at `index` may
+    /// become visible. The replica must call this before it applies the entry.
     pub async fn admit(&self, index: u64) {
         if self.buffer.is_recording() {
             self.buffer.gate.pass().await;
@@ -177,7 +184,8 @@ impl ReplicaFeed {
     }
 
     /// Records that the replica has reached a position. `changes` are the changes since the previous call, or
-    /// `None` if they are not known.
+    /// `None` if they are not known. In that case all recorded changes are dropped, and consumers that are
+    /// behind this position get a gap.
     pub fn advance(self: &Arc<Self>, applied: ReplicaPosition, changes: Option<CapturedChanges>) {
         let is_skipped = mutant::is_active(Mutant::FeedSkipsEntry) && applied.index.is_multiple_of(16);
         let mut state = self.state.lock();
@@ -195,8 +203,8 @@ impl ReplicaFeed {
         queue.shrink_to(self.buffer.limit_bytes());
     }
 
-    /// Returns the first changes of the entries `first..=last`, without the first `offset` changes of entry
-    /// `first`. A change is left out if a later one in the page replaces its key.
+    /// Returns one page of the changes in the entries `first..=last`, skipping the first `offset` changes of
+    /// entry `first`. A change is left out if a later one in the page replaces its key.
     pub fn page(&self, (first, offset): (u64, u32), last: u64) -> Result<Page, Missing> {
         let state = self.state.lock();
         if first <= state.complete_after {
@@ -228,7 +236,8 @@ impl ReplicaFeed {
                         places.insert(row.clone(), kept.len()).and_then(|place| kept[place].take());
                     bytes -= replaced.map_or(0, |(_, replaced)| replaced.size_bytes());
                 }
-                // This may be an edit that builds on an earlier row, which must then stay.
+                // This change may be a partial edit that builds on an earlier change in the page, so no
+                // earlier change may be left out from here on.
                 Captured::Packed(_) => places.clear(),
             }
             bytes += change.size_bytes();

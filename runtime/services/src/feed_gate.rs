@@ -1,7 +1,9 @@
 //! Delays the applying of log entries on one server while a marker of the change feed is taken.
 //!
-//! Correctness does not depend on the gate. It only makes it likely that no tablet moves between the two
-//! rounds of a marker (`feed/markers.rs` in `dkc-server`). Logging and replication continue meanwhile.
+//! A marker is a set of log positions that all tablets had at one moment. To take one, a server asks for the
+//! positions twice and needs equal answers (`feed/markers.rs` in `dkc-server`). The gate only makes it likely
+//! that no tablet advances in between, so correctness does not depend on it. Logging and replication continue
+//! meanwhile.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +15,8 @@ use tokio::time::Instant;
 /// The gate of one server. It is closed while any marker holds it.
 #[derive(Default)]
 pub struct FeedGate {
-    /// The time at which each marker loses its hold.
+    /// The markers that keep the gate closed, by id, each with the time at which it stops doing so even
+    /// without a call of `open`.
     holders: Mutex<BTreeMap<u64, Instant>>,
     opened: Notify,
 }

@@ -39,7 +39,7 @@ impl Outbox {
         }
     }
 
-    /// Waits for events and takes all of them.
+    /// Waits until an event was added or dropped, and empties the buffer.
     pub async fn take(&self) -> PendingEvents {
         self.filled.notified().await;
         std::mem::take(&mut self.waiting.lock())

@@ -14,12 +14,13 @@ use crate::host::ServiceHost;
 use crate::pubsub::Channels;
 use crate::wait_queues::{KEPT, WaitQueueId};
 
-/// How long a query waits for a published message, or for an element that a blocked client can pop. It is
-/// half the time after which the slave would ask another server.
+/// The longest time for which the leader holds a query while it waits for a message, a changed key, or an
+/// element that a blocked client can pop. It then sends an empty reply. The time is half the time after which
+/// the slave would ask another server.
 pub const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// Answers a query. The caller must have confirmed its leadership and read the tablet's message position
-/// `now`. A query that waits for a message or an element returns at `until` at the latest.
+/// Answers a query. The caller must have confirmed its leadership and read `now`, the number of the tablet's
+/// latest published message. A query that waits for a message or an element returns at `until` at the latest.
 pub async fn answer(host: &dyn ServiceHost, inquiry: &LeaderQuery, now: u64, until: Instant) -> Value {
     let namespace = &inquiry.key.namespace;
     match &inquiry.question {
@@ -107,8 +108,9 @@ async fn wait_for_element(
     WaitReply { ticket, has_come: false }
 }
 
-/// Returns whether the client should try its pop. This is only a hint, so it needs no lease. An invalid key
-/// or probe yields true, and the pop then reports the error.
+/// Returns whether the client should try its pop. This is only a hint, so it needs no lease. `look` is the
+/// read that tests the key for an element. If the key or that read is invalid, the result is true, and the
+/// pop then reports the error.
 fn has_something(host: &dyn ServiceHost, namespace: &Namespace, look: &Operation) -> bool {
     let look = Operations::one(namespace.clone(), look.clone());
     if look.is_write() || look.check_limits().is_err() {

@@ -23,6 +23,14 @@
 //!                └──────► key_events ───────────────────► events for other tablets
 //! ```
 //!
+//! # Terms
+//!
+//! - A *tablet* is a shard of the keys with its own Raft group. A *namespace* is a separate set of keys, like
+//!   a Redis database.
+//! - A *slave* is a proxy that sends the requests of applications to the servers. It is not a replica.
+//! - The *change feed* streams a cluster's changes to *consumers*, such as backups and standby clusters.
+//! - A *gap* tells a slave or a consumer that messages or changes after its position are not available.
+//!
 //! # Invariants
 //!
 //! - (P1) A slave receives every message after its position exactly once and in order, or is notified of a

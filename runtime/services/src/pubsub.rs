@@ -18,11 +18,14 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The limit on the size of the messages that one tablet keeps. A single message may exceed it.
+/// The limit on the total size of the messages that one tablet keeps. Beyond it the oldest are discarded, and
+/// a slave that still needs them gets a gap. The newest message is kept whatever its size.
 const KEPT_MAX_BYTES: usize = 16 * 1024 * 1024;
-/// How long messages are kept. It is longer than a slave keeps trying to reach a leader.
+/// Messages that are older than this are discarded when the next batch is applied. The time is longer than a
+/// slave keeps trying to reach a leader, so a failover causes no gap.
 const KEPT_MAX: Duration = Duration::from_secs(30);
-/// A delivery ends with the message that brings it to this size.
+/// A reply to a slave's poll ends with the message that brings it to this size. The slave gets the rest with
+/// its next poll.
 const DELIVERY_BYTES: usize = 4 * 1024 * 1024;
 /// The subscribers of a slave are forgotten after it has not polled for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -156,7 +159,8 @@ impl Channels {
         Delivery::Messages { now, reached: recent.position.max(after), messages }
     }
 
-    /// Visits the subscribers of each slave that listens.
+    /// Calls `visit` with each listening slave's subscriber counts by topic. Slaves that have stopped polling
+    /// are forgotten first.
     fn each(&self, namespace: &Namespace, mut visit: impl FnMut(&BTreeMap<Topic, u32>)) {
         if let Some(listeners) = self.listeners.lock().get_mut(namespace) {
             listeners.retain(|_, listener| listener.heard.elapsed() < SILENCE_MAX);

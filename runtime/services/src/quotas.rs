@@ -10,11 +10,11 @@ use dkc_kv::{Key, Read, Write, fingerprint};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
-/// The number of cells in the table of last uses, which takes 8 MiB. A key that loses its cell to another key
-/// counts as last used when it was written.
+/// The number of cells in the hash table that records when keys were last used. The table takes 8 MiB. A key
+/// that loses its cell to another key counts as last used when it was written.
 const READ_PLACES: usize = 1 << 20;
 /// The bits of a cell in the table of last uses that hold the time in milliseconds. The higher bits come from
-/// the key's fingerprint.
+/// the key's fingerprint (hash), and show which key has the cell.
 const TIME_MASK: u64 = (1 << 42) - 1;
 
 /// The quotas and the table of last uses, shared by all tablets of a server.
@@ -31,7 +31,8 @@ pub struct Quotas {
 /// How far a namespace may exceed its share of the quota in one tablet while keys are being evicted.
 #[derive(Debug, Clone, Copy)]
 pub enum Excess {
-    /// Writers must wait for eviction once the namespace uses more than this many bytes.
+    /// Once the namespace uses more than this many bytes in the tablet, writes that add data are answered
+    /// with `Busy` until eviction has caught up.
     UpTo(u64),
     /// No key can be evicted, so writes that add data are refused.
     Stuck,
@@ -75,7 +76,8 @@ impl Quotas {
         }
     }
 
-    /// Records a use of the keys that a write may access without changing them.
+    /// Records a use of the keys that a write may access without changing them, such as by a touch. A changed
+    /// key needs no such record, because its time of writing counts as a use.
     pub fn note_write(&self, write: &Write, now_ms: impl FnOnce() -> u64) {
         if !self.has_any.load(Ordering::Relaxed) {
             return;

@@ -28,9 +28,11 @@ use crate::space::{Space, Verdict};
 /// How long the leader waits beyond a script's timeout before it abandons the script's thread. Lua cannot be
 /// interrupted while it matches a pattern.
 const GRACE: Duration = Duration::from_secs(1);
-/// A tablet runs no scripts while this many of its abandoned threads are still running.
+/// While this many abandoned script threads of a tablet are still running, its scripts fail with a `BUSY`
+/// error. That limits the threads that stuck scripts can occupy.
 const ABANDONED_MAX: usize = 2;
-/// The number of namespaces for which a tablet caches an interpreter.
+/// A tablet caches one Lua interpreter for each of at most this many namespaces. Beyond that, the least
+/// recently used interpreter is dropped.
 const INTERPRETERS_MAX: usize = 8;
 
 /// The cached interpreters, with the most recently used one last. Every running evaluation holds a reference,
@@ -55,7 +57,8 @@ struct BatchEvaluation {
     began: Instant,
     timeout: Duration,
     entry_time_max: Duration,
-    /// The position in the batch of the item that is being evaluated.
+    /// The position in the batch of the item that is being evaluated. After a timeout, it identifies the
+    /// stuck script.
     place: AtomicUsize,
     entry_bytes: AtomicUsize,
 }
@@ -135,7 +138,8 @@ impl Leader for BatchEvaluation {
                 "BUSY earlier scripts of this tablet cannot be stopped; wait, or restart its leader".into(),
             ));
         }
-        // The scripts of one transaction share one time limit.
+        // A transaction may hold many scripts, each with its own timeout. To bound their total time, no
+        // script starts once the batch has run for this long.
         if self.began.elapsed() > self.entry_time_max + self.timeout {
             return Err(too_slow(self.timeout));
         }

@@ -18,12 +18,14 @@ use parking_lot::Mutex;
 use crate::host::ServiceHost;
 use crate::quotas::Excess;
 
-/// The space of one tablet, as the server's tasks for disk space and eviction report it.
+/// Whether one tablet has room for more data. The server's tasks for disk space and eviction keep it up to
+/// date.
 #[derive(Clone, Default)]
 pub struct Space {
     /// Whether full disks leave the tablet with too few voters to commit a write.
     pub is_full: Arc<AtomicBool>,
-    /// The namespaces from which keys are being evicted.
+    /// The namespaces that exceed their quota and whose keys are being evicted, each with the excess that is
+    /// tolerated meanwhile.
     pub excess: Arc<Mutex<BTreeMap<Namespace, Excess>>>,
 }
 
@@ -31,7 +33,7 @@ pub struct Space {
 pub enum Verdict {
     /// The write may proceed.
     Room,
-    /// Eviction has fallen behind, and writers must wait for it.
+    /// Eviction has fallen behind. The write is answered with `Busy`, and its sender retries.
     Wait,
     /// The write must be refused for this reason.
     Short(Shortage),
@@ -53,7 +55,8 @@ impl Space {
         }
     }
 
-    /// Checks a write that adds data to the namespace, and wakes the eviction task if the quota is exceeded.
+    /// Decides whether data may be added to the namespace. Wakes the eviction task if the namespace exceeds a
+    /// quota that allows eviction, and none is under way.
     pub fn judge(&self, host: &dyn ServiceHost, namespace: &Namespace) -> Verdict {
         if self.is_full.load(Ordering::Relaxed) {
             return Verdict::Short(Shortage::Disk(disks_are_full_text()));

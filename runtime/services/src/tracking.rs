@@ -22,13 +22,14 @@ use parking_lot::Mutex;
 use crate::changed_keys::ChangeRecords;
 
 /// The maximum number of tracked pairs of key and slave in one tablet, which take about 2 MB. At the limit,
-/// each new key invalidates another.
+/// each new pair displaces a random other pair, whose slave gets an invalidation.
 const TRACKED_MAX: usize = 64 * 1024;
 
 /// The keys of one tablet that slaves have cached.
 pub struct Tracking {
     group: GroupId,
-    /// Whether any slave tracks keys. Without such slaves, reading this flag is the only cost per entry.
+    /// Whether any slave tracks individual keys. While no slave tracks anything, applying an entry only
+    /// checks this flag and that of `records`.
     is_used: AtomicBool,
     readers: Mutex<Readers>,
     /// The names of changed keys, for slaves that track all keys of a namespace.
@@ -42,7 +43,7 @@ struct Readers {
     tracked: CachedKeySet,
 }
 
-/// Pairs of a key's fingerprint and the number of the connection that gets its invalidation.
+/// Pairs of a key's fingerprint (hash) and the number of the connection that gets its invalidation.
 #[derive(Default)]
 struct CachedKeySet(BTreeSet<(u64, u64)>);
 
@@ -52,8 +53,8 @@ impl Tracking {
         Tracking { group, is_used, readers, records }
     }
 
-    /// Returns whether any slave tracks keys. Under the state's write lock, the result covers every slave
-    /// that has read the state.
+    /// Returns whether any slave tracks keys. A caller that holds the write lock of the tablet's state misses
+    /// no slave that has read that state, because keys are tracked before they are read.
     pub fn is_used(&self) -> bool {
         self.is_used.load(Ordering::Relaxed) || self.records.is_used()
     }
@@ -123,7 +124,8 @@ impl CachedKeySet {
         if self.0.len() <= TRACKED_MAX {
             return None;
         }
-        // Fingerprints are evenly distributed, so the next pair is a random choice.
+        // Fingerprints are evenly distributed, so evicting the pair that follows the new one amounts to a
+        // random choice.
         let next = self.0.range((key, reader + 1)..).next().or_else(|| self.0.first()).copied()?;
         self.0.remove(&next);
         Some(next)

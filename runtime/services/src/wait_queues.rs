@@ -43,7 +43,8 @@ pub struct WaitQueues(Mutex<WaitQueuesState>);
 struct WaitQueuesState {
     lines: BTreeMap<WaitQueueId, WaitQueue>,
     last_ticket: u64,
-    /// The number of waiters that were added since expired waiters were last removed.
+    /// The number of waiters that were added since the last sweep for expired waiters. `enter` sweeps all
+    /// queues once this number is large enough to amortise the cost.
     entered: usize,
 }
 
@@ -86,7 +87,8 @@ impl WaitQueues {
         wake
     }
 
-    /// Returns when the first waiter ahead of `ticket` expires, or `None` if no waiter is ahead.
+    /// Returns when the first unexpired waiter ahead of `ticket` expires, or `None` if there is none and it
+    /// is this client's turn.
     pub fn ahead(&self, line: WaitQueueId, ticket: u64) -> Option<Instant> {
         let now = Instant::now();
         self.0
@@ -111,7 +113,8 @@ impl WaitQueues {
         }
     }
 
-    /// Wakes the next waiter of each key whose fingerprint is given, because the key has changed.
+    /// Wakes the next waiter in each queue of the changed keys, which are given by fingerprint. Waiters at
+    /// the front that have expired or were already told to pop are removed first.
     pub fn changed(&self, keys: impl Iterator<Item = u64>) {
         let lines = &mut self.0.lock().lines;
         if lines.is_empty() {

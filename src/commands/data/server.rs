@@ -31,7 +31,8 @@ pub struct Server {
     cluster: ClusterName,
     pub namespace: Namespace,
     pub value_max_bytes: usize,
-    /// Set by a command that looked for keys and found none.
+    /// Set by a command that looked for keys and found none. After the command, the shell then prints a note
+    /// that names the searched namespace, because the keys may be in another one.
     pub has_missed: bool,
 }
 

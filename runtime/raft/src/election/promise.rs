@@ -5,8 +5,8 @@
 //! lease expires.
 //!
 //! *Invariant (L1):* a restarted server grants no vote, not even to itself, until any earlier promise has
-//! expired. The exception is the leader that it followed, because a node that campaigns no longer leads. A
-//! cluster that restarts as a whole therefore does not have to wait.
+//! expired. It may vote at once for the leader that it followed, because a node that campaigns no longer
+//! leads and needs no lease. A cluster that restarts as a whole therefore does not have to wait.
 
 use std::io;
 use std::time::Duration;
@@ -37,7 +37,8 @@ impl Promise {
         Ok(is_bound.then_some(Promise { to, until }))
     }
 
-    /// Waits until this candidate may get a vote.
+    /// Waits until the promise allows a vote for `candidate`. Returns at once if the promise was made to that
+    /// candidate.
     pub async fn allows(self, candidate: NodeId) {
         if candidate != self.to {
             tokio::time::sleep_until(self.until).await;

@@ -21,7 +21,7 @@ fn rank(request: &VoteRequest<Types>) -> Rank {
     (request.vote.leader_id.term, request.last_log_id, request.vote.leader_id.voted_for)
 }
 
-/// The pre-vote tie-break of one group.
+/// Remembers this node's own pre-vote requests in one group, to recognise a rival that asks at the same time.
 #[derive(Default)]
 pub struct PreVoteTieBreak(Mutex<State>);
 
@@ -29,7 +29,8 @@ pub struct PreVoteTieBreak(Mutex<State>);
 struct State {
     /// This node's unanswered pre-vote requests, by receiver.
     asked: BTreeMap<NodeId, Rank>,
-    /// The last term for which this node withheld a pre-vote.
+    /// The last term for which this node withheld a pre-vote. It does not withhold a second one for that
+    /// term.
     withheld_in: u64,
 }
 
@@ -42,7 +43,9 @@ impl PreVoteTieBreak {
         self.0.lock().asked.remove(&node);
     }
 
-    /// Returns whether to decline this pre-vote request, and records the term if so.
+    /// Returns whether to decline this pre-vote request, and records the term if so. This node declines if it
+    /// awaits the sender's pre-vote for the same term, has the higher rank, and has not declined in that term
+    /// yet.
     pub fn withhold(&self, request: &VoteRequest<Types>) -> bool {
         let (mut state, theirs @ (term, _, node)) = (self.0.lock(), rank(request));
         state.asked.get(&NodeId(node)).is_some_and(|own| own.0 == term && *own > theirs)

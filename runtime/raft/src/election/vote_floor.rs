@@ -1,8 +1,8 @@
 //! Defines the vote floor, which is the vote and the last log id that a node keeps when it drops a replica.
 //!
-//! Entries were committed because the dropped log had them. If the node later gets a replica of the same
-//! tablet, it starts with an empty log. Until the new replica reaches the floor, the node does not campaign,
-//! and votes only for candidates that have reached the floor.
+//! Some entries may have reached their quorum only because the dropped log had them. If the node later gets a
+//! replica of the same tablet, it starts with an empty log. Until the new replica has applied entries up to
+//! the floor's log id, the node does not campaign, and votes only for candidates whose log reaches that id.
 //!
 //! *Invariant (D4):* a node that has lost the tail of its log does not help to elect a leader that lacks that
 //! tail.
@@ -26,7 +26,8 @@ pub struct VoteFloor {
 }
 
 impl VoteFloor {
-    /// Returns the vote floor of a log that is about to be dropped, combined with the earlier floor `before`.
+    /// Returns the vote floor of a log that is about to be dropped. If an earlier floor `before` has a later
+    /// vote or a later log id, the result keeps that one.
     pub fn of(log: &GroupLog, before: Option<&VoteFloor>) -> Result<VoteFloor, VoteFloorError> {
         let state = log.state();
         let vote = state.vote.map(codec::decode_vote).transpose()?;

@@ -1,4 +1,5 @@
-//! Describes a replica for a marker of the change feed, without waking its group.
+//! Reports a replica's position to the server that takes a marker of the change feed, without waking the
+//! group. Such a marker is a set of log positions that all tablets had at one moment, and is not a log entry.
 
 use dkc_base::ids::NodeId;
 use dkc_kv::change::Slots;
@@ -14,13 +15,15 @@ pub struct FeedReport {
     pub index: u64,
     pub slots: Slots,
     pub term: u64,
-    /// The sets of voters, of which there are two during a change of members. The list is empty unless the
-    /// replica leads and has applied an entry of its term, so that it has all entries of earlier leaders.
+    /// The group's sets of voters, of which there are two during a change of members. The list is empty
+    /// unless the replica leads and has applied an entry of its own term, which proves that it has applied
+    /// all committed entries of earlier leaders.
     pub led_voters: Vec<Vec<NodeId>>,
 }
 
 impl Group {
-    /// Returns `None` for the meta group, and while this server may not take part in Raft.
+    /// Returns this replica's position for a marker of the change feed. Returns `None` for the meta group,
+    /// and while this server may not take part in Raft yet (see [`super::GroupContext::takes_part`]).
     pub fn feed_report(&self) -> Option<FeedReport> {
         let (index, applied) = self.machine.feed().filter(|_| *self.takes_part.borrow())?.progress();
         let metrics = self.metrics.borrow_watched();

@@ -16,8 +16,8 @@ pub struct Freshness {
 }
 
 impl Freshness {
-    /// Returns whether the state is at most `staleness_max` old. Returns false if the host may have been
-    /// suspended since the follower was last known to be up to date.
+    /// Returns whether the follower was known to be up to date at most `staleness_max` ago. Returns false if
+    /// the host may have been suspended since then, because the clock does not count that time.
     pub fn is_within(&self, staleness_max: Duration, standstill: &Standstill) -> bool {
         let age = self.as_of.lock().map(|as_of| as_of.elapsed());
         age.is_some_and(|age| age <= staleness_max && !standstill.is_possible_within(age))

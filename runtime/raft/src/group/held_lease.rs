@@ -1,9 +1,9 @@
 //! Caches a leader's lease for a short time, because asking the Raft task costs more than the read itself.
 //!
 //! Another leader can be elected before the lease expires in only two ways, and this node sees both. Either
-//! it transfers its leadership, or it grants its vote. A change of voters is harmless, because the new voters
-//! acknowledge its entry after the lease was confirmed. `Group::is_leaving` handles a leader that such a
-//! change removes from the voters.
+//! it transfers its leadership, or it grants its vote. A change of voters is harmless. The new voters
+//! acknowledge the membership entry after the lease was confirmed, so their promises not to vote outlast the
+//! lease. `Group::is_leaving` handles a leader that such a change removes from the voters.
 //!
 //! *Invariant:* the cache never keeps a lease that was requested before a transfer or vote request entered
 //! the Raft task's queue. The Raft task handles a later lease request after that message.
@@ -25,9 +25,10 @@ struct State {
     /// The term of the cached lease, and the time until which the cache may be used. The lease itself lasts
     /// longer.
     held: Option<(u64, Instant)>,
-    /// The number of [`LeaseCacheGuard`] guards that exist now.
+    /// The number of [`LeaseCacheGuard`] guards that exist now. No lease is cached while there is one.
     ending: usize,
-    /// The number of [`LeaseCacheGuard`] guards that have been dropped.
+    /// The number of [`LeaseCacheGuard`] guards that have been dropped. A [`LeaseQuery`] holds a copy of this
+    /// number, and is outdated once it has changed.
     ended: u64,
 }
 
@@ -46,7 +47,8 @@ impl HeldLease {
         state.held.filter(|(_, until)| now < *until).map(|(term, _)| term).ok_or(LeaseQuery(state.ended))
     }
 
-    /// Caches the lease, unless it was ended after `question` was taken.
+    /// Caches the lease until `until`. Does nothing if a [`LeaseCacheGuard`] has existed at any time since
+    /// `question` was taken, because a transfer or a vote may then have ended the lease.
     pub fn hold(&self, question: LeaseQuery, term: u64, until: Instant) {
         let mut state = self.0.lock();
         if state.ending == 0 && state.ended == question.0 {

@@ -14,7 +14,7 @@ use crate::types::LogId;
 
 impl Group {
     /// Returns the term and the last log id if this node leads, has applied its whole log, and has replicated
-    /// it to every member that is not `absent`.
+    /// it to every member outside the set `absent`. Returns `None` while the voters are being changed.
     ///
     /// Returns `None` once a leadership transfer has begun in this term. If the transfer fails, only the
     /// followers' election timers can bring a new leader, so they must keep running.

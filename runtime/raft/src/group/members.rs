@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::{Group, GroupError};
 use crate::types::LogId;
 
-/// The interval at which a membership change checks whether the leader has its lease.
+/// Before a membership change, the leader waits for its lease and checks for it at this interval.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The membership of a group, as one node knows it.
@@ -41,7 +41,8 @@ impl Group {
     }
 
     /// Initialises the group with these voters, unless it is already initialised. Only one node may call
-    /// this, and only with the voters of the first epoch.
+    /// this, and only with the voters that the group was created with. The call waits until this node may
+    /// take part in Raft.
     pub async fn initialise(&self, voters: &[NodeId]) -> Result<(), GroupError> {
         if self.takes_part.clone().wait_for(|takes_part| *takes_part).await.is_err() {
             return Err(GroupError::Initialise { group: self.id, why: "this node is stopping".into() });
@@ -69,20 +70,20 @@ impl Group {
         }
     }
 
-    /// Adds learners, unless the membership has changed since `seen`. They need not be reachable yet.
+    /// Adds learners, which need not be reachable yet. Fails if the membership is no longer `seen`.
     pub async fn add_learners(&self, nodes: &[NodeId], seen: &Members) -> Result<(), GroupError> {
         let nodes = nodes.iter().map(|node| (node.0, EmptyNode {})).collect();
         self.change_members(ChangeMembers::AddNodes(nodes), seen).await
     }
 
-    /// Removes learners, unless the membership has changed since `seen`.
+    /// Removes learners. Fails if the membership is no longer `seen`.
     pub async fn remove_learners(&self, nodes: &[NodeId], seen: &Members) -> Result<(), GroupError> {
         let nodes = nodes.iter().map(|node| node.0).collect();
         self.change_members(ChangeMembers::RemoveNodes(nodes), seen).await
     }
 
-    /// Replaces the voters through joint consensus, unless the membership has changed since `seen`. A node
-    /// that is no longer a voter leaves a tablet's group. In the meta group, which every server follows, it
+    /// Replaces the voters through joint consensus. Fails if the membership is no longer `seen`. A node that
+    /// is no longer a voter leaves a tablet's group. In the meta group, which every server follows, it
     /// becomes a learner.
     pub async fn change_voters(&self, voters: &[NodeId], seen: &Members) -> Result<(), GroupError> {
         let voters = voters.iter().map(|node| node.0).collect();
@@ -96,8 +97,8 @@ impl Group {
     ) -> Result<(), GroupError> {
         let keeps_learners = self.id == GroupId::META;
         self.hibernation.touch();
-        // A leader has no lease just after hibernation. Without a lease, openraft refuses the change and logs
-        // an error.
+        // A leader has no lease just after hibernation. Wait for it briefly, because without a lease openraft
+        // refuses the change and logs an error.
         let until = Instant::now() + self.read_lease;
         while self.is_leader() && self.term_if_leader().await.is_none() && Instant::now() < until {
             tokio::time::sleep(LEASE_POLL_INTERVAL).await;

@@ -76,8 +76,8 @@ type MetricsReceiver = openraft::type_config::alias::WatchReceiverOf<Types, Raft
 /// The maximum number of entries in one append request. The log reader limits their total size.
 const APPEND_ENTRIES_MAX: u64 = 1024;
 
-/// A leader counts as cut off if no quorum has answered it for this many lease periods. Voters that still
-/// form a quorum elect a new leader much sooner.
+/// [`Group::is_deserted`] reports a leader as cut off if no quorum has answered it for this many lease
+/// periods. Voters that still form a quorum elect a new leader much sooner.
 const DESERTED_LEASES: u32 = 20;
 
 /// The resources and settings that all groups of a node share.
@@ -91,8 +91,8 @@ pub struct GroupContext {
     /// The write latency of all groups of the node.
     pub write_latency: Arc<Histogram>,
     pub ring_version: RingVersionSource,
-    /// Becomes true when this node may participate in Raft, that is vote, campaign and acknowledge. See
-    /// `rollback_check.rs` in `dkc-server`.
+    /// Becomes true once this node may vote, campaign and acknowledge entries. After a start, the server
+    /// first checks that its disk was not restored to an older state (`rollback_check.rs` in `dkc-server`).
     pub takes_part: watch::Receiver<bool>,
     /// A time by which every earlier process of this node had ended. Their promises to leaders expire at most
     /// one election timeout later.
@@ -119,14 +119,18 @@ pub struct Group {
     pub hibernation: Arc<Hibernation>,
     /// Pauses writes while a consistent snapshot is taken.
     pub hold: Arc<WritePause>,
-    /// Wakes the proposer when a read has found expired data.
+    /// Wakes the proposer when a read has found expired data, so that it proposes the entry that removes the
+    /// data.
     pub(super) overdue: Arc<Notify>,
     pub operations: OperationCounts,
-    /// Whether full disks leave the group with too few voters to commit a write.
+    /// Set by the server while some voter's disk is full, and the reachable voters with free space do not
+    /// form a quorum. Writes that add data are then refused.
     pub is_full: Arc<AtomicBool>,
-    /// The namespaces from which keys are being evicted.
+    /// The namespaces that exceed their quota and whose keys are being evicted, each with the excess that is
+    /// tolerated meanwhile.
     pub excess: Arc<Mutex<BTreeMap<Namespace, Excess>>>,
-    /// Shares `is_full` and `excess` with the script evaluator.
+    /// Decides whether a write may add data. It shares `is_full` and `excess` with this group and the script
+    /// evaluator.
     pub(super) space: Space,
     pub(crate) services: Arc<ReplicaHost>,
     /// The time of day on which the servers agree.
@@ -135,17 +139,19 @@ pub struct Group {
     pub(super) transport: Arc<Transport>,
     pub(super) rivals: Arc<PreVoteTieBreak>,
     pub(super) freshness: Freshness,
-    /// Whether this replica may campaign. If it is false when the group opens, [`elect_later`] sets it.
+    /// Whether this replica may campaign. It starts as false if `takes_part`, `promise` or `floor` forbids
+    /// that, and [`elect_later`] sets it once none of them does.
     pub(super) may_elect: Arc<AtomicBool>,
     /// The promise not to vote for another node, which this node may have made to a leader before the group
     /// was opened.
     promise: Option<Promise>,
-    /// The last log id of an earlier replica on this node, if the applied state was behind it when the group
-    /// was opened.
+    /// The last log id of a replica of this group that this node dropped earlier. Until this replica has
+    /// applied that far, it does not campaign and votes only for candidates whose log reaches this id. `None`
+    /// if there was no such replica, or this one had already caught up when the group was opened.
     floor: Option<LogId>,
     takes_part: watch::Receiver<bool>,
     /// The last term in which this node began to transfer its leadership. It sends no further heartbeats in
-    /// that term.
+    /// that term, so the group must not hibernate in it.
     pub(super) transferred_in: AtomicU64,
     pub(super) splitting: Arc<SplitFence>,
     pub(super) metrics: MetricsReceiver,
@@ -192,8 +198,8 @@ fn settings(
         election_timeout_max: parameters.election_ms().end,
         enable_pre_vote: Some(true),
         enable_elect: may_elect,
-        // By default, openraft resumes leadership after a restart without an election. That served stale
-        // reads in a test.
+        // By default, openraft resumes leadership after a restart without an election. That is switched off,
+        // because such a leader served stale reads in a test.
         enable_leader_restore: Some(mutant::is_active(Mutant::LeaderRestore)),
         max_payload_entries: APPEND_ENTRIES_MAX,
         // Only entries that the state store has made durable may be purged, so openraft must not decide when
@@ -315,7 +321,8 @@ impl Group {
         }
     }
 
-    /// Stops the group. Queued writes are answered with `Unknown`.
+    /// Stops the group's tasks and invalidates the keys that slaves have cached from it. Queued writes are
+    /// answered with `Unknown`.
     pub async fn close(&self) {
         for task in &self.tasks {
             task.abort();
@@ -339,7 +346,8 @@ impl Group {
     /// Returns the leader, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
         let metrics = self.metrics.borrow_watched();
-        // openraft still names a leader that was removed from the voters as `current_leader`.
+        // After this node was removed from the group as its leader, openraft still names it as
+        // `current_leader`. Report no leader then.
         let is_former = metrics.current_leader == Some(self.node.0) && metrics.state != ServerState::Leader;
         metrics.current_leader.map(NodeId).filter(|_| !is_former)
     }
@@ -364,6 +372,7 @@ impl Group {
     }
 
     /// Proposes a command to the meta group and returns its reply. Fails unless this node is the leader.
+    /// `timeout` limits only the wait for the leader's lease, not the wait for the commit.
     pub async fn propose_meta(
         &self,
         command: &MetaCommand,
@@ -377,8 +386,9 @@ impl Group {
         }
     }
 
-    /// Returns whether this leader is awake but has not heard from a quorum for a long time, or not yet in
-    /// its term. The result has no meaning on a follower.
+    /// Returns whether this leader seems cut off: it is not hibernating, and no quorum has answered it for
+    /// `DESERTED_LEASES` lease periods, or at all in its term. The server then need not wait for it to step
+    /// down before dropping the replica. The result has no meaning on a follower.
     pub fn is_deserted(&self) -> bool {
         let answered = self.metrics.borrow_watched().last_quorum_acked;
         self.hibernation.keeper().is_none()
@@ -386,9 +396,10 @@ impl Group {
             && !mutant::is_active(Mutant::DesertedLeaderStays)
     }
 
-    /// Ends the replication backoff for a follower that is reachable again.
+    /// Makes the leader replicate to a follower that is reachable again, without waiting out the pause that
+    /// follows a failed attempt.
     pub async fn replicate_at_once(&self, to: NodeId) {
-        // It fails only when the group has stopped.
+        // The error is ignored, because the call fails only after the group has been closed.
         let _ = self.raft.trigger().reset_backoff([to.0]).await;
     }
 
@@ -490,14 +501,15 @@ async fn elect_later(
 
 /// Reacts to changes of this node's role, and ends the process if the Raft task fails.
 ///
-/// Every change invalidates the keys that slaves have cached from this replica. The slaves must read them
-/// from the next leader, because a follower applies writes slightly later.
+/// Every change invalidates the keys that slaves have cached from this replica, so that the slaves read them
+/// again from the current leader. As a follower, this replica would apply writes later than the leader, and
+/// its invalidations would come late.
 ///
 /// A group whose Raft task has failed cannot be trusted or repaired in place, so the process exits and the
 /// next start recovers from disk.
 ///
-/// The loop watches the server metrics and not the full metrics, which change with every entry. Their channel
-/// closes when the Raft task ends, and the full metrics then hold the error.
+/// The loop watches the server metrics and not the full metrics, which change with every entry. The channel
+/// of the server metrics closes when the Raft task ends, and the full metrics then hold the error.
 async fn follow_role(group: GroupId, raft: Raft, machine: Arc<Machine>) {
     let mut role = raft.server_metrics();
     let mut led = false;

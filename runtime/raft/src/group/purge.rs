@@ -13,24 +13,30 @@ use openraft::async_runtime::watch::WatchReceiver;
 use super::Group;
 use crate::types::{LogId, Types};
 
-/// The number of entries by which a group's log must grow before it is purged.
+/// Unless space is short, a log is purged only once it has this many durable entries in addition to
+/// `KEEP_ENTRIES`.
 const PURGE_ENTRIES: u64 = if cfg!(feature = "simulation") { 30 } else { 20_000 };
-/// The number of entries that a purge keeps, so that a follower needs no snapshot after a short absence.
+/// Unless space is short, a purge keeps this many durable entries, so that a follower needs no snapshot after
+/// a short absence.
 const KEEP_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 2_000 };
 
-/// The maximum number of entries that are kept for a lagging follower. Each takes about 50 bytes of memory.
+/// A purge keeps at most this many durable entries for a lagging follower, because each takes about 50 bytes
+/// of memory. A follower that lags further needs a snapshot.
 const WAITED_ENTRIES_MAX: u64 = 250_000;
 
-/// A new replica replays a log that is shorter than this. Otherwise it receives a snapshot.
+/// [`Group::shorten_log`] does not purge a log whose last durable index is below this. A new replica then
+/// replays that log instead of receiving a snapshot.
 const SHORT_LOG_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 100 };
-/// The timeout of each step of [`Group::shorten_log`]. A step takes a few rounds of the group's own tasks.
+/// How long [`Group::shorten_log`] waits for openraft to record a snapshot position, and then for the purge.
+/// After a timeout it gives up, and a new replica may replay the whole log.
 const SHORTEN_MAX: Duration = Duration::from_secs(2);
 
 impl Group {
     /// Purges the log, at most up to `persisted`, the last entry that the state store has made durable.
     ///
-    /// Normally the log must have grown enough first. If `is_pressed`, the log is short of space and is
-    /// purged as far as possible. If `may_wait`, the disk has room to keep entries that followers still need.
+    /// Normally the log must have grown by `PURGE_ENTRIES` first, and keeps its last `KEEP_ENTRIES`. If
+    /// `is_pressed`, the log is short of space and neither rule applies. If `may_wait`, the disk has room, so
+    /// the leader also keeps the entries that connected followers still need.
     pub async fn purge(&self, persisted: LogId, is_pressed: bool, may_wait: bool) {
         let (purged, snapshot) = {
             let metrics = self.metrics.borrow_watched();
@@ -79,8 +85,9 @@ impl Group {
         lacking.filter(|_| !mutant::is_active(Mutant::PurgeBehindSnapshot))
     }
 
-    /// Purges a log that was never purged, so that a new replica receives a snapshot and does not replay the
-    /// whole history. openraft sends a snapshot only if the log lacks entries that a follower needs.
+    /// Purges the log if it was never purged and is not short, so that a new replica receives a snapshot and
+    /// does not replay the whole history. openraft sends a snapshot only if the log lacks entries that a
+    /// follower needs.
     pub async fn shorten_log(&self) {
         let is_whole = self.metrics.borrow_watched().purged.is_none();
         // An error is ignored here, because the server's periodic purge makes the same call and reports it.

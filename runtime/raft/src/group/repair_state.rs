@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// The prefix that marks the body of a `PeerControl` frame as a [`ReplicaMessage`]. A release that does not
-/// know the prefix sends a reply that fails to parse.
+/// The prefix that marks the body of a `PeerControl` frame as a [`ReplicaMessage`]. A server with an older
+/// release does not know the prefix. The sender cannot parse that server's reply, and treats it as no answer.
 const PREFIX: &[u8] = b"\x01replica";
 
 /// The in-memory state that one replica keeps for repairs.
@@ -23,11 +23,12 @@ const PREFIX: &[u8] = b"\x01replica";
 pub struct RepairState {
     /// The time at which each other replica last reported that it has stopped.
     pub stopped_peers: Mutex<BTreeMap<NodeId, Instant>>,
-    /// Whether this replica and all other reachable voters have stopped.
+    /// Whether this replica and all other reachable voters had stopped when they last exchanged their status.
+    /// Client requests are then refused, because no replica can take over.
     pub is_tablet_stopped: AtomicBool,
     /// The latest comparison of checksums that this replica knows.
     pub comparison: Mutex<Option<Comparison>>,
-    /// Held while this replica is rebuilt.
+    /// Held while this replica is rebuilt, so that a second rebuild is refused.
     pub rebuilding: tokio::sync::Mutex<()>,
     /// The storage snapshots that other servers are copying from this replica.
     pub copies: Mutex<BTreeMap<NodeId, OutgoingCopy>>,
@@ -39,9 +40,10 @@ pub struct OutgoingCopy {
     /// The index of the last entry that the snapshot includes.
     pub index: u64,
     pub snapshot: TabletSnapshot,
-    /// The tablet's slots, if the snapshot may also contain rows of sibling tablets.
+    /// The tablet's slots, if the snapshot may also contain rows that a split gave to another tablet. Only
+    /// the rows of these slots are copied.
     pub slots: Option<RangeInclusive<SlotId>>,
-    /// The time of the last request for this copy.
+    /// The time of the last request for this copy. A copy that is no longer read is released.
     pub asked: Instant,
 }
 
@@ -70,10 +72,11 @@ pub enum RepairQuery {
     /// Asks for the checksum of the state at `index`, where the log has a checksum marker. The reply is a
     /// `ChecksumProgress`.
     Checksum { index: u64, is_background: bool },
-    /// Asks the receiver to keep a state that includes all entries before `next_index`. The reply is the
-    /// position of that state.
+    /// Starts a copy for the sender's rebuild. The receiver keeps a storage snapshot that includes all
+    /// entries before `next_index`, and replies with the snapshot's last log id and membership.
     BeginCopy { next_index: u64 },
-    /// Asks for the next chunk of rows after `after`, from the state that is kept at `index`.
+    /// Asks for the chunk of rows that follows the row `after`, from the storage snapshot that `BeginCopy`
+    /// took at log index `index`.
     CopyRows { index: u64, after: Option<Vec<u8>> },
 }
 
@@ -86,7 +89,8 @@ impl ReplicaMessage {
         [PREFIX, &json(self)].concat().into()
     }
 
-    /// Returns `None` for other messages between servers.
+    /// Decodes the body of a `PeerControl` frame. Returns `None` if it is another kind of message or is
+    /// invalid.
     pub fn decode(body: &[u8]) -> Option<ReplicaMessage> {
         serde_json::from_slice(body.strip_prefix(PREFIX)?).ok()
     }

@@ -18,7 +18,7 @@ use crate::write::propose::{ProposeError, propose};
 
 impl Group {
     /// Proposes a split and waits until it is applied. This node must be the leader, and the group's members
-    /// must be exactly the voters that `split` names.
+    /// must be exactly the voters that `split` names. `timeout` limits only the wait for the leader's lease.
     pub async fn split(&self, split: &Split, timeout: Duration) -> Result<(), GroupError> {
         let failed = |why: String| GroupError::Split { group: self.id, why };
         if self.machine.is_stopped() {

@@ -12,9 +12,11 @@ use dkc_base::ids::NodeId;
 
 use super::Group;
 
-/// An initial delay, because the other followers may have heard from the leader slightly later.
+/// How long a follower waits before it reacts to the closed connection. The other followers may have heard
+/// from the leader slightly later, and refuse to vote until their own promises have expired.
 const MARGIN: Duration = Duration::from_millis(5);
-/// The delay between two candidates. It is longer than an election takes within one region.
+/// The followers campaign one after another at this interval, so that they do not split the vote. It is
+/// longer than an election takes within one region.
 const TURN: Duration = Duration::from_millis(15);
 
 impl Group {
@@ -36,11 +38,11 @@ impl Group {
         let turn = (place + usize::from(self.id.0)) % voters.len();
         let promise = Duration::from_millis(self.raft.config().election_timeout_max);
         tokio::time::sleep(promise + TURN * turn as u32).await;
-        // The connection is not checked again. An old leader that has restarted no longer leads. If it is
-        // healthy after all, the campaign is harmless, because it starts with a pre-vote, which changes no
-        // term.
+        // The connection is not checked again. An old leader that has restarted and reconnected no longer
+        // leads, so the election is still needed. If the leader is healthy after all, the campaign is
+        // harmless, because it starts with a pre-vote, which changes no term.
         if self.leader() == Some(leader) && self.may_elect.load(Ordering::Relaxed) {
-            // It fails only when the group has stopped.
+            // The error is ignored, because the call fails only after the group has been closed.
             let _ = self.raft.trigger().elect(true).await;
         }
     }

@@ -10,8 +10,8 @@ use crate::write::unlogged::Confirm;
 impl Confirm for Group {
     fn is_readable_before(&self, index: u64) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            // The slots are read before the applied index. An unchanged index then proves that the evaluation
-            // saw the same slots.
+            // Read the slots before the applied index. If that index is still the one on which the script was
+            // evaluated, no split came in between, so the script saw these slots.
             let slots = self.machine.slots();
             let applied = self.machine.applied().filter(|applied| applied.index + 1 == index);
             let Some((slots, applied)) = slots.zip(applied) else { return false };

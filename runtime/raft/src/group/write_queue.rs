@@ -54,8 +54,9 @@ impl Group {
     }
 
     /// Admits a write and reserves its memory, or returns the answer to send. The write is not admitted if
-    /// the replica has stopped, the cluster is not a primary, it has a script while scripts are off, a server
-    /// is too old for it, or the queue or the memory budget is full.
+    /// the replica has stopped, the cluster is not a primary (except for retries and a standby's own writes),
+    /// the write has a script while scripts are off, a server's release is too old for the write, or the
+    /// queue or the memory budget is full.
     ///
     /// `before` is the number of earlier writes of its run. They are not queued yet, but count towards the
     /// queue's limit.
@@ -63,7 +64,9 @@ impl Group {
         if let Some(answer) = self.answer_while_stopped() {
             return Err(answer);
         }
-        // The tablet makes the same check. A retry must reach it, because its session may have the reply.
+        // Refuse the write early if the cluster is not a primary. The tablet checks the mode again when it
+        // applies the entry. A retry is let through, because its first attempt may have been applied, and the
+        // tablet then returns the stored reply.
         let mode = self.machine.mode();
         if mode != Mode::Primary && !is_retry && !matches!(write, Write::Standby(_)) {
             return Err(write_refusal(mode));
@@ -71,8 +74,8 @@ impl Group {
         if write.has_script() && self.tuning.script_timeout().is_zero() {
             return Err(Answer::Refused("scripts are switched off: script_timeout_ms is 0".into()));
         }
-        // A write that the leader evaluates is logged as its effects, and every replica must understand
-        // those.
+        // A write that the leader evaluates is logged as its effects, and every server's release must be able
+        // to apply such an entry.
         let least = if write.needs_rehearsal() { Feature::Scripts } else { Feature::Basic };
         let feature = write.feature().max(least);
         if feature > Feature::Basic && !self.transport.all_speak(first_version_with(feature)) {

@@ -89,7 +89,7 @@ async fn take_step(
     }
 }
 
-/// Writes a chunk and waits for the disk.
+/// Writes a chunk's rows to the unfinished snapshot on disk, on a blocking thread.
 async fn add_chunk(mut incoming: IncomingSnapshot, chunk: Bytes) -> Result<IncomingSnapshot, String> {
     let rows = rows_of(chunk).ok_or("the chunk ends inside a row")?;
     let adding = dkc_platform::task::spawn_blocking(move || {
@@ -109,7 +109,7 @@ async fn install(incoming: IncomingSnapshot, mut end: Bytes) -> Result<Vote, Str
 }
 
 /// Installs the snapshot and returns this node's vote. If that equals the leader's vote, everything that the
-/// snapshot covers is on disk.
+/// snapshot covers is on disk. Any other vote tells the sender that it is no longer the leader.
 async fn install_durably(
     group: &Group,
     vote: Vote,
@@ -122,7 +122,8 @@ async fn install_durably(
         return Ok(answer.vote);
     }
     // openraft 0.10.0-alpha.37 acknowledges a snapshot at once if the log already covers it, even if those
-    // entries are not synced yet. It answers an empty append only after all earlier writes are durable.
+    // entries are not synced yet. An empty append serves as a barrier, because openraft answers it only after
+    // all earlier writes are durable.
     let barrier = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
     match group.raft.append_entries(barrier).await.map_err(|error| error.to_string())? {
         AppendEntriesResponse::HigherVote(higher) => Ok(higher),

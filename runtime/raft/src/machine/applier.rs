@@ -43,8 +43,9 @@ pub struct Applier {
 struct Backlog {
     /// The index after the last committed entry that Raft has delivered.
     end: u64,
-    /// The responders of entries in the backlog. Each has the answer to send if this replica never applies
-    /// the entry.
+    /// The channels on which this node's proposer awaits the outcomes of batches in the backlog, by log
+    /// index. Each has the outcome to send if a snapshot or a copy replaces the state and the entry is never
+    /// applied here.
     waiting: BTreeMap<u64, (ApplyResponder<Types>, ApplyOutcome)>,
     /// The indexes of the entries that must be skipped, according to the skip markers in the backlog.
     to_skip: BTreeSet<u64>,
@@ -71,7 +72,8 @@ impl Applier {
         }
     }
 
-    /// Takes the next committed entries from Raft.
+    /// Applies the committed entries that Raft delivers, or leaves them in the backlog if the replica has
+    /// stopped.
     pub(super) async fn take<S>(&self, mut entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
@@ -107,8 +109,8 @@ impl Applier {
             }
         }
         match (responder, unapplied(entry)) {
-            // The batch stays unanswered. That keeps the backlog short, because the proposer starts no
-            // further entry while two are in flight.
+            // The batch stays unanswered while it is in the backlog. That keeps the backlog short, because
+            // the proposer starts no further entry while two are in flight.
             (Some(responder), batch @ ApplyOutcome::Batch(_)) => {
                 backlog.waiting.insert(entry.log_id.index, (responder, batch));
             }
@@ -155,7 +157,8 @@ impl Applier {
             }
             Err(error) => return Err(io_error(error)),
         };
-        // Recording the feature writes to the disk. It is not part of `Machine::apply`, because a salvage
+        // Record the newest kind of write that the entry used, so that older releases refuse this data
+        // directory. That writes to the disk. It is therefore not part of `Machine::apply`, because a salvage
         // (`repair/salvage.rs`) also calls that and must change nothing on the disk.
         let feature = std::mem::take(&mut *machine.feature.lock());
         if feature > Feature::Basic {
@@ -172,7 +175,7 @@ impl Applier {
         Ok(Some(if marker.is_some() { ApplyOutcome::Marker(index) } else { applied }))
     }
 
-    /// Applies the backlog. The replica runs again unless another entry fails.
+    /// Applies the backlog from the log, and ends the replica's stop or pause unless an entry fails.
     async fn catch_up(&self, backlog: &mut Backlog) -> io::Result<()> {
         let later = backlog.waiting.split_off(&self.machine.next_index());
         for (responder, applied) in std::mem::replace(&mut backlog.waiting, later).into_values() {
@@ -198,7 +201,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Reads at least the first entry of this range from the log.
+    /// Reads the entries `from..end` from the log, or only the first ones if they exceed `READ_BYTES_MAX`.
+    /// Fails if the log lacks the entry `from`.
     pub(crate) fn read(&self, from: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = self.log.read(from, end, READ_BYTES_MAX)?;
         match entries.first() {
@@ -229,7 +233,8 @@ impl Applier {
         self.lock().await.end > index
     }
 
-    /// Stops applying entries until `resume` or `install` is called. Returns the index of the next entry.
+    /// Pauses the replica for a rebuild. It applies no entries until `resume` or `install` is called. Returns
+    /// the index of the next entry.
     pub(crate) async fn pause(&self) -> u64 {
         let _backlog = self.lock().await;
         let index = self.machine.next_index();
@@ -247,7 +252,8 @@ impl Applier {
     }
 }
 
-/// Returns the answer for the proposer of an entry that this replica does not apply.
+/// Returns the answer for the proposer of an entry that this replica does not apply. Every write of a batch
+/// gets the outcome `Unknown`.
 fn unapplied(entry: &Entry) -> ApplyOutcome {
     match &entry.payload {
         Payload::Normal(_) if Marker::of(entry).is_some() => ApplyOutcome::Marker(entry.log_id.index),

@@ -18,14 +18,16 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// A storage snapshot is released if the leader has not asked for its checksum for this long.
+/// A replica discards the storage snapshot and the checksum of a marker if the leader has not asked for that
+/// checksum for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// After this many bytes, the hashing thread of a background comparison pauses.
+/// In a background comparison, the hashing thread sleeps for `BACKGROUND_PAUSE` each time it has read this
+/// many bytes.
 const STEP_BYTES: usize = 256 * 1024;
-/// The bytes that each row counts in addition to its size, because small rows cost more time than their size
-/// suggests.
+/// For the rate limit, each row counts as this many bytes larger than it is, because small rows cost more
+/// time than their size suggests.
 const ROW_COST_BYTES: usize = 64;
-/// The pause after each step of a background comparison, which limits it to 8 MiB a second.
+/// The pause after each step of a background comparison, which limits hashing to about 8 MiB a second.
 const BACKGROUND_PAUSE: Duration = Duration::from_millis(32);
 
 /// A replica's answer when it is asked for its checksum at a log index.
@@ -35,26 +37,29 @@ pub enum ChecksumProgress {
     Behind,
     Hashing,
     Done(u64),
-    /// The replica has no state at that index, or cannot read it.
+    /// The replica keeps no storage snapshot for that index, or could not read it.
     Unavailable,
 }
 
-/// The state at the last checksum marker, or its checksum.
+/// Holds the storage snapshot that was taken at the last checksum marker, and later the checksum of that
+/// snapshot.
 #[derive(Default)]
 pub struct Checksum(Mutex<Option<Job>>);
 
 struct Job {
     index: u64,
-    /// `None` once hashing has begun.
+    /// The snapshot to hash, and the slots to which hashing is limited, if any. `None` once the hashing
+    /// thread has taken them.
     state: Option<(TabletSnapshot, Option<RangeInclusive<SlotId>>)>,
-    /// Receives the result. Hashing ends early when this is dropped.
+    /// The hashing thread stores its result here. It holds only a weak reference, and ends early once the job
+    /// is dropped.
     result: Arc<OnceLock<ChecksumProgress>>,
     asked: Instant,
 }
 
 impl Checksum {
     /// Keeps a snapshot for hashing, in place of any earlier one. `slots` must be given if the snapshot may
-    /// contain rows of sibling tablets.
+    /// contain rows that a split gave to another tablet.
     pub fn keep(&self, index: u64, snapshot: TabletSnapshot, slots: Option<RangeInclusive<SlotId>>) {
         let state = Some((snapshot, slots));
         *self.0.lock() = Some(Job { index, state, result: Arc::default(), asked: Instant::now() });

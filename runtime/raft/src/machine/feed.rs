@@ -13,7 +13,9 @@ use dkc_tablet::{Capture, Changes, Tablet, has_feed_changes};
 
 use crate::types::LogId;
 
-/// A new large key is sent whole if it fills at most this fraction (1/n) of the buffer.
+/// The feed carries a full copy of each large key that an entry creates, renames or copies. All such keys of
+/// one entry together may take at most 1/n of the feed's buffer. Above that, none of the entry's changes are
+/// recorded, and consumers get a gap.
 const WHOLE_KEY_DIVISOR: u64 = 2;
 
 /// A replica's connection to the change feed.
@@ -37,7 +39,8 @@ impl FeedRecorder {
         FeedRecorder { feed: ReplicaFeed::new(buffer, position_of(tablet, applied)) }
     }
 
-    /// Derives the changes of an entry whose rows are not committed yet. `None` means that they stay unknown.
+    /// Starts deriving an entry's changes for the feed. Call it before the entry's rows are written to the
+    /// store. Returns `None` if the feed is not recording or the derivation failed, which leaves a gap.
     pub fn begin(&self, tablet: &Tablet, store: &TabletStore, changes: &Changes) -> Option<Capture> {
         if !has_feed_changes(changes) {
             return Some(Capture::default());
@@ -46,7 +49,9 @@ impl FeedRecorder {
         self.feed.buffer.is_recording().then(|| contained(|| tablet.capture(&rows(), changes))).flatten()
     }
 
-    /// Records the replica's new position, with the changes that led to it.
+    /// Records the replica's new position and the changes that led to it, once the entry's rows are in the
+    /// store. If `capture` is `None`, the changes are unknown, and consumers that are behind this position
+    /// get a gap here.
     pub fn finish(
         &self,
         tablet: &Tablet,

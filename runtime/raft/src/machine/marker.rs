@@ -1,8 +1,9 @@
 //! Defines markers, which are log entries that instruct the replicas of a tablet and change no record.
 //!
-//! A marker is an ordinary batch with a conditional delete, for a version that no record ever has. Every
-//! release applies it with the same result, so markers need no new log format and do not prevent a rollback.
-//! Clients cannot forge a marker, because their batches carry a timestamp and a marker's timestamp is 0.
+//! A marker is an ordinary batch with one conditional delete, whose key encodes the instruction. The delete
+//! does nothing, because it requires a version that no record ever has. Every release applies it with the
+//! same result, so markers need no new log format and do not prevent a rollback. Clients cannot forge a
+//! marker, because their batches carry a timestamp and a marker's timestamp is 0.
 
 use bytes::Bytes;
 use dkc_kv::{Key, Write};
@@ -19,7 +20,7 @@ const TIME_AND_EPOCH: std::ops::Range<usize> = 1..13;
 pub enum Marker {
     /// No replica may apply the entry with this index.
     Skip(u64),
-    /// Every replica keeps its state at this entry for a checksum.
+    /// Every replica takes a storage snapshot at this entry, so that the leader can compare their checksums.
     Checksum,
 }
 

@@ -83,8 +83,9 @@ impl State {
     }
 }
 
-/// A view of the rows that fails once the entry at `index` has been applied. It takes the lock for each
-/// access only, so that a slow script does not block the applying of entries.
+/// The rows on which the leader evaluates a batch. Every access fails once the entry at `index` has been
+/// applied, because the evaluation is then outdated. The view takes the state's lock for each access only, so
+/// that a slow script does not block the applying of entries.
 struct RowsBefore<'m> {
     machine: &'m Machine,
     rows: TimedRows<'m>,
@@ -150,9 +151,9 @@ pub struct ReadState {
     /// The tablet's last slot in that state.
     pub last_slot: SlotId,
     /// Whether a reply includes data that has expired according to the servers' clock, but not yet according
-    /// to the log's clock.
+    /// to the log's clock (the latest timestamp in an applied entry). The replies must then not be sent.
     pub is_overdue: bool,
-    /// The tablet's mode, which decides whether applications may see the replies.
+    /// The tablet's role in standby replication, which decides whether applications may see the replies.
     pub mode: Mode,
 }
 
@@ -161,7 +162,7 @@ pub struct ReadState {
 pub(crate) struct Stop {
     /// The first entry that is not applied.
     pub index: u64,
-    /// `None` if the replica only pauses for a rebuild.
+    /// The error with which the entry failed. `None` if the replica only pauses for a rebuild.
     pub failure: Option<String>,
 }
 
@@ -177,16 +178,19 @@ pub struct Machine {
     meta: watch::Sender<Arc<MetaState>>,
     pub(crate) channels: Channels,
     pub(crate) lines: WaitQueues,
-    /// The key events of the last entry that must be published through another tablet.
+    /// The key events (keyspace notifications) of the last entry whose channels are in another tablet. The
+    /// applier takes them for forwarding.
     events: Mutex<Vec<PublishedMessage>>,
     /// The newest feature (kind of write) that the last entry used, until the applier records it in the
     /// store. Releases that lack a recorded feature refuse to open the data directory.
     feature: Mutex<Feature>,
     stop: Mutex<Option<Stop>>,
     pub(crate) checksum: Checksum,
-    /// Set when a tablet's group is opened. A replica that is only salvaged has none.
+    /// Reports applied entries to the change feed. It is set when a tablet's group is opened, and stays unset
+    /// in the meta group and during a salvage.
     recorder: OnceLock<FeedRecorder>,
-    /// A copy of the tablet's standby state, which can be read without waiting for a slow entry.
+    /// A copy of the tablet's state in standby replication, such as its mode. Readers of the copy need not
+    /// wait for the state's lock while a slow entry is applied.
     standby: watch::Sender<Option<StandbyState>>,
 }
 
@@ -256,8 +260,8 @@ impl Machine {
         self.recorder.get().map(|recorder| &*recorder.feed)
     }
 
-    /// Tells the change feed and the standby's driver about the new state. `capture` holds the changes that
-    /// led to it, if they are known.
+    /// Reports the new state to the change feed, and to the subscribers of [`Machine::standby()`]. `capture`
+    /// holds the changes that led to it, if they are known.
     fn report(&self, state: &State, capture: Option<Capture>) {
         let (Some(tablet), Some(recorder)) = (state.tablet(), self.recorder.get()) else { return };
         recorder.finish(tablet, &self.store, state.applied, capture);
@@ -270,13 +274,14 @@ impl Machine {
         }
     }
 
-    /// Subscribes to the state that concerns a standby. It is `None` unless the cluster has ever had a
-    /// partner.
+    /// Subscribes to the tablet's state in standby replication. It is `None` if the cluster has never been a
+    /// standby or had one.
     pub fn standby(&self) -> watch::Receiver<Option<StandbyState>> {
         self.standby.subscribe()
     }
 
-    /// Returns which requests of applications the tablet serves.
+    /// Returns the tablet's role in standby replication, which decides whether it serves reads and writes.
+    /// Without a standby it is `Primary`.
     pub fn mode(&self) -> Mode {
         self.standby.borrow().as_ref().map_or(Mode::Primary, |state| state.settings.mode)
     }
@@ -368,7 +373,7 @@ impl Machine {
                     let reads = reads.iter().map(|(read, epoch)| (read, *epoch));
                     machine.read_rows(&machine.read_state(), LongWorkPolicy::GoOn, reads, bytes_max, now_ms)
                 });
-                // It fails only when the process ends.
+                // The blocking task fails only when the process is ending, so no answer is needed.
                 let Ok(found) = reading.await else { return std::future::pending().await };
                 found
             }
@@ -376,7 +381,7 @@ impl Machine {
         };
         match found {
             Ok(found) => found,
-            // The replica was dropped meanwhile.
+            // The replica was dropped meanwhile. The `None` reply tells the caller that the key is not here.
             Err(StorageError::Dropped(_)) => {
                 let (replies, mode) = (vec![None], Mode::Primary);
                 ReadState { replies, applied: None, last_slot: SlotId(0), is_overdue: false, mode }
@@ -447,8 +452,9 @@ impl Machine {
         }
     }
 
-    /// Isolates the write that panicked by evaluating the first write alone. The senders of the others retry.
-    /// If a write that the leader must evaluate panics alone, it gets an error reply and has no effects.
+    /// Handles a panic during an evaluation by evaluating the batch's first write alone. The other writes are
+    /// left out, and their senders retry. If the batch had only one write and the leader must evaluate it,
+    /// that write gets an error reply and has no effects.
     fn rehearse_after_panic(&self, batch: &Batch, leader: &dyn Leader, index: u64) -> Option<EvaluatedBatch> {
         let first = batch.items.first()?;
         let only = |item| Batch { items: vec![item], ..*batch };
@@ -473,7 +479,7 @@ impl Machine {
         self.read_state().tablet().map(|tablet| tablet.namespaces().cloned().collect()).unwrap_or_default()
     }
 
-    /// Selects keys to evict, see [`Tablet::victims`]. This call blocks.
+    /// Selects keys to evict, see [`Tablet::victims`]. This call reads rows, so it may block on the disk.
     pub fn victims(
         &self,
         of: (&Namespace, Quota),
@@ -571,7 +577,7 @@ impl Machine {
             result => return result,
         };
         // The store has none of the entry's changes, but the counters and sessions in memory may have
-        // changed.
+        // changed. Reloading the state undoes that.
         *state = load(self.group, &self.store, &self.bounds)?;
         Err(MachineError::Entry(failure))
     }
@@ -633,7 +639,8 @@ impl Machine {
     }
 
     /// Applies a batch to the tablet in memory, notifies the services, and returns the row changes to commit.
-    /// A batch that was evaluated for another log index changes nothing (S1).
+    /// A batch changes nothing if the leader evaluated it for another log index, because its effects were
+    /// computed from another state (S1).
     fn carry_out(
         &self,
         kind: &mut Kind,
@@ -768,7 +775,7 @@ impl Machine {
     }
 
     /// Returns a storage snapshot at one applied index, for a checksum or a rebuild. The tablet's slots are
-    /// included if the snapshot may also contain rows of sibling tablets.
+    /// included if the snapshot may also contain rows that a split gave to another tablet.
     pub(crate) fn copy(
         &self,
     ) -> Result<(SnapshotMeta, TabletSnapshot, Option<RangeInclusive<SlotId>>), StorageError> {
@@ -777,8 +784,8 @@ impl Machine {
         Ok((meta, self.store.snapshot()?, state.tablet().and_then(Tablet::slots_among_siblings)))
     }
 
-    /// Starts receiving a Raft snapshot or a rebuild's copy. The current state stays in use until it is
-    /// installed.
+    /// Starts receiving a Raft snapshot or a rebuild's copy. The current state stays in use until the
+    /// received one is installed.
     pub fn begin_install(&self) -> Result<Install, StorageError> {
         Install::begin(self.store.clone())
     }
@@ -791,8 +798,8 @@ impl Machine {
         Ok(self.store.durable_applied().map(decode).transpose()?.flatten())
     }
 
-    /// Returns the applied log id, with the rows and the tablet's bounds at that entry, for a consistent
-    /// snapshot.
+    /// Returns this tablet's part of a consistent snapshot: the applied log id, a storage snapshot at that
+    /// entry, and the tablet's settings with the slots that it has now.
     pub fn cut(&self) -> Result<(Option<LogId>, TabletSnapshot, TabletBounds), StorageError> {
         let state = self.read_state();
         let mut bounds = self.bounds.clone();
@@ -878,12 +885,13 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
-        // Raft only installs a snapshot that is ahead of everything committed here.
+        // The applier never rejects this snapshot as too old, because Raft only installs a snapshot that is
+        // ahead of everything committed here.
         self.1.install(meta.clone(), data).await.map(drop)
     }
 
-    /// Returns the current state, so no snapshot has to be stored. Taking it copies no data, and it always
-    /// includes the purged entries.
+    /// Returns the current state as the snapshot to send, so no snapshot has to be stored. Taking it copies
+    /// no data, and it always includes the effects of all purged entries.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
         let (meta, snapshot) = self.0.snapshot().map_err(io_error)?;
         Ok(meta.last_log_id.is_some().then_some(openraft::storage::Snapshot { meta, snapshot }))

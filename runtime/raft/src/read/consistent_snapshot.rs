@@ -5,8 +5,8 @@
 //!
 //! *Invariant (B1):* if [`Group::is_still`] returns true, no leader committed anything in the group between
 //! the snapshot and that call. The lease excludes other leaders, and this leader has applied no entry since.
-//! No child tablet has acknowledged a write either. That would need a split that this leader proposed, and
-//! then the result is false.
+//! Nor can a tablet that was split off have acknowledged a write, because `is_still` returns false while a
+//! split that this leader proposed is pending.
 
 use std::ops::RangeInclusive;
 
@@ -68,7 +68,8 @@ impl Group {
         let is_still = self.leads_for_certain().await
             && self.machine.applied() == Some(cut.applied)
             && !self.awaits_split(*cut.bounds.slots.end())
-            // A standby in these modes has a state that its primary never had.
+            // A standby that is loading or applying changes has a state that its primary never had, so the
+            // snapshot would not be consistent.
             && !matches!(self.machine.mode(), Mode::Loading | Mode::Applying);
         self.hold.release();
         is_still
@@ -133,7 +134,8 @@ impl FrozenTabletReader {
         (TabletPosition { tablet, slots, index: self.index }, self.tablet.counted().0)
     }
 
-    /// Reads keys as changes. See [`Tablet::copy`].
+    /// Reads the next page of the snapshot's keys, in the form in which the change feed carries them. See
+    /// [`Tablet::copy`].
     pub fn copy(&self, scope: &CopyScope, from: Option<&CopyCursor>) -> Result<CopyPage, StorageError> {
         self.tablet.copy(&self.snapshot, scope, from)
     }

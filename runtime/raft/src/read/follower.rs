@@ -24,13 +24,15 @@ use crate::group::Group;
 use crate::machine::ReadState;
 use crate::respond::bounded;
 
-/// The timeout for getting the read index and applying up to it. It is short because the reader can ask the
-/// leader instead.
+/// How long a follower may take to get the read index and apply up to it, and separately how long a read
+/// waits for another read's request. After that the reader is redirected to the leader, so the time can be
+/// short.
 const ASK_MAX: Duration = Duration::from_millis(250);
 
 impl Group {
     /// Answers a read on the leader or on a follower. A follower answers `NotLeader` if it cannot meet
-    /// `staleness_max`, finds expired data, or does not have the key's slot.
+    /// `staleness_max`, finds expired data, does not have the key's slot, or is in a standby mode that allows
+    /// no follower reads.
     pub async fn read_any(&self, read: QueuedRead, staleness_max: Duration) {
         if self.is_leader() {
             return self.read(vec![read]).await;

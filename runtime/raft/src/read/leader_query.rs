@@ -1,7 +1,7 @@
 //! Answers the leader queries that slaves send about channels, blocked clients and quotas.
 //!
 //! Each query starts with a linearizable read of the tablet's message position, the counter that numbers
-//! published messages. So only the leader answers it.
+//! published messages. Only the leader can make that read, so only the leader answers.
 
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::wire::Answer;

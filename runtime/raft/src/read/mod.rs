@@ -15,8 +15,9 @@
 //!
 //! Expiry follows the clock in the log. If a read finds data that has expired according to the servers'
 //! clock, it triggers an entry that advances the log's clock, and waits for it. A record is therefore never
-//! read after it expires, and never reappears under a leader with a slower clock. Retries keep the time of
-//! the first attempt. Otherwise a read of a hash whose fields expire continuously would never finish.
+//! read after it expires, and never reappears under a leader with a slower clock. When the read is repeated,
+//! it judges expiry by the time of its first attempt. Otherwise a read of a hash whose fields expire
+//! continuously would never finish.
 //!
 //! A split is the only entry whose effects clients can see elsewhere before this leader has applied it.
 //! `Group::is_splitting` handles that case.
@@ -50,20 +51,20 @@ use crate::types::{LogId, Types};
 /// The pause before a check is repeated, for example one that a new leader cannot pass yet.
 pub(super) const AGAIN_PAUSE: Duration = Duration::from_millis(5);
 
-/// The longest pause before a read that found expired data is repeated. The pause lets the entry that removes
-/// the data be applied, and is longer after a slow read.
+/// A read that found expired data pauses before it is repeated, so that the entry that removes the data can
+/// be applied. The pause is as long as the read took, but at most this long.
 const SLOW_READ_PAUSE_MAX: Duration = Duration::from_millis(100);
-/// A leader reports progress on slow requests until it has not heard from a quorum for this many lease
-/// periods. That is shorter than the router's first attempt, so the reports of an isolated leader do not
-/// delay a failover.
+/// The sender of a slow request asks the leader whether to keep waiting. A leader that has not heard from a
+/// quorum for this many lease periods answers that it no longer leads. That time is shorter than the timeout
+/// of the sender's first attempt, so an isolated leader does not delay a failover.
 const CONFIRMING_LEASES: u32 = 3;
 
 /// A lease is cached for `read_lease` divided by this number, and only if it stays valid for all that time.
 const HELD_PARTS: u32 = 16;
 
-/// The limit on the value bytes that are held in memory for reads that arrived together. Further reads wait
-/// until these replies are sent. A peer that requests more than its connection can carry therefore uses no
-/// extra memory.
+/// Reads that arrived together are executed until the values in their replies reach this size. The remaining
+/// reads wait until the connection has room again. A peer that requests more than its connection can carry
+/// therefore uses no extra memory.
 const REPLIES_AT_ONCE_MAX_BYTES: usize = 2 * 1024 * 1024;
 
 /// A read, with its deadline and the destination of its answer.
@@ -82,8 +83,9 @@ impl QueuedRead {
         (&self.read, self.epoch)
     }
 
-    /// Returns the mode that applies to this read. A standby's driver reads its state and its staged changes
-    /// in any mode.
+    /// Returns the standby mode by which this read is allowed or refused. The task that feeds a standby must
+    /// read the standby's state and its staged changes in every mode, so those reads are treated as on a
+    /// primary.
     fn effective(&self, mode: Mode) -> Mode {
         let is_drivers = || {
             self.read == Read::Standby || self.read.key().is_some_and(|key| key.namespace.as_str() == STAGING)
@@ -93,7 +95,7 @@ impl QueuedRead {
 
     /// Returns whether the read may count as a use of its keys for LRU eviction. A slave's first `Get` of a
     /// record always sets `reply_is_bounded`. A `Get` without it thus repeats a read whose reply was too
-    /// large, or comes from an export or the shell.
+    /// large, or comes from an export or the shell, and does not count.
     fn may_be_use(&self) -> bool {
         self.reply_is_bounded || !matches!(self.read, Read::Get { .. })
     }
@@ -126,7 +128,8 @@ impl Group {
         }
     }
 
-    /// Returns the answers to a prefix of these reads, which includes at least the first read.
+    /// Returns the answers to the first of these reads and to those that follow it, until the values in the
+    /// replies reach `REPLIES_AT_ONCE_MAX_BYTES`. The caller passes the remaining reads again.
     pub(super) async fn answers(&self, reads: &[QueuedRead]) -> Vec<Answer> {
         let Some(mut until) = reads.iter().map(|read| read.until).max() else { return Vec::new() };
         let mut has_read = false;
@@ -188,7 +191,8 @@ impl Group {
                     (None, _) => Answer::NotHere { ring_version: self.ring_version.get() },
                     (_, Mode::Loading) => Answer::Refused(LOADING.into()),
                     (_, Mode::Fenced) => Answer::Refused(FENCED.into()),
-                    // The router retries, and other reads of this connection do not wait meanwhile.
+                    // A standby is between two consistent states. `Busy` makes the sender retry, so that
+                    // other reads of this connection need not wait here.
                     (_, Mode::Applying) if !mutant::is_active(Mutant::StandbyReadsWhileApplying) => {
                         Answer::Busy
                     }
@@ -235,8 +239,9 @@ impl Group {
             return self.confirm(Policy::ReadIndex.into()).await;
         }
         let term = self.check_lease().await?;
-        // This check follows the lease check, so it detects any suspension before it. If the lease is in
-        // doubt, a quorum must confirm the leadership.
+        // The lease's clock stops while the host is suspended. Looking for a suspension after the lease check
+        // detects every one that could have affected that check. If the lease is in doubt, a quorum must
+        // confirm the leadership.
         let is_doubtful = self.standstill.is_possible_within(self.read_lease);
         if (is_doubtful && !mutant::is_active(Mutant::LeaseThroughStandstill)) || self.is_leaving() {
             return self.confirm(Policy::ReadIndex.into()).await;
@@ -263,8 +268,8 @@ impl Group {
     }
 
     /// Returns whether this leader is being removed from the voters. Its lease is then unsafe, because a sole
-    /// remaining voter elects itself at once, regardless of its promise. The result is true from the joint
-    /// configuration on, which is one round earlier.
+    /// remaining voter elects itself at once, regardless of its promise. The result is already true in the
+    /// joint configuration, one replication round before that can happen.
     fn is_leaving(&self) -> bool {
         let metrics = self.metrics.borrow_watched();
         let next = metrics.membership_config.membership().get_joint_config().last();

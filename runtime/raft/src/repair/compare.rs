@@ -1,9 +1,9 @@
 //! Compares the replicas of a tablet. The leader commits a checksum marker (see `machine/marker.rs`),
 //! collects every replica's checksum of the state at that entry, and sends the result to all replicas.
 //!
-//! Results are kept only in memory. A replica that knows of a difference keeps exchanging it with the others.
-//! The difference therefore survives a rolling restart, and a replica that missed a later result still
-//! receives it.
+//! Results are kept only in memory. A replica that knows of a difference keeps exchanging its latest result
+//! with the others. That knowledge therefore survives a rolling restart, and a replica that missed a later
+//! result still receives it.
 
 use std::time::Duration;
 
@@ -22,9 +22,11 @@ const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_secs(1);
 /// A replica that has not applied the checksum marker after this time is left out of the comparison.
 const BEHIND_MAX: Duration = Duration::from_secs(30);
-/// A replica that fails to answer this many times in a row is left out.
+/// A replica that fails to answer this many times in a row is left out of the comparison, and listed as
+/// missing.
 const FAILURES_MAX: u32 = 3;
-/// A replica that has not finished hashing after this time is left out.
+/// A replica that has not finished hashing after this time is left out of the comparison, and listed as
+/// missing.
 const HASHING_MAX: Duration = Duration::from_secs(12 * 3600);
 
 impl Group {
@@ -79,8 +81,9 @@ impl Group {
     /// Returns the progress of this replica's checksum of the state at `index`, and starts the hashing if
     /// necessary.
     pub(crate) fn checksum_at(&self, index: u64, is_background: bool) -> ChecksumProgress {
-        // The state is kept for hashing only a moment after the checksum marker is applied. Raft's metrics
-        // change later than both, so a replica in between counts as behind and not as unavailable.
+        // The applier first applies the checksum marker and then takes the storage snapshot. Raft's metrics
+        // show the index only after both steps. Reading the metrics first thus reports a replica between the
+        // steps as behind, and not as unavailable.
         let is_behind = self.progress().applied_index < index;
         match self.machine.checksum.poll(index, is_background) {
             ChecksumProgress::Unavailable if is_behind => ChecksumProgress::Behind,

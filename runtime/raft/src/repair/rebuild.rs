@@ -25,12 +25,13 @@ use crate::group::repair_state::{OutgoingCopy, RepairQuery};
 use crate::snapshot::{SnapshotData, chunk_after, rows_of, step};
 use crate::types::{SnapshotMeta, Vote};
 
-/// The timeout of one request to the source, and of waiting for either replica to reach the other's position.
+/// A rebuild fails if one request to the source replica takes longer than this. It also fails if the source
+/// does not catch up with this replica, or this replica's log with the copy, within this time.
 const STEP_MAX: Duration = Duration::from_secs(30);
 /// How long a leader waits for its leadership transfer before it pauses its replica anyway.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The source releases a state that has not been read for this long.
+/// The source of a rebuild releases its storage snapshot if no rows were requested from it for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 fn refused(why: impl Display) -> RepairError {
@@ -72,8 +73,9 @@ impl Group {
         }
     }
 
-    /// Downloads the source's state into a new incarnation, without installing it. The copy includes all
-    /// entries before `next_index`. Returns once this replica knows that the copy's last entry is committed.
+    /// Downloads the source's state and stores it beside the current state, without installing it. The copy
+    /// includes all entries before `next_index`. Returns once this replica knows that the copy's last entry
+    /// is committed.
     async fn fetch_copy(
         &self,
         source: NodeId,
@@ -130,8 +132,8 @@ impl Group {
         }
     }
 
-    /// Keeps the current state for another server to copy, and returns its position. Returns `None` if this
-    /// replica has stopped or has not applied all entries before `next_index`.
+    /// Keeps a storage snapshot for the server `to` to copy, and returns its encoded log id and membership.
+    /// Returns `None` if this replica has stopped or has not applied all entries before `next_index`.
     pub(crate) fn begin_copy(&self, to: NodeId, next_index: u64) -> Option<Bytes> {
         if self.machine.is_stopped() || self.machine.next_index() < next_index {
             return None;
@@ -139,7 +141,8 @@ impl Group {
         let (meta, snapshot, slots) = self.machine.copy().ok()?;
         let copy = OutgoingCopy { index: meta.last_log_id?.index, snapshot, slots, asked: Instant::now() };
         self.repair.copies.lock().insert(to, copy);
-        // The receiver ignores the vote.
+        // The reply reuses the format of a Raft snapshot's head. Its vote is a placeholder that the receiver
+        // ignores.
         Some(codec::encode_snapshot_head(&Vote::new(0, self.node.0), &meta))
     }
 

@@ -13,11 +13,13 @@ use crate::group::Group;
 use crate::group::repair_state::{RepairQuery, ReplicaMessage, ReplicaView, json};
 
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// How long a report of a stop stays valid. A stopped replica repeats its report far more often.
+/// Another replica counts as stopped for this long after it last said so. A stopped replica repeats its
+/// report far more often.
 const STOP_REMEMBERED: Duration = Duration::from_secs(10);
 
 impl Group {
-    /// Answers another replica. An empty answer is a refusal.
+    /// Answers a repair request from another replica. An empty answer means that a copy cannot be started or
+    /// continued.
     pub async fn answer_replica(&self, from: NodeId, question: RepairQuery) -> Bytes {
         match question {
             RepairQuery::View(view) => {

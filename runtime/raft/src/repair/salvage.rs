@@ -105,7 +105,8 @@ fn split_of(entry: &Entry) -> Option<Split> {
     }
 }
 
-/// Returns the child of a split as a view of the parent's upper slots just before the split.
+/// Recovers the child of a split from the parent's state just before the split, of which the child gets the
+/// upper slots. Returns `None` if the parent no longer has the child's first slot.
 fn child(
     machine: &Machine,
     parent: TabletId,

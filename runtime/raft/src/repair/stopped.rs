@@ -17,11 +17,13 @@ use crate::machine::marker::Marker;
 use crate::types::{ApplyOutcome, Payload};
 use crate::write::propose::propose;
 
-/// The timeout for committing a skip marker or a checksum marker.
+/// How long the leader waits for a skip marker or a checksum marker to be committed. After that it reports
+/// the outcome as unconfirmed.
 const MARKER_MAX: Duration = Duration::from_secs(30);
-/// A replica whose log is at most this many entries behind can take over the leadership.
+/// A stopped leader transfers its leadership only to a replica whose log is at most this many entries behind
+/// its own.
 const LAG_MAX_ENTRIES: u64 = 16;
-/// The maximum length of the description of one write in a failed entry.
+/// When a failed entry is shown to the operator, the description of each write is cut off at this length.
 const DESCRIPTION_MAX_CHARS: usize = 1_000;
 
 /// Why a repair was refused, or why its outcome is unknown.
@@ -76,7 +78,8 @@ impl Group {
         }
     }
 
-    /// Describes the entry at which this replica has stopped. Fails if that entry does not have this index.
+    /// Describes the entry at which this replica has stopped. Fails unless the replica has stopped because
+    /// the entry at `index` failed.
     pub fn failed_entry(&self, index: u64) -> Result<FailedEntry, RepairError> {
         let Some(StoppedReplica { tablet, failure: Some(failure), .. }) =
             self.stopped().filter(|stopped| stopped.index == index)

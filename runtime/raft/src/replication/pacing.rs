@@ -10,9 +10,10 @@
 //! openraft puts all available entries into a request when its stream is polled, so polling later is enough
 //! to batch them.
 //!
-//! *Invariant (L1):* a reply renews the lease only from the time of its own request. openraft uses the time
-//! of the last request that ends at the same entry, although that request may never arrive. A reply is
-//! therefore withheld from openraft if such a later request is in flight.
+//! *Invariant (L1):* a reply renews the lease only from the time at which its own request was sent. openraft
+//! instead uses the send time of the latest request that ends at the same entry, although that request may
+//! never arrive. A successful reply is therefore withheld from openraft if the next request in flight has no
+//! entries, and thus ends at the same entry.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -32,16 +33,18 @@ use crate::types::Types;
 /// The maximum number of appends in flight to one follower. It equals openraft's own limit on the receiving
 /// side.
 const IN_FLIGHT_MAX: usize = 64;
-/// The longest delay of an append. A write is delayed by at most this time if the faster follower stalls.
+/// The longest time for which an append is deferred. If the faster follower stalls and the quorum needs the
+/// deferred one, a write is delayed by at most this time.
 const DEFER_MAX: Duration = Duration::from_millis(10);
 /// A deferred append is sent once this many entries are waiting. It is half the number of entries by which a
 /// follower may lag and still be given the leadership.
 const DEFER_ENTRIES_MAX: u64 = 8;
-/// After an append that is larger than this, entries are not deferred. Their bytes cost more than the round
-/// trip, and they would drop out of the log's cache while they wait.
+/// If the last append to a follower was larger than this, the next entries are not deferred. Batching large
+/// entries saves little, and they would drop out of the log's cache while they wait.
 const DEFER_BYTES_MAX: usize = 256 * 1024;
-/// A follower's entries are deferred after this many consecutive replies that came after the commit. With a
-/// lower number, two followers would often be deferred at once.
+/// The leader defers appends to a follower once this many of its replies in a row arrived after their entries
+/// were committed, which shows that the quorum did not need it. With a lower number, two followers would
+/// often be deferred at once.
 const LATE_ANSWERS: u32 = 3;
 
 pub type Append = AppendEntriesRequest<Types>;
@@ -57,7 +60,7 @@ pub trait Follower: Send + Sync {
     fn send(&self, request: &Append) -> Self::Answer;
 
     /// Returns the minimum time between two requests. Only the meta group's learners in a large ring have
-    /// one. No commit waits for them.
+    /// such a pause, which is harmless because no commit waits for a learner.
     fn pause(&self) -> Option<Duration> {
         None
     }
@@ -70,8 +73,8 @@ struct Replication<S, F: Follower> {
     /// The pending replies, each with the index of its request's first entry, if there is one.
     in_flight: VecDeque<(Option<u64>, F::Answer)>,
     sent_end: u64,
-    /// False until the second request is sent. The streams of heartbeats and probes end after their first
-    /// request, and openraft waits for that end, so it must not be delayed.
+    /// Whether requests may be deferred. False until the second request is sent. The streams of heartbeats
+    /// and probes end after their first request, and openraft waits for that end, so it must not be delayed.
     is_paced: bool,
     is_bulky: bool,
     late_answers: u32,
@@ -148,7 +151,9 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
         }
     }
 
-    /// Records the reply to the oldest request, and returns whether openraft may see it (L1).
+    /// Records the reply to the oldest request, and returns whether to pass it to openraft. A successful
+    /// reply is withheld if the next request has no entries, because openraft would extend the lease too far
+    /// (L1).
     fn counts(&mut self, answer: &AppendResult) -> bool {
         if let Some((Some(first), _)) = self.in_flight.pop_front() {
             let is_late = first < self.ends.committed();

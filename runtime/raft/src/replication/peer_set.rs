@@ -1,8 +1,9 @@
 //! Computes the peer set, which lists the servers to which this server stays connected.
 //!
-//! In a small ring, these are all servers. In a large ring, they are the servers that share a tablet with
-//! this server (its partners) and the voters of the meta group. The voters connect to every server and gossip
-//! their observations (`state/gossip.rs` in `dkc-server`). Other connections are opened on demand.
+//! In a small ring (up to `ALL_CONNECTED_MAX` servers), these are all servers. In a large ring, they are the
+//! servers that share a tablet with this server (its partners) and the voters of the meta group. The voters
+//! connect to every server and gossip their observations (`state/gossip.rs` in `dkc-server`). Other
+//! connections are opened on demand.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,9 +16,9 @@ use dkc_net::{ALL_CONNECTED_MAX, is_large};
 const PATIENCE_STEP: Duration = Duration::from_millis(250);
 const PATIENCE_MAX: Duration = Duration::from_secs(3);
 
-/// Returns the extra silence that is tolerated between a voter of the meta group and a server that is not its
-/// partner. It grows with the ring, because pings are most of a voter's work and no client request depends on
-/// these pings.
+/// Returns how much longer than usual a connection may be silent before it counts as dead, if it joins a
+/// voter of the meta group and a server that is not its partner. The time grows with the number of servers,
+/// because pings are most of a voter's work and no client request depends on these pings.
 pub fn patience(servers: usize) -> Duration {
     (PATIENCE_STEP * (servers / ALL_CONNECTED_MAX).saturating_sub(1) as u32).min(PATIENCE_MAX)
 }
@@ -25,12 +26,13 @@ pub fn patience(servers: usize) -> Duration {
 /// The peer set of a server. None of its sets contains the server itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerSet {
-    /// The servers that rely on this server's acknowledgements.
+    /// The servers that rely on this server's acknowledgements: those that share a tablet with it, and the
+    /// other voters of the meta group if it is one. In a small ring, all other servers.
     pub partners: BTreeSet<NodeId>,
     /// The voters of the meta group.
     pub voters: BTreeSet<NodeId>,
-    /// The servers to stay connected to. These are the partners and voters, or all servers if this server is
-    /// a voter.
+    /// The servers to stay connected to. These are the partners and voters, or all other servers if this
+    /// server is a voter of the meta group.
     pub watched: BTreeSet<NodeId>,
     /// Whether `watched` contains all other servers.
     pub is_whole: bool,

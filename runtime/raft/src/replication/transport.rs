@@ -40,20 +40,21 @@ use crate::snapshot::sends::SnapshotSends;
 use crate::types::{LogId, Types, Vote};
 use crate::{codec, snapshot};
 
-/// The slowest link speed that is supported. An append's timeout grows with its size at this rate.
+/// The slowest link speed that is supported. An append's timeout is `APPEND_MAX` plus the time that its bytes
+/// take at this speed.
 const APPEND_BYTES_PER_S_MIN: usize = 2 * 1024 * 1024;
 /// The timeout of vote and transfer requests, which need one sync of a small record. A much shorter timeout
 /// would fail on a slow disk, and a longer one would delay elections.
 const VOTE_MAX: Duration = Duration::from_secs(2);
-/// The timeout of a broadcast. It is short so that it does not delay the sender, such as a node that is
-/// stopping.
+/// How long [`Transport::tell_connected`] waits for the replies to a broadcast. It is short so that it does
+/// not delay the sender, such as a node that is stopping.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The minimum interval between identical heartbeats to a learner of the meta group in a large ring. Learners
 /// have no election timer, so they need few heartbeats.
 const LEARNER_HEARTBEAT: Duration = Duration::from_secs(1);
-/// The pause between two appends to such a learner is this time multiplied by the number of servers. The
-/// leader thus sends at most 10,000 appends a second to its learners, and each append carries several
-/// entries.
+/// In a large ring, the pause between two appends to a learner of the meta group is this time multiplied by
+/// the number of servers. The leader thus sends at most 10,000 appends a second to its learners, and each
+/// append carries several entries.
 const LEARNER_PAUSE_PER_SERVER: Duration = Duration::from_micros(100);
 
 /// The addresses of the other servers and the connections to them, shared by all groups of a node.
@@ -65,7 +66,8 @@ pub struct Transport {
     relays: Peers,
     targets: RwLock<BTreeMap<NodeId, Target>>,
     circle: watch::Sender<Arc<PeerSet>>,
-    /// The oldest wire version in the ring, as reported by a voter of the meta group.
+    /// The oldest wire (protocol) version in the ring, as reported by a voter of the meta group. It is used
+    /// in a large ring, where this server is not connected to all others.
     oldest_wire_heard: AtomicU8,
     pub sending: SnapshotSends,
 }
@@ -78,7 +80,8 @@ impl Transport {
         Transport { messages, snapshots, relays, targets, circle, oldest_wire_heard, sending }
     }
 
-    /// Sets the addresses of the other servers, and closes the connections to all other addresses.
+    /// Sets the addresses of the other servers, and closes the connections to addresses that are not among
+    /// them.
     pub fn set_targets(&self, targets: BTreeMap<NodeId, Target>) {
         if *self.targets.read() == targets {
             return;
@@ -260,7 +263,8 @@ pub struct Network {
     transport: Arc<Transport>,
     group: GroupId,
     target: NodeId,
-    /// The time and the contents of the last heartbeat. Only the meta group uses it.
+    /// The time and the contents of the last heartbeat that was sent. The meta group uses it to omit repeated
+    /// heartbeats to its learners in a large ring.
     last_heartbeat: Option<(Instant, Heartbeat)>,
 }
 

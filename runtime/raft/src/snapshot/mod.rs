@@ -1,8 +1,8 @@
 //! Streams a Raft snapshot to a follower, and defines the format of the stream.
 //!
 //! The sender sends the rows of one applied state in chunks, while it continues to apply entries. The
-//! receiver ([`crate::inbound::snapshots`]) ingests each chunk into a new incarnation, which replaces its
-//! state once it is complete. Neither server holds more than a few chunks in memory.
+//! receiver ([`crate::inbound::snapshots`]) writes the chunks into a new copy of the tablet (an incarnation),
+//! which replaces its state once it is complete. Neither server holds more than a few chunks in memory.
 //!
 //! ```text
 //! each request   u8 step | 0 head: vote, log id, membership (`codec`) | 1 chunk: rows | 2 end: u64 chunks
@@ -35,11 +35,13 @@ use crate::codec;
 use crate::snapshot::sends::{SnapshotSend, SnapshotSends};
 use crate::types::{Types, Vote};
 
-/// The maximum size of a chunk, unless a single row is larger.
+/// A chunk ends with the row that brings it to this size.
 const CHUNK_BYTES: usize = if cfg!(feature = "simulation") { 1024 } else { 1024 * 1024 };
-/// The number of unacknowledged chunks. It hides the round trip and limits the memory on both servers.
+/// The sender waits for a reply once this many chunks are unacknowledged. Several chunks in flight hide the
+/// round trip, and the limit bounds the memory on both servers.
 const CHUNKS_IN_FLIGHT: usize = 4;
-/// The timeout of a chunk, whose reply waits for the receiver's disk.
+/// How long the sender waits for the reply to the head or to a chunk before the transfer fails. The receiver
+/// replies only after it has written the chunk to disk.
 const CHUNK_MAX: Duration = Duration::from_secs(30);
 /// The timeout of the final request, whose reply waits until the whole tablet is written and synced.
 const INSTALL_MAX: Duration = Duration::from_secs(600);
@@ -63,8 +65,8 @@ pub struct SnapshotData(Data);
 enum Data {
     /// The snapshot has no data and only marks a position in the log.
     None,
-    /// A state to send, with its approximate size. `slots` is set if it may also contain rows of sibling
-    /// tablets.
+    /// A state to send, with its approximate size. `slots` is set if the state may also contain rows that a
+    /// split gave to another tablet. Only the rows of these slots are then sent.
     Outgoing {
         state: TabletSnapshot,
         bytes: u64,

@@ -20,7 +20,8 @@ struct Inner {
     /// The earliest time at which the next chunk may be sent.
     free_at: Mutex<Instant>,
     under_way: Mutex<BTreeMap<(GroupId, NodeId), SendProgress>>,
-    /// For each follower, the index of the last snapshot that it has installed.
+    /// For each group and follower, the last log index of the latest snapshot that the follower has
+    /// installed. A purge tries to keep the entries after it.
     taken: Mutex<BTreeMap<(GroupId, NodeId), u64>>,
 }
 
@@ -48,15 +49,16 @@ impl SnapshotSends {
         self.0.bytes_per_s.store(bytes_per_s.max(1), Ordering::Relaxed);
     }
 
-    /// Counts a snapshot with the entries up to `upto` as in progress until the guard is dropped.
+    /// Registers a snapshot as being sent, until the returned guard is dropped. `upto` is the index of the
+    /// last entry that it includes.
     pub fn begin(&self, group: GroupId, to: NodeId, upto: u64, bytes_total: u64) -> SnapshotSend {
         let progress = SendProgress { began: Instant::now(), upto, bytes_sent: 0, bytes_total };
         self.0.under_way.lock().insert((group, to), progress);
         SnapshotSend { sending: self.clone(), key: (group, to) }
     }
 
-    /// Returns the index of the snapshot that is being sent to this follower, or else of the last snapshot
-    /// that it installed.
+    /// Returns the last log index of the snapshot that is being sent to this follower, or else of the last
+    /// snapshot that it installed.
     pub fn covered(&self, group: GroupId, to: NodeId) -> Option<u64> {
         let under_way = self.0.under_way.lock().get(&(group, to)).map(|progress| progress.upto);
         under_way.or_else(|| self.0.taken.lock().get(&(group, to)).copied())
@@ -103,7 +105,7 @@ impl SnapshotSend {
         }
     }
 
-    /// Waits until a chunk may be sent, and counts it.
+    /// Waits until the rate limit allows a chunk of this size, and adds it to the bytes sent.
     pub async fn chunk(&self, bytes: usize) {
         tokio::time::sleep_until(self.sending.allow(bytes, Instant::now())).await;
         if let Some(progress) = self.sending.0.under_way.lock().get_mut(&self.key) {

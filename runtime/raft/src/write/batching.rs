@@ -18,13 +18,15 @@ const ENOUGH: usize = 256;
 /// If fewer writes than this are expected after an entry, the proposer does not wait for them. The CPUs are
 /// mostly idle then, so waiting would only add latency.
 const WORTH_HOLDING: usize = 8;
-/// How long to wait for the next writes of clients that were just answered. It is the timer's shortest delay.
+/// The longest time for which the proposer waits for the next writes of clients that were just answered. The
+/// runtime's timer supports no shorter delay.
 const HOLD: Duration = Duration::from_millis(1);
 
 /// The state from which the proposer decides when to start an entry.
 pub struct BatchPacer {
     under_way: usize,
-    /// The number of writes that are waiting or likely to arrive at once.
+    /// The number of writes for which the proposer waits until `hold_until`: those that were waiting when the
+    /// last entry finished, plus one for each write that it answered.
     expected: usize,
     hold_until: Instant,
 }
@@ -43,7 +45,8 @@ impl BatchPacer {
         }
     }
 
-    /// Returns whether another entry may be in flight. This is the only limit for an entry without writes.
+    /// Returns whether fewer than `ENTRIES_MAX` entries are in flight. An entry without writes, such as one
+    /// that removes expired records, need not pass [`Self::may_begin`].
     pub fn has_room(&self) -> bool {
         self.under_way < ENTRIES_MAX
     }

@@ -1,8 +1,9 @@
 //! Provides the timestamp that a leader writes into a tablet's log entries.
 //!
 //! *Invariant (T1):* a leader writes no timestamp before it has heard the time from a majority of the voters,
-//! itself included, or has waited `ASKED_MAX` for that. Its own clock may be off by years. A server asks the
-//! others when it starts, so only voters that started later can be missing.
+//! itself included, or has waited `ASKED_MAX` for that. Its own clock may be off by years. The wait is rare,
+//! because a server asks the others for their time when it starts. Only voters that started later can be
+//! missing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,16 +19,20 @@ use tokio::time::Instant;
 
 use crate::machine::Raft;
 
-/// How long a leader waits for the time of a majority. Connected servers answer sooner.
+/// How long a leader waits for a majority of the voters to report their time of day. After that, it
+/// timestamps entries without them. Connected servers answer sooner.
 const ASKED_MAX: Duration = Duration::from_secs(1);
 
-/// The agreed clock, with a check of whether this leader may use it yet.
+/// The time of day on which the servers agree, with a check of whether this leader may use it for entries
+/// yet.
 pub struct EntryClock {
     node: NodeId,
     raft: Raft,
     clock: Arc<AgreedClock>,
     is_known: AtomicBool,
-    /// The time at which the leader stops waiting for a majority.
+    /// The deadline until which the leader holds back writes while it waits for a majority of the voters to
+    /// report their time of day. It is set when the leader first finds that majority missing, and is never
+    /// cleared, so a later term does not wait again.
     until: Mutex<Option<Instant>>,
 }
 
@@ -46,9 +51,9 @@ impl EntryClock {
         self.raft.is_leader() && !self.is_known()
     }
 
-    /// Returns whether an entry may be given a timestamp. Returns false on a node that has not been seen to
-    /// lead yet. Its Raft task may have just won an election, and would then accept an entry with an
-    /// unchecked time.
+    /// Returns whether an entry may be given a timestamp. Once the result is true, it stays true. Until then
+    /// it is false on a node that does not appear to lead, because its Raft task may have just won an
+    /// election, and would then accept an entry with an unchecked time.
     pub fn is_known(&self) -> bool {
         if self.is_known.load(Ordering::Relaxed) {
             return true;

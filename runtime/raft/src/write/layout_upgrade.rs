@@ -1,9 +1,9 @@
-//! Decides when a tablet starts a new layout: trees for collections (state format 7), or pages for large
-//! strings (state format 8).
+//! Decides when a tablet switches to a new storage layout: trees for collections (state format 7), or pages
+//! for large strings (state format 8).
 //!
-//! The step cannot be undone, and an older release stops at its log entry. The leader therefore takes it only
-//! after every replica has used a wire version that supports the layout. A replica that is down delays the
-//! step.
+//! The switch cannot be undone, and a replica with an older release would stop at its log entry. The leader
+//! therefore switches only after it has been connected to every other replica with a wire version that
+//! supports the layout. A replica that is down can thus delay the switch.
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::wire::first_version_with;

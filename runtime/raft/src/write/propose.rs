@@ -46,14 +46,16 @@ use crate::write_budget::WriteReservation;
 
 /// The maximum number of writes in one entry. Readers wait while an entry is applied, so it must stay small.
 const BATCH_ITEMS_MAX: usize = 4096;
-/// The pause before a proposal is retried because a new leader has no lease, or no agreed time, yet.
+/// The pause before the proposer tries again while the leader has no lease, or still waits for the voters'
+/// time of day.
 const LEASE_PAUSE: Duration = Duration::from_millis(10);
 /// Interval at which the leader checks for expired records.
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The shorter interval after an expiry entry that left expired records behind. Records must be removed
-/// faster than they fill the disk.
+/// If an entry without writes left expired records behind, the next check for them comes after this pause
+/// instead of `EXPIRY_POLL_INTERVAL`. Records must be removed faster than they fill the disk.
 const REMOVAL_PAUSE: Duration = Duration::from_millis(20);
-/// The timeout of an entry without writes, which has no client deadline.
+/// How long the proposal of an entry without writes is retried while the leader has no lease. Other entries
+/// use the deadlines of their writes.
 const TICK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reason why a proposal returned no outcome.
@@ -100,7 +102,8 @@ impl AdmittedWrite {
         self.into_all().for_each(|queued| queued.write.respond.send(answer.clone()));
     }
 
-    /// Returns the lowest and the highest slot if this is a run on several slots.
+    /// Returns the lowest and the highest slot of the keys if this write begins a run whose keys are in
+    /// several slots.
     fn slot_range(&self) -> Option<(SlotId, SlotId)> {
         self.followers.first()?;
         let keys = self.all().filter_map(|queued| queued.write.item.write.key());
@@ -152,12 +155,14 @@ impl Proposer {
         let mut holds = self.hold.changes();
         // Set when an entry may contain a write that the leader evaluates, such as a script. No other entry
         // may start while it is in flight, because an entry applied before it would void its effects (S1).
-        // The flag is cleared only after the next round has had the chance to propose an entry.
+        // The flag stays set for one more pass of the loop after that entry has finished, for the check
+        // below.
         let mut is_alone = false;
         loop {
             let held_until = self.hold.held_until();
-            // Evaluated entries can follow each other without a gap, and no other entry may start beside
-            // them. The entry that removes expired records is therefore proposed here, between two of them.
+            // Entries with evaluated writes can follow each other without a gap, and no other entry may start
+            // beside them, so expired records would never be removed. The entry that removes them is
+            // therefore proposed here, between two such entries.
             if is_alone
                 && in_flight.is_empty()
                 && held_until.is_none()
@@ -265,8 +270,9 @@ impl Proposer {
 
     /// Proposes one entry and answers every write in it. Returns the number of these writes.
     ///
-    /// A batch that needs it is evaluated first. Writes that the evaluation leaves out are answered with
-    /// `Busy`, and a batch that changes nothing may be answered without an entry.
+    /// If the batch has a script or another write that needs evaluation, the leader evaluates it first.
+    /// Writes that the evaluation leaves out are answered with `Busy`, and a batch that changes nothing may
+    /// be answered without an entry.
     async fn propose(
         &self,
         mut batch: Batch,
@@ -310,8 +316,9 @@ impl Proposer {
         let answers = match applied {
             Ok(ApplyOutcome::Batch(outcomes)) if outcomes.len() == count => {
                 self.latency.record(began.elapsed(), count as u64);
-                // The writes after the last applied one exceeded the entry's memory budget. `Busy` makes
-                // their senders retry them.
+                // The tablet reports `NotHere` for the writes at the end that exceeded the entry's memory
+                // budget. If it took any earlier write, all trailing `NotHere` outcomes become `Busy`, so
+                // that their senders retry.
                 let last = outcomes.iter().rposition(|outcome| *outcome != Outcome::NotHere);
                 outcomes
                     .into_iter()
@@ -350,7 +357,8 @@ pub async fn propose(raft: &Raft, proposal: Proposal, until: Instant) -> Result<
     propose_after(raft, proposal, until, None).await
 }
 
-/// Like [`propose`]. If `after` is given, the entry is appended only in the term of that log id.
+/// Like [`propose`]. If `after` is given, the entry is appended only if this node still leads in the term of
+/// that log id. Otherwise the result is `NotLeader`.
 async fn propose_after(
     raft: &Raft,
     proposal: Proposal,

@@ -32,9 +32,9 @@ pub enum ReceiveError {
 /// The kinds of work that this node currently accepts.
 #[derive(Debug, Clone, Copy)]
 pub struct AcceptPolicy {
-    /// Whether it accepts entries with data. False while its disk is short of space.
+    /// Whether this node accepts new entries other than blank ones. False while its disk is short of space.
     pub data: bool,
-    /// Whether it accepts a leadership transfer.
+    /// Whether this node agrees to become the leader through a leadership transfer.
     pub leadership: bool,
 }
 
@@ -72,7 +72,8 @@ pub async fn answer(
 async fn append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Bytes, ReceiveError> {
     let mut request = codec::decode_append(body)?;
     // openraft 0.10.0-alpha.37 checks its leadership before it reads the commit index. A deposed leader can
-    // therefore send a later term's commit, and this node would apply entries that were overwritten.
+    // therefore send a later term's commit, and this node would apply entries that were overwritten. Such a
+    // commit is ignored.
     let term = request.vote.leader_id.term;
     request.leader_commit = request.leader_commit.filter(|commit| commit.leader_id.term <= term);
     if !accepts.data {
@@ -92,9 +93,9 @@ async fn append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Byt
 
 /// Handles a vote or pre-vote request.
 ///
-/// A replica that was hibernating does not answer the pre-vote that woke it. The candidate has either just
-/// started or lost the leader. The leader receives the request too, and sends a heartbeat if it is up.
-/// Otherwise this node's own election timer soon fires.
+/// A replica that was hibernating does not answer the pre-vote that woke it, because it cannot know yet
+/// whether the leader is alive. The candidate has either just started or lost the leader. The leader receives
+/// the request too, and sends a heartbeat if it is up. Otherwise this node's own election timer soon fires.
 async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, ReceiveError> {
     let (mut request, is_pre_vote) = codec::decode_vote_request(body)?;
     if is_pre_vote && has_rested {
@@ -103,7 +104,9 @@ async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, Rec
     if !group.may_vote_for(request.last_log_id) {
         return Err(ReceiveError::Behind);
     }
-    // A leader that transfers its leadership has given up its lease, so no promise to it remains.
+    // A leader that transfers its leadership has given up its lease, so a vote for its successor need not
+    // wait for this node's promise. The request's transfer flag is trusted only in a real vote for the next
+    // term.
     request.leadership_transfer = request.leadership_transfer
         && !is_pre_vote
         && is_next_term(group, request.vote.leader_id.term).await?;
@@ -126,7 +129,7 @@ async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, Rec
 
 /// Returns whether `term` directly follows this node's term. A leadership transfer starts the term directly
 /// after the old leader's, and ends only that leader's lease. openraft 0.10.0-alpha.37 lets a transfer's vote
-/// request override the lease of any leader.
+/// request override the lease of any leader, so the caller must check the term.
 ///
 /// This asks the Raft task, because its metrics can lag and a valid transfer would then be refused. If the
 /// term rises before the vote is handled, openraft refuses the request or has no lease to override.

@@ -1,7 +1,8 @@
 //! Keeps runs on several slots out of the log while their tablet is being split.
 //!
-//! After a split, the parent still applies writes of the old epoch to its own slots, but refuses writes to
-//! the child's slots. Without the fence, it could apply one write of a run after refusing its predecessor.
+//! After a split, the parent still applies writes that were routed before the split if they are for its own
+//! slots, but refuses writes to the child's slots. Without the fence, it could apply one write of a run after
+//! refusing its predecessor.
 //!
 //! *Invariant (O1):* such a run enters the log only if no unapplied split precedes it, and only if the tablet
 //! still has all of its slots.
@@ -23,7 +24,8 @@ use crate::types::LogId;
 pub struct SplitFence {
     /// The first slot that moves to the child, while a split that this node has proposed is pending.
     pub first_slot: Mutex<Option<SlotId>>,
-    /// Every entry with a `Permit` holds a read lock until it is answered.
+    /// Every entry with a `Permit` holds a read lock until it is answered. [`Self::close`] takes the write
+    /// lock to wait for those entries.
     permits: RwLock<()>,
 }
 
@@ -37,7 +39,8 @@ pub struct Permit<'a> {
 }
 
 impl SplitFence {
-    /// Must be called before a split is proposed. Waits for the entries that have a permit.
+    /// Stops granting permits, and waits until the entries that have one are answered. Call it before a split
+    /// is proposed.
     pub async fn close(&self, first_slot: SlotId) {
         *self.first_slot.lock() = Some(first_slot);
         drop(self.permits.write().await);
