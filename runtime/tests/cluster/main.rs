@@ -6,6 +6,7 @@ mod certificates;
 // A simulated network has no TLS to enrol through.
 #[cfg(not(feature = "simulation"))]
 mod conditions;
+mod consistent_snapshot;
 mod enrolment;
 // The simulated disk has no format.
 #[cfg(not(feature = "simulation"))]

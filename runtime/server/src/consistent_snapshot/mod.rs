@@ -14,7 +14,8 @@
 //! second round, and the pauses only make success likely (`read/consistent_snapshot.rs` in `dkc-raft`). Each
 //! attempt has its own id, so a late message from an earlier attempt cannot replace a confirmed snapshot.
 //!
-//! *Invariant:* a server keeps at most one consistent snapshot, and drops it after `IDLE_MAX` without a read.
+//! *Invariant:* a server keeps at most one consistent snapshot, and drops it after `IDLE_MAX` without a read
+//! on any server. A backup reads one server after another, so the server that is being read tells the others.
 //!
 //! Two other designs were rejected. Selecting log entries by timestamp would be only as accurate as the
 //! clocks. A barrier that the meta group coordinates would write to every tablet's log, whereas these rounds
@@ -53,12 +54,14 @@ const ATTEMPTS_MAX: u32 = 10;
 /// The number of low bits in a snapshot id that count the attempts.
 const ATTEMPT_BITS: u32 = 8;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
-/// A server refuses to take a snapshot for another backup if its part of the current one was taken or read
-/// within this time. After that, a new snapshot replaces the part.
+/// A server refuses to take a snapshot for another backup if the current one was taken, or read on any
+/// server, within this time. After that, a new snapshot replaces it.
 const IN_USE: Duration = Duration::from_secs(20);
 /// A consistent snapshot is dropped after this time without a read. Until then, an interrupted backup can be
 /// resumed.
 pub const IDLE_MAX: Duration = Duration::from_secs(600);
+/// The interval at which a server drops idle snapshots and reports reads. Together with `ROUND_MAX`, it must
+/// be shorter than `IN_USE`.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +73,8 @@ enum Step {
     Confirm = 2,
     /// Drop this server's part of the consistent snapshot.
     Drop = 3,
+    /// Restart the idle timeout, because the backup is reading another server. Earlier releases ignore it.
+    Keep = 4,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -96,6 +101,8 @@ struct LocalSnapshotPart {
     /// The reader of the tablet that was opened last, kept so that the next page need not open it again.
     open: Option<(TabletId, Arc<FrozenTabletReader>)>,
     used_at: Instant,
+    /// Whether this part was read since this server last sent [`Step::Keep`].
+    was_read: bool,
 }
 
 /// Coordinates consistent snapshots, and keeps this server's part of the current one.
@@ -136,7 +143,11 @@ impl ConsistentSnapshots {
             let ring = self.ring.map().ok_or(ConsistentSnapshotError::NoRing)?;
             match self.try_take(&ring, id).await {
                 Ok(parts) => return Ok((id, parts)),
-                Err(SnapshotFailure::InUse) => return Err(ConsistentSnapshotError::InUse),
+                Err(SnapshotFailure::InUse) => {
+                    // A server without a part of the other snapshot has accepted this one.
+                    self.end(id).await;
+                    return Err(ConsistentSnapshotError::InUse);
+                }
                 Err(SnapshotFailure::Failed(reason)) => why = reason,
             }
         }
@@ -219,6 +230,12 @@ impl ConsistentSnapshots {
                 self.kept.lock().take_if(|kept| is_of_one_request(kept.id, id));
                 Ok(Vec::new())
             }
+            Step::Keep => {
+                if let Some(kept) = self.kept.lock().as_mut().filter(|kept| kept.id == id) {
+                    kept.used_at = Instant::now();
+                }
+                Ok(Vec::new())
+            }
         }
     }
 
@@ -236,7 +253,8 @@ impl ConsistentSnapshots {
         }
         let taken = tablets.iter().map(|(tablet, cut)| SnapshotRange::of(*tablet, cut)).collect();
         self.may_take(id)?;
-        *self.kept.lock() = Some(LocalSnapshotPart { id, tablets, open: None, used_at: Instant::now() });
+        *self.kept.lock() =
+            Some(LocalSnapshotPart { id, tablets, open: None, used_at: Instant::now(), was_read: false });
         Ok(taken)
     }
 
@@ -274,7 +292,7 @@ impl ConsistentSnapshots {
         let cut = {
             let mut kept = self.kept.lock();
             let kept = kept.as_mut().filter(|kept| kept.id == id).ok_or(ConsistentSnapshotError::Gone)?;
-            kept.used_at = Instant::now();
+            (kept.used_at, kept.was_read) = (Instant::now(), true);
             match &kept.open {
                 Some((open, cut)) if *open == tablet => return Ok(cut.clone()),
                 _ => kept.tablets.get(&tablet).ok_or(ConsistentSnapshotError::Gone)?.clone(),
@@ -303,6 +321,15 @@ impl ConsistentSnapshots {
             .collect()
     }
 
+    /// Tells all servers to keep their parts, if this server's part was read since the last call.
+    async fn report_reads(&self) {
+        let read =
+            self.kept.lock().as_mut().and_then(|kept| std::mem::take(&mut kept.was_read).then_some(kept.id));
+        if let Some((id, ring)) = read.zip(self.ring.map()) {
+            self.round(&ring, Step::Keep, id).await;
+        }
+    }
+
     /// Periodically drops consistent snapshots and single-tablet snapshots that are idle, and frees the
     /// change feed's buffer once no consumer needs it. Returns when the `ConsistentSnapshots` has been
     /// dropped.
@@ -310,6 +337,7 @@ impl ConsistentSnapshots {
         loop {
             tokio::time::sleep(IDLE_POLL_INTERVAL).await;
             let Some(cuts) = cuts.upgrade() else { return };
+            cuts.report_reads().await;
             cuts.kept.lock().take_if(|kept| kept.used_at.elapsed() > IDLE_MAX);
             cuts.snapshots.drop_idle();
             cuts.local.tuning().feed.stop_if_idle();
@@ -368,7 +396,9 @@ fn encode(step: Step, id: u64) -> Bytes {
 
 fn decode(body: &[u8]) -> Option<(Step, u64)> {
     let (step, id) = body.strip_prefix(CUT)?.split_first()?;
-    let step = [Step::Take, Step::Confirm, Step::Drop].into_iter().find(|known| *known as u8 == *step)?;
+    let step = [Step::Take, Step::Confirm, Step::Drop, Step::Keep]
+        .into_iter()
+        .find(|known| *known as u8 == *step)?;
     Some((step, u64::from_be_bytes(id.try_into().ok()?)))
 }
 
@@ -441,7 +471,7 @@ mod tests {
 
     #[test]
     fn what_servers_say_of_a_cut_reads_back_as_written_and_nothing_else_is_read() {
-        for step in [Step::Take, Step::Confirm, Step::Drop] {
+        for step in [Step::Take, Step::Confirm, Step::Drop, Step::Keep] {
             assert_eq!(decode(&encode(step, u64::MAX - 1)), Some((step, u64::MAX - 1)));
         }
         for bad in [&b""[..], b"\x01cut", b"\x01cut\x01", b"\x01cut\x0900000000", b"\x01done"] {

@@ -1,0 +1,40 @@
+//! The consistent snapshot that servers keep for a backup.
+
+use std::time::{Duration, Instant};
+
+use dkc_cluster::control::{ControlReply, ControlRequest, SnapshotPart};
+
+use super::lab::{Lab, wait_for};
+
+/// Longer than the time after which an unread snapshot gives way to another backup.
+const READING: Duration = Duration::from_secs(22);
+
+#[test]
+fn servers_keep_their_parts_while_a_backup_reads_another_server() {
+    let lab = Lab::founded(3, 6, |_| {});
+    lab.wait_for_leaders();
+    wait_for("leaders on two servers", || {
+        let tablets = lab.servers[0].status().tablets;
+        tablets.iter().any(|tablet| tablet.leader.is_some() && tablet.leader != tablets[0].leader)
+    });
+    let ControlReply::Cut { id, parts, .. } = lab.servers[0].ask(&ControlRequest::Cut { id: 1 }) else {
+        panic!("no snapshot was taken");
+    };
+    assert!(parts.iter().any(|part| part.node != parts[0].node), "{parts:?}");
+    let is_kept = |part: &SnapshotPart| {
+        let keeper = lab.servers.iter().find(|server| server.entry.node_id == part.node).expect("a member");
+        let page = keeper.ask(&ControlRequest::CutPage { id, tablet: part.tablet, cursor: None });
+        matches!(page, ControlReply::CutPage(Some(_)))
+    };
+
+    let began = Instant::now();
+    while began.elapsed() < READING {
+        assert!(is_kept(&parts[0]));
+        std::thread::sleep(Duration::from_millis(500));
+    }
+    let refusal = format!("{:?}", lab.servers[1].ask(&ControlRequest::Cut { id: 2 }));
+    assert!(refusal.contains("another backup of this cluster runs"), "{refusal}");
+    for part in &parts {
+        assert!(is_kept(part), "{part:?} was replaced");
+    }
+}
