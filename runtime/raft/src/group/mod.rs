@@ -345,7 +345,10 @@ impl Group {
 
     /// Returns the leader, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
-        let metrics = self.metrics.borrow_watched();
+        self.leader_in(&self.metrics.borrow_watched())
+    }
+
+    fn leader_in(&self, metrics: &RaftMetrics<Types>) -> Option<NodeId> {
         // After this node was removed from the group as its leader, openraft still names it as
         // `current_leader`. Report no leader then.
         let is_former = metrics.current_leader == Some(self.node.0) && metrics.state != ServerState::Leader;
@@ -546,10 +549,11 @@ impl Group {
     pub fn progress(&self) -> GroupProgress {
         let metrics = self.metrics.borrow_watched();
         let index = |id: &Option<LogId>| id.map_or(0, |id| id.index);
+        let leader = self.leader_in(&metrics);
         GroupProgress {
             term: metrics.current_term,
-            leader: metrics.current_leader.map(NodeId),
-            is_leader: metrics.current_leader == Some(self.node.0),
+            leader,
+            is_leader: leader == Some(self.node),
             last_index: metrics.last_log_index.unwrap_or(0),
             applied_index: index(&metrics.last_applied),
             purged_index: index(&metrics.purged),

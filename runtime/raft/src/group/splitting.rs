@@ -3,6 +3,7 @@
 //! Other replicas may apply the split before the leader does. Until the leader has applied it,
 //! [`crate::read`] therefore answers no reads of the slots that move to the new tablet.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::mutant;
@@ -48,7 +49,8 @@ impl Group {
     /// leader calls it on the child, so that the child gets a leader without waiting for an election timeout.
     pub async fn stand(&self) {
         let is_follower = self.metrics().borrow_watched().state == ServerState::Follower;
-        if is_follower && self.leader().is_none() {
+        // openraft starts a triggered election even if elections are disabled.
+        if is_follower && self.leader().is_none() && self.may_elect.load(Ordering::Relaxed) {
             let _ = self.raft.trigger().elect(true).await;
         }
     }
