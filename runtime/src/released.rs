@@ -355,7 +355,15 @@ pub mod storage {
 }
 
 pub mod task {
-    pub use dkc_platform::task::{of_this_node, spawn, spawn_blocking, spawn_long};
+    #[cfg(feature = "simulation")]
+    pub use dkc_platform::simulation::task::of_this_node;
+    pub use dkc_platform::task::{spawn, spawn_blocking, spawn_long};
+
+    /// Returns the future unchanged. The daemon's own version boxes it, and so accepts fewer futures.
+    #[cfg(not(feature = "simulation"))]
+    pub fn of_this_node<F: Future>(future: F) -> F {
+        future
+    }
 }
 
 pub mod unix_socket {
