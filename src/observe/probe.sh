@@ -4,6 +4,8 @@
 # which leaves a line in a log when it is refused and is only done for "any"; $4 how many nodes follow, then the nodes, then
 # HOST:PORT words to try to reach.
 LC_ALL=C; export LC_ALL
+# GNU ls would print sizes in these units.
+unset BLOCK_SIZE LS_BLOCK_SIZE
 PATH=$PATH:/usr/sbin:/sbin
 say() { printf '%s\t%s\n' "$1" "$2"; }
 # Nearly every command of the shell begins with this script, whose time goes into starting processes: what sh can do itself, it does.
@@ -198,6 +200,7 @@ say_texts() {
 }
 say_third() { say "$1" "${4:-}"; }
 say_digests() { while [ $# -ge 2 ]; do say file "$1 ${2#\*}"; shift 2; done; }
+now=
 # Says how many seconds ago the file $2 was written, if it exists.
 say_age() {
   [ -f "$2" ] && at=$(exec stat -c %Y "$2" 2>/dev/null) || return 0

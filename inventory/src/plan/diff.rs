@@ -44,7 +44,7 @@ pub fn unified(before: Option<&str>, after: &str) -> String {
 /// Returns every line with its diff marker: `-`, `+` or a space.
 fn compare(before: &str, after: &str) -> Vec<(char, String)> {
     let [old, new] = [before, after].map(|text| Vec::from_iter(text.split_inclusive('\n')));
-    // `TextDiff` does the same, but compiles every algorithm of the crate into 2 MB of code.
+    // `TextDiff` is easier to use, but it compiles every algorithm of the crate, which is 2 MB of code.
     let mut hook = Compact::new(Replace::new(Capture::new()), &old, &new);
     let Ok(()) = myers::diff_deadline_raw(&mut hook, &old, 0..old.len(), &new, 0..new.len(), None);
     let edits = hook.into_inner().into_inner().into_ops();

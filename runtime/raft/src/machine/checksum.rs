@@ -22,7 +22,7 @@ use tokio::time::Instant;
 /// checksum for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// In a background comparison, the hashing thread sleeps for `BACKGROUND_PAUSE` each time it has read this
-/// many bytes.
+/// many bytes, where each row counts `ROW_COST_BYTES` more than its size.
 const STEP_BYTES: usize = 256 * 1024;
 /// For the rate limit, each row counts as this many bytes larger than it is, because small rows cost more
 /// time than their size suggests.

@@ -37,7 +37,8 @@ impl WritePause {
         self.until.send_if_modified(|until| until.take().is_some());
     }
 
-    /// Waits until no entry is in flight, or for [`HOLD_MAX`] at most.
+    /// Call this after [`Self::begin`]. Waits until the proposer reports that no entry is in flight, which it
+    /// does only during a pause. Gives up after [`HOLD_MAX`].
     pub async fn drained(&self) {
         let mut is_drained = self.is_drained.subscribe();
         let _ = tokio::time::timeout(HOLD_MAX, is_drained.wait_for(|is| *is)).await;

@@ -9,7 +9,9 @@ use dkc_tablet::Outcome;
 use dkc_tablet::evaluation::UnloggedResult;
 use futures::future::BoxFuture;
 
-/// The read checks of a group.
+/// Lets the proposer ask its group whether a script that changed nothing may be answered without a log entry.
+/// That requires that this node still leads in the same term, that no entry was applied since the
+/// evaluation, and that no split is pending.
 pub(crate) trait Confirm: Send + Sync {
     /// Returns whether an evaluation that saw exactly the entries before `index` is valid as a read.
     fn is_readable_before(&self, index: u64) -> BoxFuture<'_, bool>;

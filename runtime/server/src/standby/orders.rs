@@ -33,9 +33,9 @@ impl Session<'_> {
     /// stores the outcome under `number`. Repeating an interrupted order is safe.
     pub async fn carry_out(&mut self, number: u64, order: Order) -> Result<(), String> {
         let outcome = self.change_role(order).await?;
-        // The outcome is recorded last, because it tells the sender that all tablets have the new mode.
         self.save().await?;
         self.set_mode(self.note.resting_mode()).await?;
+        // The outcome is recorded last, because it tells the sender that all tablets have the new mode.
         self.note.outcome = Some((number, outcome));
         self.save().await
     }

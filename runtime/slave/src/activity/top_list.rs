@@ -1,8 +1,9 @@
 //! Finds the top keys or clients in bounded memory. Each has a *row* with a *weight*, such as its number of
 //! requests.
 //!
-//! When the list is full, the half with the lowest weights is dropped. A key or client with more than about 1
-//! % of all requests gains enough weight between two such cuts to stay in the list.
+//! When the list is full, the half with the lowest weights is dropped, and those weights are forgotten. The
+//! result is therefore approximate. A key or client that is busy throughout a period normally stays in the
+//! list, but one that becomes busy late may be missed until the next period.
 
 use std::cmp::Reverse;
 
