@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use crate::support::cluster::{PACE, START, assert_started};
+use crate::support::cluster::PACE;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
 use crate::support::terminal::Terminal;
@@ -60,8 +60,10 @@ impl Here {
         here.ok(&format!("register cluster -n c0 {PACE} {}", members.join(" ")));
         here.ok("register slave --cluster c0 --host 127.0.0.1");
         here.ok(&format!("register pair --id 0 --listen {pair}"));
-        preinstall(Path::new(&here.data()));
-        assert_started(&here.ok(START));
+        here.deploy();
+        here.ok("start cluster -n c0 --yes");
+        assert_eq!(here.ok("status cluster --short").trim(), "c0: running");
+        here.ok("start slave --id 0 --yes");
         let port = here.port(3);
         (here, port)
     }

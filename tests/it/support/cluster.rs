@@ -11,9 +11,6 @@ use super::program::preinstall;
 pub const PACE: &str =
     "--config heartbeat_ms=250 --config election_timeout_min_ms=900 --config election_timeout_max_ms=1500";
 
-/// The arguments that deploy and start the cluster and its slave. One shell runs all commands, so that it
-/// logs in to each host only once.
-pub const START: &str = "--yes -c 'deploy; start cluster -n c0; status cluster --short; start slave --id 0'";
 const HOSTS: [&str; 4] = ["h1", "h2", "h3", "h4"];
 
 /// Registers, deploys and starts everything; the lab has four hosts.
@@ -56,17 +53,14 @@ pub fn preinstall_on(lab: &Lab, hosts: &[&str]) {
     hosts.iter().for_each(|host| preinstall(&lab.path_on(host, "/var/lib/dkc")));
 }
 
-/// Deploys and starts the cluster and its slave.
+/// Deploys and starts the cluster and its slave. One shell runs all commands, so that it logs in to each host
+/// only once.
 #[track_caller]
 pub fn start(lab: &Lab) {
     preinstall_on(lab, &HOSTS);
-    assert_started(&lab.dkc(START).ok().stdout);
-}
-
-/// Checks the standard output of [`START`].
-#[track_caller]
-pub fn assert_started(output: &str) {
-    assert!(output.lines().any(|line| line == "c0: running"), "{output}");
+    lab.dkc("--yes -c 'deploy; start cluster -n c0; status cluster --short; start slave --id 0'")
+        .ok()
+        .prints("c0: running");
 }
 
 #[track_caller]
