@@ -130,6 +130,7 @@ mod resp;
 mod saved_ring;
 mod sources;
 mod statistics;
+mod stream;
 #[cfg(test)]
 mod tests;
 mod timeouts;

@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use super::backlog::{Backlog, CHUNK_BYTES, Queue};
 use crate::memory::Memory;
 use crate::output::Output;
+use crate::stream::Stream;
 
 /// How long [`Socket::closed`] waits before it reads the rest of a long pipeline into the backlog. A blocking
 /// command that succeeds within this time thus needs no backlog.
@@ -20,9 +21,6 @@ const BLOCKED_AFTER: Duration = Duration::from_millis(200);
 
 /// A TCP, TLS or Unix stream. The box hides its type, so that the code of a connection is compiled only once.
 pub type ClientStream = Box<dyn Stream>;
-
-pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
-impl<S: AsyncRead + AsyncWrite + Unpin + Send + Sync> Stream for S {}
 
 pub(super) struct Socket {
     stream: ClientStream,

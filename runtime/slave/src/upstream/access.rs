@@ -9,15 +9,13 @@ use dkc_net::tls::{certificates, provider};
 use dkc_platform::names;
 use dkc_resp::command;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::dialect::{line, spoken};
+use crate::stream::Stream;
 
 /// The login fails if the slave has read this many bytes of the reply to `AUTH` without finding a line end.
 const ANSWER_MAX_BYTES: usize = 4096;
-
-pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 /// Connects and logs in. `access.sentinel` is set if the server is a Sentinel that gets its primary's
 /// password. A refused password is then ignored, because a Sentinel often requires none.

@@ -15,8 +15,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::access::{Stream, open};
+use super::access::open;
 use super::dialect::Dialect;
+use crate::stream::Stream;
 
 /// The timeout for one round trip to the upstream. Applications wait for it, so it is short.
 pub(super) const ANSWER_MAX: Duration = Duration::from_millis(250);
