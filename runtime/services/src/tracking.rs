@@ -29,7 +29,7 @@ const TRACKED_MAX: usize = 64 * 1024;
 pub struct Tracking {
     group: GroupId,
     /// Whether any slave tracks individual keys. While no slave tracks anything, applying an entry only
-    /// checks this flag and that of `records`.
+    /// checks this flag and a similar flag in `records`.
     is_used: AtomicBool,
     readers: Mutex<Readers>,
     /// The names of changed keys, for slaves that track all keys of a namespace.

@@ -25,7 +25,8 @@ impl From<BadBytes> for RowError {
     }
 }
 
-/// Calls `work` with the rows, and converts its error to that of the store.
+/// Calls `work` with `rows` as [`AnyRows`]. If `work` fails, the [`RowError`] is converted to the store's own
+/// error type.
 pub fn erased<R: Rows, T>(
     rows: &R,
     work: impl FnOnce(&AnyRows<'_>) -> Result<T, RowError>,

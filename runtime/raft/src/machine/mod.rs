@@ -281,7 +281,7 @@ impl Machine {
     }
 
     /// Returns the tablet's role in standby replication, which decides whether it serves reads and writes.
-    /// Without a standby it is `Primary`.
+    /// The role is `Primary` in a cluster that was never paired with another cluster.
     pub fn mode(&self) -> Mode {
         self.standby.borrow().as_ref().map_or(Mode::Primary, |state| state.settings.mode)
     }

@@ -128,8 +128,8 @@ impl Group {
         }
     }
 
-    /// Returns the answers to the first of these reads and to those that follow it, until the values in the
-    /// replies reach `REPLIES_AT_ONCE_MAX_BYTES`. The caller passes the remaining reads again.
+    /// Answers the reads in order, and stops when the values in the replies reach
+    /// `REPLIES_AT_ONCE_MAX_BYTES`. The first read is always answered. The caller passes the rest again.
     pub(super) async fn answers(&self, reads: &[QueuedRead]) -> Vec<Answer> {
         let Some(mut until) = reads.iter().map(|read| read.until).max() else { return Vec::new() };
         let mut has_read = false;
@@ -239,8 +239,8 @@ impl Group {
             return self.confirm(Policy::ReadIndex.into()).await;
         }
         let term = self.check_lease().await?;
-        // The lease's clock stops while the host is suspended. Looking for a suspension after the lease check
-        // detects every one that could have affected that check. If the lease is in doubt, a quorum must
+        // The lease's clock stops while the host is suspended. This check comes after the lease check, so
+        // that it also sees a suspension during the lease check. If the lease is in doubt, a quorum must
         // confirm the leadership.
         let is_doubtful = self.standstill.is_possible_within(self.read_lease);
         if (is_doubtful && !mutant::is_active(Mutant::LeaseThroughStandstill)) || self.is_leaving() {

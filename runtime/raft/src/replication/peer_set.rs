@@ -26,8 +26,9 @@ pub fn patience(servers: usize) -> Duration {
 /// The peer set of a server. None of its sets contains the server itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerSet {
-    /// The servers that rely on this server's acknowledgements: those that share a tablet with it, and the
-    /// other voters of the meta group if it is one. In a small ring, all other servers.
+    /// The servers that rely on this server's acknowledgements. They are the servers that share a tablet with
+    /// this server. If this server votes in the meta group, the other voters count too. In a small ring, all
+    /// other servers count.
     pub partners: BTreeSet<NodeId>,
     /// The voters of the meta group.
     pub voters: BTreeSet<NodeId>,

@@ -25,8 +25,8 @@ const HOLD: Duration = Duration::from_millis(1);
 /// The state from which the proposer decides when to start an entry.
 pub struct BatchPacer {
     under_way: usize,
-    /// The number of writes for which the proposer waits until `hold_until`: those that were waiting when the
-    /// last entry finished, plus one for each write that it answered.
+    /// The proposer delays the next entry until this many writes are queued, or until `hold_until`. The
+    /// number is the queue's length when the last entry finished, plus the writes that this entry answered.
     expected: usize,
     hold_until: Instant,
 }

@@ -8,7 +8,7 @@
 //!
 //! *Invariant:* a group hibernates only when every member has agreed, except for learners of the meta group
 //! that are down. No election timer therefore runs while the leader is silent. A follower wakes if it misses
-//! beats, or if they come from another process than the one that asked it to hibernate.
+//! beats, or if the beats come from a new process, as they do after a restart of the leader.
 //!
 //! *Invariant:* a follower's agreement ends when its process restarts. Whenever a server reconnects, the
 //! leader therefore wakes the groups of which that server is a member (`node_port/mod.rs`).

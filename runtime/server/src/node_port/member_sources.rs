@@ -1,6 +1,6 @@
 //! Resolves the host names of the servers in the peer set, and passes their IP addresses to the listener. The
 //! listener reserves part of its connection limit for these addresses, so other clients cannot lock out a
-//! server, even one that has never connected before.
+//! server. This also protects a server's first connection.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

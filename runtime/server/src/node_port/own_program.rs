@@ -31,7 +31,7 @@ const READ_BYTES: usize = 256 * 1024;
 
 pub struct OwnProgram {
     meta: Arc<MetaGroup>,
-    /// The directory in which the host keeps its dkc executables, including those of earlier releases.
+    /// The directory with the host's dkc executables, of the present release and of earlier releases.
     kept: PathBuf,
     /// The digest, size and architecture, computed on first use.
     view: OnceCell<ProgramView>,

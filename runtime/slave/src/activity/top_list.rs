@@ -2,8 +2,8 @@
 //! requests.
 //!
 //! When the list is full, the half with the lowest weights is dropped, and those weights are forgotten. The
-//! result is therefore approximate. A key or client that is busy throughout a period normally stays in the
-//! list, but one that becomes busy late may be missed until the next period.
+//! result is therefore approximate. A key or client that is busy for a whole measuring period normally stays
+//! in the list. A key or client that becomes busy late in the period may appear only in the next period.
 
 use std::cmp::Reverse;
 

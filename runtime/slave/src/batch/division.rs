@@ -1,9 +1,9 @@
 //! Splits a batch when one of its commands cannot be completed within a run.
 //!
 //! A write that depends on memcached's `mg` or `gat` joins its batch on the assumption that the record is
-//! small, and is not a stale one that must be claimed. On a pair with an upstream, the batch also assumes
-//! that its keys can be fetched from there. The connection checks both before it executes the batch. If an
-//! assumption is wrong, it executes the batch in parts, one after the other.
+//! small, and that no reader has to claim the record for recomputing. On a pair with an upstream, the batch
+//! also assumes that its keys can be fetched from there. The connection checks both before it executes the
+//! batch. If an assumption is wrong, it executes the batch in parts, one after the other.
 
 use dkc_kv::{Command, Key};
 

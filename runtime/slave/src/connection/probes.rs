@@ -24,8 +24,8 @@ impl AdmitValue for SmallValues {
     }
 }
 
-/// Reads the records that [`PipelineBatch::probes`] lists, at most `reads_max` at a time. It tells the batch
-/// the size of each one that needs no claim, because it is absent, not stale, or already claimed by a reader.
+/// Reads the records that [`PipelineBatch::probes`] lists, at most `reads_max` at a time, and tells the batch
+/// their sizes. It omits a stale record that no reader has claimed for recomputing yet.
 /// Returns false if there was nothing to probe.
 pub(super) async fn probe<P: Protocol>(
     router: &Router,

@@ -100,7 +100,7 @@ impl Discovery {
             self.learn(&peers);
         }
         // Among the answers with the highest epoch, prefer an answer that reports a failover in progress. The
-        // Sentinel that leads the failover may be the only one that knows of it yet.
+        // other Sentinels may not have heard of the failover yet.
         let view = views.into_iter().min_by_key(|view| !view.is_failing_over);
         let view = view.ok_or_else(|| error.unwrap_or_default())?;
         self.accepted = Some((epoch, Instant::now()));
