@@ -8,7 +8,7 @@ for file in $(grep -l -a -e '--dir' /proc/[0-9]*/cmdline 2>/dev/null); do
   keeper=none
   [ ! -x "$dir/dkcd" ] || keeper=supervise
   if crontab -l 2>/dev/null | grep -q -F -e "$dir/dkcd"; then keeper=cron; fi
-  case $(cat "$process/cgroup" 2>/dev/null) in
+  in_container "$process" || case $(cat "$process/cgroup" 2>/dev/null) in
     *user@*"/dkcd@$2.service"*) keeper=user;;
     *"/dkcd@$2.service"*) keeper=system;;
   esac

@@ -12,6 +12,8 @@ use crate::operation::{self, world_error};
 use crate::session::Session;
 use crate::world::{Host, Input, STEP_LIMIT, Script};
 
+/// Shell script that prints the process, the service manager and the directory of a slave.
+const FIND: &str = concat!(include_str!("../world/in_container.sh"), include_str!("joined.sh"));
 /// Shell script that terminates the process `$1` and waits for it to exit.
 const END: &str =
     r#"kill "$1" && while [ -n "$(head -c 1 "/proc/$1/cmdline" 2>/dev/null)" ]; do sleep 1; done"#;
@@ -52,9 +54,7 @@ pub async fn process(
     node: &NodeName,
     identity: NodeUuid,
 ) -> Result<Option<Process>, CommandError> {
-    let found =
-        run(host, "find slave", include_str!("joined.sh"), &[&identity.to_string(), &node.to_string()])
-            .await?;
+    let found = run(host, "find slave", FIND, &[&identity.to_string(), &node.to_string()]).await?;
     let [pid, keeper, dir] = found.splitn(3, ' ').collect::<Vec<_>>()[..] else { return Ok(None) };
     let manager = match keeper {
         "system" => Some(ServiceManager::SystemdSystem),

@@ -41,8 +41,12 @@ const PROBE_LIMIT: Duration = Duration::from_secs(20);
 /// nodes of a busy host.
 const PROBE_LIMIT_PER_NODE: Duration = Duration::from_secs(1);
 
-const PROBE: &str =
-    concat!(include_str!("../world/alive.sh"), include_str!("root.sh"), include_str!("probe.sh"));
+const PROBE: &str = concat!(
+    include_str!("../world/alive.sh"),
+    include_str!("../world/in_container.sh"),
+    include_str!("root.sh"),
+    include_str!("probe.sh")
+);
 /// A script that prints one line for each program below root directory $1: its digest, and its versions as
 /// JSON.
 const PROGRAMS: &str = r#"for program in "$1"/bin/*/dkc; do

@@ -28,10 +28,10 @@ say user "$user"
 # `read` would get its first digit only.
 [ "$wanted" = kept ] || say first_port "$(cat /proc/sys/net/ipv4/ip_unprivileged_port_start 2>/dev/null)"
 
-# runs NAME...: whether a process has one of these names.
+# runs NAME...: whether a process of this host has one of these names.
 runs() {
   for file in /proc/[0-9]*/comm; do
-    { read -r comm < "$file"; } 2>/dev/null && case " $* " in *" $comm "*) return 0;; esac
+    { read -r comm < "$file"; } 2>/dev/null && case " $* " in *" $comm "*) in_container "${file%/comm}" || return 0;; esac
   done
   return 1
 }

@@ -47,6 +47,12 @@ fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_rev
     lab.on("h5", &["env", "-i", path, "sh", "/tmp/join.sh"]).ok().says("this machine is slave 1000000 of c0");
     serves(&lab, "h5");
     lab.sh("h5", "systemctl is-enabled dkcd@c0-slave1000000.service").ok();
+    // To this machine, h5 is a container. Its unit must not pass for a slave with the same name here.
+    let find =
+        [include_str!("../../src/world/in_container.sh"), include_str!("../../src/commands/joined.sh")];
+    let words = ["-c", &find.concat(), "sh", "another-uuid", "c0-slave1000000"];
+    let found = std::process::Command::new("sh").args(words).output().unwrap();
+    assert_eq!((found.status.code(), String::from_utf8_lossy(&found.stdout)), (Some(0), "".into()));
     lab.sh("h5", "stat -c %a /var/lib/dkc/c0-slave1000000/tls/node.pem").prints("600");
     lab.sh("h5", &format!("grep -rlF {text} /var/lib/dkc /root /var/log /etc 2>/dev/null; true")).prints("");
     lab.sh("admin", &format!("rm -f /root/script; grep -rlF {text} /root/inventory /root/state; true"))

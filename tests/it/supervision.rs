@@ -64,6 +64,12 @@ fn after_a_reboot_cron_begins_what_was_started_and_nothing_that_was_stopped() {
     let lab = Lab::up(1, &[]);
     lab.dkc("register host --accept-new 10.77.0.11").ok();
     lab.dkc("check").says("nodes do not restart after a reboot");
+    // A container's cron does not read the host's crontabs.
+    let contained =
+        "cp /bin/sleep /tmp/cron; setsid unshare --pid --fork /tmp/cron 600 </dev/null >/dev/null 2>&1 &
+until grep -qx cron /proc/[0-9]*/comm 2>/dev/null; do sleep 0.1; done";
+    lab.run(&["service", "root", "h1", "sh", "-c", contained]).ok();
+    lab.dkc("check").says("nodes do not restart after a reboot");
     lab.run(&["service", "root", "h1", "cron"]).ok();
     lab.dkc("check").never_says("nodes do not restart after").says("cron starts after a reboot");
     lab.sh("h1", "echo '0 4 * * * true' | crontab -u dkc -").ok();
