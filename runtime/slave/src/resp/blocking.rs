@@ -29,15 +29,18 @@ impl Resp {
         let until = blocking.timeout_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
 
         let with_last_entries = wait_for_new_entries(&mut blocking.operation);
+        // Fetch the keys before `$` is resolved. Otherwise the entries of a fetched stream would count as
+        // new.
+        if let Some(upstream) = &self.service.upstream {
+            let command = as_command(Operations::one(self.namespace.clone(), blocking.operation.clone()));
+            if let Some(error) = upstream.prepare(&[&command]).await.into_iter().find_map(Result::err) {
+                return self.fail(&error, output);
+            }
+        }
         if let Err(error) = self.fix_ends(&mut blocking.operation).await {
             return self.fail(&error, output);
         }
         let pop = as_command(Operations::one(self.namespace.clone(), blocking.operation.clone()));
-        if let Some(upstream) = &self.service.upstream
-            && let Some(error) = upstream.prepare(&[&pop]).await.into_iter().find_map(Result::err)
-        {
-            return self.fail(&error, output);
-        }
         if let Some(read) = with_last_entries {
             let outcome = self.write_through(as_command(Operations::one(self.namespace.clone(), read))).await;
             if !matches!(&outcome, Ok(Reply::Value(value)) if is_nothing(value)) {

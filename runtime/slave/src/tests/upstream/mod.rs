@@ -305,6 +305,17 @@ async fn a_database_that_the_upstream_lacks_is_empty_and_stays_apart() {
 }
 
 #[tokio::test]
+async fn a_blocking_read_of_new_entries_skips_the_entries_of_the_upstream() {
+    let server = Redis::start();
+    let mut there = Answers::new(server.connect().await);
+    assert_eq!(redis(&mut there, "XADD s 1-1 f old").await, "1-1");
+    let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Cluster).await;
+    let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    assert_eq!(redis(&mut here, "XREAD BLOCK 1 STREAMS s $").await, "*-1");
+    assert_eq!(redis(&mut here, "XREAD BLOCK 1 STREAMS s 0").await, "[[s [[1-1 [f old]]]]]");
+}
+
+#[tokio::test]
 async fn a_write_that_is_refused_leaves_the_old_value() {
     let server = Redis::start();
     let mut there = Answers::new(server.connect().await);
