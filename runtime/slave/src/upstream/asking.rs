@@ -22,10 +22,13 @@ impl Upstream {
         // If the upstream lacks the configured database, every key looks missing. Report an error instead, or
         // the slave could permanently stop fetching keys that exist in the intended database.
         let first = self.nodes.first_database();
-        let answers = if answers.is_ok() && self.has_database(first).await != Ok(true) {
-            Err(format!("it has no database {first}"))
-        } else {
-            answers
+        let answers = match answers {
+            Ok(answers) => match self.has_database(first).await {
+                Ok(true) => Ok(answers),
+                Ok(false) => Err(format!("it has no database {first}")),
+                Err(why) => Err(why),
+            },
+            Err(why) => Err(why),
         };
         let answers = match answers {
             Ok(answers) => answers,

@@ -3,8 +3,6 @@
 use std::net::SocketAddr;
 use std::process::{Child, Stdio};
 
-use dkc_cluster::config::UpstreamAccess;
-
 use super::*;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -105,7 +103,7 @@ async fn incremented(client: &mut Answers, key: &str) -> String {
     }
 }
 
-async fn slave_of(address: SocketAddr, access: UpstreamAccess) -> (Running, Answers) {
+pub(super) async fn slave_of(address: SocketAddr, access: UpstreamAccess) -> (Running, Answers) {
     let store = Store::at_time_of_day();
     let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
     let change = |pairs: &mut Vec<Pair>| {

@@ -5,7 +5,7 @@ mod failover;
 
 use std::sync::atomic::AtomicU64;
 
-use dkc_cluster::config::{Upstream, UpstreamWrites};
+use dkc_cluster::config::{Upstream, UpstreamAccess, UpstreamWrites};
 use dkc_cluster::control::UpstreamStatus;
 use futures::future::join_all;
 use tokio::net::TcpListener;
@@ -313,6 +313,22 @@ async fn a_blocking_read_of_new_entries_skips_the_entries_of_the_upstream() {
     let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     assert_eq!(redis(&mut here, "XREAD BLOCK 1 STREAMS s $").await, "*-1");
     assert_eq!(redis(&mut here, "XREAD BLOCK 1 STREAMS s 0").await, "[[s [[1-1 [f old]]]]]");
+}
+
+#[tokio::test]
+async fn a_failed_check_of_the_database_is_reported_with_its_own_reason() {
+    let server = Redis::start();
+    let mut there = Answers::new(server.connect().await);
+    // The slave sends `PING` when it checks a database, but not when it looks up a key.
+    for line in ["SELECT 1", "SET n 5", "ACL SETUSER default -ping"] {
+        assert_eq!(redis(&mut there, line).await, "+OK", "{line}");
+    }
+    let access = UpstreamAccess { database: Some(1), ..UpstreamAccess::default() };
+    let (_slave, mut here) = failover::slave_of(server.listen.parse().unwrap(), access).await;
+    let told = redis(&mut here, "INCR n").await;
+    assert!(told.contains("cannot be asked: NOPERM"), "{told}");
+    assert_eq!(redis(&mut there, "ACL SETUSER default +ping").await, "+OK");
+    assert_eq!(redis(&mut here, "INCR n").await, ":6");
 }
 
 #[tokio::test]
