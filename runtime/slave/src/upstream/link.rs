@@ -24,7 +24,7 @@ pub(super) const ANSWER_MAX: Duration = Duration::from_millis(250);
 /// The most concurrent exchanges with one upstream server. An *exchange* sends pipelined requests and reads
 /// their replies, on a connection of its own. A further exchange waits for its turn, and fails after
 /// [`ANSWER_MAX`].
-const EXCHANGES_MAX: usize = 8;
+pub(super) const EXCHANGES_MAX: usize = 8;
 /// The number of consecutive failures at which the circuit breaker opens, so that requests to this server
 /// fail at once for a while.
 const FAILURES_MAX: u32 = 3;

@@ -71,6 +71,9 @@ const SETTLED_LIFE: Duration = Duration::from_secs(60);
 /// The most keys in one round trip to the upstream. More keys are split over several round trips. Each server
 /// has at most eight at once, so this bounds the number of values in transit.
 const EXCHANGE_KEYS_MAX: usize = 16;
+/// The most keys that a connection fetches before it stores their values in the cluster. The memory budget
+/// does not cover fetched values, so their number must not grow with the number of keys in a command.
+const FETCHED_KEYS_MAX: usize = link::EXCHANGES_MAX * EXCHANGE_KEYS_MAX;
 /// A set with at least this TTL, or none, runs before the slave writes the key's mark, the hidden key that
 /// stops fetches from the upstream. Until then, only the existence of the new value keeps the old one from
 /// being copied in. The value must therefore not expire before the mark is written, even on a slow cluster.
@@ -305,9 +308,12 @@ impl Upstream {
             if unknown.is_empty() {
                 break;
             }
-            let absent = self.look_at(unknown, &mut to_mark, &mut brought).await;
-            let found = self.ask_all(absent, &mut to_mark, &mut brought).await;
-            unknown = self.store(found, &mut to_mark, &mut brought).await;
+            let mut absent = self.look_at(std::mem::take(&mut unknown), &mut to_mark, &mut brought).await;
+            while !absent.is_empty() {
+                let group = absent.split_off(absent.len().saturating_sub(FETCHED_KEYS_MAX));
+                let found = self.ask_all(group, &mut to_mark, &mut brought).await;
+                unknown.extend(self.store(found, &mut to_mark, &mut brought).await);
+            }
         }
         for wanted in unknown {
             let why = "others change the key at the same time, and it is not in the cluster yet; try again";

@@ -332,6 +332,39 @@ async fn a_failed_check_of_the_database_is_reported_with_its_own_reason() {
 }
 
 #[tokio::test]
+async fn a_command_with_many_keys_stores_fetched_values_before_it_fetches_more() {
+    const KEYS: u64 = 150;
+    const AT_ONCE_MAX: u64 = 128;
+    let server = Redis::start();
+    let mut there = Answers::new(server.connect().await);
+    let keys: Vec<String> = (0..KEYS).map(|n| format!("{{t}}k{n}")).collect();
+    assert_eq!(redis(&mut there, &format!("MSET {} v", keys.join(" v "))).await, "+OK");
+    let store = Store::at_time_of_day();
+    let (attempted, mut has_attempted) = watch::channel(false);
+    let (allow, is_allowed) = watch::channel(false);
+    // The servers put off storing the fetched values until the test has counted the lookups.
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| {
+        if matches!(request.command, Command::Write(Write::Operations(_))) && !*is_allowed.borrow() {
+            attempted.send_replace(true);
+            return Act::Answer(Answer::Busy);
+        }
+        store.carry_out(request, tablet)
+    };
+    let slave = start_on(script, Protocol::Redis, &server.listen, UpstreamWrites::Cluster).await;
+    let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    let counting = async {
+        tokio::time::timeout(LIMIT, has_attempted.changed()).await.expect("stores in time").unwrap();
+        let asked = status(&slave).await.asked;
+        allow.send_replace(true);
+        asked
+    };
+    let sent = format!("EXISTS {}", keys.join(" "));
+    let (told, asked) = tokio::join!(redis(&mut here, &sent), counting);
+    assert_eq!(told, format!(":{KEYS}"));
+    assert!(asked <= AT_ONCE_MAX, "{asked} values were held at once");
+}
+
+#[tokio::test]
 async fn a_write_that_is_refused_leaves_the_old_value() {
     let server = Redis::start();
     let mut there = Answers::new(server.connect().await);
