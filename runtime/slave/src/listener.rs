@@ -205,8 +205,12 @@ async fn enter_over_tls<P: Protocol>(
     place: Option<ConnectionResources>,
     noted: Arc<WaitState>,
 ) -> io::Result<()> {
+    let Some(place) = place else { return Ok(()) };
     // TLS buffers records of 16 KiB, so it reserves as much memory as a second connection.
-    let (Some(place), Some(_for_tls)) = (place, service.memory.connection()) else { return Ok(()) };
+    let Some(_for_tls) = service.memory.connection() else {
+        add(&service.traffic.counters.rejected_connections, 1);
+        return Ok(());
+    };
     service.timeouts.note(&noted, WaitReason::Login);
     stream.set_nodelay(true)?;
     let limited = |tls: &mut rustls::ServerConnection| tls.set_buffer_limit(Some(TLS_OUTPUT_MAX_BYTES));

@@ -196,6 +196,17 @@ async fn connections_without_the_password_do_not_keep_out_the_others() {
 }
 
 #[tokio::test]
+async fn a_connection_without_memory_for_tls_is_counted_as_rejected() {
+    // This budget covers the base reservation of one connection, but not a second one for TLS.
+    let slave = start_with(Parameters { slave_memory_bytes: 32 << 10, ..Parameters::default() }).await;
+    assert!(rest(TcpStream::connect(&slave.redis).await.unwrap()).await.is_empty());
+    let metrics = super::pairs::ask(&slave, &dkc_cluster::control::ControlRequest::Metrics).await;
+    assert!(format!("{metrics:?}").contains("\\ndkc_slave_rejected_connections_total 1\\n"), "{metrics:?}");
+    let mut without_tls = UnixStream::connect(&slave.socket).await.unwrap();
+    exchange(&mut without_tls, b"", "").await;
+}
+
+#[tokio::test]
 async fn a_new_password_closes_the_connections_that_have_shown_the_old_one() {
     let slave = start().await;
     let (mut old, mut here) =
