@@ -119,8 +119,8 @@ impl<P: Protocol> Listener<P> {
             }
             let source = accepted.source();
             let _counted = sources.count(source);
-            let open = service.traffic.connections();
-            let has_room = open < connections_max || sources.may_enter(source, open, connections_max).await;
+            let has_room = service.traffic.connections() < connections_max
+                || sources.may_enter(source, &service.traffic, connections_max).await;
             let (place, told) = match has_room.then(|| place_for(&service, source, connections_max)).flatten()
             {
                 Some((place, told)) => (Some(place), Some(told)),

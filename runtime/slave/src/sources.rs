@@ -16,6 +16,8 @@ use dkc_platform::socket_table::{ESTABLISHED, TABLES, address};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::statistics::Traffic;
+
 /// The minimum interval between reads of the kernel's tables. With many connections a read takes
 /// milliseconds.
 const READ_PAUSE: Duration = Duration::from_millis(200);
@@ -81,11 +83,12 @@ impl Sources {
         Some(UnixConnectionGuard { sources: self.clone(), user })
     }
 
-    /// Returns whether a new connection is accepted although `open`, the number of connections, has reached
+    /// Returns whether a new connection is accepted although the number of open connections has reached
     /// `connections_max`. That requires room in the reserve and a known local user with few connections.
-    pub async fn may_enter(&self, source: Source, open: u32, connections_max: u32) -> bool {
+    pub async fn may_enter(&self, source: Source, traffic: &Traffic, connections_max: u32) -> bool {
         let reserve = connections_max / RESERVE_PART;
-        if open >= connections_max.saturating_add(reserve) {
+        let has_room = || traffic.connections() < connections_max.saturating_add(reserve);
+        if !has_room() {
             return false;
         }
         let accepted = Instant::now();
@@ -114,7 +117,8 @@ impl Sources {
         let count = |user| {
             census.counts.get(&user).copied().unwrap_or(0) + self.unix.lock().get(&user).copied().unwrap_or(0)
         };
-        user.is_some_and(|user| count(user) <= (reserve / RESERVE_PART).max(1))
+        // Other connections may have filled the reserve while this one waited for the census.
+        has_room() && user.is_some_and(|user| count(user) <= (reserve / RESERVE_PART).max(1))
     }
 }
 
@@ -147,6 +151,19 @@ fn client_of(line: &str, listeners: &[SocketAddr]) -> Option<(SocketAddr, u32)> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_burst_of_connections_does_not_exceed_the_reserve() {
+        const CONNECTIONS_MAX: u32 = 16;
+        let (sources, traffic) = (&Arc::<Sources>::default(), &Traffic::default());
+        let _open: Vec<_> = (0..CONNECTIONS_MAX).map(|_| traffic.connection()).collect();
+        let burst = (0..10).map(Source::User).map(|source| async move {
+            let _counted = sources.count(source);
+            sources.may_enter(source, traffic, CONNECTIONS_MAX).await.then(|| traffic.connection())
+        });
+        let _accepted = futures::future::join_all(burst).await;
+        assert_eq!(traffic.connections(), CONNECTIONS_MAX + CONNECTIONS_MAX / RESERVE_PART);
+    }
 
     #[test]
     fn the_kernels_table_tells_whose_a_connection_is() {
