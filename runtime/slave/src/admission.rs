@@ -233,6 +233,19 @@ mod tests {
     }
 
     #[test]
+    fn unlocking_a_database_with_its_old_password_counts_as_an_old_login() {
+        let (traffic, own) = (Arc::<Traffic>::default(), pair("a", None));
+        let rotating =
+            Pair { old_password_sha256: Some(PasswordHash::of(b"old")), ..pair("a-1", Some(b"new")) };
+        let credentials = Credentials::new(&own, Databases::of(&own, &[rotating]));
+        let (mut admission, _) = Admission::new(&credentials, &traffic, None, 8);
+        assert!(admission.unlock(USER, b"new") && !admission.unlock(USER, b"wrong"));
+        assert_eq!(credentials.old_logins(), 0);
+        assert!(admission.unlock(USER, b"old"));
+        assert_eq!(credentials.old_logins(), 1);
+    }
+
+    #[test]
     fn dropping_the_old_password_of_a_database_closes_only_the_connections_that_need_it() {
         let (traffic, own) = (Arc::<Traffic>::default(), pair("a", None));
         let databases = |other: Pair| Databases::of(&own, &[other]);

@@ -125,6 +125,7 @@ impl Credentials {
         if !presented.others.contains(&password) {
             presented.others.push(password);
         }
+        self.old_logins.fetch_add(u64::from(state.databases.is_old(&password)), Ordering::Relaxed);
         state.register(login, &mut presented);
         true
     }
@@ -171,7 +172,8 @@ impl Credentials {
         self.state.lock().logins.iter().filter_map(Weak::upgrade).filter(has_one).count()
     }
 
-    /// Returns the number of logins with an old password since the pair was opened.
+    /// Returns the number of logins with an old password since the pair was opened. Unlocking another
+    /// database counts as a login.
     pub fn old_logins(&self) -> u64 {
         self.old_logins.load(Ordering::Relaxed)
     }

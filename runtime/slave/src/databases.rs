@@ -20,6 +20,8 @@ struct Database {
     namespace: Namespace,
     /// Any one of these passwords unlocks the database. Empty if no password is needed.
     passwords: Vec<PasswordHash>,
+    /// The subset of `passwords` that stays valid when all rotations have ended.
+    current_passwords: Vec<PasswordHash>,
 }
 
 /// Returns the namespace of a database, or a Redis error if the derived name is invalid.
@@ -41,8 +43,10 @@ impl Databases {
             // is different, because its directory may be closed to that user.
             let is_port = |other: &Pair| other.password_sha256.is_none() && !other.listen.starts_with('/');
             let is_open = pair.password_sha256.is_none() && pairs().any(is_port);
-            let passwords = pairs().filter(|_| !is_open).flat_map(Pair::passwords);
-            Some(Database { passwords: passwords.collect(), namespace })
+            let passwords = pairs().filter(|_| !is_open).flat_map(Pair::passwords).collect();
+            let current_passwords =
+                pairs().filter(|_| !is_open).filter_map(|other| other.password_sha256).collect();
+            Some(Database { namespace, passwords, current_passwords })
         };
         Databases((1..DATABASES).filter_map(database).collect())
     }
@@ -74,6 +78,13 @@ impl Databases {
     /// Returns whether the password unlocks any of the databases.
     pub fn have(&self, password: &PasswordHash) -> bool {
         self.0.iter().any(|database| database.passwords.contains(password))
+    }
+
+    /// Returns whether the password unlocks a database only until a rotation ends.
+    pub fn is_old(&self, password: &PasswordHash) -> bool {
+        self.0.iter().any(|database| {
+            database.passwords.contains(password) && !database.current_passwords.contains(password)
+        })
     }
 }
 
