@@ -7,7 +7,8 @@
 //! written lazily, so a power cut loses the last seconds of them.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use dkc_base::ids::NodeUuid;
 use dkc_base::mutant;
@@ -34,9 +35,13 @@ pub struct LineageStore {
     directory: PathBuf,
     lineage: Mutex<Lineage>,
     /// Whether reports from other servers have changed the lineage since the file was written.
-    is_behind: AtomicBool,
+    is_behind: Arc<AtomicBool>,
+    /// The number of new runs that other servers have reported to this process.
+    runs_heard: AtomicU64,
+    /// How many of `runs_heard` need no further wait, because they were written or the disk was full.
+    runs_written: AtomicU64,
     /// Serialises writes of the file, so that an older version cannot replace a newer one.
-    turn: tokio::sync::Mutex<()>,
+    turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl LineageStore {
@@ -57,12 +62,18 @@ impl LineageStore {
             }
             Err(error) => return Err(failed(error)),
         }
-        Ok(LineageStore {
+        Ok(LineageStore::new(directory, lineage))
+    }
+
+    fn new(directory: &Path, lineage: Lineage) -> LineageStore {
+        LineageStore {
             directory: directory.into(),
             lineage: Mutex::new(lineage),
-            is_behind: AtomicBool::new(false),
-            turn: tokio::sync::Mutex::new(()),
-        })
+            is_behind: Arc::default(),
+            runs_heard: AtomicU64::new(0),
+            runs_written: AtomicU64::new(0),
+            turn: Arc::default(),
+        }
     }
 
     /// Builds the report of this server's runs and log end for another server.
@@ -76,16 +87,19 @@ impl LineageStore {
     }
 
     /// Records another server's report of its runs (starts) and log end. If that server has started a new
-    /// run, the file is written before this returns. Returns the record of that server from before the
-    /// report.
+    /// run, the file is written before this returns, even if the report repeats an unanswered one. Returns
+    /// the record of that server from before the report.
     pub async fn hear(&self, node: NodeUuid, told: &LineageReport) -> Option<RunMark> {
-        let (before, heard) = {
+        let (before, runs_heard) = {
             let mut lineage = self.lineage.lock();
-            (lineage.remembered(node), lineage.hear(node, told))
+            let (before, heard) = (lineage.remembered(node), lineage.hear(node, told));
+            self.is_behind.fetch_or(heard != ReportOutcome::Nothing, Ordering::Relaxed);
+            self.runs_heard.fetch_add(u64::from(heard == ReportOutcome::NewRun), Ordering::Relaxed);
+            (before, self.runs_heard.load(Ordering::Relaxed))
         };
-        self.is_behind.fetch_or(heard != ReportOutcome::Nothing, Ordering::Relaxed);
-        if heard == ReportOutcome::NewRun {
+        if self.runs_written.load(Ordering::Relaxed) < runs_heard {
             self.persist().await;
+            self.runs_written.fetch_max(runs_heard, Ordering::Relaxed);
         }
         before
     }
@@ -100,19 +114,62 @@ impl LineageStore {
     /// `retain` alone causes no write. On a full disk, the next call retries. Any other error ends the
     /// process.
     pub async fn persist(&self) {
-        let _turn = self.turn.lock().await;
+        let turn = self.turn.clone().lock_owned().await;
         if !self.is_behind.swap(false, Ordering::Relaxed) || mutant::is_active(Mutant::OthersForgotten) {
             return;
         }
         let (directory, text) = (self.directory.clone(), self.lineage.lock().render());
-        let writing = dkc_platform::task::spawn_blocking(move || lineage_file::write(&directory, &text));
-        match writing.await.unwrap_or_else(|error| panic!("writing ended without a result: {error}")) {
-            Ok(()) => {}
-            Err(error) if is_disk_full(&error) => {
-                self.is_behind.store(true, Ordering::Relaxed);
-                tracing::warn!(%error, "what other servers told is not recorded; will retry");
+        let is_behind = self.is_behind.clone();
+        // The blocking task holds the lock and handles the error, because it keeps running if this future is
+        // dropped. That happens when the connection of the reporting server closes.
+        let writing = dkc_platform::task::spawn_blocking(move || {
+            match lineage_file::write(&directory, &text) {
+                Ok(()) => {}
+                Err(error) if is_disk_full(&error) => {
+                    is_behind.store(true, Ordering::Relaxed);
+                    tracing::warn!(%error, "what other servers told is not recorded; will retry");
+                }
+                Err(error) => {
+                    dkc_platform::fatal::disk(&format_args!("the lineage cannot be written: {error}"))
+                }
             }
-            Err(error) => dkc_platform::fatal::disk(&format_args!("the lineage cannot be written: {error}")),
-        }
+            drop(turn);
+        });
+        writing.await.unwrap_or_else(|error| panic!("writing ended without a result: {error}"));
+    }
+}
+
+#[cfg(all(test, not(feature = "simulation")))]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_repeated_report_of_a_new_run_is_answered_only_after_the_write() {
+        let name = format!("dkc-lineage-{}", dkc_platform::random::unique_u64());
+        let directory = std::env::temp_dir().join(name);
+        std::fs::create_dir(&directory).unwrap();
+        let store = LineageStore::new(&directory, Lineage::default());
+        let (node, mut other) = (NodeUuid(uuid::Uuid::from_u128(2)), Lineage::default());
+        other.begin(7, LogEnd(0));
+        let report = other.tell(LogEnd(10));
+
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        runtime.block_on(async {
+            // The write cannot start while this task occupies the only blocking thread.
+            let (resume, resumed) = std::sync::mpsc::channel::<()>();
+            let _stall = dkc_platform::task::spawn_blocking(move || resumed.recv());
+            // The first report is dropped unanswered, as it is when its connection closes.
+            assert!(store.hear(node, &report).now_or_never().is_none());
+            let mut repeated = Box::pin(store.hear(node, &report));
+            assert!(repeated.as_mut().now_or_never().is_none(), "answered before the write");
+            drop(resume);
+            repeated.await;
+            assert_eq!(lineage_file::read(&directory).unwrap(), Some(store.lineage.lock().render()));
+            let further = other.tell(LogEnd(20));
+            assert!(store.hear(node, &further).now_or_never().is_some(), "a log end is written lazily");
+        });
+        std::fs::remove_dir_all(&directory).unwrap();
     }
 }
