@@ -30,15 +30,30 @@ pub struct EntryClock {
     raft: Raft,
     clock: Arc<AgreedClock>,
     is_known: AtomicBool,
-    /// The deadline until which the leader holds back writes while it waits for a majority of the voters to
-    /// report their time of day. It is set when the leader first finds that majority missing, and is never
-    /// cleared, so a later term does not wait again.
-    until: Mutex<Option<Instant>>,
+    wait: Mutex<MajorityWait>,
+}
+
+/// The time for which a leader holds back writes while a majority of the voters has not reported its time of
+/// day. Each term has its own wait, because the voters that elected this leader may have only just connected.
+#[derive(Default)]
+struct MajorityWait {
+    term: u64,
+    until: Option<Instant>,
+}
+
+impl MajorityWait {
+    /// Returns whether `ASKED_MAX` has passed since the first call in this term.
+    fn is_over(&mut self, term: u64, now: Instant) -> bool {
+        if self.term != term {
+            *self = MajorityWait { term, until: None };
+        }
+        now >= *self.until.get_or_insert(now + ASKED_MAX)
+    }
 }
 
 impl EntryClock {
     pub fn new(node: NodeId, raft: Raft, clock: Arc<AgreedClock>) -> EntryClock {
-        EntryClock { node, raft, clock, is_known: AtomicBool::new(false), until: Mutex::default() }
+        EntryClock { node, raft, clock, is_known: AtomicBool::new(false), wait: Mutex::default() }
     }
 
     pub fn now_ms(&self) -> u64 {
@@ -61,8 +76,8 @@ impl EntryClock {
         if !self.raft.is_leader() {
             return mutant::is_active(Mutant::TimeOfCandidate);
         }
-        let now = Instant::now();
-        let is_known = self.is_majority_asked() || now >= *self.until.lock().get_or_insert(now + ASKED_MAX);
+        let term = self.raft.metrics().borrow_watched().current_term;
+        let is_known = self.is_majority_asked() || self.wait.lock().is_over(term, Instant::now());
         self.is_known.store(is_known, Ordering::Relaxed);
         is_known
     }
@@ -70,5 +85,20 @@ impl EntryClock {
     fn is_majority_asked(&self) -> bool {
         let voters = self.raft.metrics().borrow_watched().membership_config.voter_ids().map(NodeId).collect();
         self.clock.has_heard_majority(self.node, &voters)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_from_an_earlier_term_does_not_count() {
+        let (mut wait, began) = (MajorityWait::default(), Instant::now());
+        assert!(!wait.is_over(1, began));
+        let later = began + ASKED_MAX * 10;
+        assert!(!wait.is_over(3, later));
+        assert!(!wait.is_over(3, later + ASKED_MAX / 2));
+        assert!(wait.is_over(3, later + ASKED_MAX));
     }
 }
