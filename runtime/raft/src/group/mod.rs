@@ -15,6 +15,8 @@ pub(crate) mod repair_state;
 mod space;
 mod splitting;
 mod succession;
+#[cfg(test)]
+mod tests;
 mod unlogged_check;
 mod write_queue;
 
@@ -79,6 +81,10 @@ const APPEND_ENTRIES_MAX: u64 = 1024;
 /// [`Group::is_deserted`] reports a leader as cut off if no quorum has answered it for this many lease
 /// periods. Voters that still form a quorum elect a new leader much sooner.
 const DESERTED_LEASES: u32 = 20;
+
+/// How long [`Group::propose_meta`] waits for a commit beyond its timeout. The margin lets a late proposal
+/// finish, and lets a leader without a lease report that it has certainly appended nothing.
+const COMMIT_MARGIN: Duration = Duration::from_secs(1);
 
 /// The resources and settings that all groups of a node share.
 #[derive(Clone)]
@@ -375,7 +381,8 @@ impl Group {
     }
 
     /// Proposes a command to the meta group and returns its reply. Fails unless this node is the leader.
-    /// `timeout` limits only the wait for the leader's lease, not the wait for the commit.
+    /// `timeout` limits the wait for the leader's lease. If the command is not applied `COMMIT_MARGIN` after
+    /// that limit, the result is `Unknown`.
     pub async fn propose_meta(
         &self,
         command: &MetaCommand,
@@ -383,7 +390,9 @@ impl Group {
     ) -> Result<MetaReply, ProposeError> {
         self.hibernation.touch();
         let proposal = Proposal(Bytes::from(command.encode()));
-        match propose(&self.raft, proposal, Instant::now() + timeout).await? {
+        let until = Instant::now() + timeout;
+        let proposing = tokio::time::timeout_at(until + COMMIT_MARGIN, propose(&self.raft, proposal, until));
+        match proposing.await.unwrap_or(Err(ProposeError::Unknown))? {
             ApplyOutcome::Meta(reply) => Ok(reply),
             other => panic!("unexpected outcome of a meta command: {other:?}"),
         }

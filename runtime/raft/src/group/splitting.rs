@@ -36,6 +36,7 @@ impl Group {
         dkc_platform::simulation::disk::fill_now_and_then();
         // After a failure the split fence stays closed, and keeps blocking reads of the child's slots,
         // because this or an earlier attempt may be in the log. The next successful attempt opens it.
+        // The wait for the commit has no timeout, because nothing would open the fence after a late commit.
         match propose(&self.raft, Proposal(split.encode()), Instant::now() + timeout).await {
             Ok(ApplyOutcome::Split) => *self.splitting.first_slot.lock() = None,
             Ok(_) => return Err(failed("its leader has stopped".into())),
