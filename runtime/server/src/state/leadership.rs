@@ -7,7 +7,7 @@
 //! restart would find that all others still decline, and would have no successor.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
@@ -44,15 +44,37 @@ const STEADY_MIN: Duration = Duration::from_secs(2);
 /// If no stop follows [`Leadership::prepare_stop`] within this time, the server accepts leadership again.
 const PREPARED_MAX: Duration = Duration::from_secs(30);
 
+/// Numbers the requests to stop or to prepare a stop. The server counts as stopping until the latest request
+/// has expired, so the timer of an earlier request cannot cut a later one short.
+#[derive(Default)]
+struct StopRequests {
+    latest: AtomicU64,
+    expired: AtomicU64,
+}
+
+impl StopRequests {
+    /// Records a request and returns its number.
+    fn begin(&self) -> u64 {
+        self.latest.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    fn expire(&self, request: u64) {
+        self.expired.fetch_max(request, Ordering::Relaxed);
+    }
+
+    fn is_pending(&self) -> bool {
+        self.expired.load(Ordering::Relaxed) < self.latest.load(Ordering::Relaxed)
+    }
+}
+
 pub struct Leadership {
     node: NodeId,
     ring: Arc<KnownRing>,
     liveness: Arc<Liveness>,
     replicas: Arc<Replicas>,
     disk: Arc<Disk>,
-    is_stopping: AtomicBool,
-    /// Becomes true when the node is really asked to stop. `is_stopping` is also set when a stop is only
-    /// prepared.
+    stops: StopRequests,
+    /// Becomes true when the node is really asked to stop. `stops` also counts a stop that is only prepared.
     stopped: watch::Receiver<bool>,
 }
 
@@ -70,13 +92,13 @@ impl Leadership {
             liveness,
             replicas,
             disk,
-            is_stopping: AtomicBool::new(false),
+            stops: StopRequests::default(),
             stopped,
         }
     }
 
     pub fn is_stopping(&self) -> bool {
-        self.is_stopping.load(Ordering::Relaxed)
+        self.stops.is_pending()
     }
 
     /// Returns whether this server accepts leadership. It does not while it is stopping or its disk is full.
@@ -139,15 +161,16 @@ impl Leadership {
             && group.caught_up(LAG_MAX_ENTRIES).contains(&node)
     }
 
-    /// Transfers all leadership in preparation for a stop. If no stop follows within `PREPARED_MAX`, this
-    /// server accepts leadership again.
+    /// Transfers all leadership in preparation for a stop. If no stop follows within `PREPARED_MAX` of the
+    /// latest call, this server accepts leadership again.
     pub async fn prepare_stop(self: &Arc<Self>) {
-        self.transfer_all().await;
+        let request = self.stops.begin();
+        self.decline_and_transfer().await;
         let leadership = self.clone();
         dkc_platform::task::spawn(async move {
             tokio::time::sleep(PREPARED_MAX).await;
             if !*leadership.stopped.borrow() {
-                leadership.is_stopping.store(false, Ordering::Relaxed);
+                leadership.stops.expire(request);
             }
         });
     }
@@ -156,7 +179,11 @@ impl Leadership {
     /// Returns once other servers lead all its groups, once none of the remaining groups has a possible
     /// successor, or after `TRANSFER_ALL_MAX`.
     pub async fn transfer_all(&self) {
-        self.is_stopping.store(true, Ordering::Relaxed);
+        self.stops.begin();
+        self.decline_and_transfer().await;
+    }
+
+    async fn decline_and_transfer(&self) {
         self.decline().await;
         let until = Instant::now() + TRANSFER_ALL_MAX;
         // Wait only for the groups that this server leads now, until each is known to have another leader.
@@ -216,5 +243,23 @@ impl Leadership {
             .filter(|node| *node != self.node && self.can_lead(group, *node))
             .collect();
         able.get(turn % able.len().max(1)).copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_timer_of_an_earlier_prepared_stop_does_not_end_a_later_one() {
+        let stops = StopRequests::default();
+        assert!(!stops.is_pending());
+        let (first, second) = (stops.begin(), stops.begin());
+        stops.expire(first);
+        assert!(stops.is_pending());
+        stops.expire(second);
+        assert!(!stops.is_pending());
+        stops.begin();
+        assert!(stops.is_pending());
     }
 }
