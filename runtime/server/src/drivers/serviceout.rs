@@ -8,8 +8,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_cluster::meta::{MemberChange, MetaCommand};
+use dkc_base::ids::NodeId;
+use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply};
 use dkc_platform::clock::grid;
+use dkc_raft::ProposeError;
 
 use crate::state::liveness::Liveness;
 use crate::state::local_node::LocalNode;
@@ -34,9 +36,41 @@ pub async fn take_out_the_overdue(local: Arc<LocalNode>, meta: Arc<MetaGroup>, l
             continue;
         };
         let change = MetaCommand::Change { operation: None, change: MemberChange::ServiceOut { node } };
-        match meta.propose_here(&change, PROPOSE_MAX).await {
-            Ok(reply) => tracing::warn!(%node, after_ms, ?reply, "silent server taken out of service"),
-            Err(error) => tracing::debug!(%node, ?error, "silent server not taken out; will retry"),
-        }
+        log_outcome(node, after_ms, meta.propose_here(&change, PROPOSE_MAX).await);
+    }
+}
+
+/// Logs the outcome of a proposal. The meta group refuses it if another change has begun in the meantime.
+fn log_outcome(node: NodeId, after_ms: u64, outcome: Result<MetaReply, ProposeError>) {
+    match outcome {
+        Ok(MetaReply::Refused(why)) => tracing::info!(%node, %why, "silent server not taken out; will retry"),
+        Ok(reply) => tracing::warn!(%node, after_ms, ?reply, "silent server taken out of service"),
+        Err(error) => tracing::debug!(%node, ?error, "silent server not taken out; will retry"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use dkc_cluster::meta::MetaRefusal;
+
+    use super::*;
+
+    fn logged(reply: MetaReply) -> String {
+        let (mut reader, writer) = std::io::pipe().unwrap();
+        let subscriber = tracing_subscriber::fmt().with_writer(std::sync::Mutex::new(writer)).finish();
+        tracing::subscriber::with_default(subscriber, || log_outcome(NodeId(2), 1_000, Ok(reply)));
+        let mut text = String::new();
+        reader.read_to_string(&mut text).unwrap();
+        text
+    }
+
+    #[test]
+    fn a_refusal_is_not_logged_as_a_success() {
+        let refused = logged(MetaReply::Refused(MetaRefusal::NotFounded));
+        assert!(refused.contains("not taken out") && !refused.contains("taken out of service"), "{refused}");
+        let done = logged(MetaReply::Done);
+        assert!(done.contains("taken out of service"), "{done}");
     }
 }
