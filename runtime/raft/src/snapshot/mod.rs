@@ -161,12 +161,17 @@ pub async fn send(
     let mut end = vec![step::END];
     end.extend_from_slice(&chunks.to_be_bytes());
     match ask(client, group, end.into(), INSTALL_MAX).await? {
-        Some(vote) => {
-            under_way.taken();
-            Ok(SnapshotResponse::new(vote))
-        }
+        Some(answered) => Ok(finish(&under_way, vote, answered)),
         None => Err(broken("the receiver did not confirm the snapshot")),
     }
+}
+
+/// Handles the receiver's final reply. A vote other than the sender's own means that it refused the snapshot.
+fn finish(under_way: &SnapshotSend, own: Vote, answered: Vote) -> SnapshotResponse<Types> {
+    if answered == own {
+        under_way.taken();
+    }
+    SnapshotResponse::new(answered)
 }
 
 async fn send_chunks(
@@ -241,6 +246,16 @@ mod tests {
         let want = want
             .map(|rows| rows.iter().map(|(r, v)| (Bytes::from_static(r), Bytes::from_static(v))).collect());
         assert_eq!(rows, want);
+    }
+
+    #[test]
+    fn a_refused_snapshot_does_not_count_as_installed() {
+        let (sending, group, to) = (SnapshotSends::new(1), GroupId(1), NodeId(2));
+        let (own, higher) = (Vote::new_committed(1, 1), Vote::new_committed(2, 3));
+        assert_eq!(finish(&sending.begin(group, to, 7, 0), own, higher).vote, higher);
+        assert_eq!(sending.covered(group, to), None);
+        assert_eq!(finish(&sending.begin(group, to, 9, 0), own, own).vote, own);
+        assert_eq!(sending.covered(group, to), Some(9));
     }
 
     #[test]
