@@ -159,6 +159,7 @@ impl Liveness {
     /// in the peer set, this server also connects to it without waiting for the reconnect backoff. Returns
     /// whether `node` is in the peer set and that outgoing connection is open.
     pub async fn has_come_back(&self, node: NodeId) -> bool {
+        // If the peer has only reconnected and is still stopping, it refuses a leadership transfer itself.
         self.draining.lock().remove(&node);
         let Some(link) = self.transport.link(node).filter(|_| self.is_watched(node)) else { return false };
         link.client_now().await.is_ok()

@@ -71,7 +71,8 @@ impl MetaGroup {
     /// Returns the agreed time, which decides whether a join token is valid. Returns `None` until this server
     /// has read the clocks of at least half of the meta group's voters (rounded down), not counting its own.
     /// On a voter, these and its own clock are a majority. The aim is that one wrong clock can neither expire
-    /// a token nor prolong it.
+    /// a token nor prolong it. A learner counts its own clock too, because the median then has as many clocks
+    /// as on a voter.
     pub fn agreed_now_ms(&self) -> Option<u64> {
         let is_agreed = self.group.clock.has_heard_majority(self.node, &self.group.voters());
         (is_agreed || mutant::is_active(Mutant::TokensByOneClock)).then(|| self.group.clock.now_ms())
