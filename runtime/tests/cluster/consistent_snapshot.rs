@@ -38,3 +38,27 @@ fn servers_keep_their_parts_while_a_backup_reads_another_server() {
         assert!(is_kept(part), "{part:?} was replaced");
     }
 }
+
+#[test]
+fn a_refused_backup_releases_its_own_parts() {
+    let mut lab = Lab::founded(1, 1, |_| {});
+    lab.wait_for_leaders();
+    let ControlReply::Cut { id, parts, .. } = lab.servers[0].ask(&ControlRequest::Cut { id: 1 }) else {
+        panic!("no snapshot was taken");
+    };
+    // The new server has no part of the first snapshot, so it accepts the second one.
+    let new = lab.join(0);
+    let (founder, newcomer) = (&lab.servers[0], &lab.servers[new]);
+    wait_for("the new server is in its own ring map", || {
+        let reply = newcomer.ask(&ControlRequest::Ring);
+        matches!(reply, ControlReply::Ring(Some(ring)) if ring.nodes.len() == 2)
+    });
+    let page = founder.ask(&ControlRequest::CutPage { id, tablet: parts[0].tablet, cursor: None });
+    assert!(matches!(page, ControlReply::CutPage(Some(_))), "{page:?}");
+    let refusal = format!("{:?}", newcomer.ask(&ControlRequest::Cut { id: 2 }));
+    assert!(refusal.contains("another backup of this cluster runs"), "{refusal}");
+
+    assert_eq!(founder.ask(&ControlRequest::EndCut { id }), ControlReply::Ok);
+    let third = newcomer.ask(&ControlRequest::Cut { id: 3 });
+    assert!(matches!(third, ControlReply::Cut { .. }), "{third:?}");
+}
