@@ -26,7 +26,7 @@ fn newest_journal(here: &Here) -> Option<(PathBuf, u64)> {
 
 /// Steps that the newest operation has written down as done, and all of its plan; `None` while it has written
 /// nothing.
-fn steps(here: &Here) -> Option<(PathBuf, usize, usize)> {
+pub fn steps(here: &Here) -> Option<(PathBuf, usize, usize)> {
     let (newest, _) = newest_journal(here)?;
     let text = std::fs::read_to_string(&newest).ok()?;
     let mut lines = text.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());

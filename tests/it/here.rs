@@ -3,14 +3,18 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use crate::support::cluster::PACE;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
 use crate::support::terminal::Terminal;
+use crate::support::{Ran, wait_for};
 use crate::transcripts::Stage;
 
 /// The longest that [`talk`] waits for a part of the answer.
@@ -94,6 +98,37 @@ impl Here {
         self.stage.state().join("data").display().to_string()
     }
 
+    /// Returns the directory of a node on the first host, such as `c0-0` or `c0-slave0`.
+    pub fn dir(&self, node: &str) -> PathBuf {
+        Path::new(&self.data()).join(node)
+    }
+
+    /// Registers 127.0.0.2 as another host on this machine, and returns its data directory.
+    #[track_caller]
+    pub fn register_second_host(&self) -> PathBuf {
+        self.ok(&format!("register host --local --data-dir {} 127.0.0.2", self.second_data()));
+        self.second_data().into()
+    }
+
+    fn second_data(&self) -> String {
+        format!("{}-2", self.data())
+    }
+
+    /// Kills the daemon of a node as a crash does. Its supervisor keeps running.
+    #[track_caller]
+    pub fn crash(&self, node: &str) {
+        let lock = std::fs::read_to_string(self.dir(node).join("run/daemon.lock")).expect("a lock file");
+        let pid = lock.lines().next().and_then(|line| line.trim().parse().ok()).expect("a process id");
+        kill(Pid::from_raw(pid), Signal::SIGKILL).expect("the daemon runs");
+    }
+
+    #[track_caller]
+    pub fn wait_until_running(&self) {
+        wait_for("c0: running", Duration::from_secs(60), || {
+            (self.dkc("status cluster -n c0 --short").stdout.trim() == "c0: running").then_some(())
+        });
+    }
+
     pub fn prompt(&self) -> Terminal {
         let mut terminal = self.terminal(&[]);
         terminal.expect("(dkc");
@@ -112,6 +147,11 @@ impl Here {
     pub fn run(&self, line: &str) -> Output {
         let words = shlex::split(line).expect("words");
         self.stage.program().args(words).output().expect("the program runs")
+    }
+
+    /// Runs a command, and returns its result in the same form as a lab does.
+    pub fn dkc(&self, line: &str) -> Ran {
+        Ran::of(format!("dkc {line}"), &self.run(line))
     }
 
     /// What it said, after it ended as wanted.
@@ -146,7 +186,8 @@ impl Drop for Here {
         self.run("stop cluster -n c0 --yes --confirm c0");
         let program = format!("{}/c0-0/dkcd", self.data());
         // Servers and slaves, also those of other clusters.
-        let nodes = std::fs::read_dir(self.data()).into_iter().flatten().flatten();
+        let nodes =
+            [self.data(), self.second_data()].into_iter().flat_map(std::fs::read_dir).flatten().flatten();
         for node in nodes.filter(|node| node.path().join("node.yaml").exists()) {
             let _ = Command::new(&program).arg("stop").arg("--dir").arg(node.path()).output();
         }
