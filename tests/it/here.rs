@@ -1,8 +1,6 @@
 //! A cluster of servers on this very machine, made with the same commands that a person types. Nothing of it
 //! is left when the handle is dropped.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -13,12 +11,10 @@ use nix::unistd::Pid;
 use crate::support::cluster::PACE;
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
+pub use crate::support::talk;
 use crate::support::terminal::Terminal;
 use crate::support::{Ran, wait_for};
 use crate::transcripts::Stage;
-
-/// The longest that [`talk`] waits for a part of the answer.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
 
 /// An inventory whose nodes run on this machine, below the stage's directory.
 pub struct Here {
@@ -168,17 +164,6 @@ impl Here {
     pub fn ok(&self, line: &str) -> String {
         self.exits(line, 0)
     }
-}
-
-/// Sends text to a loopback port, and returns everything that arrives until the other side closes.
-#[track_caller]
-pub fn talk(port: u16, text: &str) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the pair listens");
-    stream.set_read_timeout(Some(ANSWER_MAX)).expect("a limit");
-    stream.write_all(text.as_bytes()).expect("the request is sent");
-    let mut said = String::new();
-    stream.read_to_string(&mut said).expect("an answer");
-    said
 }
 
 impl Drop for Here {

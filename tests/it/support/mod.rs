@@ -12,8 +12,24 @@ pub mod shared;
 pub mod terminal;
 pub mod writer;
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::process::Output;
 use std::time::{Duration, Instant};
+
+/// The longest that [`talk`] waits for a part of the answer.
+const ANSWER_MAX: Duration = Duration::from_secs(60);
+
+/// Sends text to a loopback port, and returns everything that arrives until the other side closes.
+#[track_caller]
+pub fn talk(port: u16, text: &str) -> String {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the pair listens");
+    stream.set_read_timeout(Some(ANSWER_MAX)).expect("a limit");
+    stream.write_all(text.as_bytes()).expect("the request is sent");
+    let mut said = String::new();
+    stream.read_to_string(&mut said).expect("an answer");
+    said
+}
 
 /// Waits until `ask` answers something; the limit is generous because two cores may carry several tests.
 pub fn wait_for<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) -> T {

@@ -1,8 +1,16 @@
 //! An application that writes through a slave, numbers every write and notes each that was acknowledged; and
-//! the question afterwards whether all of them are there.
+//! the question afterwards whether all of them are there. The functions run it on a host of a lab, and
+//! [`Writer`] runs it on loopback.
 
 use std::collections::BTreeMap;
+use std::io::{self, BufRead, BufReader, Write as _};
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::cluster::talk;
 use super::lab::Lab;
@@ -64,14 +72,19 @@ pub fn end_writer(lab: &Lab) {
 /// Every acknowledged write must be readable through the slave.
 #[track_caller]
 pub fn all_acknowledged_are_there(lab: &Lab) {
-    let acked = acknowledged(lab);
+    all_are_there(&acknowledged(lab), |question| talk(lab, "h4", 11211, question));
+}
+
+/// `ask` sends text to the slave and returns its replies.
+#[track_caller]
+fn all_are_there(acked: &[u64], ask: impl Fn(&str) -> String) {
     assert!(acked.len() >= 100, "only {} writes were acknowledged: the test proves nothing", acked.len());
     let mut found = BTreeMap::new();
     for part in acked.chunks(1000) {
         let mut question = String::new();
         part.iter().for_each(|n| question.push_str(&format!("get w:{n}\r\n")));
         question.push_str("quit\r\n");
-        let said = talk(lab, "h4", 11211, &question);
+        let said = ask(&question);
         let mut lines = said.lines();
         while let Some(line) = lines.next() {
             if let Some(key) = line.strip_prefix("VALUE w:") {
@@ -82,4 +95,91 @@ pub fn all_acknowledged_are_there(lab: &Lab) {
     }
     let lost: Vec<&u64> = acked.iter().filter(|n| found.get(n) != Some(&n.to_string())).collect();
     assert!(lost.is_empty(), "{} of {} acknowledged writes are lost: {lost:?}", lost.len(), acked.len());
+}
+
+/// The pause between two writes, which leaves the processors to the operation under test.
+const WRITE_PAUSE: Duration = Duration::from_millis(15);
+const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+/// The writer reconnects if a reply takes longer than this.
+const REPLY_MAX: Duration = Duration::from_secs(20);
+
+/// A thread that writes through a memcached pair on loopback until it is ended or dropped.
+pub struct Writer {
+    port: u16,
+    progress: Arc<Progress>,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// The state that the test shares with the writer's thread.
+#[derive(Default)]
+struct Progress {
+    should_end: AtomicBool,
+    acknowledged: Mutex<Vec<u64>>,
+    refused: Mutex<Vec<String>>,
+}
+
+impl Writer {
+    pub fn start(port: u16) -> Writer {
+        let progress = Arc::new(Progress::default());
+        let shared = Arc::clone(&progress);
+        let thread = Some(thread::spawn(move || keep_writing(port, &shared)));
+        Writer { port, progress, thread }
+    }
+
+    /// Waits until `count` more writes are acknowledged.
+    pub fn wait_for_more(&self, count: usize) {
+        let wanted = self.progress.acknowledged.lock().len() + count;
+        wait_for(&format!("{wanted} acknowledged writes"), Duration::from_secs(120), || {
+            (self.progress.acknowledged.lock().len() >= wanted).then_some(())
+        });
+    }
+
+    /// Ends the writer, and asserts that every acknowledged write is readable through the slave. Returns the
+    /// replies that refused a write.
+    #[track_caller]
+    pub fn end_and_verify(mut self) -> Vec<String> {
+        self.progress.should_end.store(true, Ordering::Relaxed);
+        self.thread.take().expect("a thread").join().expect("the writer ends");
+        let acknowledged = self.progress.acknowledged.lock().clone();
+        all_are_there(&acknowledged, |question| super::talk(self.port, question));
+        self.progress.refused.lock().clone()
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.progress.should_end.store(true, Ordering::Relaxed);
+    }
+}
+
+fn keep_writing(port: u16, progress: &Progress) {
+    let mut number = 0;
+    while !progress.should_end.load(Ordering::Relaxed) {
+        // The tests stop and kill the slave, so a lost connection is no failure.
+        if write_on_one_connection(port, progress, &mut number).is_err() {
+            thread::sleep(RECONNECT_PAUSE);
+        }
+    }
+}
+
+/// `number` is the number of the last write that was sent.
+fn write_on_one_connection(port: u16, progress: &Progress, number: &mut u64) -> io::Result<()> {
+    let stream = TcpStream::connect(("127.0.0.1", port))?;
+    stream.set_read_timeout(Some(REPLY_MAX))?;
+    let mut stream = BufReader::new(stream);
+    while !progress.should_end.load(Ordering::Relaxed) {
+        *number += 1;
+        let value = number.to_string();
+        let request = format!("set w:{value} 0 0 {}\r\n{value}\r\n", value.len());
+        stream.get_mut().write_all(request.as_bytes())?;
+        let mut reply = String::new();
+        stream.read_line(&mut reply)?;
+        match reply.strip_suffix("\r\n") {
+            Some("STORED") => progress.acknowledged.lock().push(*number),
+            Some(refusal) => progress.refused.lock().push(format!("{value} {refusal}")),
+            None => return Err(io::ErrorKind::UnexpectedEof.into()),
+        }
+        thread::sleep(WRITE_PAUSE);
+    }
+    Ok(())
 }
