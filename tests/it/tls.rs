@@ -1,16 +1,22 @@
-//! Certificates are shown, replaced while an application writes, and taken back, on real hosts.
+//! Certificates are shown, replaced while an application writes, and taken back.
 
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
+use crate::cuts::{cut_after_one_more_step, steps};
+use crate::here::Here;
 use crate::support::cluster::{founded, registered, start, talk};
 use crate::support::elastic::{ends_well, is_running};
 use crate::support::lab::Lab;
-use crate::support::wait_for;
-use crate::support::writer::{acknowledged, start_writer, wait_until_acknowledged};
+use crate::support::writer::{Writer, acknowledged, start_writer, wait_until_acknowledged};
+use crate::support::{Ran, wait_for};
 
-/// Fingerprints by holder.
-fn shown(lab: &Lab) -> Vec<(String, String)> {
-    let shown = lab.dkc("tls show -n c0 -o json").ok();
+const SHOW: &str = "tls show -n c0 -o json";
+
+/// Returns the fingerprints by holder from the result of [`SHOW`].
+fn fingerprints(shown: Ran) -> Vec<(String, String)> {
+    let shown = shown.ok();
     let rows: Vec<serde_json::Value> = serde_json::from_str(&shown.stdout).expect("JSON");
     let word = |row: &serde_json::Value, name: &str| row[name].as_str().unwrap_or_default().to_owned();
     for row in &rows {
@@ -40,17 +46,17 @@ fn certificates_and_their_authority_are_replaced_while_an_application_writes_and
 ) {
     start_writer(lab);
     wait_until_acknowledged(lab, 50);
-    let first = shown(lab);
+    let first = fingerprints(lab.dkc(SHOW));
     lab.dkc("tls show -n c0").ok().says("HOLDER").says("c0-slave0").says("authority");
     lab.dkc("tls rotate -n c0 --dry-run").ok().says("issue a slave certificate into");
-    assert_eq!(shown(lab), first, "a dry run changes nothing");
+    assert_eq!(fingerprints(lab.dkc(SHOW)), first, "a dry run changes nothing");
     lab.dkc("tls rotate -n c0 --yes").ok();
-    let second = shown(lab);
+    let second = fingerprints(lab.dkc(SHOW));
     all_differ(&first, &second, 1);
     assert_eq!(first[0], second[0], "the authority stays");
 
     lab.dkc("tls rotate -n c0 --ca --yes").ok();
-    let third = shown(lab);
+    let third = fingerprints(lab.dkc(SHOW));
     all_differ(&second, &third, 0);
     for (host, node) in [("h1", "c0-0"), ("h2", "c0-1"), ("h3", "c0-2"), ("h4", "c0-slave0")] {
         let count = format!("grep -c BEGIN /var/lib/dkc/{node}/tls/ca.pem");
@@ -156,44 +162,6 @@ fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(lab:
 
 const NODES: [(&str, &str); 4] = [("h1", "c0-0"), ("h2", "c0-1"), ("h3", "c0-2"), ("h4", "c0-slave0")];
 
-/// Begins a command and kills the shell as soon as one more step of its operation is written down as done.
-fn cut_after_one_more_step(lab: &Lab, command: &str) {
-    let line = format!(
-        r#"cd /root/inventory/journal
-# The loop starts no process, so that it leaves the processors to the operation.
-exec 4<> <(:)
-look() {{
-  newest= steps=0
-  for name in *; do [ "$name" -nt "$newest" ] && newest=$name; done
-  mapfile -t lines < "$newest"
-  for line in "${{lines[@]}}"; do [[ $line == '{{"step":'* ]] && steps=$((steps+1)); done
-}}
-look; file=$newest before=$steps n=0
-{dkc} {command} > /root/said 2>&1 4<&- & pid=$!
-one_more() {{ look; if [ "$newest" = "$file" ]; then [ $steps -gt $before ]; else [ $steps -gt 0 ]; fi; }}
-# Looked at before the journal is: a shell that has ended since has written its last step.
-until runs=; kill -0 $pid 2>/dev/null && runs=yes; one_more; do
-  [ "$runs" ] && n=$((n+1)) && [ $n -lt 12000 ] || {{ cat /root/said; exit 1; }}
-  read -r -t 0.01 -u 4
-done
-# After the last step of all it may have ended by itself.
-kill -9 $pid 2>/dev/null || wait $pid"#,
-        dkc = lab.dkc_line()
-    );
-    lab.on("admin", &["bash", "-c", &line]).ok();
-}
-
-/// Steps of the newest operation: all of its plan, and those that are written down as done.
-fn steps_and_done(lab: &Lab) -> (usize, usize) {
-    let line = "cd /root/inventory/journal; cat \"$(ls -t | head -n 1)\"";
-    let journal = lab.on("admin", &["sh", "-c", line]).ok().stdout;
-    let mut lines =
-        journal.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).expect("JSON"));
-    let plan = lines.next().expect("a plan");
-    let done = lines.filter(|line| line["step"]["error"].is_null() && !line["step"].is_null()).count();
-    (plan["plan"]["steps"].as_array().expect("steps").len(), done)
-}
-
 /// A server and the slave are killed and come back, so that everybody shows everybody the certificate of this
 /// moment.
 fn everybody_connects_anew(lab: &Lab, turn: usize) {
@@ -206,39 +174,68 @@ fn everybody_connects_anew(lab: &Lab, turn: usize) {
     is_running(lab);
 }
 
+/// Counts the authorities that the node in this directory trusts.
+fn trusted_authorities(dir: &Path) -> usize {
+    fs::read_to_string(dir.join("tls/ca.pem")).expect("the trust anchors").matches("-BEGIN ").count()
+}
+
+/// Returns the text of all log files of the node in this directory.
+fn logs(dir: &Path) -> String {
+    let files = fs::read_dir(dir.join("log")).expect("a log directory").flatten();
+    let logs = files.filter(|file| file.file_name().to_string_lossy().starts_with("dkcd.log"));
+    let text: String = logs.map(|file| fs::read_to_string(file.path()).expect("a log")).collect();
+    assert!(!text.is_empty(), "{} has no log", dir.display());
+    text
+}
+
+/// A supervisor doubles its pause after each crash, unless the daemon has run for this long.
+const RAN_WELL: Duration = Duration::from_secs(3);
+
 #[test]
 fn a_rotation_of_the_authority_that_is_killed_after_each_of_its_steps_goes_on_and_nobody_is_refused() {
-    let lab = founded(4, &[]);
-    start_writer(&lab);
-    wait_until_acknowledged(&lab, 50);
-    let before = shown(&lab);
-    cut_after_one_more_step(&lab, "tls rotate -n c0 --ca --yes");
-    let (steps, mut done) = steps_and_done(&lab);
-    assert_eq!(steps, 3 + 6 * 4, "three steps on the admin's machine, six on each node");
+    let (here, port) = Here::founded();
+    let writer = Writer::start(port);
+    writer.wait_for_more(50);
+    // A server and the slave are killed and come back, so that all nodes present their current certificates.
+    let reconnect = |turn: usize| {
+        here.crash(NODES[turn % 3].1);
+        here.crash("c0-slave0");
+        writer.wait_for_more(20);
+        here.wait_until_running();
+    };
+    let before = fingerprints(here.dkc(SHOW));
+    cut_after_one_more_step(&here, "tls rotate -n c0 --ca --yes").expect("a step");
+    let (_, mut done, all) = steps(&here).expect("a journal");
+    assert_eq!(all, 3 + 6 * 4, "three steps on the admin's machine, six on each node");
     let mut cuts = 1;
-    while done < steps {
+    while done < all {
+        // This keeps the pause before the slave's restart short.
+        if cuts % 8 == 7 {
+            std::thread::sleep(RAN_WELL);
+        }
         // Within each turn of all nodes and between them: a turn has one or four steps.
         if cuts % 2 == 1 {
-            everybody_connects_anew(&lab, cuts);
+            reconnect(cuts);
         }
-        cut_after_one_more_step(&lab, "resume --yes");
-        let now = steps_and_done(&lab).1;
-        assert!(now > done, "{now} of {steps}");
+        cut_after_one_more_step(&here, "resume --yes").expect("a step");
+        let now = steps(&here).expect("a journal").1;
+        assert!(now > done, "{now} of {all}");
         (done, cuts) = (now, cuts + 1);
     }
-    assert!(cuts > 12, "{cuts} cuts of {steps} steps");
-    everybody_connects_anew(&lab, cuts);
-    all_differ(&before, &shown(&lab), 0);
-    for (host, node) in NODES {
-        lab.sh(host, &format!("grep -c BEGIN /var/lib/dkc/{node}/tls/ca.pem")).prints("1");
-        let log = lab.sh(host, &format!("cat /var/lib/dkc/{node}/log/dkcd.log*")).ok().stdout;
+    assert!(cuts > 12, "{cuts} cuts of {all} steps");
+    reconnect(cuts);
+    all_differ(&before, &fingerprints(here.dkc(SHOW)), 0);
+    for (_, node) in NODES {
+        assert_eq!(trusted_authorities(&here.dir(node)), 1, "{node}");
+        let log = logs(&here.dir(node));
         let is_refusal =
             |line: &&str| line.contains("signed by a CA that") || line.contains("not trust the CA");
         let refused: Vec<&str> = log.lines().filter(is_refusal).collect();
-        assert!(refused.is_empty(), "{host}: {refused:?}");
+        assert!(refused.is_empty(), "{node}: {refused:?}");
     }
-    lab.dkc("deploy --yes").ok().says("nothing to do");
-    ends_well(&lab);
+    here.dkc("deploy --yes").ok().says("nothing to do");
+    writer.wait_for_more(200);
+    writer.end_and_verify();
 }
 
 /// Writes by how many days the clock of a host is ahead, for certificates; see `TEST_CLOCK_AHEAD` of the
