@@ -14,7 +14,8 @@ fn every_founder_is_replaced_one_alive_one_stopped_one_dead_with_its_host() {
     start_writer(&lab);
     start_load(&lab);
     wait_until_acknowledged(&lab, 200);
-    lab.dkc("replace -n c0 --no 0 --address 10.77.0.15 --yes").ok().says("tolerates 1 failure");
+    lab.dkc("replace -n c0 --no 0 --address 10.77.0.15 --stage").ok().says("version 1");
+    lab.dkc("plan apply 1 -n c0 --yes").ok().says("tolerates 1 failure");
     writes_go_on(&lab);
     lab.dkc("stop cluster -n c0 --no 1 --yes").ok().says("it tolerates 0 failures until the servers");
     lab.dkc("replace -n c0 --no 1 --address 10.77.0.16 --yes").ok().says("tolerates 1 failure");
