@@ -1,60 +1,74 @@
-//! One command for each repair, on real hosts: what a fault has stopped runs afterwards, what a colleague has
-//! left half-way is continued or taken back from another machine, and a lost majority is recovered by one
-//! command that says what is left to do.
+//! One command for each repair: what a fault has stopped runs afterwards, what a colleague has left half-way
+//! is continued or taken back from another machine, and a lost majority is recovered by one command that says
+//! what is left to do.
 
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
+use crate::here::Here;
 use crate::support::Ran;
-use crate::support::cluster::{crash, founded};
+use crate::support::cluster::founded;
 use crate::support::elastic::is_running;
 use crate::support::lab::Lab;
+use crate::support::shared::free_port;
 use crate::support::writer::{
-    all_acknowledged_are_there, end_writer, start_fast_writer, start_writer, wait_until_acknowledged,
+    Writer, all_acknowledged_are_there, end_writer, start_fast_writer, start_writer, wait_until_acknowledged,
 };
 use crate::support::{wait_for, wait_for_slowly};
 
 const LIMIT: Duration = Duration::from_secs(120);
 const SILENT_LIMIT: Duration = Duration::from_secs(180);
 
-fn gave_up(lab: &Lab, host: &str, node: &str) {
+fn is_written(file: &Path) -> bool {
+    fs::metadata(file).is_ok_and(|file| file.len() > 0)
+}
+
+fn gave_up(here: &Here, node: &str) {
     wait_for(&format!("the supervisor of {node} to give up"), LIMIT, || {
-        (lab.sh(host, &format!("test -s /var/lib/dkc/{node}/run/gave-up")).status == 0).then_some(())
+        is_written(&here.dir(node).join("run/gave-up")).then_some(())
     });
+}
+
+fn edit_config(here: &Here, node: &str, edit: impl FnOnce(String) -> String) {
+    let file = here.dir(node).join("node.yaml");
+    fs::write(&file, edit(fs::read_to_string(&file).expect("a configuration"))).expect("written");
 }
 
 #[test]
 fn a_deploy_starts_what_it_mends_and_leaves_alone_what_was_stopped_on_purpose() {
-    let lab = founded(4, &[]);
-    start_writer(&lab);
-    wait_until_acknowledged(&lab, 100);
-    lab.sh("h4", "rm /var/lib/dkc/c0-slave0/tls/node.pem").ok();
-    lab.sh("h3", "rm /var/lib/dkc/c0-2/node.yaml").ok();
-    lab.sh("h2", "sed -i s/10.77.0.12:8020/10.77.0.12:8021/ /var/lib/dkc/c0-1/node.yaml").ok();
-    for (host, node) in [("h4", "c0-slave0"), ("h3", "c0-2"), ("h2", "c0-1")] {
-        crash(&lab, host, node);
+    let (here, port) = Here::founded();
+    let writer = Writer::start(port);
+    writer.wait_for_more(100);
+    fs::remove_file(here.dir("c0-slave0").join("tls/node.pem")).expect("removed");
+    fs::remove_file(here.dir("c0-2").join("node.yaml")).expect("removed");
+    let [registered, other] = [here.port(1), free_port()].map(|port| format!("127.0.0.1:{port}"));
+    edit_config(&here, "c0-1", |text| text.replace(&registered, &other));
+    for node in ["c0-slave0", "c0-2", "c0-1"] {
+        here.crash(node);
     }
-    gave_up(&lab, "h4", "c0-slave0");
-    gave_up(&lab, "h3", "c0-2");
+    gave_up(&here, "c0-slave0");
+    gave_up(&here, "c0-2");
     wait_for("No.1 at the other port", LIMIT, || {
-        lab.dkc("status cluster -n c0 --drift").stdout.contains("c0-1").then_some(())
+        let answers = !here.ask(1, r#"{"do":"status"}"#)["status"].is_null();
+        (answers && here.dkc("status cluster -n c0 --drift").stdout.contains("c0-1")).then_some(())
     });
-    lab.dkc("deploy -n c0 --config-only --yes")
+    here.dkc("deploy -n c0 --config-only --yes")
         .ok()
         .says("started, because this fixes the cause of the failure");
-    is_running(&lab);
-    lab.dkc("status --short").ok();
-    end_writer(&lab);
-    all_acknowledged_are_there(&lab);
-    lab.dkc("deploy -n c0 --config-only --dry-run --exit-code").ok().says("nothing to do");
+    here.wait_until_running();
+    here.ok("status --short");
+    writer.end_and_verify();
+    here.dkc("deploy -n c0 --config-only --dry-run --exit-code").ok().says("nothing to do");
 
-    lab.sh("h4", "echo ': [' >> /var/lib/dkc/c0-slave0/node.yaml").ok();
-    crash(&lab, "h4", "c0-slave0");
-    gave_up(&lab, "h4", "c0-slave0");
-    lab.dkc("stop slave --id 0 --yes").ok();
-    let said = lab.dkc("deploy -n c0 --config-only --yes").ok();
+    edit_config(&here, "c0-slave0", |text| text + ": [\n");
+    here.crash("c0-slave0");
+    gave_up(&here, "c0-slave0");
+    here.ok("stop slave --id 0 --yes");
+    let said = here.dkc("deploy -n c0 --config-only --yes").ok();
     said.says("c0-slave0 is repaired, but stopped → start slave --id 0");
-    lab.dkc("start slave --id 0 --yes").ok();
-    lab.dkc("status --short").ok();
+    here.ok("start slave --id 0 --yes");
+    here.ok("status --short");
 }
 
 /// `dkc` on a colleague's machine, with an inventory that was copied before.
