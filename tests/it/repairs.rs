@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::here::Here;
 use crate::support::Ran;
-use crate::support::cluster::founded;
+use crate::support::cluster::{founded, preinstall_on};
 use crate::support::elastic::is_running;
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;
@@ -88,7 +88,7 @@ fn grow_is_killed(lab: &Lab, node: &str) {
     );
     let shell = lab.sh("admin", &line).ok().stdout.trim().to_owned();
     wait_for(&format!("{node} to run"), LIMIT, || {
-        (lab.sh("h5", &format!("test -s /var/lib/dkc/{node}/run/daemon.lock")).status == 0).then_some(())
+        is_written(&lab.path_on("h5", &format!("/var/lib/dkc/{node}/run/daemon.lock"))).then_some(())
     });
     lab.sh("admin", &format!("kill -9 {shell}")).ok();
     lab.run(&["heal"]).ok();
@@ -98,6 +98,7 @@ fn grow_is_killed(lab: &Lab, node: &str) {
 fn what_a_colleague_left_half_way_is_continued_or_taken_back_from_another_machine() {
     let lab = founded(5, &[]);
     lab.dkc("register host --accept-new 10.77.0.15").ok();
+    preinstall_on(&lab, &["h5"]);
     lab.sh("admin", "cp -r /root/inventory /root/copy; rm -f /root/copy/lock").ok();
     start_writer(&lab);
 
