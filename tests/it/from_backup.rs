@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::cuts::cut_after_each_step;
 use crate::export::{content, records};
 use crate::here::Here;
-use crate::support::cluster::talk;
+use crate::support::cluster::{preinstall_on, talk};
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
@@ -84,6 +84,7 @@ fn a_cluster_is_launched_with_a_backup_on_three_hosts_and_its_slave_starts_last(
     lab.dkc("register host --accept-new 10.77.0.11").ok();
     lab.dkc("register host --accept-new --group rack1 10.77.0.12 10.77.0.13 10.77.0.14").ok();
     lab.dkc("register host --accept-new --group apps 10.77.0.15").ok();
+    preinstall_on(&lab, &["h1"]);
     lab.dkc("launch cluster -n c0 --servers 1 --from 10.77.0.11 --yes").ok();
     let sets: Vec<String> = (0..50).map(|key| format!("data set -n c0 user:{key} v{key}")).collect();
     lab.dkc(&format!("-c '{}'", sets.join("; "))).ok();
@@ -98,6 +99,7 @@ fn a_cluster_is_launched_with_a_backup_on_three_hosts_and_its_slave_starts_last(
     assert_eq!(lab.dkc("history -o json").ok().stdout, before);
     lab.sh("h2", r#"test -z "$(ls -A /var/lib/dkc | grep -vx lost+found)""#).ok();
     lab.sh("admin", &format!("cp /root/whole {chunk}")).ok();
+    preinstall_on(&lab, &["h2", "h3", "h4", "h5"]);
 
     // The shell is killed when a server runs; the same command goes on with the hosts that were chosen.
     let dkc = lab.dkc_line();
