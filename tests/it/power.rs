@@ -1,9 +1,10 @@
 //! Power that fails while something is deployed: what a step said it did is there afterwards, and what an
 //! older shell left torn is mended.
 
-use crate::support::lab::{DISK, Lab};
+use std::fs::OpenOptions;
 
-const NODE: &str = "/var/lib/dkc/c0-0";
+use crate::here::Here;
+use crate::support::lab::{DISK, Lab};
 
 fn registered() -> Lab {
     let lab = Lab::up_with_disk(1, DISK);
@@ -72,24 +73,36 @@ fn a_power_cut_after_any_step_of_a_deploy_leads_to_the_same_end() {
 
 #[test]
 fn what_a_power_cut_left_empty_is_mended_by_a_deploy_and_data_is_left_alone() {
-    let lab = registered();
-    lab.dkc("deploy --yes").ok();
-    // As an earlier version left it: names without contents.
-    let empty = format!(
-        "cd {NODE} && truncate -s 0 .dkc-node node.yaml tls/ca.pem tls/node.pem tls/issuer.pem data/identity ../bin/*/dkc"
-    );
-    lab.sh("h1", &empty).ok();
-    lab.dkc("deploy --yes").ok().says("upload");
-    lab.dkc("deploy --dry-run --exit-code").exits(0);
-    lab.dkc("start cluster -n c0 --yes").ok();
-    lab.dkc("data set -n c0 kept yes").ok();
-    lab.dkc("stop cluster -n c0 --yes").ok();
-    lab.sh("h1", &format!("cd {NODE} && truncate -s 0 .dkc-node node.yaml tls/node.pem")).ok();
-    lab.dkc("deploy --yes").ok();
-    lab.dkc("start cluster -n c0 --yes").ok();
-    lab.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
-    lab.dkc("stop cluster -n c0 --yes").ok();
+    let here = Here::bare(1);
+    here.ok(&format!("register cluster -n c0 127.0.0.1:{}", here.port(0)));
+    // `Here::deploy` would link the program that all tests share, and this test empties the program.
+    here.ok("deploy --yes");
+    let empty = |files: &[&str]| {
+        for file in files {
+            OpenOptions::new().write(true).truncate(true).open(here.dir("c0-0").join(file)).expect(file);
+        }
+    };
+    // As an earlier version left it: names without contents. `dkcd` is a link to the program.
+    empty(&[
+        ".dkc-node",
+        "node.yaml",
+        "tls/ca.pem",
+        "tls/node.pem",
+        "tls/issuer.pem",
+        "data/identity",
+        "dkcd",
+    ]);
+    here.dkc("deploy --yes").ok().says("upload");
+    here.ok("deploy --dry-run --exit-code");
+    here.ok("start cluster -n c0 --yes");
+    here.ok("data set -n c0 kept yes");
+    here.ok("stop cluster -n c0 --yes");
+    empty(&[".dkc-node", "node.yaml", "tls/node.pem"]);
+    here.ok("deploy --yes");
+    here.ok("start cluster -n c0 --yes");
+    here.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
+    here.ok("stop cluster -n c0 --yes");
     // What has data but no whole identity is nobody's to mend: a person decides.
-    lab.sh("h1", &format!("cd {NODE} && truncate -s 0 data/identity")).ok();
-    lab.dkc("deploy --yes").exits(4);
+    empty(&["data/identity"]);
+    here.exits("deploy --yes", 4);
 }
