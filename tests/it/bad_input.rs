@@ -1,12 +1,13 @@
 //! What is wrong outside must come back as a clear error with the right exit status, and lose nothing.
 
 use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::time::Duration;
 
 use crate::here::{self, Here};
-use crate::support::cluster::{founded, registered, talk};
+use crate::support::cluster::{PACE, founded, registered, talk};
 use crate::support::lab::Lab;
 use crate::support::wait_for;
 
@@ -67,40 +68,44 @@ fn garbage_on_every_port_disturbs_nobody(here: &Here, pair_port: u16) {
 
 #[test]
 fn mistakes_on_the_way_to_the_first_start_are_explained() {
-    let lab = Lab::up(4, &[]);
-    registered(&lab);
-    a_start_without_a_deploy_says_what_to_do(&lab);
-    deploy_twice_changes_nothing_and_a_dry_run_neither(&lab);
-    a_taken_port_is_found_by_check_and_refused_by_start(&lab);
+    let here = Here::bare(4);
+    let second = here.register_second_host();
+    let [zero, one, two, pair] = [0, 1, 2, 3].map(|number| here.port(number));
+    here.ok(&format!("register cluster -n c0 {PACE} 127.0.0.1:{zero} 127.0.0.2:{one} 127.0.0.2:{two}"));
+    here.ok("register slave --cluster c0 --host 127.0.0.1");
+    here.ok(&format!("register pair --id 0 --listen 127.0.0.1:{pair}"));
+    a_start_without_a_deploy_says_what_to_do(&here);
+    deploy_twice_changes_nothing_and_a_dry_run_neither(&here, &second.join("c0-2"));
+    a_taken_port_is_found_by_check_and_refused_by_start(&here, one);
 }
 
-fn a_start_without_a_deploy_says_what_to_do(lab: &Lab) {
-    lab.dkc("start cluster -n c0 --yes").exits(4).says("deploy");
-    lab.dkc("status cluster --short").says("c0: stopped");
-    lab.dkc("start cluster -n nosuch --yes").exits(3).says("nosuch");
+fn a_start_without_a_deploy_says_what_to_do(here: &Here) {
+    here.dkc("start cluster -n c0 --yes").exits(4).says("deploy");
+    here.dkc("status cluster --short").says("c0: stopped");
+    here.dkc("start cluster -n nosuch --yes").exits(3).says("nosuch");
 }
 
-fn deploy_twice_changes_nothing_and_a_dry_run_neither(lab: &Lab) {
-    lab.dkc("deploy --dry-run").ok().says("10.77.0.13");
-    lab.sh("h3", "ls -A /var/lib/dkc").never_says("c0-2");
-    lab.dkc("deploy --dry-run --exit-code").exits(10);
-    lab.dkc("deploy").exits(5);
-    lab.dkc("deploy --yes").ok();
-    lab.dkc("deploy --yes").ok().says("nothing to do");
-    lab.dkc("deploy --dry-run --exit-code").exits(0);
+/// `node` is the directory of a server on the second host.
+fn deploy_twice_changes_nothing_and_a_dry_run_neither(here: &Here, node: &Path) {
+    here.dkc("deploy --dry-run").ok().says("127.0.0.2");
+    assert!(!node.exists(), "a dry run installs nothing");
+    here.exits("deploy --dry-run --exit-code", 10);
+    here.exits("deploy", 5);
+    here.ok("deploy --yes");
+    assert!(node.exists());
+    here.dkc("deploy --yes").ok().says("nothing to do");
+    here.ok("deploy --dry-run --exit-code");
 }
 
-fn a_taken_port_is_found_by_check_and_refused_by_start(lab: &Lab) {
-    lab.sh("h2", "setsid python3 -c 'import socket,time\ns=socket.socket(); s.bind((\"0.0.0.0\",8020)); s.listen(); time.sleep(600)' </dev/null >/dev/null 2>&1 &").ok();
-    wait_for("the port to be taken", Duration::from_secs(20), || {
-        (lab.on("h2", &["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/8020"]).status == 0).then_some(())
-    });
-    let checked = lab.dkc("check cluster");
+/// `port` belongs to a server on the second host.
+fn a_taken_port_is_found_by_check_and_refused_by_start(here: &Here, port: u16) {
+    let _listener = TcpListener::bind(("0.0.0.0", port)).expect("a free port");
+    let checked = here.dkc("check cluster");
     assert_ne!(checked.status, 0, "{}{}", checked.stdout, checked.stderr);
-    checked.says("8020");
-    let started = lab.dkc("start cluster -n c0 --yes");
+    checked.says(&port.to_string());
+    let started = here.dkc("start cluster -n c0 --yes");
     assert_ne!(started.status, 0);
-    started.says("10.77.0.12").says("8020");
+    started.says("127.0.0.2").says(&port.to_string());
 }
 
 #[test]
