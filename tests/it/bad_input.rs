@@ -161,8 +161,9 @@ done
         ),
     )
     .ok();
+    let noted = |path: &str| std::fs::read_to_string(lab.path_on("h4", path)).unwrap_or_default();
     wait_for("acknowledged writes", Duration::from_secs(60), || {
-        (lab.sh("h4", "cat /tmp/acked").stdout.lines().count() >= 50).then_some(())
+        (noted("/tmp/acked").lines().count() >= 50).then_some(())
     });
     // Most of the space is only allocated, which is much cheaper than writing it.
     let fill = "cd /var/lib/dkc; fallocate -l $(($(df -m --output=avail . | tail -1) - 20))M filler
@@ -171,7 +172,7 @@ done
         lab.run(&["as", "dkc", host, "sh", "-c", fill]).says("No space left on device");
     }
     let refused = wait_for("a write to be refused", Duration::from_secs(120), || {
-        Some(lab.sh("h4", "cat /tmp/refused").stdout).filter(|text| !text.is_empty())
+        Some(noted("/tmp/refused")).filter(|text| !text.is_empty())
     });
     assert!(refused.contains("SERVER_ERROR"), "{refused}");
     lab.dkc("data print -n c0 k").ok().prints("\"k\" => \"before\"");
