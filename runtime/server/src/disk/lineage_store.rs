@@ -149,7 +149,7 @@ mod tests {
     fn a_repeated_report_of_a_new_run_is_answered_only_after_the_write() {
         let name = format!("dkc-lineage-{}", dkc_platform::random::unique_u64());
         let directory = std::env::temp_dir().join(name);
-        std::fs::create_dir(&directory).unwrap();
+        std::fs::create_dir_all(directory.join("data")).unwrap();
         let store = LineageStore::new(&directory, Lineage::default());
         let (node, mut other) = (NodeUuid(uuid::Uuid::from_u128(2)), Lineage::default());
         other.begin(7, LogEnd(0));
