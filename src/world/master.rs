@@ -10,7 +10,6 @@ use std::process::Stdio as ProcessStdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_base::ids::HostAddress;
 use dkc_inventory::model::DEFAULT_SSH_PORT;
 use dkc_inventory::observed::Silence;
 use tokio::net::UnixListener;
@@ -19,7 +18,8 @@ use tokio::time::Instant;
 
 use super::jump::{self, SshConfig};
 use super::login::{KeyVerdict, Login, LoginStage};
-use super::ssh_options::{MASTER_LIMIT, options_of_every_connection};
+use super::mux::{self, MuxRequest};
+use super::ssh_options::options_of_every_connection;
 use super::{WorldError, askpass};
 
 /// Timeout for establishing the TCP connection and receiving the SSH banner.
@@ -229,12 +229,12 @@ fn fixed_options(is_interactive: bool) -> Vec<String> {
 }
 
 /// Checks that the host key was verified and that the master works, and closes the master otherwise. ssh may
-/// exit with 0 without leaving a working socket, so this runs `-O check`.
+/// exit with 0 without leaving a working socket, so the master must answer a request.
 async fn verify(master: &Path, login: &Login, key_was_checked: bool) -> Result<(), WorldError> {
-    if key_was_checked && control_master(master, "check", &login.address).await {
+    if key_was_checked && mux::ask(master, MuxRequest::AliveCheck).await {
         return Ok(());
     }
-    control_master(master, "exit", &login.address).await;
+    mux::ask(master, MuxRequest::Terminate).await;
     if !key_was_checked {
         let message = "ssh logged in without showing the host key, because of a setting in its configuration; \
                        the connection was closed unused";
@@ -243,26 +243,13 @@ async fn verify(master: &Path, login: &Login, key_was_checked: bool) -> Result<(
     Err(silent(login, Silence::Other, "ssh logged in but left no control master".into()))
 }
 
-/// Sends a control command (`ssh -O`) to a master and returns whether it succeeded. ssh requires an address,
-/// but uses only the socket.
-pub(super) async fn control_master(master: &Path, word: &str, address: &HostAddress) -> bool {
-    let mut command = tokio::process::Command::new("ssh");
-    command.arg("-S").arg(master).args(["-O", word, "--", address.as_str()]).kill_on_drop(true);
-    command.stdin(ProcessStdio::null()).stdout(ProcessStdio::null()).stderr(ProcessStdio::null());
-    let status = tokio::time::timeout(MASTER_LIMIT, command.status()).await;
-    status.is_ok_and(|status| status.is_ok_and(|status| status.success()))
-}
-
 /// Ends all masters in the directory with blocking calls. It is used when a [`super::World`] is dropped
 /// without being closed.
 pub fn end_masters_in(dir: &Path) {
     let Ok(entries) = std::fs::read_dir(dir) else { return };
     let is_master = |path: &PathBuf| path.extension().is_none();
     for path in entries.flatten().map(|entry| entry.path()).filter(is_master) {
-        let mut command = std::process::Command::new("ssh");
-        command.arg("-S").arg(path).args(["-O", "exit", "--", "any"]);
-        command.stdin(ProcessStdio::null()).stdout(ProcessStdio::null()).stderr(ProcessStdio::null());
-        let _ = command.status();
+        mux::ask_blocking(&path, MuxRequest::Terminate);
     }
 }
 

@@ -19,6 +19,7 @@ mod jump;
 pub mod local;
 pub mod login;
 pub mod master;
+mod mux;
 mod owner;
 pub mod program;
 mod root_access;

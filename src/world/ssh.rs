@@ -18,7 +18,8 @@ use super::command_line::{MARK, command_line, drop_greeting};
 use super::control_line::{self, no_daemon};
 use super::follow::{OnLine, read_lines};
 use super::login::{Login, Secret};
-use super::master::{ConnectionFiles, control_master, log_in, silent};
+use super::master::{ConnectionFiles, log_in, silent};
+use super::mux::{self, MuxRequest};
 use super::root_access::{TRY_PASSWORD, WITH_PASSWORD};
 use super::ssh_options::MASTER_LIMIT;
 use super::{Input, OUTPUT_MAX_BYTES, Output, RootAccess, Script, WorldError};
@@ -280,7 +281,7 @@ impl SshHost {
     }
 
     pub async fn close(&self) {
-        control_master(&self.master, "exit", &self.address).await;
+        mux::ask(&self.master, MuxRequest::Terminate).await;
     }
 }
 
