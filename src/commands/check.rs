@@ -69,8 +69,12 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         }
     }
     let is_data_equal = !args.data || compare_data(session, &hosts, &args).await?;
-    let scope =
-        Scope { wants_reaches: true, wants_manager: true, ..Scope::of(hosts.clone(), session.timeout()) };
+    let scope = Scope {
+        wants_reaches: true,
+        wants_manager: true,
+        wants_exact_clock: true,
+        ..Scope::of(hosts.clone(), session.timeout())
+    };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
     let mut findings = check::check(&inventory, &observed, &hosts, &deploy::own_program()?);
     let clusters = clusters(&inventory, &hosts, &args);

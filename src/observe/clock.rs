@@ -2,21 +2,30 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use dkc_inventory::plan::CLOCK_OFFSET_MAX_MS;
+
 use crate::world::{Host, Input, Script, WorldError};
 
 const LIMIT: Duration = Duration::from_secs(5);
-/// A script that prints the Unix time and its resolution, both in nanoseconds. The resolution is one second
-/// with BusyBox, whose `date` has no `%N`.
-const CLOCK: &str = r#"n=$(date +%s%N); if [ ${#n} -ge 16 ]; then echo "$n 0"; else echo "$(date +%s)000000000 1000000000"; fi"#;
 
 /// Returns the host's clock minus this machine's clock, and the maximum error of that offset, in
 /// milliseconds.
 pub async fn offset_and_doubt_ms(host: &Host) -> Result<(i64, i64), WorldError> {
     let asked_ns = now_ns();
-    let script =
-        Script { what: "the clock", text: CLOCK, arguments: &[], input: Input::Nothing, limit: LIMIT };
+    let text = include_str!("clock.sh");
+    let script = Script { what: "the clock", text, arguments: &[], input: Input::Nothing, limit: LIMIT };
     let said = host.must(script).await?;
-    compare(&said.text(), asked_ns, now_ns()).ok_or_else(|| host.failed("the clock", 0, &said.stdout))
+    reading_in(&said.text(), asked_ns).ok_or_else(|| host.failed("the clock", 0, &said.stdout))
+}
+
+/// Like [`offset_and_doubt_ms`], for the output of a script that included `clock.sh` and has just ended.
+pub fn reading_in(output: &str, asked_ns: i128) -> Option<(i64, i64)> {
+    compare(output.lines().find_map(|line| line.strip_prefix("clock\t"))?, asked_ns, now_ns())
+}
+
+/// Returns whether a rough reading proves that the clock is good enough for every plan.
+pub fn is_surely_acceptable((offset_ms, doubt_ms): (i64, i64)) -> bool {
+    offset_ms.saturating_abs().saturating_add(doubt_ms) <= CLOCK_OFFSET_MAX_MS
 }
 
 /// Computes the offset and its error. The host read its clock at an unknown moment between `asked_ns` and
@@ -29,7 +38,7 @@ fn compare(said: &str, asked_ns: i128, answered_ns: i128) -> Option<(i64, i64)> 
     Some((half_in_ms(least + most)?, half_in_ms((most - least).abs())?))
 }
 
-fn now_ns() -> i128 {
+pub fn now_ns() -> i128 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as i128)
 }
 
@@ -52,6 +61,13 @@ mod tests {
                 assert!(offset.abs() <= doubt, "{said}: {offset} ± {doubt}");
             }
         }
+    }
+
+    #[test]
+    fn a_rough_reading_suffices_only_if_its_whole_range_is_acceptable() {
+        assert!(is_surely_acceptable((-29_000, 1_000)));
+        assert!(!is_surely_acceptable((-29_000, 1_001)));
+        assert!(!is_surely_acceptable((i64::MAX, 1)));
     }
 
     #[test]

@@ -44,6 +44,7 @@ const PROBE_LIMIT_PER_NODE: Duration = Duration::from_secs(1);
 const PROBE: &str = concat!(
     include_str!("../world/alive.sh"),
     include_str!("../world/in_container.sh"),
+    include_str!("clock.sh"),
     include_str!("root.sh"),
     include_str!("probe.sh")
 );
@@ -67,6 +68,9 @@ pub struct Scope {
     pub wants_manager: bool,
     /// Also ask the programs on each host which protocol and file format versions they support.
     pub wants_programs: bool,
+    /// Read each host's clock with a request of its own. Otherwise the offset is only exact enough for plans,
+    /// because its error includes the whole duration of the probe.
+    pub wants_exact_clock: bool,
     /// Also ask about nodes on the hosts that the inventory does not know.
     pub wants_unregistered: bool,
     /// Also ask each server of a large cluster for its view of all members. By default only the voters of the
@@ -94,6 +98,7 @@ impl Scope {
             is_supervised: false,
             wants_manager: false,
             wants_programs: false,
+            wants_exact_clock: false,
             wants_unregistered: false,
             wants_all_members: false,
             may_call_roll: false,
@@ -231,7 +236,10 @@ async fn facts_of(
         nodes.extend(others);
         facts = question.ask(&host, &nodes, "no").await?;
     }
-    (facts.clock_offset_ms, facts.clock_doubt_ms) = clock::offset_and_doubt_ms(&host).await?;
+    if scope.wants_exact_clock || !clock::is_surely_acceptable((facts.clock_offset_ms, facts.clock_doubt_ms))
+    {
+        (facts.clock_offset_ms, facts.clock_doubt_ms) = clock::offset_and_doubt_ms(&host).await?;
+    }
     daemons.ask(&host, &mut facts).await;
     let own = world.inventory_id();
     for view in facts.nodes.values_mut() {
@@ -282,15 +290,19 @@ impl Question<'_> {
             input: Input::Nothing,
             limit: PROBE_LIMIT + PROBE_LIMIT_PER_NODE * nodes.len().saturating_sub(1) as u32,
         };
+        let asked_ns = clock::now_ns();
         let text = host.must(script).await?.text();
+        let reading = clock::reading_in(&text, asked_ns);
         if let Some(verdict) = text.lines().find_map(|line| line.strip_prefix("sudo\t")) {
             host.root_access().learn(verdict == "yes");
         }
-        facts::parse(&text, nodes).map_err(|message| WorldError::Silent {
+        let mut facts = facts::parse(&text, nodes).map_err(|message| WorldError::Silent {
             host: host.address().clone(),
             kind: Silence::Other,
             message,
-        })
+        })?;
+        (facts.clock_offset_ms, facts.clock_doubt_ms) = reading.unwrap_or((0, i64::MAX));
+        Ok(facts)
     }
 }
 

@@ -73,7 +73,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     };
     let mut archive = Archive::default();
     add_here(session, &mut archive);
-    let scope = Scope { wants_reaches: true, ..Scope::of(hosts.clone(), session.timeout()) };
+    let scope =
+        Scope { wants_reaches: true, wants_exact_clock: true, ..Scope::of(hosts.clone(), session.timeout()) };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
     add_hosts(&mut archive, &inventory, &observed, &hosts);
     add_nodes(session, &mut archive, &inventory, &observed, &nodes, args.lines).await?;

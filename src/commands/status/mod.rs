@@ -196,7 +196,14 @@ async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
         Arc::new(move |address, view| waiting.answered(address.as_str(), &draw::view_words(view)))
     });
     let may_call_roll = !args.long && wanted.hosts.is_empty();
-    let scope = Scope { on_view, wants_all_members: args.long, may_call_roll, ..scope(session, asked) };
+    let wants_exact_clock = !wanted.hosts.is_empty();
+    let scope = Scope {
+        on_view,
+        wants_all_members: args.long,
+        may_call_roll,
+        wants_exact_clock,
+        ..scope(session, asked)
+    };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
     drop(waiting);
     let clusters: Vec<_> = wanted
