@@ -37,6 +37,10 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use scenario::Run;
 
+/// A seed allocates millions of small objects, which mimalloc does faster than the system's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The default number of seeds.
 const SEEDS: u64 = 1_000;
 /// The number of failing seeds after which the test stops.
