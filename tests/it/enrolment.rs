@@ -74,7 +74,7 @@ fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_rev
     // Without systemd, curl and root: the way of an operator by hand.
     issue(&lab, "");
     copy_script(&lab, "h6", "--listen 127.0.0.1:11211");
-    let bare = "mkdir /tmp/bin; for f in /usr/bin/* /bin/*; do ln -sf $f /tmp/bin/; done; rm /tmp/bin/curl; chmod 755 /tmp/bin";
+    let bare = "mkdir /tmp/bin; ln -s /usr/bin/* /tmp/bin/; ln -sf /bin/* /tmp/bin/; rm /tmp/bin/curl; chmod 755 /tmp/bin";
     lab.sh("h6", bare).ok();
     let run = ["service", "dkc", "h6", "env", "HOME=/home/dkc", "PATH=/tmp/bin", "sh", "/tmp/join.sh"];
     lab.run(&run).ok().says("this machine is slave 1000001 of c0");

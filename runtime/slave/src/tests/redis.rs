@@ -137,7 +137,7 @@ impl<S: AsyncReadExt + Unpin> Answers<S> {
 pub(super) fn encode<S: AsRef<str>>(words: &[S]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
     for word in words.iter().map(AsRef::as_ref) {
-        bytes.extend(format!("${}\r\n{word}\r\n", word.len()).bytes());
+        bytes.extend_from_slice(format!("${}\r\n{word}\r\n", word.len()).as_bytes());
     }
     bytes
 }
