@@ -29,7 +29,8 @@ impl MuxRequest {
     }
 }
 
-/// Sends a request to the master with this socket, and returns whether the master confirmed it.
+/// Sends a request to the master with this socket, and returns whether the master confirmed it. A master may
+/// exit before it confirms [`MuxRequest::Terminate`].
 pub async fn ask(master: &Path, request: MuxRequest) -> bool {
     let master = master.to_owned();
     tokio::task::spawn_blocking(move || ask_blocking(&master, request)).await.unwrap_or(false)
