@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -27,6 +27,7 @@ const READ_ATTEMPTS_MAX: u32 = 5;
 
 pub struct Load {
     is_over: Arc<AtomicBool>,
+    operations: Arc<AtomicUsize>,
     threads: Vec<JoinHandle<History>>,
 }
 
@@ -41,6 +42,7 @@ pub struct History {
 impl Load {
     pub fn start(cluster: &Cluster, seed: u64, epoch: Instant) -> Load {
         let is_over = Arc::new(AtomicBool::new(false));
+        let operations = Arc::<AtomicUsize>::default();
         let keys = Arc::new(Keys::new());
         let mut threads = Vec::new();
         for slave in SLAVES {
@@ -54,11 +56,17 @@ impl Load {
                     chance: Chance::new(seed, 1_000 + u64::from(client)),
                     versions: HashMap::new(),
                     done: History::default(),
+                    operations: operations.clone(),
                 };
                 threads.push(std::thread::spawn(move || worker.run(&socket, &keys, &is_over)));
             }
         }
-        Load { is_over, threads }
+        Load { is_over, operations, threads }
+    }
+
+    /// Returns the number of operations that the applications have finished so far.
+    pub fn operations(&self) -> usize {
+        self.operations.load(Ordering::Relaxed)
     }
 
     pub fn stop(self) -> History {
@@ -80,6 +88,8 @@ struct Worker {
     /// The version of each key that a read of it showed last.
     versions: HashMap<u32, u64>,
     done: History,
+    /// Counts the operations of all workers.
+    operations: Arc<AtomicUsize>,
 }
 
 impl Worker {
@@ -113,6 +123,7 @@ impl Worker {
             }
             self.versions.insert(task.key, version);
         }
+        self.operations.fetch_add(1, Ordering::Relaxed);
         self.done.operations.push(Operation {
             key: task.key,
             client: self.client,

@@ -28,6 +28,11 @@ use options::{Options, Wanted};
 
 /// The first word of the command line that makes this binary do anything at all.
 const WORD: &str = "chaos";
+/// A run needs this many operations for each second of its planned duration, or it proves too little. On a
+/// slow machine, the faults continue until it has them.
+const OPERATIONS_PER_PLANNED_S: usize = 100;
+/// A run that still lacks operations after this multiple of its planned duration is stuck, and fails.
+const EXTENSION_MAX: u32 = 4;
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -57,13 +62,18 @@ fn run(options: &Options) -> ExitCode {
     let epoch = Instant::now();
     let load = load::Load::start(&cluster, options.seed, epoch);
     let pipelines = pipelines::Pipelines::start(&cluster);
-    let until = epoch + options.duration;
-    let keep_on = || Instant::now() < until && !is_interrupted.load(Ordering::Relaxed);
+    let operations_min = options.duration.as_secs() as usize * OPERATIONS_PER_PLANNED_S;
+    let keep_on = || {
+        let is_short = load.operations() < operations_min;
+        let limit = options.duration * if is_short { EXTENSION_MAX } else { 1 };
+        epoch.elapsed() < limit && !is_interrupted.load(Ordering::Relaxed)
+    };
     let (faults, operations) = std::thread::scope(|scope| {
         let operator = scope.spawn(|| operator::operate(&cluster, options, epoch, &keep_on));
         let faults = nemesis::run(&cluster, options, epoch, &keep_on);
         (faults, operator.join().expect("the operator's thread"))
     });
+    let duration = epoch.elapsed();
     let healing = Instant::now();
     let healed = cluster.wait_for_health();
     let heal_time = healing.elapsed();
@@ -75,7 +85,8 @@ fn run(options: &Options) -> ExitCode {
     let collections = pipelines.check(&cluster);
     let run = report::Run {
         seed: options.seed,
-        duration: options.duration,
+        duration,
+        operations_min,
         history,
         faults,
         operations,

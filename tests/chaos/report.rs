@@ -15,8 +15,6 @@ use crate::load::History;
 use crate::nemesis::Happened;
 use crate::operator::{self, Changed};
 
-/// A run with fewer operations a second, all faults included, has hardly looked.
-const OPERATIONS_PER_S_MIN: f64 = 100.0;
 /// A run in which more outcomes are unknown excuses too much.
 const UNKNOWN_SHARE_MAX: f64 = 0.05;
 /// Violations that are printed in full; all are kept.
@@ -25,6 +23,8 @@ const SHOWN_MAX: usize = 10;
 pub struct Run {
     pub seed: u64,
     pub duration: Duration,
+    /// A run with fewer operations proves too little.
+    pub operations_min: usize,
     pub history: History,
     pub faults: Vec<Happened>,
     pub operations: Vec<Changed>,
@@ -66,11 +66,9 @@ fn failures(run: &Run, report: &Report) -> Vec<String> {
         failures.push(format!("{} did not end: status {}: {}", open.line, open.status, open.said));
     }
     failures.extend(run.troubles.iter().cloned());
-    let per_s = operations_per_s(run);
-    if per_s < OPERATIONS_PER_S_MIN && !run.is_interrupted {
-        failures.push(format!(
-            "{per_s:.0} operations/s: below {OPERATIONS_PER_S_MIN:.0} a run proves too little"
-        ));
+    let (operations, needed) = (run.history.operations.len(), run.operations_min);
+    if operations < needed && !run.is_interrupted {
+        failures.push(format!("{operations} operations: below {needed} a run proves too little"));
     }
     if report.unknown_share() > UNKNOWN_SHARE_MAX {
         let share = 100.0 * report.unknown_share();
