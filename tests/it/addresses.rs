@@ -79,6 +79,4 @@ fn one_host_or_all_change_their_addresses_while_the_cluster_runs_or_is_stopped()
     lab.dkc("modify host 10.77.0.41 --address 10.77.0.9").ok();
     lab.dkc("undo --yes").ok();
     lab.dkc("deploy --dry-run --exit-code").ok();
-
-    crate::tls::a_new_authority_reaches_every_host(&lab);
 }

@@ -1,17 +1,15 @@
-//! `grow` while an application writes: from one server to three, interrupted, killed and continued.
+//! `grow` on real hosts while an application writes: from one server to three, interrupted, killed and gone
+//! on with.
 
-use std::process::Stdio;
 use std::time::Duration;
 
-use crate::cuts::steps;
-use crate::here::Here;
+use crate::support::cluster::founded;
 use crate::support::elastic::{
     ends_well, is_merging, is_running, press_ctrl_c, with_a_spare_that_is_cut_off, writes_go_on,
 };
 use crate::support::lab::Lab;
-use crate::support::shared::free_port;
 use crate::support::wait_for;
-use crate::support::writer::{Writer, start_writer, wait_until_acknowledged};
+use crate::support::writer::{start_writer, wait_until_acknowledged};
 
 #[test]
 fn one_server_grows_to_three_without_a_pause_and_then_survives_the_loss_of_one() {
@@ -77,34 +75,33 @@ fn ctrl_c_leaves_the_merge_to_the_cluster_a_second_operator_is_told_and_resume_e
     ends_well(&lab);
 }
 
+/// Steps that the newest operation has finished.
+fn steps_done(lab: &Lab) -> usize {
+    let newest = "cat \"$(ls -t /root/inventory/journal/*.jsonl | head -n 1)\" | grep -c '\"step\"'";
+    lab.sh("admin", newest).stdout.trim().parse().unwrap_or(0)
+}
+
 #[test]
 fn a_shell_killed_at_any_moment_is_gone_on_with_by_the_same_command() {
-    let (here, port) = Here::founded();
-    // The new server gets its own host, so that the plan also uploads the program.
-    here.register_second_host();
-    let grow = format!("grow -n c0 127.0.0.2:{} --yes", free_port());
-    let writer = Writer::start(port);
-    for count in [1, 3, 8, 5, 2] {
+    let lab = founded(5, &[]);
+    lab.dkc("register host --accept-new 10.77.0.15").ok();
+    start_writer(&lab);
+    for steps in [1, 3, 8, 5, 2] {
         // Without its journal there is only the ring to tell what is done.
-        let journal = here.stage.inventory().join("journal");
-        if journal.exists() {
-            std::fs::remove_dir_all(&journal).expect("removed");
-        }
-        let mut shell = here.stage.program();
-        shell.args(grow.split(' ')).stdout(Stdio::null()).stderr(Stdio::null());
-        let mut shell = shell.spawn().expect("the program runs");
-        wait_for(&format!("{count} steps, or the end"), Duration::from_secs(120), || {
-            let has_ended = shell.try_wait().expect("a child").is_some();
-            (has_ended || steps(&here).is_some_and(|(_, done, _)| done >= count)).then_some(())
+        lab.sh("admin", "rm -rf /root/inventory/journal").ok();
+        let line =
+            format!("{} grow -n c0 10.77.0.15:8020 --yes </dev/null >/tmp/grow.log 2>&1 &", lab.dkc_line());
+        lab.sh("admin", &line).ok();
+        wait_for(&format!("{steps} steps, or the end"), Duration::from_secs(120), || {
+            let has_ended = lab.on("admin", &["pgrep", "-x", "dkc"]).status != 0;
+            (has_ended || steps_done(&lab) >= steps).then_some(())
         });
-        shell.kill().expect("it runs or has ended");
-        shell.wait().expect("it has ended");
+        lab.on("admin", &["pkill", "-9", "-x", "dkc"]);
     }
-    here.ok(&grow);
-    here.wait_until_running();
-    here.dkc("show cluster c0").ok().says("No.: 3").never_says("No.: 4");
-    here.dkc("status cluster -n c0").ok().never_says("grow c0");
-    here.dkc("shrink -n c0 --no 3 --yes").ok().says("c0: running, 3 servers");
-    writer.wait_for_more(200);
-    writer.end_and_verify();
+    lab.dkc("grow -n c0 10.77.0.15:8020 --yes").ok();
+    is_running(&lab);
+    lab.dkc("show cluster c0").ok().says("No.: 3").never_says("No.: 4");
+    lab.dkc("status cluster -n c0").ok().never_says("grow c0");
+    lab.dkc("shrink -n c0 --no 3 --yes").ok().says("c0: running, 3 servers");
+    ends_well(&lab);
 }

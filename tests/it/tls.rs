@@ -1,17 +1,14 @@
 //! Certificates are shown, replaced while an application writes, and taken back.
 
 use std::fs;
-use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
 use std::time::Duration;
 
 use crate::cuts::{cut_after_one_more_step, steps};
-use crate::here::{Here, talk};
-use crate::support::cluster::{registered, start};
+use crate::here::Here;
+use crate::support::cluster::{founded, registered, start, talk};
 use crate::support::elastic::{ends_well, is_running};
 use crate::support::lab::Lab;
-use crate::support::shared::free_port;
 use crate::support::writer::{Writer, acknowledged, start_writer, wait_until_acknowledged};
 use crate::support::{Ran, wait_for};
 
@@ -38,173 +35,128 @@ fn all_differ(before: &[(String, String)], after: &[(String, String)], from: usi
 
 #[test]
 fn certificates_are_replaced_and_revoked() {
-    let (here, port) = Here::founded();
-    certificates_and_their_authority_are_replaced_while_an_application_writes_and_a_slave_is_revoked(
-        &here, port,
-    );
-    what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(&here, port);
-}
-
-/// Runs the steps of a rotation over SSH. The lab must have the running cluster and slave of `founded`.
-pub fn a_new_authority_reaches_every_host(lab: &Lab) {
-    let before = fingerprints(lab.dkc(SHOW));
-    lab.dkc("tls rotate -n c0 --ca --yes").ok();
-    all_differ(&before, &fingerprints(lab.dkc(SHOW)), 0);
-    for (host, node) in NODES {
-        assert_eq!(trusted_authorities(&lab.path_on(host, &format!("/var/lib/dkc/{node}"))), 1, "{node}");
-    }
+    let lab = founded(4, &[]);
+    certificates_and_their_authority_are_replaced_while_an_application_writes_and_a_slave_is_revoked(&lab);
+    what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(&lab);
 }
 
 /// Ends with a new slave 0 that serves.
 fn certificates_and_their_authority_are_replaced_while_an_application_writes_and_a_slave_is_revoked(
-    here: &Here,
-    port: u16,
+    lab: &Lab,
 ) {
-    let writer = Writer::start(port);
-    writer.wait_for_more(50);
-    let first = fingerprints(here.dkc(SHOW));
-    here.dkc("tls show -n c0").ok().says("HOLDER").says("c0-slave0").says("authority");
-    here.dkc("tls rotate -n c0 --dry-run").ok().says("issue a slave certificate into");
-    assert_eq!(fingerprints(here.dkc(SHOW)), first, "a dry run changes nothing");
-    here.ok("tls rotate -n c0 --yes");
-    let second = fingerprints(here.dkc(SHOW));
+    start_writer(lab);
+    wait_until_acknowledged(lab, 50);
+    let first = fingerprints(lab.dkc(SHOW));
+    lab.dkc("tls show -n c0").ok().says("HOLDER").says("c0-slave0").says("authority");
+    lab.dkc("tls rotate -n c0 --dry-run").ok().says("issue a slave certificate into");
+    assert_eq!(fingerprints(lab.dkc(SHOW)), first, "a dry run changes nothing");
+    lab.dkc("tls rotate -n c0 --yes").ok();
+    let second = fingerprints(lab.dkc(SHOW));
     all_differ(&first, &second, 1);
     assert_eq!(first[0], second[0], "the authority stays");
 
-    here.ok("tls rotate -n c0 --ca --yes");
-    let third = fingerprints(here.dkc(SHOW));
+    lab.dkc("tls rotate -n c0 --ca --yes").ok();
+    let third = fingerprints(lab.dkc(SHOW));
     all_differ(&second, &third, 0);
-    for (_, node) in NODES {
-        assert_eq!(trusted_authorities(&here.dir(node)), 1, "{node}");
+    for (host, node) in [("h1", "c0-0"), ("h2", "c0-1"), ("h3", "c0-2"), ("h4", "c0-slave0")] {
+        let count = format!("grep -c BEGIN /var/lib/dkc/{node}/tls/ca.pem");
+        lab.sh(host, &count).prints("1");
     }
     // Every connection is made anew under the new authority.
-    here.ok("restart cluster -n c0 --rolling --yes");
-    writer.wait_for_more(50);
-    here.dkc("deploy --yes").ok().says("nothing to do");
-    writer.wait_for_more(200);
-    writer.end_and_verify();
+    lab.dkc("restart cluster -n c0 --rolling --yes").ok();
+    wait_until_acknowledged(lab, acknowledged(lab).len() + 50);
+    lab.dkc("deploy --yes").ok().says("nothing to do");
+    ends_well(lab);
 
-    here.ok("tls revoke -n c0 --slave 0 --yes");
-    let said = talk(port, "get w:1\r\nquit\r\n");
+    lab.dkc("tls revoke -n c0 --slave 0 --yes").ok();
+    let said = talk(lab, "h4", 11211, "get w:1\r\nquit\r\n");
     assert!(said.contains("SERVER_ERROR"), "{said}");
-    here.dkc("tls show -n c0").ok().says("revoked");
-    here.dkc("tls revoke -n c0 --slave 0 --yes").ok().says("nothing to do");
-    here.ok("data set -n c0 k v");
+    lab.dkc("tls show -n c0").ok().says("revoked");
+    lab.dkc("tls revoke -n c0 --slave 0 --yes").ok().says("nothing to do");
+    lab.dkc("data set -n c0 k v").ok();
     // Another identity serves again.
-    here.ok("destroy slave --id 0 --yes");
-    here.ok("unregister slave --id 0");
-    here.ok("register slave --cluster c0 --host 127.0.0.1");
-    here.ok(&format!("register pair --id 0 --listen 127.0.0.1:{port}"));
-    here.ok("deploy --yes");
-    here.ok("start slave --id 0 --yes");
-    let said = talk(port, "get k\r\nquit\r\n");
+    lab.dkc("destroy slave --id 0 --yes").ok();
+    lab.dkc("unregister slave --id 0").ok();
+    lab.dkc("register slave --cluster c0 --host 10.77.0.14").ok();
+    lab.dkc("register pair --id 0 --listen 127.0.0.1:11211").ok();
+    lab.dkc("deploy --yes").ok();
+    lab.dkc("start slave --id 0 --yes").ok();
+    let said = talk(lab, "h4", 11211, "get k\r\nquit\r\n");
     assert!(said.contains("VALUE k 0 1"), "{said}");
 }
 
-/// A copy of the slave's directory, as in a backup of its host. Its daemon ends when it is dropped.
-struct SlaveCopy {
-    dir: PathBuf,
-    /// The port of the copy's first Redis pair.
-    port: u16,
-    daemon: Option<Child>,
+/// What somebody has who reads a backup of the slave's host, with ports of its own.
+fn copy_slave(lab: &Lab, to: &str) {
+    let copy = format!(
+        "cp -a /var/lib/dkc/c0-slave0 {to}; rm -f {to}/run/*; sed -i -E 's/127.0.0.1:1?.(...)/127.0.0.1:7\\1/' {to}/node.yaml"
+    );
+    lab.sh("h4", &copy).ok();
 }
 
-impl SlaveCopy {
-    /// Copies the directory, and gives each pair a new port. `ports` begins with the first Redis pair.
-    fn of(here: &Here, name: &str, ports: &[u16]) -> SlaveCopy {
-        let dir = here.dir(name);
-        let copied = Command::new("cp").arg("-a").arg(here.dir("c0-slave0")).arg(&dir).status();
-        assert!(copied.expect("cp runs").success());
-        for file in fs::read_dir(dir.join("run")).into_iter().flatten().flatten() {
-            fs::remove_file(file.path()).expect("removed");
-        }
-        let new_ports: Vec<u16> = ports.iter().map(|_| free_port()).collect();
-        let mut config = fs::read_to_string(dir.join("node.yaml")).expect("a configuration");
-        for (old, new) in ports.iter().zip(&new_ports) {
-            config = config.replace(&format!("127.0.0.1:{old}"), &format!("127.0.0.1:{new}"));
-        }
-        fs::write(dir.join("node.yaml"), config).expect("written");
-        SlaveCopy { dir, port: new_ports[0], daemon: None }
-    }
-
-    fn start(&mut self) {
-        let mut command = Command::new(self.dir.join("dkcd"));
-        command.args(["run", "--dir"]).arg(&self.dir).stdin(Stdio::null());
-        self.daemon = Some(command.spawn().expect("the copy runs"));
-        wait_for("the copy to listen", Duration::from_secs(60), || {
-            TcpStream::connect(("127.0.0.1", self.port)).is_ok().then_some(())
-        });
-    }
+fn start_copy(lab: &Lab, dir: &str) {
+    let line = format!(
+        "runuser -u dkc -- setsid {dir}/dkcd run --dir {dir} < /dev/null > /tmp/said 2>&1 &
+for i in $(seq 200); do (exec 3<>/dev/tcp/127.0.0.1/7379) 2>/dev/null && exit; sleep 0.1; done; cat /tmp/said {dir}/node.yaml; exit 1"
+    );
+    lab.on("h4", &["bash", "-c", &line]).ok();
 }
 
-impl Drop for SlaveCopy {
-    fn drop(&mut self) {
-        if let Some(daemon) = &mut self.daemon {
-            let _ = daemon.kill();
-            let _ = daemon.wait();
-        }
-    }
-}
-
-fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(here: &Here, memcached: u16) {
+fn what_is_taken_from_a_slave_is_taken_from_every_copy_of_its_directory_too(lab: &Lab) {
     const SELECT_AND_GET: &str = "SELECT 1\r\nGET k\r\nQUIT\r\n";
-    const GET: &str = "GET k\r\nQUIT\r\n";
-    let (redis, other) = (free_port(), free_port());
-    let ports = [redis, other, memcached];
-    for (port, namespace) in [(redis, "app"), (other, "app-1")] {
+    for (port, namespace) in [(6379, "app"), (6380, "app-1")] {
         let listen = format!("--listen 127.0.0.1:{port} --protocol redis --namespace {namespace}");
-        here.ok(&format!("register pair --id 0 {listen}"));
+        lab.dkc(&format!("register pair --id 0 {listen}")).ok();
     }
-    here.ok("deploy --yes");
-    assert_eq!(talk(redis, "SELECT 1\r\nSET k v\r\nQUIT\r\n"), "+OK\r\n+OK\r\n+OK\r\n");
-    let mut copy = SlaveCopy::of(here, "copy", &ports);
-    copy.start();
-    assert_eq!(talk(copy.port, SELECT_AND_GET), "+OK\r\n$1\r\nv\r\n+OK\r\n");
+    lab.dkc("deploy --yes").ok();
+    assert_eq!(talk(lab, "h4", 6379, "SELECT 1\r\nSET k v\r\nQUIT\r\n"), "+OK\r\n+OK\r\n+OK\r\n");
+    copy_slave(lab, "/var/lib/dkc/copy");
+    start_copy(lab, "/var/lib/dkc/copy");
+    assert_eq!(talk(lab, "h4", 7379, SELECT_AND_GET), "+OK\r\n$1\r\nv\r\n+OK\r\n");
 
-    here.ok(&format!("unregister pair --id 0 --listen 127.0.0.1:{other}"));
+    lab.dkc("unregister pair --id 0 --listen 127.0.0.1:6380").ok();
     // Without a claim by somebody else, app-1 would remain database 1 of the other pair.
-    here.ok("token issue -n c0 --namespace app-1 --yes");
-    here.dkc("deploy --yes")
+    lab.dkc("token issue -n c0 --namespace app-1 --yes").ok();
+    lab.dkc("deploy --yes")
         .ok()
         .says("revoke access to app-1, app-1-1..15 for earlier certificates of slave 0");
-    let said = talk(redis, "SELECT 1\r\nSET k w\r\nQUIT\r\n");
+    let said = talk(lab, "h4", 6379, "SELECT 1\r\nSET k w\r\nQUIT\r\n");
     assert!(
         said.starts_with("-ERR database 1 is the namespace app-1, which this slave may not use"),
         "{said}"
     );
-    let said = talk(copy.port, GET);
+    let said = talk(lab, "h4", 7379, "GET k\r\nQUIT\r\n");
     assert!(said.contains("replaced by one for fewer namespaces"), "{said}");
-    drop(copy);
+    lab.sh("h4", "kill $(head -n 1 /var/lib/dkc/copy/run/daemon.lock)").ok();
 
     // Unregistered while nobody could be told: it is seen, and revoked by its identity.
-    let mut second = SlaveCopy::of(here, "second", &ports);
-    here.ok("destroy slave --id 0 --yes");
-    here.ok("stop cluster -n c0 --yes");
-    here.dkc("unregister slave --id 0").ok().says("slave 0 is not revoked");
-    here.ok("start cluster -n c0 --yes");
-    second.start();
+    copy_slave(lab, "/var/lib/dkc/second");
+    lab.dkc("destroy slave --id 0 --yes").ok();
+    lab.dkc("stop cluster -n c0 --yes").ok();
+    lab.dkc("unregister slave --id 0").ok().says("slave 0 is not revoked");
+    lab.dkc("start cluster -n c0 --yes").ok();
+    start_copy(lab, "/var/lib/dkc/second");
     let revoke = wait_for("the copy is seen", Duration::from_secs(20), || {
-        let said = here.dkc("status -n c0").stdout;
+        let said = lab.dkc("status -n c0").stdout;
         let (_, command) =
             said.split_once("not in this inventory; to adopt it: fetch -n c0; to disconnect it: ")?;
         Some(command.lines().next()?.trim().to_owned())
     });
-    here.ok(&format!("{revoke} --yes"));
+    lab.dkc(&format!("{revoke} --yes")).ok();
     wait_for("it is told", Duration::from_secs(10), || {
-        talk(second.port, GET).contains("was revoked by").then_some(())
+        talk(lab, "h4", 7379, "GET k\r\nQUIT\r\n").contains("was revoked by").then_some(())
     });
-    here.dkc("status -n c0").ok().never_says("not in this inventory");
-    drop(second);
+    lab.dkc("status -n c0").ok().never_says("not in this inventory");
+    lab.sh("h4", "kill $(head -n 1 /var/lib/dkc/second/run/daemon.lock)").ok();
 
     // Usually it is revoked at once.
-    here.ok("register slave --cluster c0 --host 127.0.0.1");
-    here.ok(&format!("register pair --id 0 --listen 127.0.0.1:{redis} --protocol redis"));
-    here.ok("deploy --yes");
-    let mut third = SlaveCopy::of(here, "third", &ports);
-    here.ok("destroy slave --id 0 --yes");
-    here.dkc("unregister slave --id 0").ok().says("revoke the identity of slave 0");
-    third.start();
-    let said = talk(third.port, GET);
+    lab.dkc("register slave --cluster c0 --host 10.77.0.14").ok();
+    lab.dkc("register pair --id 0 --listen 127.0.0.1:6379 --protocol redis").ok();
+    lab.dkc("deploy --yes").ok();
+    copy_slave(lab, "/var/lib/dkc/third");
+    lab.dkc("destroy slave --id 0 --yes").ok();
+    lab.dkc("unregister slave --id 0").ok().says("revoke the identity of slave 0");
+    start_copy(lab, "/var/lib/dkc/third");
+    let said = talk(lab, "h4", 7379, "GET k\r\nQUIT\r\n");
     assert!(said.contains("was revoked by"), "{said}");
 }
 
