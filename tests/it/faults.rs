@@ -3,28 +3,33 @@
 
 use std::time::Duration;
 
+use crate::here::Here;
 use crate::support::cluster::{founded_on_disks, registered, start};
 use crate::support::lab::{DISK, Lab};
 use crate::support::wait_for;
 use crate::support::writer::{
-    acknowledged, all_acknowledged_are_there, end_writer, start_fast_writer, wait_until_acknowledged,
+    Writer, acknowledged, all_acknowledged_are_there, end_writer, start_fast_writer, wait_until_acknowledged,
 };
 
 #[test]
 fn a_server_killed_during_writes_loses_nothing_and_service_resumes() {
-    let lab = founded_on_disks();
-    start_fast_writer(&lab);
-    wait_until_acknowledged(&lab, 200);
-    // The daemon and its supervisor, so that it stays dead. No shell: its own command line would match too.
-    lab.on("h2", &["pkill", "-9", "-f", "dkcd"]).ok();
-    let before = acknowledged(&lab).len();
-    wait_until_acknowledged(&lab, before + 200);
-    lab.dkc("status cluster --short").says("c0: degraded");
-    end_writer(&lab);
-    all_acknowledged_are_there(&lab);
-    lab.dkc("start cluster -n c0 --yes").ok();
+    let (here, port) = Here::founded();
+    let writer = Writer::start_fast(port);
+    writer.wait_for_more(200);
+    let server = |number| here.ask(number, r#"{"do":"status"}"#)["status"]["role"]["server"].take();
+    let killed = server(1)["node_id"].take();
+    here.kill_node("c0-1");
+    writer.wait_for_more(200);
+    // Writes do not wait for the meta group, so its election may still be running.
+    wait_for("a leader of the meta group", Duration::from_secs(30), || {
+        let leaders = [0, 2].map(|number| server(number)["meta_leader"].take());
+        leaders.iter().all(|leader| !leader.is_null() && *leader != killed).then_some(())
+    });
+    here.dkc("status cluster --short").says("c0: degraded");
+    writer.end_and_verify();
+    here.ok("start cluster -n c0 --yes");
     wait_for("c0: running", Duration::from_secs(30), || {
-        (lab.dkc("status cluster --short").stdout.trim() == "c0: running").then_some(())
+        (here.dkc("status cluster --short").stdout.trim() == "c0: running").then_some(())
     });
 }
 

@@ -113,9 +113,21 @@ impl Here {
     /// Kills the daemon of a node as a crash does. Its supervisor keeps running.
     #[track_caller]
     pub fn crash(&self, node: &str) {
-        let lock = std::fs::read_to_string(self.dir(node).join("run/daemon.lock")).expect("a lock file");
+        self.kill_holder(node, "run/daemon.lock");
+    }
+
+    /// Kills the supervisor and the daemon of a node, so that the node stays down.
+    #[track_caller]
+    pub fn kill_node(&self, node: &str) {
+        self.kill_holder(node, "run/dkcd.pid");
+        self.crash(node);
+    }
+
+    #[track_caller]
+    fn kill_holder(&self, node: &str, lock_file: &str) {
+        let lock = std::fs::read_to_string(self.dir(node).join(lock_file)).expect("a lock file");
         let pid = lock.lines().next().and_then(|line| line.trim().parse().ok()).expect("a process id");
-        kill(Pid::from_raw(pid), Signal::SIGKILL).expect("the daemon runs");
+        kill(Pid::from_raw(pid), Signal::SIGKILL).expect("the process runs");
     }
 
     #[track_caller]

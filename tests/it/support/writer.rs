@@ -120,9 +120,18 @@ struct Progress {
 
 impl Writer {
     pub fn start(port: u16) -> Writer {
+        Writer::start_with_pause(port, WRITE_PAUSE)
+    }
+
+    /// Writes as fast as the slave answers, for tests of writes that are lost at the worst moment.
+    pub fn start_fast(port: u16) -> Writer {
+        Writer::start_with_pause(port, Duration::ZERO)
+    }
+
+    fn start_with_pause(port: u16, pause: Duration) -> Writer {
         let progress = Arc::new(Progress::default());
         let shared = Arc::clone(&progress);
-        let thread = Some(thread::spawn(move || keep_writing(port, &shared)));
+        let thread = Some(thread::spawn(move || keep_writing(port, pause, &shared)));
         Writer { port, progress, thread }
     }
 
@@ -152,18 +161,23 @@ impl Drop for Writer {
     }
 }
 
-fn keep_writing(port: u16, progress: &Progress) {
+fn keep_writing(port: u16, pause: Duration, progress: &Progress) {
     let mut number = 0;
     while !progress.should_end.load(Ordering::Relaxed) {
         // The tests stop and kill the slave, so a lost connection is no failure.
-        if write_on_one_connection(port, progress, &mut number).is_err() {
+        if write_on_one_connection(port, pause, progress, &mut number).is_err() {
             thread::sleep(RECONNECT_PAUSE);
         }
     }
 }
 
 /// `number` is the number of the last write that was sent.
-fn write_on_one_connection(port: u16, progress: &Progress, number: &mut u64) -> io::Result<()> {
+fn write_on_one_connection(
+    port: u16,
+    pause: Duration,
+    progress: &Progress,
+    number: &mut u64,
+) -> io::Result<()> {
     let stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(REPLY_MAX))?;
     let mut stream = BufReader::new(stream);
@@ -179,7 +193,7 @@ fn write_on_one_connection(port: u16, progress: &Progress, number: &mut u64) -> 
             Some(refusal) => progress.refused.lock().push(format!("{value} {refusal}")),
             None => return Err(io::ErrorKind::UnexpectedEof.into()),
         }
-        thread::sleep(WRITE_PAUSE);
+        thread::sleep(pause);
     }
     Ok(())
 }
