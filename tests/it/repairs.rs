@@ -6,6 +6,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use dkc_cluster::meta::{HOLDER_SILENT_MS, HOLDER_SPEAKS_MS};
+
 use crate::here::Here;
 use crate::support::Ran;
 use crate::support::cluster::{founded, preinstall_on};
@@ -94,6 +96,15 @@ fn grow_is_killed(lab: &Lab, node: &str) {
     lab.run(&["heal"]).ok();
 }
 
+/// Asks once while the killed shell still counts as alive, and then only when it can count as silent.
+fn wait_for_silence<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
+    if let Some(answer) = ask() {
+        return answer;
+    }
+    std::thread::sleep(Duration::from_millis(HOLDER_SILENT_MS - HOLDER_SPEAKS_MS));
+    wait_for_slowly(what, SILENT_LIMIT, ask)
+}
+
 #[test]
 fn what_a_colleague_left_half_way_is_continued_or_taken_back_from_another_machine() {
     let lab = founded(5, &[]);
@@ -105,7 +116,7 @@ fn what_a_colleague_left_half_way_is_continued_or_taken_back_from_another_machin
     grow_is_killed(&lab, "c0-3");
     let grow = "grow -n c0 10.77.0.15:8020";
     colleague(&lab, &format!("{grow} --yes")).exits(6).says("is running 'grow c0 by 10.77.0.15:8020' on c0");
-    let refused = wait_for_slowly("the killed shell to be called silent", SILENT_LIMIT, || {
+    let refused = wait_for_silence("the killed shell to be called silent", || {
         let refused = colleague(&lab, "shrink -n c0 --no 2 --yes").exits(6);
         refused.stderr.contains("silent for").then_some(refused)
     });
@@ -120,7 +131,7 @@ fn what_a_colleague_left_half_way_is_continued_or_taken_back_from_another_machin
     // The first machine learns from the ring that its server has left since.
     colleague(&lab, "shrink -n c0 --no 3 --yes").ok();
     grow_is_killed(&lab, "c0-4");
-    let back = wait_for_slowly("the killed grow to be taken back", SILENT_LIMIT, || {
+    let back = wait_for_silence("the killed grow to be taken back", || {
         let back = colleague(&lab, "ring abortmerge -n c0 --yes");
         (back.status != 6).then_some(back)
     });
