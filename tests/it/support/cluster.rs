@@ -65,10 +65,13 @@ pub fn start(lab: &Lab) {
 
 #[track_caller]
 pub fn registered(lab: &Lab) {
-    lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12 10.77.0.13 10.77.0.14").ok();
-    lab.dkc(&format!("register cluster -n c0 {PACE} 10.77.0.11:8020 10.77.0.12:8020 10.77.0.13:8020")).ok();
-    lab.dkc("register slave --cluster c0 --host 10.77.0.14").ok();
-    lab.dkc("register pair --id 0 --listen 127.0.0.1:11211").ok();
+    let commands = [
+        "register host --accept-new 10.77.0.11 10.77.0.12 10.77.0.13 10.77.0.14",
+        &format!("register cluster -n c0 {PACE} 10.77.0.11:8020 10.77.0.12:8020 10.77.0.13:8020"),
+        "register slave --cluster c0 --host 10.77.0.14",
+        "register pair --id 0 --listen 127.0.0.1:11211",
+    ];
+    lab.dkc(&format!("-c '{}'", commands.join("; "))).ok();
 }
 
 /// Sends bytes to a port on a host's loopback and answers all that comes back until the other side closes.
