@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::cluster::{deploy, registered, talk};
+use crate::support::cluster::{registered, start_unchecked, talk};
 use crate::support::lab::Lab;
 use crate::support::wait_for_slowly;
 
@@ -32,9 +32,7 @@ fn regions_are_served_at_80_ms_and_at_200_with_the_parameter_that_status_names()
         lab.dkc(&format!("modify cluster -n c0 --reset {name}")).ok();
     }
     lab.run(&["far", "80", "h1", "h2", "h3"]).ok();
-    deploy(&lab);
-    lab.dkc("start cluster -n c0 --yes").ok();
-    lab.dkc("start slave --id 0 --yes").ok();
+    start_unchecked(&lab);
     println!("80 ms: {:?}", is_served(&lab, "near"));
 
     lab.run(&["far", "200", "h1", "h2", "h3"]).ok();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::cluster::{deploy, founded, registered, talk};
+use crate::support::cluster::{founded, registered, start_unchecked, talk};
 use crate::support::lab::Lab;
 use crate::support::manual::is_in_the_manual;
 use crate::support::{wait_for, wait_for_slowly};
@@ -20,9 +20,7 @@ fn founded_with_clocks() -> Lab {
     }
     registered(&lab);
     lab.dkc("register pair --id 0 --protocol redis --listen 127.0.0.1:6379").ok();
-    deploy(&lab);
-    lab.dkc("start cluster -n c0 --yes").ok();
-    lab.dkc("start slave --id 0 --yes").ok();
+    start_unchecked(&lab);
     lab
 }
 

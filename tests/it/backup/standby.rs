@@ -12,7 +12,7 @@ use crate::applications::{LIMIT, ask};
 use crate::clients::runs;
 use crate::here::Here;
 use crate::other_hosts::word_after;
-use crate::support::cluster::{PACE, deploy, talk};
+use crate::support::cluster::{PACE, start_unchecked, talk};
 use crate::support::lab::Lab;
 use crate::support::writer::{
     acknowledged, all_acknowledged_are_there, end_writer, start_fast_writer, start_writer,
@@ -171,9 +171,7 @@ fn a_distant_site_takes_over_without_loss_and_keeps_a_prefix_after_a_power_cut()
     .ok();
     lab.dkc("register slave --cluster c0 --host 10.77.0.14").ok();
     lab.dkc("register pair --id 0 --listen 127.0.0.1:11211").ok();
-    deploy(&lab);
-    lab.dkc("start cluster -n c0 --yes").ok();
-    lab.dkc("start slave --id 0 --yes").ok();
+    start_unchecked(&lab);
     lab.run(&["far", "100", "h1", "h2"]).ok();
     for (from, to) in [("h1", "h2"), ("h2", "h1")] {
         lab.run(&["loss", from, to, "1"]).ok();

@@ -41,11 +41,12 @@ pub fn founded_for_both_protocols(hosts: usize, systemd: &[usize]) -> Lab {
     lab
 }
 
-/// Deploys the four hosts without uploading the program.
+/// Like [`start`], but does not check the status. Use it if the test has already changed the hosts or the
+/// network.
 #[track_caller]
-pub fn deploy(lab: &Lab) {
+pub fn start_unchecked(lab: &Lab) {
     preinstall_on(lab, &HOSTS);
-    lab.dkc("deploy --yes").ok();
+    lab.dkc("--yes -c 'deploy; start cluster -n c0; start slave --id 0'").ok();
 }
 
 /// Puts the program on these hosts, so that the next command has nothing to upload.
