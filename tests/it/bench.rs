@@ -3,6 +3,7 @@
 
 use crate::applications::LIMIT;
 use crate::here::Here;
+use crate::support::cluster::preinstall_on;
 use crate::support::lab::Lab;
 use crate::support::wait_for;
 
@@ -14,8 +15,8 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
     lab.dkc("register host --accept-new 10.77.0.11 10.77.0.12").ok();
     lab.dkc("register cluster -n c0 10.77.0.11:8020").ok();
     lab.dkc("bench -n c0").exits(1).says("it is not founded").says("start cluster -n c0");
-    lab.dkc("deploy --yes").ok();
-    lab.dkc("start cluster -n c0 --yes").ok();
+    preinstall_on(&lab, &["h1"]);
+    lab.dkc("--yes -c 'deploy; start cluster -n c0'").ok();
     // The admin host sees this machine's /tmp, which other tests use at the same time.
     let dkc = format!("TMPDIR=/root {}", lab.dkc_line());
     let bench = |options: &str| lab.sh("admin", &format!("{dkc} bench {options} {LOAD}"));
@@ -45,6 +46,7 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
     lab.dkc("register slave --cluster c0 --host 10.77.0.12").ok();
     lab.dkc("register pair --id 0 --listen 127.0.0.1:11211").ok();
     bench("").exits(1).says("slave 0 on 10.77.0.12").says("status slave");
+    preinstall_on(&lab, &["h2"]);
     lab.dkc("deploy --yes").ok();
     bench("").exits(1).says("refused").says("is it deployed and running?");
     lab.dkc("start slave --id 0 --yes").ok();
@@ -67,8 +69,7 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
     lab.sh("admin", "mv /root/inventory/authority/c0/ca.key /root/ca.key").ok();
     bench("--own-slave").exits(1).says("no ca.key in").says("no request was sent");
     lab.sh("admin", "mv /root/ca.key /root/inventory/authority/c0/ca.key").ok();
-    lab.dkc("stop slave --id 0 --yes").ok();
-    lab.dkc("stop cluster -n c0 --yes").ok();
+    lab.dkc("--yes -c 'stop slave --id 0; stop cluster -n c0'").ok();
     bench("--own-slave").exits(1).says("server 0 at 10.77.0.11:8020");
     nothing_is_left();
 }
