@@ -265,14 +265,13 @@ fn numbers(lab: &Lab, cluster: &str) -> BTreeSet<u64> {
 fn a_backup_under_writes_is_one_moment_of_three_servers_and_comes_back_on_two() {
     let lab = founded_on_disks();
     lab.dkc("register cluster -n c1 --tablets 5 10.77.0.11:8120 10.77.0.12:8120").ok();
-    lab.dkc("deploy --yes").ok();
-    lab.dkc("start cluster -n c1 --yes").ok();
-    start_fast_writer(&lab);
-    wait_until_acknowledged(&lab, 300);
+    lab.dkc("--yes -c 'deploy; start cluster -n c1'").ok();
     // The place is a host, reached by the operator's own ssh: it must know that host's key.
     let create = format!("backup create -n c0 --backup one --to {ELSEWHERE} --yes");
     lab.dkc(&create).exits(1).says("Host key verification failed");
     lab.sh("admin", "ssh-keyscan 10.77.0.14 >> /root/.ssh/known_hosts").ok();
+    start_fast_writer(&lab);
+    wait_until_acknowledged(&lab, 300);
     let before = acknowledged(&lab);
     lab.dkc(&create).ok();
     let after = acknowledged(&lab);
