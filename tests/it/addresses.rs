@@ -66,12 +66,10 @@ fn one_host_or_all_change_their_addresses_while_the_cluster_runs_or_is_stopped()
     serves_at(&lab, [41, 42, 43]);
 
     // Each gets that of another.
-    lab.dkc("stop slave --id 0 --yes").ok();
-    lab.dkc("stop cluster -n c0 --yes").ok();
+    lab.dkc("--yes -c 'stop slave --id 0; stop cluster -n c0'").ok();
     renumber(&lab, &[("h1", 41, 42), ("h2", 42, 43), ("h3", 43, 41)], false);
     deploy();
-    lab.dkc("start cluster -n c0 --yes").ok();
-    lab.dkc("start slave --id 0 --yes").ok();
+    lab.dkc("--yes -c 'start cluster -n c0; start slave --id 0'").ok();
     serves_at(&lab, [42, 43, 41]);
 
     lab.dkc("modify host 10.77.0.41 --address 10.77.0.42").exits(2).says("belongs to another host");
