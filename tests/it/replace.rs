@@ -31,8 +31,7 @@ fn every_founder_is_replaced_one_alive_one_stopped_one_dead_with_its_host() {
     // No server is left that the slave was told of at first.
     lab.dkc("restart slave --id 0 --yes").ok();
     ends_well(&lab);
-    lab.dkc("stop slave --id 0 --yes").ok();
-    lab.dkc("stop cluster -n c0 --yes").ok();
+    lab.dkc("--yes -c 'stop slave --id 0; stop cluster -n c0'").ok();
     lab.dkc("replace -n c0 --no 3 --address 10.77.0.11:8021 --yes").exits(4).says("start cluster -n c0");
     lab.dkc("start cluster -n c0 --yes").ok();
     is_running(&lab);
