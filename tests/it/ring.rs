@@ -59,9 +59,7 @@ fn merges_held_by_suspendmerge_or_without_automerge_are_led_by_hand(lab: &Lab) {
     lab.dkc("ring nosuspendmerge -n c0 --yes").ok();
     is_running(lab);
 
-    lab.dkc("modify cluster -n c0 --config automerge=off").ok();
-    lab.dkc("deploy --yes").ok();
-    lab.dkc("restart cluster -n c0 --yes").ok();
+    lab.dkc("--yes -c 'modify cluster -n c0 --config automerge=off; deploy; restart cluster -n c0'").ok();
     lab.dkc("ring servicein -n c0 --no 3 --yes").ok();
     writes_go_on(lab);
     lab.dkc("status cluster -n c0").says("[ADD] [Pending]");
