@@ -2,7 +2,7 @@
 
 use crate::cuts::cut_after_each_step;
 use crate::here::Here;
-use crate::support::cluster::talk;
+use crate::support::cluster::{preinstall_on, talk};
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;
 
@@ -43,6 +43,8 @@ fn a_cluster_is_launched_on_a_group_of_hosts_with_a_slave_beside_its_application
     lab.dkc("status cluster --short").ok().prints("c0: running");
     let said = talk(&lab, "h4", 11211, "set k 0 0 1\r\nv\r\nget k\r\nquit\r\n");
     assert_eq!(said, "STORED\r\nVALUE k 0 1\r\nv\r\nEND\r\n");
+    // The first launch has covered the upload.
+    preinstall_on(&lab, &["h5"]);
     lab.dkc("launch cluster -n c1 --servers 1 --from @rack1 --yes").ok();
     let shown = lab.dkc("show instance").ok().stdout.clone();
     for node in ["c0-0", "c0-1", "c0-2", "c0-slave0", "c1-0"] {
