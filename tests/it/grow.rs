@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::support::cluster::founded;
+use crate::support::cluster::{founded, preinstall_on};
 use crate::support::elastic::{
     ends_well, is_merging, is_running, press_ctrl_c, with_a_spare_that_is_cut_off, writes_go_on,
 };
@@ -18,6 +18,8 @@ fn one_server_grows_to_three_without_a_pause_and_then_survives_the_loss_of_one()
     lab.dkc("register cluster -n c0 10.77.0.11:8020").ok().says("3 replicas configured");
     lab.dkc("register slave --cluster c0 --host 10.77.0.14").ok();
     lab.dkc("register pair --id 0 --listen 127.0.0.1:11211").ok();
+    // The two servers that join get the program by an upload.
+    preinstall_on(&lab, &["h1", "h4"]);
     lab.dkc("deploy --yes").ok();
     lab.dkc("start cluster -n c0 --yes").ok().says("1 replica each; tolerates 0 failures");
     lab.dkc("start slave --id 0 --yes").ok();
