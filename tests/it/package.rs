@@ -148,6 +148,15 @@ fn the_debian_package_holds_the_program_its_pages_and_its_completions() {
         run(program.to_str().unwrap(), &["--version"]),
         run(env!("CARGO_BIN_EXE_dkc"), &["--version"])
     );
+    a_crash_report_gets_function_names(program.to_str().unwrap(), &folder.path().join("report"));
+}
+
+fn a_crash_report_gets_function_names(program: &str, report: &Path) {
+    let symbols = run("nm", &["--no-sort", "--extern-only", program]);
+    let main = symbols.lines().find_map(|line| line.strip_suffix(" T main")).expect("symbols");
+    let inside = u64::from_str_radix(main, 16).unwrap() + 1;
+    std::fs::write(report, format!("0: {inside:#x} - <unknown>\n")).unwrap();
+    assert_eq!(run(program, &["symbolize", report.to_str().unwrap()]), "0: main\n");
 }
 
 #[test]
