@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use dkc_inventory::model::DEFAULT_SSH_PORT;
 use dkc_inventory::observed::Silence;
+use openssh::Session;
 use tokio::net::UnixListener;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::jump::{self, SshConfig};
 use super::login::{KeyVerdict, Login, LoginStage};
-use super::mux::{self, MuxRequest};
-use super::ssh_options::options_of_every_connection;
-use super::{WorldError, askpass};
+use super::ssh_options::{MASTER_LIMIT, options_of_every_connection};
+use super::{WorldError, askpass, mux};
 
 /// Timeout for establishing the TCP connection and receiving the SSH banner.
 pub const CONNECT_LIMIT: Duration = Duration::from_secs(5);
@@ -231,10 +231,10 @@ fn fixed_options(is_interactive: bool) -> Vec<String> {
 /// Checks that the host key was verified and that the master works, and closes the master otherwise. ssh may
 /// exit with 0 without leaving a working socket, so the master must answer a request.
 async fn verify(master: &Path, login: &Login, key_was_checked: bool) -> Result<(), WorldError> {
-    if key_was_checked && mux::ask(master, MuxRequest::AliveCheck).await {
+    if key_was_checked && is_alive(&Session::resume_mux(master.into(), None)).await {
         return Ok(());
     }
-    mux::ask(master, MuxRequest::Terminate).await;
+    mux::terminate(master).await;
     if !key_was_checked {
         let message = "ssh logged in without showing the host key, because of a setting in its configuration; \
                        the connection was closed unused";
@@ -243,13 +243,18 @@ async fn verify(master: &Path, login: &Login, key_was_checked: bool) -> Result<(
     Err(silent(login, Silence::Other, "ssh logged in but left no control master".into()))
 }
 
+/// Returns whether the session's master answers.
+pub(super) async fn is_alive(session: &Session) -> bool {
+    matches!(tokio::time::timeout(MASTER_LIMIT, session.check()).await, Ok(Ok(())))
+}
+
 /// Ends all masters in the directory with blocking calls. It is used when a [`super::World`] is dropped
 /// without being closed.
 pub fn end_masters_in(dir: &Path) {
     let Ok(entries) = std::fs::read_dir(dir) else { return };
     let is_master = |path: &PathBuf| path.extension().is_none();
     for path in entries.flatten().map(|entry| entry.path()).filter(is_master) {
-        mux::ask_blocking(&path, MuxRequest::Terminate);
+        mux::terminate_blocking(&path);
     }
 }
 

@@ -1,5 +1,5 @@
-//! Asks an SSH control master whether it is alive, or tells it to exit. `ssh -O` does the same, but costs a
-//! process for each request, and the `openssh` crate cannot end a master that still has open channels.
+//! Tells an SSH control master to exit. `ssh -O exit` does the same, but costs a process, and the `openssh`
+//! crate cannot end a master that still has open channels.
 //!
 //! OpenSSH describes the protocol in `PROTOCOL.mux`. A packet is its length followed by 32-bit words.
 
@@ -11,56 +11,34 @@ use super::ssh_options::MASTER_LIMIT;
 
 const HELLO: u32 = 0x0000_0001;
 const PROTOCOL_VERSION: u32 = 4;
+const TERMINATE: u32 = 0x1000_0005;
 const REQUEST_ID: u32 = 1;
 
-#[derive(Debug, Clone, Copy)]
-pub enum MuxRequest {
-    AliveCheck,
-    Terminate,
-}
-
-impl MuxRequest {
-    /// Returns the packet types of the request and of the reply that confirms it.
-    fn packet_types(self) -> (u32, u32) {
-        match self {
-            MuxRequest::AliveCheck => (0x1000_0004, 0x8000_0005),
-            MuxRequest::Terminate => (0x1000_0005, 0x8000_0001),
-        }
-    }
-}
-
-/// Sends a request to the master with this socket, and returns whether the master confirmed it. A master may
-/// exit before it confirms [`MuxRequest::Terminate`].
-pub async fn ask(master: &Path, request: MuxRequest) -> bool {
+/// Ends the master that listens on this socket, if there is one.
+pub async fn terminate(master: &Path) {
     let master = master.to_owned();
-    tokio::task::spawn_blocking(move || ask_blocking(&master, request)).await.unwrap_or(false)
+    let _ = tokio::task::spawn_blocking(move || terminate_blocking(&master)).await;
 }
 
-pub fn ask_blocking(master: &Path, request: MuxRequest) -> bool {
-    let (asked, confirmed) = request.packet_types();
-    exchange(master, asked).is_ok_and(|reply| reply == confirmed)
+/// Like [`terminate`], for callers that cannot wait asynchronously.
+pub fn terminate_blocking(master: &Path) {
+    // An error is normal here, because a master may exit before it sends its reply.
+    let _ = send_terminate(master);
 }
 
-/// Returns the packet type of the reply.
-fn exchange(master: &Path, packet_type: u32) -> io::Result<u32> {
+fn send_terminate(master: &Path) -> io::Result<()> {
     let mut stream = UnixStream::connect(master)?;
     stream.set_read_timeout(Some(MASTER_LIMIT))?;
-    let mut send_and_receive = |words: [u32; 2]| {
-        stream.write_all(
-            [size_of_val(&words) as u32, words[0], words[1]].map(u32::to_be_bytes).as_flattened(),
-        )?;
-        read_packet_type(&mut stream)
-    };
-    send_and_receive([HELLO, PROTOCOL_VERSION])?;
-    send_and_receive([packet_type, REQUEST_ID])
+    for words in [[HELLO, PROTOCOL_VERSION], [TERMINATE, REQUEST_ID]] {
+        let packet = [size_of_val(&words) as u32, words[0], words[1]];
+        stream.write_all(packet.map(u32::to_be_bytes).as_flattened())?;
+        skip_packet(&mut stream)?;
+    }
+    Ok(())
 }
 
-/// Reads one packet, and discards everything but its type.
-fn read_packet_type(stream: &mut UnixStream) -> io::Result<u32> {
-    let mut word = [0; 4];
-    stream.read_exact(&mut word)?;
-    let mut packet = stream.take(u32::from_be_bytes(word).into());
-    packet.read_exact(&mut word)?;
-    io::copy(&mut packet, &mut io::sink())?;
-    Ok(u32::from_be_bytes(word))
+fn skip_packet(stream: &mut UnixStream) -> io::Result<()> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    io::copy(&mut stream.take(u32::from_be_bytes(length).into()), &mut io::sink()).map(drop)
 }

@@ -18,11 +18,10 @@ use super::command_line::{MARK, command_line, drop_greeting};
 use super::control_line::{self, no_daemon};
 use super::follow::{OnLine, read_lines};
 use super::login::{Login, Secret};
-use super::master::{ConnectionFiles, log_in, silent};
-use super::mux::{self, MuxRequest};
+use super::master::{ConnectionFiles, is_alive, log_in, silent};
 use super::root_access::{TRY_PASSWORD, WITH_PASSWORD};
 use super::ssh_options::MASTER_LIMIT;
-use super::{Input, OUTPUT_MAX_BYTES, Output, RootAccess, Script, WorldError};
+use super::{Input, OUTPUT_MAX_BYTES, Output, RootAccess, Script, WorldError, mux};
 
 /// Maximum number of concurrent SSH channels per host. sshd's `MaxSessions` is 10 by default, which leaves
 /// two for the operator's own use of the master.
@@ -276,12 +275,11 @@ impl SshHost {
     }
 
     pub async fn is_alive(&self) -> bool {
-        let check = tokio::time::timeout(MASTER_LIMIT, self.session.check()).await;
-        matches!(check, Ok(Ok(())))
+        is_alive(&self.session).await
     }
 
     pub async fn close(&self) {
-        mux::ask(&self.master, MuxRequest::Terminate).await;
+        mux::terminate(&self.master).await;
     }
 }
 
