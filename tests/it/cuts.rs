@@ -1,5 +1,5 @@
-//! Shells that are killed: after each step of an operation, and resumed until it has ended. Nodes keep running,
-//! and so does a script that the shell has started, as it would over SSH.
+//! Kills a shell after each step of an operation, and resumes the operation until it has ended. Nodes keep
+//! running, and so does a script that the shell has started, as it would over SSH.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
