@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use dkc_base::ids::{NodeId, TabletId};
+use dkc_base::ids::{NodeId, NodeUuid, TabletId};
 use dkc_cluster::control::{ControlReply, ControlRequest, MetaView, NodeStatus};
 use dkc_cluster::feed::Order;
 use dkc_cluster::meta::{MemberChange, OperationId};
@@ -58,18 +58,19 @@ impl Servers<'_> {
             }
             ClusterAction::RevokeSlave { uuid, id, by } => {
                 let (uuid, id, by) = (*uuid, *id, by.clone());
-                self.change(&ControlRequest::RevokeSlave { uuid, id, by }).await
+                self.revoke(&ControlRequest::RevokeSlave { uuid, id, by }, uuid).await
             }
             // Servers keep revoked access ids and revoked identities in one list, so the request is the same.
             ClusterAction::TakeBack { access, slave, by, .. } => {
                 let (uuid, id, by) = (*access, *slave, by.clone());
-                self.change(&ControlRequest::RevokeSlave { uuid, id, by }).await
+                self.revoke(&ControlRequest::RevokeSlave { uuid, id, by }, uuid).await
             }
             ClusterAction::IssueToken { token } => {
                 self.change(&ControlRequest::IssueToken { token: token.clone() }).await
             }
+            // The id of a reusable token is the access id of its slaves.
             ClusterAction::RevokeToken { id, by } => {
-                self.change(&ControlRequest::RevokeToken { id: *id, by: by.clone() }).await
+                self.revoke(&ControlRequest::RevokeToken { id: *id, by: by.clone() }, NodeUuid(id.0)).await
             }
             ClusterAction::WaitSplit { tablets } => self.wait_split(tablets).await,
             ClusterAction::BackUp { .. } => self.back_up(BackupStep::of(action)).await,

@@ -16,6 +16,7 @@ mod cluster;
 mod host;
 mod live_restore;
 mod lock_heartbeat;
+mod revocation;
 mod salvage;
 mod servers;
 mod service;

@@ -1,0 +1,182 @@
+//! Executes the steps that revoke an identity, an access id or a token.
+//!
+//! The meta group confirms a revocation when a quorum has stored it, but each server admits the slave until
+//! it has applied the revocation itself. These steps therefore also wait for the other servers.
+//!
+//! *Invariant:* the wait never fails a step. The revocation is already permanent, and a failure would keep
+//! the plan from revoking the slave's token or its access to the partner cluster.
+
+use std::time::Duration;
+
+use dkc_base::ids::NodeUuid;
+use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_inventory::plan::Endpoint;
+use tokio::time::Instant;
+
+use super::StepError;
+use super::servers::{ANSWER_LIMIT, Servers};
+
+/// How long to wait for a server that answers but lags behind the meta group. It allows for an election.
+const APPLIED_LIMIT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Servers<'_> {
+    /// Sends a request that revokes `uuid`, and waits until the servers have applied it.
+    pub(super) async fn revoke(&self, request: &ControlRequest, uuid: NodeUuid) -> Result<(), StepError> {
+        self.change(request).await?;
+        self.wait_until_applied(uuid, APPLIED_LIMIT).await;
+        Ok(())
+    }
+
+    /// Waits until every server that answers lists `uuid` as revoked, for at most `limit` or until Ctrl-C.
+    ///
+    /// Returns at once if no server lists it. That is the case for a token that is not reusable, because its
+    /// revocation disconnects no slave.
+    async fn wait_until_applied(&self, uuid: NodeUuid, limit: Duration) {
+        let deadline = Instant::now() + limit;
+        let mut lagging: Vec<&Endpoint> = self.endpoints.iter().collect();
+        let mut is_listed = false;
+        loop {
+            let asking = lagging.iter().map(|endpoint| self.lists_as_revoked(endpoint, uuid));
+            let answers = futures::future::join_all(asking).await;
+            is_listed |= answers.contains(&Some(true));
+            let behind = lagging.into_iter().zip(answers).filter(|(_, answer)| *answer == Some(false));
+            lagging = behind.map(|(endpoint, _)| endpoint).collect();
+            let Some(first) = lagging.first() else { return };
+            if !is_listed || Instant::now() >= deadline || self.interrupt.is_requested() {
+                return;
+            }
+            (self.on_words)(&format!("waiting for the server on {} to apply the revocation", first.host));
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns `None` if the server does not answer or does not know the ring.
+    async fn lists_as_revoked(&self, endpoint: &Endpoint, uuid: NodeUuid) -> Option<bool> {
+        match self.ask(endpoint, &ControlRequest::Meta, ANSWER_LIMIT).await {
+            Ok(ControlReply::Meta(Some(view))) => Some(view.revoked.contains_key(&uuid)),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use dkc_base::ids::{ClusterId, RingVersion, SlaveId};
+    use dkc_cluster::config::layout;
+    use dkc_cluster::control::MetaView;
+    use dkc_cluster::meta::RevokedSlave;
+    use dkc_cluster::ring::RingMap;
+    use dkc_cluster::token::TokenId;
+    use dkc_inventory::model::{Host, Inventory};
+    use dkc_inventory::plan::ClusterAction;
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::UnixListener;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::interrupt::Interrupt;
+    use crate::world::{NoAsker, World};
+
+    const REVOKED: NodeUuid = NodeUuid(Uuid::from_u128(7));
+    const NEVER: u32 = u32::MAX;
+
+    fn view(is_revoked: bool) -> MetaView {
+        let (cluster, version) = (ClusterId(Uuid::from_u128(1)), RingVersion(1));
+        let entry = (REVOKED, RevokedSlave { id: SlaveId(0), by: String::new() });
+        MetaView {
+            ring: RingMap { cluster, version, replicas: 1, nodes: Vec::new(), tablets: Vec::new() },
+            merge: None,
+            leaving: Vec::new(),
+            operation: None,
+            is_automerge: true,
+            is_merge_suspended: false,
+            is_automerge_held: false,
+            removed: Default::default(),
+            revoked: is_revoked.then_some(entry).into_iter().collect(),
+            splits: Default::default(),
+        }
+    }
+
+    /// Starts a mock server that accepts every change, and omits the revocation from its first `lag` views.
+    /// Returns the number of views that it has sent.
+    fn serve(dir: &Path, lag: u32) -> Arc<AtomicU32> {
+        let socket = dir.join(layout::CONTROL_SOCKET);
+        std::fs::create_dir_all(socket.parent().unwrap()).unwrap();
+        let listener = UnixListener::bind(socket).unwrap();
+        let views = Arc::new(AtomicU32::new(0));
+        let sent = views.clone();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let (mut stream, mut line) = (BufReader::new(stream), String::new());
+                stream.read_line(&mut line).await.unwrap();
+                let reply = match ControlRequest::from_json(&line).unwrap() {
+                    ControlRequest::Meta => {
+                        ControlReply::Meta(Some(Box::new(view(sent.fetch_add(1, Ordering::Relaxed) >= lag))))
+                    }
+                    _ => ControlReply::Ok,
+                };
+                let line = reply.to_json().unwrap() + "\n";
+                stream.get_mut().write_all(line.as_bytes()).await.unwrap();
+            }
+        });
+        views
+    }
+
+    /// Runs `step` on one mock server for each of `lags`, and on one server that is down. Returns the number
+    /// of views that each mock server has sent.
+    async fn views_sent(lags: &[u32], step: impl AsyncFnOnce(&Servers<'_>)) -> Vec<u32> {
+        let root = tempfile::tempdir().unwrap();
+        let dir = |index: usize| root.path().join(index.to_string());
+        let views: Vec<_> = lags.iter().enumerate().map(|(index, lag)| serve(&dir(index), *lag)).collect();
+        let here = || "127.0.0.1".parse().unwrap();
+        let endpoint = |index| Endpoint { host: here(), dir: dir(index).display().to_string() };
+        let endpoints: Vec<Endpoint> = (0..=lags.len()).map(endpoint).collect();
+        let local = Host { local: true, ..Host::with_defaults() };
+        let inventory = Inventory { hosts: [(here(), local)].into(), ..Inventory::empty() };
+        let servers = Servers {
+            operation: "op-00000001",
+            endpoints: &endpoints,
+            inventory: &inventory,
+            world: &World::new(Arc::new(NoAsker)),
+            interrupt: &Interrupt::default(),
+            authority_dir: root.path(),
+            on_words: &|_: &str| {},
+        };
+        step(&servers).await;
+        views.iter().map(|sent| sent.load(Ordering::Relaxed)).collect()
+    }
+
+    fn revoke_token() -> ClusterAction {
+        ClusterAction::RevokeToken { id: TokenId(REVOKED.0), by: String::new() }
+    }
+
+    #[tokio::test]
+    async fn a_revocation_waits_until_every_server_that_answers_has_applied_it() {
+        let (slave, by) = (SlaveId(0), String::new);
+        for action in [
+            ClusterAction::RevokeSlave { uuid: REVOKED, id: slave, by: by() },
+            ClusterAction::TakeBack { access: REVOKED, slave, namespaces: Vec::new(), by: by() },
+            revoke_token(),
+        ] {
+            let step = async |servers: &Servers<'_>| servers.run(&action).await.unwrap();
+            assert_eq!(views_sent(&[0, 2, 1], step).await, [1, 3, 2], "{action:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_token_that_is_not_reusable_needs_no_wait() {
+        let step = async |servers: &Servers<'_>| servers.run(&revoke_token()).await.unwrap();
+        assert_eq!(views_sent(&[NEVER, NEVER], step).await, [1, 1]);
+    }
+
+    #[tokio::test]
+    async fn the_wait_for_a_lagging_server_ends_at_the_limit() {
+        let step = async |servers: &Servers<'_>| servers.wait_until_applied(REVOKED, Duration::ZERO).await;
+        assert_eq!(views_sent(&[0, NEVER], step).await, [1, 1]);
+    }
+}
