@@ -1,7 +1,9 @@
 //! Finds the partner of a cluster, which is its standby or its primary. The inventory does not record pairs,
 //! so only the running servers know them.
 
-use dkc_base::ids::ClusterName;
+use std::collections::BTreeSet;
+
+use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::feed::ClusterRole;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
@@ -17,12 +19,25 @@ pub async fn observe_pair(
     verb: &str,
     cluster: &ClusterName,
 ) -> Result<(Inventory, ObservedState), CommandError> {
-    let mut hosts = operation::cluster_hosts(verb, &session.inventory()?, cluster)?;
-    let (inventory, observed) = operation::observe(session, hosts.clone()).await?;
+    let hosts = operation::cluster_hosts(verb, &session.inventory()?, cluster)?;
+    let (inventory, mut observed) = operation::observe(session, hosts).await?;
     let partner = RingFacts::of(&inventory, &observed, cluster).and_then(|facts| facts.partner(&inventory));
     let Some(partner) = partner else { return Ok((inventory, observed)) };
-    hosts.extend(inventory.nodes_of(partner).iter().filter_map(|node| inventory.host_of(node)));
-    operation::observe(session, hosts).await
+    let hosts = unobserved_hosts(&inventory, &observed, partner);
+    let (inventory, of_partner) = operation::observe(session, hosts).await?;
+    observed.hosts.extend(of_partner.hosts);
+    Ok((inventory, observed))
+}
+
+/// Returns the hosts of a cluster's nodes that have not been asked yet. The facts of a host cover the nodes
+/// of all clusters, and a silent host would only cost another timeout.
+fn unobserved_hosts(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+) -> BTreeSet<HostAddress> {
+    let hosts = inventory.nodes_of(cluster).into_iter().filter_map(|node| inventory.host_of(&node));
+    hosts.filter(|host| !observed.hosts.contains_key(host)).collect()
 }
 
 /// Warns before `recover` replaces a cluster that has a standby or a primary. The damaged cluster has no
@@ -36,8 +51,7 @@ pub async fn warn_before_recovery(session: &mut Session, cluster: &ClusterName) 
     if others.is_empty() {
         return Ok(());
     }
-    let hosts = operation::hosts_of_clusters("recover", &inventory, &others)?;
-    let (_, observed) = operation::observe(session, hosts).await?;
+    let (_, observed) = operation::observe(session, server_hosts(&inventory, &others)).await?;
     let warning = others.into_iter().find_map(|other| {
         let status = RingFacts::of(&inventory, &observed, other)?.standby()?;
         (Some(status.partner_id) == id).then(|| match status.role {
@@ -54,4 +68,55 @@ pub async fn warn_before_recovery(session: &mut Session, cluster: &ClusterName) 
     });
     warning.inspect(|warning| session.ui.warn(warning));
     Ok(())
+}
+
+/// Returns the hosts of the clusters' servers. Only servers report the role of their cluster.
+fn server_hosts(inventory: &Inventory, clusters: &[&ClusterName]) -> BTreeSet<HostAddress> {
+    let servers = clusters.iter().flat_map(|cluster| inventory.servers_of(cluster));
+    servers.filter_map(|node| inventory.host_of(&node)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_inventory::edit::{self, RegisterCluster, RegisterHosts, RegisterSlave};
+    use dkc_inventory::observed::{HostView, Silence};
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn host(name: &str) -> HostAddress {
+        name.parse().unwrap()
+    }
+
+    /// Returns a cluster with servers on h1 and h2, and a slave on h3.
+    fn cluster() -> (Inventory, ClusterName) {
+        let name: ClusterName = "c1".parse().unwrap();
+        let hosts = RegisterHosts { hosts: ["h1", "h2", "h3"].map(host).into(), ..RegisterHosts::default() };
+        let inventory = edit::register_hosts(&Inventory::empty(), &hosts).unwrap().inventory;
+        let cluster = RegisterCluster {
+            name: name.clone(),
+            servers: vec!["h1:8020".parse().unwrap(), "h2:8020".parse().unwrap()],
+            replicas: None,
+            tablets: None,
+            config: None,
+            parameters: Default::default(),
+        };
+        let inventory = edit::register_cluster(&inventory, &cluster, &mut Uuid::new_v4).unwrap().inventory;
+        let slave = RegisterSlave { cluster: name.clone(), id: None, host: Some(host("h3")) };
+        (edit::register_slave(&inventory, &slave, &mut Uuid::new_v4).unwrap().inventory, name)
+    }
+
+    #[test]
+    fn a_host_that_a_partner_shares_is_not_asked_again() {
+        let (inventory, name) = cluster();
+        let silent = HostView::Silent { kind: Silence::Timeout, message: String::new() };
+        let observed = ObservedState { hosts: [(host("h1"), silent)].into() };
+        assert_eq!(unobserved_hosts(&inventory, &observed, &name), BTreeSet::from(["h2", "h3"].map(host)));
+    }
+
+    #[test]
+    fn a_recovery_does_not_ask_the_slaves_of_other_clusters() {
+        let (inventory, name) = cluster();
+        assert_eq!(server_hosts(&inventory, &[&name]), BTreeSet::from(["h1", "h2"].map(host)));
+    }
 }
