@@ -75,6 +75,8 @@ struct HandshakeTable {
     next: u64,
     /// The handshakes by their numbers, which increase in starting order.
     all: BTreeMap<u64, PendingHandshake>,
+    /// The number of evicted slots that have not been dropped yet.
+    evicted: usize,
 }
 
 struct PendingHandshake {
@@ -93,6 +95,11 @@ impl Handshakes {
     /// applications already hold a slot, one of them is evicted.
     pub fn begin_stranger(&self, source: IpAddr, max: usize) -> (HandshakeSlot, Eviction) {
         self.begin_within(Limits { all: max, reserved: 0, per_source: max }, source, false)
+    }
+
+    /// Returns the number of peers that were evicted and have not dropped their slot yet.
+    pub fn evicted(&self) -> usize {
+        self.under_way().evicted
     }
 
     fn begin_within(&self, limits: Limits, source: IpAddr, is_member: bool) -> (HandshakeSlot, Eviction) {
@@ -127,6 +134,7 @@ impl HandshakeTable {
             None
         };
         if let Some(begun) = leaves.and_then(|number| self.all.remove(&number)) {
+            self.evicted += 1;
             // The handshake may have just ended.
             let _ = begun.evict.send(());
         }
@@ -168,7 +176,10 @@ impl Eviction {
 
 impl Drop for HandshakeSlot {
     fn drop(&mut self) {
-        self.all.under_way().all.remove(&self.number);
+        let mut under_way = self.all.under_way();
+        if under_way.all.remove(&self.number).is_none() {
+            under_way.evicted -= 1;
+        }
     }
 }
 

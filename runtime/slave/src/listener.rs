@@ -119,13 +119,10 @@ impl<P: Protocol> Listener<P> {
             }
             let source = accepted.source();
             let _counted = sources.count(source);
-            let has_room = service.traffic.connections() < connections_max
-                || sources.may_enter(source, &service.traffic, connections_max).await;
-            let (place, told) = match has_room.then(|| place_for(&service, source, connections_max)).flatten()
-            {
-                Some((place, told)) => (Some(place), Some(told)),
-                None => (None, None),
-            };
+            let permit = sources.permit(source, &service.traffic, connections_max).await;
+            let (place, told) =
+                permit.as_ref().and_then(|_| place_for(&service, source, connections_max)).unzip();
+            let _permit = permit.filter(|_| place.is_some());
             let reject = || add(&service.traffic.counters.rejected_connections, 1);
             if place.is_none() {
                 reject();

@@ -16,7 +16,7 @@ use dkc_platform::socket_table::{ESTABLISHED, TABLES, address};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::statistics::Traffic;
+use crate::statistics::{ConnectionPermit, Traffic};
 
 /// The minimum interval between reads of the kernel's tables. With many connections a read takes
 /// milliseconds.
@@ -83,13 +83,21 @@ impl Sources {
         Some(UnixConnectionGuard { sources: self.clone(), user })
     }
 
-    /// Returns whether a new connection is accepted although the number of open connections has reached
-    /// `connections_max`. That requires room in the reserve and a known local user with few connections.
-    pub async fn may_enter(&self, source: Source, traffic: &Traffic, connections_max: u32) -> bool {
+    /// Takes a permit for a new connection, or returns `None` if it must be refused. Beyond
+    /// `connections_max`, a permit requires room in the reserve and a known local user with few connections.
+    pub async fn permit<'t>(
+        &self,
+        source: Source,
+        traffic: &'t Traffic,
+        connections_max: u32,
+    ) -> Option<ConnectionPermit<'t>> {
+        if let Some(permit) = traffic.permit(connections_max) {
+            return Some(permit);
+        }
         let reserve = connections_max / RESERVE_PART;
-        let has_room = || traffic.connections() < connections_max.saturating_add(reserve);
-        if !has_room() {
-            return false;
+        let with_reserve = connections_max.saturating_add(reserve);
+        if !traffic.has_room(with_reserve) {
+            return None;
         }
         let accepted = Instant::now();
         let mut last = self.census.lock().await;
@@ -107,7 +115,7 @@ impl Sources {
             users.values().for_each(|user| *counts.entry(*user).or_default() += 1);
             *last = Some(Census { begun, users, counts });
         }
-        let Some(census) = &*last else { return false };
+        let census = last.as_ref()?;
         let user = match source {
             Source::User(user) => Some(user),
             Source::Port(port) => census.users.get(&port).copied(),
@@ -117,8 +125,11 @@ impl Sources {
         let count = |user| {
             census.counts.get(&user).copied().unwrap_or(0) + self.unix.lock().get(&user).copied().unwrap_or(0)
         };
-        // Other connections may have filled the reserve while this one waited for the census.
-        has_room() && user.is_some_and(|user| count(user) <= (reserve / RESERVE_PART).max(1))
+        if count(user?) > (reserve / RESERVE_PART).max(1) {
+            return None;
+        }
+        // This fails if other connections have filled the reserve while this one waited for the census.
+        traffic.permit(with_reserve)
     }
 }
 
@@ -156,13 +167,13 @@ mod tests {
     async fn a_burst_of_connections_does_not_exceed_the_reserve() {
         const CONNECTIONS_MAX: u32 = 16;
         let (sources, traffic) = (&Arc::<Sources>::default(), &Traffic::default());
-        let _open: Vec<_> = (0..CONNECTIONS_MAX).map(|_| traffic.connection()).collect();
+        let _open: Vec<_> = (0..CONNECTIONS_MAX).map(|_| traffic.permit(CONNECTIONS_MAX).unwrap()).collect();
         let burst = (0..10).map(Source::User).map(|source| async move {
             let _counted = sources.count(source);
-            sources.may_enter(source, traffic, CONNECTIONS_MAX).await.then(|| traffic.connection())
+            sources.permit(source, traffic, CONNECTIONS_MAX).await
         });
-        let _accepted = futures::future::join_all(burst).await;
-        assert_eq!(traffic.connections(), CONNECTIONS_MAX + CONNECTIONS_MAX / RESERVE_PART);
+        let accepted = futures::future::join_all(burst).await;
+        assert_eq!(accepted.iter().flatten().count(), (CONNECTIONS_MAX / RESERVE_PART) as usize);
     }
 
     #[test]

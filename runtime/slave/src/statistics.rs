@@ -50,8 +50,11 @@ counters!(
 /// The client traffic of one slave.
 #[derive(Default)]
 pub(crate) struct Traffic {
-    /// The number of open client connections.
+    /// The number of client connections that are being served.
     connections: AtomicU32,
+    /// The number of connections that hold a [`ConnectionPermit`]. Unlike `connections`, it includes those in
+    /// their TLS handshake.
+    permits: Mutex<usize>,
     /// The number of connections that wait in a blocking command.
     blocked: AtomicU32,
     /// The connections to pairs with a password that have not logged in yet. `admission.rs` limits their
@@ -78,11 +81,41 @@ impl Drop for ConnectionGuard<'_> {
     }
 }
 
+/// Counts a connection against `connections_max` until it is dropped.
+pub(crate) struct ConnectionPermit<'a>(&'a Mutex<usize>);
+
+impl Drop for ConnectionPermit<'_> {
+    fn drop(&mut self) {
+        *self.0.lock() -= 1;
+    }
+}
+
 pub(crate) fn add(counter: &AtomicU64, count: u64) {
     counter.fetch_add(count, Ordering::Relaxed);
 }
 
 impl Traffic {
+    /// Takes a permit for a new connection, or returns `None` if `max` connections hold one. Connections that
+    /// were evicted from `logins` are about to close and do not count, so that a burst of unauthenticated
+    /// connections cannot use up the permits.
+    pub fn permit(&self, max: u32) -> Option<ConnectionPermit<'_>> {
+        let mut permits = self.permits.lock();
+        if !self.is_below(*permits, max) {
+            return None;
+        }
+        *permits += 1;
+        Some(ConnectionPermit(&self.permits))
+    }
+
+    /// Returns whether [`Self::permit`] would succeed now.
+    pub fn has_room(&self, max: u32) -> bool {
+        self.is_below(*self.permits.lock(), max)
+    }
+
+    fn is_below(&self, permits: usize, max: u32) -> bool {
+        permits.saturating_sub(self.logins.evicted()) < max as usize
+    }
+
     pub fn connection(&self) -> ConnectionGuard<'_> {
         add(&self.counters.total_connections, 1);
         ConnectionGuard::new(&self.connections)
@@ -157,4 +190,23 @@ impl CounterBaseline {
 pub(crate) fn counts(counters: &impl Counters) -> Vec<(&'static str, u64)> {
     let load = |(name, counter): (&'static str, &AtomicU64)| (name, counter.load(Ordering::Relaxed));
     counters.counters().into_iter().map(load).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use super::*;
+
+    #[test]
+    fn an_evicted_connection_does_not_count_against_the_limit() {
+        let (traffic, source) = (Traffic::default(), IpAddr::from([10, 0, 0, 1]));
+        let accept = || traffic.permit(3).map(|permit| (traffic.logins.begin_stranger(source, 1), permit));
+        let burst: Vec<_> = (0..10).map(|_| accept().expect("only one of them counts")).collect();
+        let served = [traffic.permit(3), traffic.permit(3), traffic.permit(3)];
+        assert_eq!(served.iter().flatten().count(), 2);
+        drop(burst);
+        let again = [traffic.permit(3), traffic.permit(3)];
+        assert_eq!(again.iter().flatten().count(), 1);
+    }
 }

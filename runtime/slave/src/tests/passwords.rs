@@ -196,6 +196,21 @@ async fn connections_without_the_password_do_not_keep_out_the_others() {
 }
 
 #[tokio::test]
+async fn a_pending_tls_handshake_counts_against_the_connection_limit() {
+    let slave = start().await;
+    let mut served = Vec::new();
+    for _ in 0..7 {
+        let mut stream = UnixStream::connect(&slave.socket).await.unwrap();
+        exchange(&mut stream, b"", "").await;
+        served.push(stream);
+    }
+    let _pending = TcpStream::connect(&slave.redis).await.unwrap();
+    assert!(rest(TcpStream::connect(&slave.redis).await.unwrap()).await.is_empty());
+    let metrics = super::pairs::ask(&slave, &dkc_cluster::control::ControlRequest::Metrics).await;
+    assert!(format!("{metrics:?}").contains("\\ndkc_slave_rejected_connections_total 1\\n"), "{metrics:?}");
+}
+
+#[tokio::test]
 async fn a_connection_without_memory_for_tls_is_counted_as_rejected() {
     // This budget covers the base reservation of one connection, but not a second one for TLS.
     let slave = start_with(Parameters { slave_memory_bytes: 32 << 10, ..Parameters::default() }).await;
