@@ -3,9 +3,9 @@
 //! *Invariant:* an unauthenticated connection can only log in. It has `LOGIN_MAX` (see `timeouts.rs`) and a
 //! limited number of attempts to do so.
 //!
-//! *Invariant:* the number of connections that have never logged in is limited, but the limit locks no client
+//! *Invariant:* the number of connections that are not logged in is limited, but the limit locks no client
 //! out. At the limit, the slave accepts a new connection and closes the oldest such connection of the IP
-//! address that has the most of them.
+//! address that has the most of them. A connection that logs out counts as a new one.
 //!
 //! Applications do not use client certificates. Those would have to be renewed, and a certificate from the
 //! cluster's authority could also open connections to servers. A password is 32 random bytes that dkc
@@ -17,6 +17,9 @@ use std::sync::Arc;
 
 use dkc_base::ids::Namespace;
 use dkc_net::{Eviction, HandshakeSlot};
+use futures::FutureExt;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::credentials::{Credentials, Login};
 use crate::statistics::{Traffic, add};
@@ -36,23 +39,39 @@ pub(crate) struct Admission {
     login: Arc<Login>,
     traffic: Arc<Traffic>,
     is_admitted: bool,
-    /// The connection's slot within the limit on unauthenticated connections. The first successful login
-    /// frees it.
-    _place: Option<HandshakeSlot>,
+    /// The connection's slot within the limit on unauthenticated connections. A successful login frees
+    /// it, and a logout takes a new one.
+    place: Option<HandshakeSlot>,
+    evictions: Arc<Evictions>,
     wrong: u32,
     /// The client's address, for `CLIENT LIST` and `MONITOR`. `None` on a Unix socket.
     pub peer: Option<SocketAddr>,
 }
 
-/// Signals that an unauthenticated connection must close to make room for a new one. It never fires after a
-/// successful login.
-pub(super) struct EvictionSignal(Option<Eviction>);
+/// Passes the [`Eviction`] of a connection's latest slot to its [`EvictionSignal`].
+#[derive(Default)]
+struct Evictions {
+    latest: Mutex<Option<Eviction>>,
+    changed: Notify,
+}
+
+/// Signals that an unauthenticated connection must close to make room for a new one. A connection is not
+/// evicted while it is logged in.
+pub(super) struct EvictionSignal(Arc<Evictions>);
 
 impl EvictionSignal {
     pub async fn told(self) {
-        match self.0 {
-            Some(eviction) => eviction.evicted().await,
-            None => pending().await,
+        let mut evicted = pending::<()>().boxed();
+        loop {
+            let latest = self.0.latest.lock().take();
+            if let Some(eviction) = latest {
+                evicted = eviction.evicted().boxed();
+            }
+            tokio::select! {
+                biased;
+                () = &mut evicted => return,
+                () = self.0.changed.notified() => {}
+            }
         }
     }
 }
@@ -64,20 +83,33 @@ impl Admission {
         peer: Option<SocketAddr>,
         connections_max: u32,
     ) -> (Admission, EvictionSignal) {
-        let source = peer.map_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED), |peer| peer.ip());
-        let places = (connections_max / PART).max(1) as usize;
-        let (place, eviction) =
-            credentials.has_password().then(|| traffic.logins.begin_stranger(source, places)).unzip();
-        let admission = Admission {
+        let mut admission = Admission {
             credentials: credentials.clone(),
             login: Arc::default(),
             traffic: traffic.clone(),
             is_admitted: !credentials.has_password(),
-            _place: place,
+            place: None,
+            evictions: Arc::default(),
             wrong: 0,
             peer,
         };
-        (admission, EvictionSignal(eviction))
+        admission.take_place(connections_max);
+        let signal = EvictionSignal(admission.evictions.clone());
+        (admission, signal)
+    }
+
+    /// Takes a slot within the limit on unauthenticated connections, if the connection needs one. It keeps an
+    /// existing slot, so that a client cannot avoid its eviction by logging out repeatedly.
+    fn take_place(&mut self, connections_max: u32) {
+        if self.is_admitted || self.place.is_some() {
+            return;
+        }
+        let source = self.peer.map_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED), |peer| peer.ip());
+        let places = (connections_max / PART).max(1) as usize;
+        let (place, eviction) = self.traffic.logins.begin_stranger(source, places);
+        self.place = Some(place);
+        *self.evictions.latest.lock() = Some(eviction);
+        self.evictions.changed.notify_one();
     }
 
     pub fn has_password(&self) -> bool {
@@ -123,7 +155,7 @@ impl Admission {
     fn count_login(&mut self, is_right: bool) -> bool {
         add(&self.traffic.counters.auth_cmds, 1);
         if is_right {
-            (self.is_admitted, self._place) = (true, None)
+            (self.is_admitted, self.place) = (true, None)
         } else {
             add(&self.traffic.counters.auth_errors, 1);
             self.wrong += 1;
@@ -147,10 +179,12 @@ impl Admission {
         self.is_admitted() && self.credentials.opens(&self.login, namespace)
     }
 
-    /// Forgets all presented passwords, so that the client has to log in again.
-    pub fn log_out(&mut self) {
+    /// Forgets all presented passwords, so that the client has to log in again. Until then, the connection
+    /// counts against the limit on unauthenticated connections.
+    pub fn log_out(&mut self, connections_max: u32) {
         self.login.forget_all();
         self.is_admitted = !self.has_password();
+        self.take_place(connections_max);
     }
 
     /// Returns whether the connection must be closed because of too many wrong passwords.
@@ -164,7 +198,6 @@ mod tests {
     use std::sync::atomic::Ordering;
 
     use dkc_cluster::config::{Pair, PasswordHash, Protocol};
-    use futures::FutureExt;
 
     use super::*;
     use crate::databases::Databases;
@@ -189,7 +222,7 @@ mod tests {
         }
         assert!(admission.log_in(USER, b"secret") && admission.is_admitted());
         assert!(!admission.log_in(USER, b"wrong") && admission.is_admitted(), "it keeps what it has");
-        admission.log_out();
+        admission.log_out(100);
         assert!(!admission.is_admitted() && !admission.is_over());
         (4..WRONG_MAX).for_each(|_| assert!(!admission.log_in(USER, b"wrong")));
         assert!(admission.is_over());
@@ -218,6 +251,27 @@ mod tests {
     }
 
     #[test]
+    fn a_logout_returns_a_connection_to_the_limit_on_unauthenticated_ones() {
+        const CONNECTIONS_MAX: u32 = 2 * PART;
+        let (traffic, credentials) = (Arc::<Traffic>::default(), credentials(Some(b"secret")));
+        let new = || {
+            let (admission, told) = Admission::new(&credentials, &traffic, None, CONNECTIONS_MAX);
+            (admission, Box::pin(told.told()))
+        };
+        let (mut reset, mut told) = new();
+        assert!(reset.log_in(USER, b"secret") && (&mut told).now_or_never().is_none());
+        let (mut first, mut second) = (new(), new());
+        reset.log_out(CONNECTIONS_MAX);
+        assert!((&mut first.1).now_or_never().is_some(), "the logout takes a slot");
+        // This connection never logged in, so it stays the oldest.
+        second.0.log_out(CONNECTIONS_MAX);
+        let _third = new();
+        assert!((&mut second.1).now_or_never().is_some() && (&mut told).now_or_never().is_none());
+        let _fourth = new();
+        assert!((&mut told).now_or_never().is_some(), "it is evicted in its turn");
+    }
+
+    #[test]
     fn the_password_of_another_pair_opens_its_namespace_until_the_logout() {
         let traffic = Arc::<Traffic>::default();
         let pairs = [pair("a", Some(b"own")), pair("a-1", Some(b"other"))];
@@ -228,7 +282,7 @@ mod tests {
         assert!(admission.log_in(USER, b"own") && !admission.may_open(other));
         assert!(!admission.unlock(b"user", b"other") && !admission.unlock(USER, b"x"));
         assert!(admission.unlock(USER, b"other") && admission.may_open(other));
-        admission.log_out();
+        admission.log_out(8);
         assert!(admission.log_in(USER, b"own") && !admission.may_open(other));
     }
 

@@ -31,6 +31,7 @@ mod upstream;
 mod users;
 mod watch;
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use barriers::Form;
@@ -576,7 +577,7 @@ impl Resp {
     }
 
     fn reset(&mut self) {
-        self.admission.log_out();
+        self.admission.log_out(self.service.connections_max.load(Ordering::Relaxed));
         self.subscriber = None;
         self.transaction = Transaction::default();
         self.unanswered.reset();
