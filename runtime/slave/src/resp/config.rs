@@ -16,7 +16,7 @@ use dkc_kv::quota::Policy;
 use dkc_kv::{Command, Operation, Operations, Reply, Value, Write};
 use dkc_router::RouteError;
 
-use super::answer::words_of;
+use super::answer::{partly_done, words_of};
 use super::{CommandResult, Resp, SYNTAX, as_command, text};
 use crate::activity::SLOW_LOG_MAX;
 use crate::databases::DATABASES;
@@ -125,9 +125,10 @@ impl Resp {
                     events,
                 }))
                 .await;
+            // Each tablet stores the setting separately. If one fails, the others may have stored it.
             outcomes
                 .and_then(|all| all.into_iter().try_for_each(|outcome| outcome.map(drop)))
-                .map_err(|error| words_of(&error))?;
+                .map_err(|error| words_of(&partly_done(error)))?;
         }
         let mut log = self.service.activity.slow_log();
         for (name, number) in numbers {

@@ -666,3 +666,20 @@ async fn a_worker_that_disconnects_behind_a_long_pipeline_does_not_take_the_next
     ours.ask(&[b"RPUSH", b"jobs", b"job"]).await;
     assert_eq!(ours.ask(&[b"LLEN", b"jobs"]).await, Told::Line(":1".into()));
 }
+
+#[tokio::test]
+async fn key_events_that_only_some_tablets_have_stored_are_an_unknown_outcome() {
+    let (store, writes) = (Store::default(), AtomicUsize::new(0));
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| match &request.command {
+        Command::Write(Write::Notify { .. }) if writes.fetch_add(1, Ordering::SeqCst) == 0 => {
+            Act::Answer(Answer::Refused("this tablet refuses".into()))
+        }
+        _ => store.carry_out(request, tablet),
+    };
+    let slave = Running::start(Cluster::start(1, 4, script).await, 10_000).await;
+    let mut client = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    for want in ["-UNKNOWN ", "+OK"] {
+        let told = client.ask(&[b"CONFIG", b"SET", b"notify-keyspace-events", b"KEA"]).await;
+        assert!(matches!(&told, Told::Line(line) if line.starts_with(want)), "{told:?}");
+    }
+}
