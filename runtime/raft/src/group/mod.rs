@@ -82,8 +82,9 @@ const APPEND_ENTRIES_MAX: u64 = 1024;
 /// periods. Voters that still form a quorum elect a new leader much sooner.
 const DESERTED_LEASES: u32 = 20;
 
-/// How long [`Group::propose_meta`] waits for a commit beyond its timeout. The margin lets a late proposal
-/// finish, and lets a leader without a lease report that it has certainly appended nothing.
+/// How long [`Group::propose_meta`] and [`Group::split`] wait for a commit beyond their timeout. The margin
+/// lets a late proposal finish, and lets a leader without a lease report that it has certainly appended
+/// nothing.
 const COMMIT_MARGIN: Duration = Duration::from_secs(1);
 
 /// The resources and settings that all groups of a node share.

@@ -13,13 +13,17 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
 
-use super::{Group, GroupError};
+use super::{COMMIT_MARGIN, Group, GroupError};
 use crate::types::{ApplyOutcome, Proposal};
 use crate::write::propose::{ProposeError, propose};
 
 impl Group {
     /// Proposes a split and waits until it is applied. This node must be the leader, and the group's members
-    /// must be exactly the voters that `split` names. `timeout` limits only the wait for the leader's lease.
+    /// must be exactly the voters that `split` names.
+    ///
+    /// `timeout` limits the wait for the leader's lease. If the split is not applied `COMMIT_MARGIN` after
+    /// that limit, the call fails, but the split may still be applied later. The caller must retry while this
+    /// node leads and the tablet has the child's slots, because reads of these slots stay blocked.
     pub async fn split(&self, split: &Split, timeout: Duration) -> Result<(), GroupError> {
         let failed = |why: String| GroupError::Split { group: self.id, why };
         if self.machine.is_stopped() {
@@ -30,14 +34,19 @@ impl Group {
         if (members.is_joint || !are_voters) && !mutant::is_active(Mutant::SplitDuringMove) {
             return Err(failed(format!("its members are {members:?}")));
         }
-        self.splitting.close(split.first_slot).await;
-        self.hibernation.touch();
-        #[cfg(feature = "simulation")]
-        dkc_platform::simulation::disk::fill_now_and_then();
-        // After a failure the split fence stays closed, and keeps blocking reads of the child's slots,
-        // because this or an earlier attempt may be in the log. The next successful attempt opens it.
-        // The wait for the commit has no timeout, because nothing would open the fence after a late commit.
-        match propose(&self.raft, Proposal(split.encode()), Instant::now() + timeout).await {
+        let until = Instant::now() + timeout;
+        // Closing the fence waits for earlier entries, so both steps can last as long as a quorum is missing.
+        let proposing = async {
+            self.splitting.close(split.first_slot).await;
+            self.hibernation.touch();
+            #[cfg(feature = "simulation")]
+            dkc_platform::simulation::disk::fill_now_and_then();
+            propose(&self.raft, Proposal(split.encode()), until).await
+        };
+        let outcome = tokio::time::timeout_at(until + COMMIT_MARGIN, proposing).await;
+        // After a failure or a timeout the fence stays closed, because this or an earlier attempt may be in
+        // the log. A late commit needs no clean-up (see `SplitFence::first_slot`).
+        match outcome.unwrap_or(Err(ProposeError::Unknown)) {
             Ok(ApplyOutcome::Split) => *self.splitting.first_slot.lock() = None,
             Ok(_) => return Err(failed("its leader has stopped".into())),
             Err(ProposeError::NotLeader(leader)) => return Err(failed(format!("the leader is {leader:?}"))),

@@ -23,6 +23,10 @@ use crate::types::LogId;
 #[derive(Default)]
 pub struct SplitFence {
     /// The first slot that moves to the child, while a split that this node has proposed is pending.
+    ///
+    /// The value stays set if the split is applied after its proposal has failed or timed out. Every check
+    /// must therefore compare it with the tablet's last slot. A tablet never regains slots, so the value has
+    /// no effect once the split is applied.
     pub first_slot: Mutex<Option<SlotId>>,
     /// Every entry with a `Permit` holds a read lock until it is answered. [`Self::close`] takes the write
     /// lock to wait for those entries.

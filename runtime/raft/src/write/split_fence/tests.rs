@@ -8,7 +8,7 @@ use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_cluster::config::Parameters;
 use dkc_cluster::ring::{ALL_SLOTS, SLOTS, SlotId, slot_of};
 use dkc_cluster::wire::Answer;
-use dkc_kv::{Key, Reply, Write};
+use dkc_kv::{Key, Read, Reply, Write};
 use dkc_log::{LogOptions, SharedLog};
 use dkc_net::testing::{Authority, hello_of};
 use dkc_net::{Alpn, NodeRole, Peers};
@@ -23,7 +23,7 @@ use crate::machine::skipped::SkippedEntries;
 use crate::respond::ReplySender;
 use crate::snapshot::sends::SnapshotSends;
 use crate::write::propose::QueuedWrite;
-use crate::{GroupContext, Machine, TabletBounds, Transport, Tuning};
+use crate::{GroupContext, GroupError, Machine, QueuedRead, TabletBounds, Transport, Tuning};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const NODE: NodeId = NodeId(1);
@@ -90,8 +90,19 @@ impl Leader {
     }
 
     async fn split(&self) {
+        self.split_within(LIMIT).await.unwrap();
+    }
+
+    async fn split_within(&self, timeout: Duration) -> Result<(), GroupError> {
         let split = Split { child: TabletId(1), first_slot: MIDDLE, epoch: 1, voters: vec![NODE] };
-        self.group.split(&split, LIMIT).await.unwrap();
+        tokio::time::timeout(LIMIT, self.group.split(&split, timeout)).await.expect("the split returns")
+    }
+
+    /// Returns whether the tablet answers a read without a key. A closed fence blocks such a read.
+    async fn is_readable(&self, timeout: Duration) -> bool {
+        let (until, respond) = (Instant::now() + timeout, ReplySender::nobody());
+        let read = QueuedRead { read: Read::Standby, epoch: 1, reply_is_bounded: false, until, respond };
+        !matches!(self.group.answers(&[read]).await[..], [Answer::NotLeader { .. }])
     }
 
     /// Blocks the log's writer thread until the result is dropped.
@@ -139,5 +150,44 @@ async fn after_a_split_a_tablet_takes_only_runs_on_its_own_slots() {
     let leader = Leader::open().await;
     leader.split().await;
     assert_eq!(leader.run(across_the_split()).await, [Answer::Busy, Answer::Busy]);
+    assert_eq!(leader.run(keys(false)).await, [APPLIED; 2]);
+}
+
+#[tokio::test]
+async fn a_split_that_times_out_keeps_the_fence_closed_until_it_is_applied() {
+    let leader = Leader::open().await;
+    let group = &leader.group;
+    let last_slot = || *group.machine.slots().unwrap().end();
+    let resume = leader.stall_log().await;
+    // The second attempt puts another copy of the split into the log.
+    for _ in 0..2 {
+        let error = leader.split_within(Duration::ZERO).await.unwrap_err();
+        assert!(error.to_string().ends_with("it may have been proposed"), "{error}");
+        assert!(group.awaits_split(last_slot()));
+        assert!(group.splitting.permit(&group.machine).is_none());
+        assert!(!leader.is_readable(Duration::ZERO).await);
+    }
+
+    drop(resume);
+    // A run on one slot needs no permit. It is applied after both copies of the split.
+    let [key, _] = keys(false);
+    assert_eq!(leader.run([key.clone(), key]).await, [APPLIED; 2]);
+    assert_eq!(last_slot(), SlotId(MIDDLE.0 - 1));
+    assert!(!group.awaits_split(last_slot()));
+    assert!(leader.is_readable(LIMIT).await);
+    assert_eq!(leader.run(across_the_split()).await, [Answer::Busy, Answer::Busy]);
+    assert!(group.splitting.permit(&group.machine).is_some());
+    assert_eq!(leader.run(keys(false)).await, [APPLIED; 2]);
+}
+
+#[tokio::test]
+async fn a_split_times_out_behind_an_unanswered_run_and_can_be_retried() {
+    let leader = Leader::open().await;
+    let group = &leader.group;
+    let permit = group.splitting.permit(&group.machine).unwrap();
+    leader.split_within(Duration::ZERO).await.unwrap_err();
+    assert_eq!(group.machine.slots(), Some(ALL_SLOTS));
+    drop(permit);
+    leader.split().await;
     assert_eq!(leader.run(keys(false)).await, [APPLIED; 2]);
 }
