@@ -25,7 +25,7 @@ impl Group {
     /// Returns this replica's position for a marker of the change feed. Returns `None` for the meta group,
     /// and while this server may not take part in Raft yet (see [`super::GroupContext::takes_part`]).
     pub fn feed_report(&self) -> Option<FeedReport> {
-        let (index, applied) = self.machine.feed().filter(|_| *self.takes_part.borrow())?.progress();
+        let (index, applied) = self.machine.feed().filter(|_| *self.election.takes_part.borrow())?.progress();
         let metrics = self.metrics.borrow_watched();
         let leads = metrics.state == ServerState::Leader && applied.term == metrics.current_term;
         let sets = metrics.membership_config.membership().get_joint_config().iter().filter(|_| leads);

@@ -44,7 +44,7 @@ impl Group {
     /// this, and only with the voters that the group was created with. The call waits until this node may
     /// take part in Raft.
     pub async fn initialise(&self, voters: &[NodeId]) -> Result<(), GroupError> {
-        if self.takes_part.clone().wait_for(|takes_part| *takes_part).await.is_err() {
+        if self.election.takes_part.clone().wait_for(|takes_part| *takes_part).await.is_err() {
             return Err(GroupError::Initialise { group: self.id, why: "this node is stopping".into() });
         }
         let members: BTreeMap<u64, EmptyNode> = voters.iter().map(|node| (node.0, EmptyNode {})).collect();

@@ -4,6 +4,7 @@
 //! The server keeps a group open while the ring map, or the membership of the meta group, assigns a replica
 //! to this node.
 
+mod election_state;
 mod feed_report;
 mod freshness;
 mod held_lease;
@@ -39,7 +40,6 @@ use dkc_services::quotas::Excess;
 use dkc_services::scripts::ScriptEvaluator;
 use dkc_services::space::Space;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::storage::RaftLogStorage;
 use openraft::type_config::TypeConfigExt;
 use openraft::{RaftMetrics, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
@@ -49,10 +49,8 @@ use tokio::time::Instant;
 
 pub use self::feed_report::FeedReport;
 pub use self::members::Members;
-use crate::codec;
-use crate::election::promise::Promise;
-use crate::election::tie_break::PreVoteTieBreak;
-use crate::election::vote_floor::{VoteFloor, later};
+use crate::election::vote_floor::VoteFloor;
+use crate::group::election_state::ElectionState;
 use crate::group::freshness::Freshness;
 use crate::group::held_lease::HeldLease;
 use crate::group::load::OperationCounts;
@@ -66,7 +64,7 @@ use crate::replication::transport::{NetworkOfGroup, Transport};
 use crate::ring_version::RingVersionSource;
 use crate::service_host::ReplicaHost;
 use crate::tuning::{QUEUE_ROOM_MAX, Tuning};
-use crate::types::{ApplyOutcome, LogId, Proposal, Types, Vote};
+use crate::types::{ApplyOutcome, LogId, Proposal, Types};
 use crate::write::entry_clock::EntryClock;
 use crate::write::pause::WritePause;
 use crate::write::propose::{AdmittedWrite, ProposeError, Proposer, propose};
@@ -144,19 +142,8 @@ pub struct Group {
     pub clock: Arc<AgreedClock>,
     pub(super) standstill: Arc<Standstill>,
     pub(super) transport: Arc<Transport>,
-    pub(super) rivals: Arc<PreVoteTieBreak>,
+    pub(super) election: ElectionState,
     pub(super) freshness: Freshness,
-    /// Whether this replica may campaign. It starts as false if `takes_part`, `promise` or `floor` forbids
-    /// that, and [`elect_later`] sets it once none of them does.
-    pub(super) may_elect: Arc<AtomicBool>,
-    /// The promise not to vote for another node, which this node may have made to a leader before the group
-    /// was opened.
-    promise: Option<Promise>,
-    /// The last log id of a replica of this group that this node dropped earlier. Until this replica has
-    /// applied that far, it does not campaign and votes only for candidates whose log reaches this id. `None`
-    /// if there was no such replica, or this one had already caught up when the group was opened.
-    floor: Option<LogId>,
-    takes_part: watch::Receiver<bool>,
     /// The last term in which this node began to transfer its leadership. It sends no further heartbeats in
     /// that term, so the group must not hibernate in it.
     pub(super) transferred_in: AtomicU64,
@@ -233,12 +220,10 @@ impl Group {
         let machine = Arc::new(machine);
         machine.join_feed(&context.tuning.feed);
         context.clock.note_logged(machine.clock_ms());
-        let (promise, floor) = restore_vote_limits(context, &machine, &log, vote_floor)
+        let election = ElectionState::restore(context, &machine, &log, vote_floor)
             .await
             .map_err(|error| GroupError::Start { group: id, why: error.to_string() })?;
-        let may_elect = floor.is_none() && promise.is_none() && *context.takes_part.borrow();
-        let rivals = Arc::<PreVoteTieBreak>::default();
-        let (raft, applier) = start_raft(context, &machine, log, &rivals, may_elect).await?;
+        let (raft, applier) = start_raft(context, &machine, log, &election).await?;
         let metrics = raft.metrics();
         let (writes, queue) = mpsc::channel(QUEUE_ROOM_MAX);
         let hibernation = Arc::new(Hibernation::new(raft.clone(), context.node));
@@ -265,7 +250,7 @@ impl Group {
             hold: Arc::new(WritePause::default()),
             overdue: Arc::new(Notify::new()),
             operations: OperationCounts::default(),
-            rivals,
+            election,
             is_full: space.is_full.clone(),
             excess: space.excess.clone(),
             space,
@@ -274,10 +259,6 @@ impl Group {
             standstill: context.standstill.clone(),
             transport: context.transport.clone(),
             freshness: Freshness::default(),
-            may_elect: Arc::new(AtomicBool::new(may_elect)),
-            promise,
-            floor,
-            takes_part: context.takes_part.clone(),
             transferred_in: AtomicU64::new(0),
             splitting: Arc::<SplitFence>::default(),
             metrics,
@@ -296,15 +277,7 @@ impl Group {
     ) -> Vec<JoinHandle<()>> {
         let following = follow_role(self.id, self.raft.clone(), self.machine.clone());
         let mut tasks = vec![dkc_platform::task::spawn(following)];
-        if !self.may_elect.load(Ordering::Relaxed) {
-            let election_ms = context.parameters.election_ms();
-            let spread = Duration::from_millis(election_ms.end) - Duration::from_millis(election_ms.start);
-            let at = self.promise.map(|promise| promise.campaign_at(spread));
-            let waits_for = (self.takes_part.clone(), at, self.floor);
-            let electing =
-                elect_later(waits_for, self.raft.clone(), self.metrics.clone(), self.may_elect.clone());
-            tasks.push(dkc_platform::task::spawn(electing));
-        }
+        tasks.extend(self.spawn_elect_later(context));
         if self.id != GroupId::META {
             tasks.push(dkc_platform::task::spawn(self.proposer(context).run(queue)));
         }
@@ -366,21 +339,6 @@ impl Group {
         self.leader() == Some(self.node)
     }
 
-    /// Returns whether the vote floor allows a vote for a candidate with this last log id. Either the
-    /// candidate or this replica must have reached the floor.
-    pub fn may_vote_for(&self, candidate_last: Option<LogId>) -> bool {
-        let Some(floor) = self.floor else { return true };
-        candidate_last >= Some(floor) || self.metrics.borrow_watched().last_applied >= Some(floor)
-    }
-
-    /// Waits until a vote for this candidate breaks no promise that this node made to a leader before the
-    /// group was opened. openraft itself keeps the later promises.
-    pub async fn is_free_to_vote_for(&self, candidate: NodeId) {
-        if let Some(promise) = self.promise {
-            promise.allows(candidate).await;
-        }
-    }
-
     /// Proposes a command to the meta group and returns its reply. Fails unless this node is the leader.
     /// `timeout` limits the wait for the leader's lease. If the command is not applied `COMMIT_MARGIN` after
     /// that limit, the result is `Unknown`.
@@ -432,15 +390,14 @@ async fn start_raft(
     context: &GroupContext,
     machine: &Arc<Machine>,
     log: GroupLog,
-    rivals: &Arc<PreVoteTieBreak>,
-    may_elect: bool,
+    election: &ElectionState,
 ) -> Result<(Raft, Arc<Applier>), GroupError> {
     let group = log.group();
-    let settings = Arc::new(settings(group, &context.parameters, may_elect)?);
+    let settings = Arc::new(settings(group, &context.parameters, election.may_elect())?);
     let ends = Arc::<LogEnds>::default();
     let network = NetworkOfGroup {
         ends: ends.clone(),
-        rivals: rivals.clone(),
+        rivals: election.rivals.clone(),
         transport: context.transport.clone(),
         group,
     };
@@ -452,64 +409,6 @@ async fn start_raft(
         .await
         .map_err(|fatal| GroupError::Start { group, why: fatal.to_string() })?;
     Ok((raft, applier))
-}
-
-/// Restores the vote of a dropped replica, and returns the limits on this replica's votes. These are an
-/// unexpired promise to a leader, and the last log id of the vote floor if the replica is behind it.
-async fn restore_vote_limits(
-    context: &GroupContext,
-    machine: &Machine,
-    log: &GroupLog,
-    vote_floor: Option<VoteFloor>,
-) -> Result<(Option<Promise>, Option<LogId>), std::io::Error> {
-    let vote_floor = vote_floor.filter(|_| !mutant::is_active(Mutant::DropWithoutVoteFloor));
-    // A dropped replica may have acknowledged a leader until just now, so its promise counts from now and not
-    // from the start of the process.
-    let since = if vote_floor.is_some() { Instant::now() } else { context.began };
-    let floor = vote_floor
-        .as_ref()
-        .and_then(|vote_floor| vote_floor.last)
-        .filter(|last| machine.applied() < Some(*last));
-    if let Some(vote) = vote_floor.and_then(|vote_floor| vote_floor.vote) {
-        restore_vote(log, vote).await?;
-    }
-    let promise_max = Duration::from_millis(context.parameters.election_ms().end);
-    let promise =
-        Promise::of(log, context.node, since + promise_max)?.filter(|promise| promise.until > Instant::now());
-    Ok((promise, floor))
-}
-
-/// Saves the vote of a dropped replica in the new log, unless the log has a later vote. A vote stays binding
-/// after its replica is dropped.
-async fn restore_vote(log: &GroupLog, promised: Vote) -> Result<(), std::io::Error> {
-    let known = log.state().vote.map(codec::decode_vote).transpose().map_err(std::io::Error::other)?;
-    if later(known, Some(promised)) == known {
-        return Ok(());
-    }
-    LogStore(log.clone(), Arc::default()).save_vote(&promised).await
-}
-
-/// Enables campaigning once this node may participate in Raft, its promise has expired, and the replica has
-/// reached its vote floor.
-async fn elect_later(
-    (mut takes_part, at, floor): (watch::Receiver<bool>, Option<Instant>, Option<LogId>),
-    raft: Raft,
-    mut metrics: MetricsReceiver,
-    may_elect: Arc<AtomicBool>,
-) {
-    if takes_part.wait_for(|takes_part| *takes_part).await.is_err() {
-        return;
-    }
-    if let Some(at) = at {
-        tokio::time::sleep_until(at).await;
-    }
-    while metrics.borrow_and_update().last_applied < floor {
-        if metrics.changed().await.is_err() {
-            return;
-        }
-    }
-    raft.runtime_config().elect(true);
-    may_elect.store(true, Ordering::Relaxed);
 }
 
 /// Reacts to changes of this node's role, and ends the process if the Raft task fails.

@@ -3,7 +3,6 @@
 //! Other replicas may apply the split before the leader does. Until the leader has applied it,
 //! [`crate::read`] therefore answers no reads of the slots that move to the new tablet.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::mutant;
@@ -60,7 +59,7 @@ impl Group {
     pub async fn stand(&self) {
         let is_follower = self.metrics().borrow_watched().state == ServerState::Follower;
         // openraft starts a triggered election even if elections are disabled.
-        if is_follower && self.leader().is_none() && self.may_elect.load(Ordering::Relaxed) {
+        if is_follower && self.leader().is_none() && self.election.may_elect() {
             let _ = self.raft.trigger().elect(true).await;
         }
     }

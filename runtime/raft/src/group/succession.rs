@@ -5,7 +5,6 @@
 //! *Invariant (L1):* this is an ordinary pre-vote, which openraft refuses while this node's promise to the
 //! leader holds. A replica whose elections are disabled does not start one.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
@@ -41,7 +40,7 @@ impl Group {
         // The connection is not checked again. An old leader that has restarted and reconnected no longer
         // leads, so the election is still needed. If the leader is healthy after all, the campaign is
         // harmless, because it starts with a pre-vote, which changes no term.
-        if self.leader() == Some(leader) && self.may_elect.load(Ordering::Relaxed) {
+        if self.leader() == Some(leader) && self.election.may_elect() {
             // The error is ignored, because the call fails only after the group has been closed.
             let _ = self.raft.trigger().elect(true).await;
         }

@@ -44,7 +44,7 @@ async fn a_replica_stands_for_election_only_if_it_may_elect() {
     let replica = Follower::open().await;
     let group = &replica.group;
     group.raft.runtime_config().elect(false);
-    group.may_elect.store(false, Ordering::Relaxed);
+    group.election.may_elect.store(false, Ordering::Relaxed);
     // As the only voter, the replica wins its pre-vote at once, so every campaign raises its term.
     let nodes = BTreeMap::from([(group.node.0, EmptyNode {})]);
     let membership = Membership::new(vec![[group.node.0].into()], nodes).unwrap();
@@ -60,7 +60,7 @@ async fn a_replica_stands_for_election_only_if_it_may_elect() {
     wait.metrics(|now| now.current_term == 2 && now.current_leader.is_none(), "no leader").await.unwrap();
 
     assert_eq!(term_after_standing(group).await, 2);
-    group.may_elect.store(true, Ordering::Relaxed);
+    group.election.may_elect.store(true, Ordering::Relaxed);
     assert_eq!(term_after_standing(group).await, 3);
 }
 

@@ -114,7 +114,7 @@ async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, Rec
         group.is_free_to_vote_for(NodeId(request.vote.leader_id.voted_for)).await;
     }
     let answer = if is_pre_vote {
-        let is_withheld = group.rivals.withhold(&request);
+        let is_withheld = group.election.rivals.withhold(&request);
         group
             .raft
             .pre_vote(request)
