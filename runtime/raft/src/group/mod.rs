@@ -43,7 +43,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 use openraft::{RaftMetrics, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -55,6 +55,7 @@ use crate::group::freshness::Freshness;
 use crate::group::held_lease::HeldLease;
 use crate::group::load::OperationCounts;
 use crate::group::repair_state::RepairState;
+use crate::group::write_queue::ProposerHandle;
 use crate::hibernate::Hibernation;
 use crate::machine::skipped::SkippedEntries;
 use crate::machine::{Applier, Machine, Raft, StateMachine};
@@ -63,13 +64,11 @@ use crate::replication::log_store::LogStore;
 use crate::replication::transport::{NetworkOfGroup, Transport};
 use crate::ring_version::RingVersionSource;
 use crate::service_host::ReplicaHost;
-use crate::tuning::{QUEUE_ROOM_MAX, Tuning};
+use crate::tuning::Tuning;
 use crate::types::{ApplyOutcome, LogId, Proposal, Types};
 use crate::write::entry_clock::EntryClock;
 use crate::write::pause::WritePause;
 use crate::write::propose::{AdmittedWrite, ProposeError, Proposer, propose};
-use crate::write::split_fence::SplitFence;
-use crate::write::unlogged::ReadCheck;
 
 type MetricsReceiver = openraft::type_config::alias::WatchReceiverOf<Types, RaftMetrics<Types>>;
 
@@ -119,14 +118,10 @@ pub struct Group {
     /// How long a quorum's acknowledgement allows the leader to answer reads.
     pub read_lease: Duration,
     pub(super) held_lease: HeldLease,
-    pub(super) read_check: ReadCheck,
     pub ring_version: RingVersionSource,
     pub hibernation: Arc<Hibernation>,
     /// Pauses writes while a consistent snapshot is taken.
     pub hold: Arc<WritePause>,
-    /// Wakes the proposer when a read has found expired data, so that it proposes the entry that removes the
-    /// data.
-    pub(super) overdue: Arc<Notify>,
     pub operations: OperationCounts,
     /// Set by the server while some voter's disk is full, and the reachable voters with free space do not
     /// form a quorum. Writes that add data are then refused.
@@ -147,9 +142,8 @@ pub struct Group {
     /// The last term in which this node began to transfer its leadership. It sends no further heartbeats in
     /// that term, so the group must not hibernate in it.
     pub(super) transferred_in: AtomicU64,
-    pub(super) splitting: Arc<SplitFence>,
     pub(super) metrics: MetricsReceiver,
-    pub(super) writes: mpsc::Sender<AdmittedWrite>,
+    pub(super) proposer: ProposerHandle,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -225,7 +219,7 @@ impl Group {
             .map_err(|error| GroupError::Start { group: id, why: error.to_string() })?;
         let (raft, applier) = start_raft(context, &machine, log, &election).await?;
         let metrics = raft.metrics();
-        let (writes, queue) = mpsc::channel(QUEUE_ROOM_MAX);
+        let (proposer, queue) = ProposerHandle::new();
         let hibernation = Arc::new(Hibernation::new(raft.clone(), context.node));
         let space = Space::default();
         let services = Arc::new(ReplicaHost {
@@ -244,11 +238,9 @@ impl Group {
             tuning: context.tuning.clone(),
             read_lease: Duration::from_millis(context.parameters.read_lease_ms()),
             held_lease: HeldLease::default(),
-            read_check: ReadCheck::default(),
             ring_version: context.ring_version.clone(),
             hibernation,
             hold: Arc::new(WritePause::default()),
-            overdue: Arc::new(Notify::new()),
             operations: OperationCounts::default(),
             election,
             is_full: space.is_full.clone(),
@@ -260,9 +252,8 @@ impl Group {
             transport: context.transport.clone(),
             freshness: Freshness::default(),
             transferred_in: AtomicU64::new(0),
-            splitting: Arc::<SplitFence>::default(),
             metrics,
-            writes,
+            proposer,
             tasks: Vec::new(),
         };
         group.tasks = group.spawn_tasks(context, queue);
@@ -279,12 +270,12 @@ impl Group {
         let mut tasks = vec![dkc_platform::task::spawn(following)];
         tasks.extend(self.spawn_elect_later(context));
         if self.id != GroupId::META {
-            tasks.push(dkc_platform::task::spawn(self.proposer(context).run(queue)));
+            tasks.push(dkc_platform::task::spawn(self.new_proposer(context).run(queue)));
         }
         tasks
     }
 
-    fn proposer(&self, context: &GroupContext) -> Proposer {
+    fn new_proposer(&self, context: &GroupContext) -> Proposer {
         Proposer {
             raft: self.raft.clone(),
             machine: self.machine.clone(),
@@ -292,12 +283,12 @@ impl Group {
             ring_version: self.ring_version.clone(),
             hibernation: self.hibernation.clone(),
             hold: self.hold.clone(),
-            overdue: self.overdue.clone(),
+            overdue: self.proposer.overdue.clone(),
             latency: context.write_latency.clone(),
             rehearser: ScriptEvaluator::new(self.services.clone(), self.space.clone()),
             transport: self.transport.clone(),
-            splitting: self.splitting.clone(),
-            read_check: self.read_check.clone(),
+            splitting: self.proposer.splitting.clone(),
+            read_check: self.proposer.read_check.clone(),
         }
     }
 

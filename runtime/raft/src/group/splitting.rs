@@ -36,7 +36,7 @@ impl Group {
         let until = Instant::now() + timeout;
         // Closing the fence waits for earlier entries, so both steps can last as long as a quorum is missing.
         let proposing = async {
-            self.splitting.close(split.first_slot).await;
+            self.proposer.splitting.close(split.first_slot).await;
             self.hibernation.touch();
             #[cfg(feature = "simulation")]
             dkc_platform::simulation::disk::fill_now_and_then();
@@ -46,7 +46,7 @@ impl Group {
         // After a failure or a timeout the fence stays closed, because this or an earlier attempt may be in
         // the log. A late commit needs no clean-up (see `SplitFence::first_slot`).
         match outcome.unwrap_or(Err(ProposeError::Unknown)) {
-            Ok(ApplyOutcome::Split) => *self.splitting.first_slot.lock() = None,
+            Ok(ApplyOutcome::Split) => *self.proposer.splitting.first_slot.lock() = None,
             Ok(_) => return Err(failed("its leader has stopped".into())),
             Err(ProposeError::NotLeader(leader)) => return Err(failed(format!("the leader is {leader:?}"))),
             Err(ProposeError::Unknown) => return Err(failed("it may have been proposed".into())),

@@ -25,7 +25,7 @@ impl Group {
     /// nothing can be answered without a log entry.
     pub fn into_shared(self) -> Arc<Group> {
         let group = Arc::new(self);
-        group.read_check.connect(Arc::<Group>::downgrade(&group));
+        group.proposer.read_check.connect(Arc::<Group>::downgrade(&group));
         group
     }
 }

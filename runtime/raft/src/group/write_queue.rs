@@ -4,18 +4,48 @@
 //!
 //! *Invariant (O1):* a write of a run is queued only together with all writes before it.
 
+use std::sync::Arc;
+
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, first_version_with};
 use dkc_kv::standby::Mode;
 use dkc_kv::{Feature, NOT_EVERYWHERE, Write};
 use dkc_tablet::Item;
+use tokio::sync::{Notify, mpsc};
 
 use super::Group;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::respond::write_refusal;
+use crate::tuning::QUEUE_ROOM_MAX;
 use crate::write::propose::{AdmittedWrite, QueuedWrite, size_bytes};
+use crate::write::split_fence::SplitFence;
+use crate::write::unlogged::ReadCheck;
 use crate::write_budget::WriteReservation;
+
+/// The queue of a tablet's proposer, and the state that only the proposer shares with its group.
+pub struct ProposerHandle {
+    writes: mpsc::Sender<AdmittedWrite>,
+    /// Wakes the proposer when a read has found expired data, so that it proposes the entry that removes the
+    /// data.
+    pub(crate) overdue: Arc<Notify>,
+    pub(crate) splitting: Arc<SplitFence>,
+    pub(super) read_check: ReadCheck,
+}
+
+impl ProposerHandle {
+    /// Returns the handle and the proposer's end of the queue.
+    pub(super) fn new() -> (ProposerHandle, mpsc::Receiver<AdmittedWrite>) {
+        let (writes, queue) = mpsc::channel(QUEUE_ROOM_MAX);
+        let handle = ProposerHandle {
+            writes,
+            overdue: Arc::new(Notify::new()),
+            splitting: Arc::default(),
+            read_check: ReadCheck::default(),
+        };
+        (handle, queue)
+    }
+}
 
 impl Group {
     /// Queues a write for the next entry. If the queue is full, the answer is `Busy` at once. Every replica
@@ -81,12 +111,12 @@ impl Group {
         if feature > Feature::Basic && !self.transport.all_speak(first_version_with(feature)) {
             return Err(Answer::Refused(NOT_EVERYWHERE.into()));
         }
-        let queued = self.writes.max_capacity() - self.writes.capacity() + before;
+        let queued = self.proposer.writes.max_capacity() - self.proposer.writes.capacity() + before;
         self.tuning.room.take(size_bytes(write)).filter(|_| self.tuning.has_room(queued)).ok_or(Answer::Busy)
     }
 
     fn enqueue(&self, queued: AdmittedWrite) {
-        if let Err(error) = self.writes.try_send(queued) {
+        if let Err(error) = self.proposer.writes.try_send(queued) {
             error.into_inner().answer_all(&Answer::Busy);
         }
     }

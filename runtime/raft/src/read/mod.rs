@@ -182,7 +182,7 @@ impl Group {
         match applied {
             _ if self.is_splitting(last_slot, reads) => Err(ReadRefusal::NotYet),
             _ if is_overdue => {
-                self.overdue.notify_one();
+                self.proposer.overdue.notify_one();
                 Err(ReadRefusal::Overdue)
             }
             Some(LogId { leader_id, .. }) if leader_id.term == leading_term => {
@@ -209,7 +209,7 @@ impl Group {
     /// acknowledged writes. This only affects the leader that proposed the split. A later leader applies the
     /// split before it answers reads.
     fn is_splitting(&self, last_slot: SlotId, reads: &[QueuedRead]) -> bool {
-        let Some(first_slot) = *self.splitting.first_slot.lock() else { return false };
+        let Some(first_slot) = *self.proposer.splitting.first_slot.lock() else { return false };
         let concerns = |read: &QueuedRead| match read.read.key() {
             Some(key) => slot_of(&key.namespace, &key.bytes) >= first_slot,
             None => true,
@@ -221,7 +221,7 @@ impl Group {
 
     /// Returns whether a proposed split has yet to be applied to a state whose slots end at `last_slot`.
     pub(super) fn awaits_split(&self, last_slot: SlotId) -> bool {
-        self.splitting.first_slot.lock().is_some_and(|first_slot| last_slot >= first_slot)
+        self.proposer.splitting.first_slot.lock().is_some_and(|first_slot| last_slot >= first_slot)
     }
 
     /// Fails early on a node that is not the leader, so that it reads no rows. This cheap check proves

@@ -164,7 +164,7 @@ async fn a_split_that_times_out_keeps_the_fence_closed_until_it_is_applied() {
         let error = leader.split_within(Duration::ZERO).await.unwrap_err();
         assert!(error.to_string().ends_with("it may have been proposed"), "{error}");
         assert!(group.awaits_split(last_slot()));
-        assert!(group.splitting.permit(&group.machine).is_none());
+        assert!(group.proposer.splitting.permit(&group.machine).is_none());
         assert!(!leader.is_readable(Duration::ZERO).await);
     }
 
@@ -176,7 +176,7 @@ async fn a_split_that_times_out_keeps_the_fence_closed_until_it_is_applied() {
     assert!(!group.awaits_split(last_slot()));
     assert!(leader.is_readable(LIMIT).await);
     assert_eq!(leader.run(across_the_split()).await, [Answer::Busy, Answer::Busy]);
-    assert!(group.splitting.permit(&group.machine).is_some());
+    assert!(group.proposer.splitting.permit(&group.machine).is_some());
     assert_eq!(leader.run(keys(false)).await, [APPLIED; 2]);
 }
 
@@ -184,7 +184,7 @@ async fn a_split_that_times_out_keeps_the_fence_closed_until_it_is_applied() {
 async fn a_split_times_out_behind_an_unanswered_run_and_can_be_retried() {
     let leader = Leader::open().await;
     let group = &leader.group;
-    let permit = group.splitting.permit(&group.machine).unwrap();
+    let permit = group.proposer.splitting.permit(&group.machine).unwrap();
     leader.split_within(Duration::ZERO).await.unwrap_err();
     assert_eq!(group.machine.slots(), Some(ALL_SLOTS));
     drop(permit);
