@@ -111,17 +111,39 @@ pub struct Group {
     pub id: GroupId,
     pub node: NodeId,
     pub machine: Arc<Machine>,
-    pub(super) applier: Arc<Applier>,
-    pub(super) repair: RepairState,
     pub raft: Raft,
+    pub(super) metrics: MetricsReceiver,
+    pub(super) repair: RepairState,
+    pub(crate) services: Arc<ReplicaHost>,
+    tasks: Vec<JoinHandle<()>>,
+
+    // Shared by all groups of the node.
     pub tuning: Arc<Tuning>,
+    pub ring_version: RingVersionSource,
+    /// The time of day on which the servers agree.
+    pub clock: Arc<AgreedClock>,
+    pub(super) standstill: Arc<Standstill>,
+    pub(super) transport: Arc<Transport>,
+
+    // Elections and hibernation.
+    pub(super) election: ElectionState,
+    pub hibernation: Arc<Hibernation>,
+    /// The last term in which this node began to transfer its leadership. It sends no further heartbeats in
+    /// that term, so the group must not hibernate in it.
+    pub(super) transferred_in: AtomicU64,
+
+    // Reads.
     /// How long a quorum's acknowledgement allows the leader to answer reads.
     pub read_lease: Duration,
     pub(super) held_lease: HeldLease,
-    pub ring_version: RingVersionSource,
-    pub hibernation: Arc<Hibernation>,
+    pub(super) freshness: Freshness,
+
+    // Writes.
+    pub(super) proposer: ProposerHandle,
     /// Pauses writes while a consistent snapshot is taken.
     pub hold: Arc<WritePause>,
+
+    // Load and space.
     pub operations: OperationCounts,
     /// Set by the server while some voter's disk is full, and the reachable voters with free space do not
     /// form a quorum. Writes that add data are then refused.
@@ -132,19 +154,6 @@ pub struct Group {
     /// Decides whether a write may add data. It shares `is_full` and `excess` with this group and the script
     /// evaluator.
     pub(super) space: Space,
-    pub(crate) services: Arc<ReplicaHost>,
-    /// The time of day on which the servers agree.
-    pub clock: Arc<AgreedClock>,
-    pub(super) standstill: Arc<Standstill>,
-    pub(super) transport: Arc<Transport>,
-    pub(super) election: ElectionState,
-    pub(super) freshness: Freshness,
-    /// The last term in which this node began to transfer its leadership. It sends no further heartbeats in
-    /// that term, so the group must not hibernate in it.
-    pub(super) transferred_in: AtomicU64,
-    pub(super) metrics: MetricsReceiver,
-    pub(super) proposer: ProposerHandle,
-    tasks: Vec<JoinHandle<()>>,
 }
 
 /// The reason why a group could not be started, initialised, split or reconfigured.
@@ -232,8 +241,7 @@ impl Group {
             id,
             node: context.node,
             machine,
-            applier,
-            repair: RepairState::default(),
+            repair: RepairState::new(applier),
             raft,
             tuning: context.tuning.clone(),
             read_lease: Duration::from_millis(context.parameters.read_lease_ms()),

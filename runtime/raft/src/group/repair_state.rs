@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
@@ -14,13 +15,16 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::machine::Applier;
+
 /// The prefix that marks the body of a `PeerControl` frame as a [`ReplicaMessage`]. A server with an older
 /// release does not know the prefix. The sender cannot parse that server's reply, and treats it as no answer.
 const PREFIX: &[u8] = b"\x01replica";
 
 /// The in-memory state that one replica keeps for repairs.
-#[derive(Default)]
 pub struct RepairState {
+    /// Repairs use the applier to read log entries, to pause the replica and to install a copy.
+    pub applier: Arc<Applier>,
     /// The time at which each other replica last reported that it has stopped.
     pub stopped_peers: Mutex<BTreeMap<NodeId, Instant>>,
     /// Whether this replica and all other reachable voters had stopped when they last exchanged their status.
@@ -32,6 +36,19 @@ pub struct RepairState {
     pub rebuilding: tokio::sync::Mutex<()>,
     /// The storage snapshots that other servers are copying from this replica.
     pub copies: Mutex<BTreeMap<NodeId, OutgoingCopy>>,
+}
+
+impl RepairState {
+    pub fn new(applier: Arc<Applier>) -> RepairState {
+        RepairState {
+            applier,
+            stopped_peers: Mutex::default(),
+            is_tablet_stopped: AtomicBool::default(),
+            comparison: Mutex::default(),
+            rebuilding: tokio::sync::Mutex::default(),
+            copies: Mutex::default(),
+        }
+    }
 }
 
 /// A storage snapshot that another server reads to rebuild its replica.

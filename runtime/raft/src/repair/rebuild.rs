@@ -54,13 +54,15 @@ impl Group {
             }
         }
         tracing::warn!(group = %self.id, %source, "rebuilding the replica");
-        let next_index = self.applier.pause().await;
+        let next_index = self.repair.applier.pause().await;
         let installed = match self.fetch_copy(source, next_index, bytes_per_s).await {
-            Ok((meta, install)) => self.applier.install(meta, SnapshotData::incoming(install)).await.map(Ok),
+            Ok((meta, install)) => {
+                self.repair.applier.install(meta, SnapshotData::incoming(install)).await.map(Ok)
+            }
             Err(error) => Ok(Err(error)),
         };
         let resumed = match installed {
-            Ok(outcome) => self.applier.resume().await.map(|()| outcome),
+            Ok(outcome) => self.repair.applier.resume().await.map(|()| outcome),
             Err(error) => Err(error),
         };
         self.exchange_views().await;
@@ -109,7 +111,7 @@ impl Group {
             install = tokio::join!(writing, tokio::time::sleep(pause)).0?;
         }
         let until = Instant::now() + STEP_MAX;
-        while !self.applier.is_committed(index).await {
+        while !self.repair.applier.is_committed(index).await {
             if Instant::now() >= until {
                 return Err(refused("the replica does not receive the log from the tablet's leader"));
             }

@@ -86,7 +86,7 @@ impl Group {
         else {
             return Err(RepairError::Refused(format!("the replica has not stopped at entry {index}")));
         };
-        let read = self.applier.read(index, index + 1);
+        let read = self.repair.applier.read(index, index + 1);
         let entry = read.map_err(|error| RepairError::Refused(error.to_string()))?.remove(0);
         let writes = dkc_platform::contain::catch(|| describe(&entry.payload)).unwrap_or_default();
         Ok(FailedEntry {
