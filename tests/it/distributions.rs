@@ -4,7 +4,7 @@
 use crate::applications::LIMIT;
 use crate::other_hosts::word_after;
 use crate::support::lab::{Lab, PASSWORD};
-use crate::support::wait_for;
+use crate::support::wait_for_state;
 
 const SUDO: &str = "echo 'dkc ALL=(root) NOPASSWD: ALL' > /etc/sudoers.d/dkc";
 
@@ -34,9 +34,7 @@ fn begin(lab: &Lab) {
 
 fn returns_after_a_reboot(lab: &Lab) {
     ["h1", "h2"].iter().for_each(|host| reboot(lab, host));
-    wait_for("the cluster", LIMIT, || {
-        (lab.dkc("status cluster --short").stdout.trim() == "c0: running").then_some(())
-    });
+    wait_for_state("running", LIMIT, |line| lab.dkc(line));
     lab.dkc("data print -n c0 k").ok().says("\"v\"");
 }
 

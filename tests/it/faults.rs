@@ -28,9 +28,7 @@ fn a_server_killed_during_writes_loses_nothing_and_service_resumes() {
     here.dkc("status cluster --short").says("c0: degraded");
     writer.end_and_verify();
     here.ok("start cluster -n c0 --yes");
-    wait_for("c0: running", Duration::from_secs(30), || {
-        (here.dkc("status cluster --short").stdout.trim() == "c0: running").then_some(())
-    });
+    here.wait_until_running();
 }
 
 #[test]
@@ -52,9 +50,7 @@ fn a_leader_cut_off_from_the_others_but_not_from_the_slave_loses_nothing_and_ans
     wait_until_acknowledged(&lab, before + 200);
     end_writer(&lab);
     all_acknowledged_are_there(&lab);
-    wait_for("c0: running", Duration::from_secs(30), || {
-        (lab.dkc("status cluster --short").stdout.trim() == "c0: running").then_some(())
-    });
+    lab.wait_until_running();
 }
 
 /// Returns while h1 writes the tables of an ingestion that its engine does not name yet, as seen on the host

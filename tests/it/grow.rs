@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::cluster::{founded, preinstall_on};
 use crate::support::elastic::{
-    ends_well, is_merging, is_running, press_ctrl_c, with_a_spare_that_is_cut_off, writes_go_on,
+    ends_well, is_merging, press_ctrl_c, with_a_spare_that_is_cut_off, writes_go_on,
 };
 use crate::support::lab::Lab;
 use crate::support::wait_for;
@@ -69,7 +69,7 @@ fn ctrl_c_leaves_the_merge_to_the_cluster_a_second_operator_is_told_and_resume_e
     is_merging(&lab);
     lab.run(&["heal"]).ok();
     lab.dkc("resume --yes").ok();
-    is_running(&lab);
+    lab.wait_until_running();
     wait_for("c0 to tolerate a failure again", Duration::from_secs(60), || {
         lab.dkc("status cluster -n c0").stdout.contains("tolerates 1 failure").then_some(())
     });
@@ -101,7 +101,7 @@ fn a_shell_killed_at_any_moment_is_gone_on_with_by_the_same_command() {
         lab.on("admin", &["pkill", "-9", "-x", "dkc"]);
     }
     lab.dkc("grow -n c0 10.77.0.15:8020 --yes").ok();
-    is_running(&lab);
+    lab.wait_until_running();
     lab.dkc("show cluster c0").ok().says("No.: 3").never_says("No.: 4");
     lab.dkc("status cluster -n c0").ok().never_says("grow c0");
     lab.dkc("shrink -n c0 --no 3 --yes").ok().says("c0: running, 3 servers");

@@ -3,7 +3,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -13,7 +12,7 @@ use crate::support::program::preinstall;
 use crate::support::shared::free_port;
 pub use crate::support::talk;
 use crate::support::terminal::Terminal;
-use crate::support::{Ran, wait_for};
+use crate::support::{Ran, STATE_WAIT_MAX, wait_for_state};
 use crate::transcripts::Stage;
 
 /// An inventory whose nodes run on this machine, below the stage's directory.
@@ -130,11 +129,8 @@ impl Here {
         kill(Pid::from_raw(pid), Signal::SIGKILL).expect("the process runs");
     }
 
-    #[track_caller]
     pub fn wait_until_running(&self) {
-        wait_for("c0: running", Duration::from_secs(60), || {
-            (self.dkc("status cluster -n c0 --short").stdout.trim() == "c0: running").then_some(())
-        });
+        wait_for_state("running", STATE_WAIT_MAX, |line| self.dkc(line));
     }
 
     pub fn prompt(&self) -> Terminal {

@@ -15,7 +15,6 @@ use crate::cuts::cut_after_each_step_of;
 use crate::export::{content, records};
 use crate::here::Here;
 use crate::support::cluster::founded;
-use crate::support::elastic::is_running;
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;
 use crate::support::wait_for;
@@ -265,6 +264,6 @@ fn on_real_hosts_every_acknowledged_write_comes_back_through_the_slave_and_old_s
         log.contains("not signed by a CA that this node trusts").then_some(())
     });
     lab.dkc("grow -n c0 10.77.0.12:8020 --yes").ok();
-    is_running(&lab);
+    lab.wait_until_running();
     all_acknowledged_are_there(&lab);
 }

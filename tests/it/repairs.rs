@@ -11,7 +11,6 @@ use dkc_cluster::meta::{HOLDER_SILENT_MS, HOLDER_SPEAKS_MS};
 use crate::here::Here;
 use crate::support::Ran;
 use crate::support::cluster::{founded, preinstall_on};
-use crate::support::elastic::is_running;
 use crate::support::lab::Lab;
 use crate::support::shared::free_port;
 use crate::support::writer::{
@@ -124,7 +123,7 @@ fn what_a_colleague_left_half_way_is_continued_or_taken_back_from_another_machin
     colleague(&lab, &format!("{grow} --yes"))
         .ok()
         .says("continues grow c0 by 10.77.0.15:8020, started by root@");
-    is_running(&lab);
+    lab.wait_until_running();
     colleague(&lab, "show cluster c0").ok().says("No.: 3").never_says("No.: 4");
     lab.dkc(&format!("{grow} --yes")).ok().says("nothing to do");
 
@@ -138,7 +137,7 @@ fn what_a_colleague_left_half_way_is_continued_or_taken_back_from_another_machin
     back.ok().says("aborts the operation of root@");
     colleague(&lab, "status cluster -n c0 --short").ok().prints("c0: running");
     lab.dkc("ring abortmerge -n c0 --yes").ok().says("c0-4 not in the ring, removed from the inventory");
-    is_running(&lab);
+    lab.wait_until_running();
     lab.dkc("status cluster -n c0").ok().never_says("grow c0").never_says("10.77.0.15");
     colleague(&lab, "show cluster c0").ok().says("No.: 2").never_says("No.: 4");
     lab.sh(
@@ -182,7 +181,7 @@ fn two_of_three_servers_lost_with_their_disks_are_mended_by_recover_and_its_last
     assert_eq!(next, "grow -n c0 10.77.0.12:8020 HOST:PORT");
     lose_disk(&lab, "h3");
     lab.dkc(&format!("{} --yes", next.replace("HOST:PORT", "10.77.0.13:8020"))).ok();
-    is_running(&lab);
+    lab.wait_until_running();
     lab.dkc("status cluster -n c0").ok().says("tolerates 1 failure");
     all_acknowledged_are_there(&lab);
 }

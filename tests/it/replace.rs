@@ -2,7 +2,7 @@
 //! gone.
 
 use crate::support::cluster::{founded_for_both_protocols, preinstall_on};
-use crate::support::elastic::{ends_well, is_running, writes_go_on};
+use crate::support::elastic::{ends_well, writes_go_on};
 use crate::support::load::{load_noticed_nothing, start_load};
 use crate::support::writer::{start_writer, wait_until_acknowledged};
 
@@ -34,5 +34,5 @@ fn every_founder_is_replaced_one_alive_one_stopped_one_dead_with_its_host() {
     lab.dkc("--yes -c 'stop slave --id 0; stop cluster -n c0'").ok();
     lab.dkc("replace -n c0 --no 3 --address 10.77.0.11:8021 --yes").exits(4).says("start cluster -n c0");
     lab.dkc("start cluster -n c0 --yes").ok();
-    is_running(&lab);
+    lab.wait_until_running();
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::elastic::{
-    ends_well, is_merging, is_running, press_ctrl_c, with_a_spare_that_is_cut_off, writes_go_on,
+    ends_well, is_merging, press_ctrl_c, with_a_spare_that_is_cut_off, writes_go_on,
 };
 use crate::support::lab::Lab;
 use crate::support::wait_for;
@@ -26,7 +26,7 @@ fn abortmerge_goes_back_and_the_same_command_begins_again(lab: &Lab) {
     shell.ends();
     lab.dkc("ring serviceout -n c0 --no 1 --yes").exits(4).says("wait until all is Done, or ABORTMERGE");
     lab.dkc("ring abortmerge -n c0 --yes").ok().says("aborts the operation of");
-    is_running(lab);
+    lab.wait_until_running();
     lab.dkc("status cluster -n c0").ok().never_says("grow c0").says("[SERVICE OUT] [UP]");
     lab.dkc("ring compmerge -n c0 --yes").exits(4).says("nothing is merging").says("SERVICEIN or SERVICEOUT");
     lab.run(&["heal"]).ok();
@@ -57,7 +57,7 @@ fn merges_held_by_suspendmerge_or_without_automerge_are_led_by_hand(lab: &Lab) {
     press_ctrl_c(lab);
     watch.ends();
     lab.dkc("ring nosuspendmerge -n c0 --yes").ok();
-    is_running(lab);
+    lab.wait_until_running();
 
     lab.dkc("--yes -c 'modify cluster -n c0 --config automerge=off; deploy; restart cluster -n c0'").ok();
     lab.dkc("ring servicein -n c0 --no 3 --yes").ok();

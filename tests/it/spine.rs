@@ -185,9 +185,7 @@ fn under_systemd_a_killed_daemon_comes_back_by_itself_and_stop_and_start_go_thro
         (shown("ActiveState") == "active" && !["0", &killed].contains(&shown("MainPID").as_str()))
             .then_some(())
     });
-    wait_for("c0: running", Duration::from_secs(30), || {
-        (lab.dkc("status cluster --short").stdout.trim() == "c0: running").then_some(())
-    });
+    lab.wait_until_running();
     lab.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
     lab.dkc("stop slave --id 0 --yes").ok();
     lab.dkc("stop cluster -n c0 --yes").ok();

@@ -25,12 +25,6 @@ fn one_host_with_both(lab: &Lab) {
     lab.dkc("start slave --id 0 --yes").ok();
 }
 
-fn wait_until_running(lab: &Lab) {
-    wait_for("c0: running", LIMIT, || {
-        (lab.dkc("status cluster --short").stdout.trim() == "c0: running").then_some(())
-    });
-}
-
 #[test]
 fn where_pid_1_never_collects_a_process_that_has_ended_is_not_one_that_runs() {
     let lab = Lab::up_careless(1);
@@ -83,7 +77,7 @@ until grep -qx cron /proc/[0-9]*/comm 2>/dev/null; do sleep 0.1; done";
         lab.run(&["service", "root", "h1", "cron"]).ok();
     };
     reboot();
-    wait_until_running(&lab);
+    lab.wait_until_running();
     lab.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
     lab.dkc("stop cluster -n c0 --yes").ok();
     // The operator's own line is left as it was.
@@ -181,9 +175,7 @@ fn all_servers_killed_at_once_come_back_by_themselves_and_are_counted() {
     let (here, _) = Here::founded();
     let shown = |line: &str| String::from_utf8(here.run(line).stdout).expect("text");
     (0..3).for_each(|number| kill_process_in(&here, number, "daemon.lock"));
-    wait_for("c0: running", LIMIT, || {
-        (shown("status cluster --short").trim() == "c0: running").then_some(())
-    });
+    here.wait_until_running();
     let status = here.ok("status cluster -n c0");
     assert!(status.contains("restarts: 1"), "{status}");
     // What systemd would do for it, the daemon does itself.

@@ -38,9 +38,7 @@ fn lives_under_the_systems_manager(lab: &Lab, user: &str) {
         (shown(lab, "ActiveState") == "active" && !["0", &killed].contains(&shown(lab, "MainPID").as_str()))
             .then_some(())
     });
-    wait_for("c0: running", Duration::from_secs(30), || {
-        (lab.dkc("status cluster --short").stdout.trim() == "c0: running").then_some(())
-    });
+    lab.wait_until_running();
     lab.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
     lab.dkc("logs -n c0").ok().says("journalctl -u dkcd@c0-0.service").says("serving");
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::cuts::{cut_after_one_more_step, steps};
 use crate::here::Here;
 use crate::support::cluster::{founded, registered, start, talk};
-use crate::support::elastic::{ends_well, is_running};
+use crate::support::elastic::ends_well;
 use crate::support::lab::Lab;
 use crate::support::writer::{Writer, acknowledged, start_writer, wait_until_acknowledged};
 use crate::support::{Ran, wait_for};
@@ -171,7 +171,7 @@ fn everybody_connects_anew(lab: &Lab, turn: usize) {
         lab.sh(host, &format!("kill -9 $(head -n 1 {dir}/run/daemon.lock)")).ok();
     }
     wait_until_acknowledged(lab, acknowledged(lab).len() + 20);
-    is_running(lab);
+    lab.wait_until_running();
 }
 
 /// Counts the authorities that the node in this directory trusts.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::cluster::{founded, preinstall_on};
 use super::lab::Lab;
-use super::wait_for;
 use super::writer::{acknowledged, all_acknowledged_are_there, end_writer, wait_until_acknowledged};
+use super::{STATE_WAIT_MAX, wait_for, wait_for_state};
 
 /// The application goes on, and all that it was told is there.
 pub fn writes_go_on(lab: &Lab) {
@@ -16,13 +16,6 @@ pub fn ends_well(lab: &Lab) {
     writes_go_on(lab);
     end_writer(lab);
     all_acknowledged_are_there(lab);
-}
-
-#[track_caller]
-pub fn is_running(lab: &Lab) {
-    wait_for("c0: running", Duration::from_secs(60), || {
-        (lab.dkc("status cluster -n c0 --short").stdout.trim() == "c0: running").then_some(())
-    });
 }
 
 /// A fourth member that stands by as [SERVICE OUT] and is then cut off from the others, but not from the
@@ -48,7 +41,5 @@ pub fn press_ctrl_c(lab: &Lab) {
 }
 
 pub fn is_merging(lab: &Lab) {
-    wait_for("c0: merging", Duration::from_secs(60), || {
-        (lab.dkc("status cluster -n c0 --short").stdout.trim() == "c0: merging").then_some(())
-    });
+    wait_for_state("merging", STATE_WAIT_MAX, |line| lab.dkc(line));
 }

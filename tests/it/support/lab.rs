@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::Ran;
 use super::terminal::{COLUMNS, Terminal};
+use super::{Ran, STATE_WAIT_MAX, wait_for_state};
 
 pub const PASSWORD: &str = "correct-horse";
 /// The size of a host's disk unless a test asks for another.
@@ -172,6 +172,10 @@ impl Lab {
         let mut ran = self.run(&self.dkc_words(&words));
         ran.command = format!("dkc {line}");
         ran
+    }
+
+    pub fn wait_until_running(&self) {
+        wait_for_state("running", STATE_WAIT_MAX, |line| self.dkc(line));
     }
 
     /// `dkc` on the admin host, at a terminal that the test types into.

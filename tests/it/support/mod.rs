@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 
 /// The longest that [`talk`] waits for a part of the answer.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
+/// The usual limit of [`wait_for_state`].
+pub const STATE_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Sends text to a loopback port, and returns everything that arrives until the other side closes.
 #[track_caller]
@@ -41,6 +43,13 @@ pub fn wait_for<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) 
 /// condition takes many seconds to come true and then stays true.
 pub fn wait_for_slowly<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) -> T {
     poll(what, limit, |_| Duration::from_secs(4), ask)
+}
+
+/// Waits until `status` reports this state of the cluster `c0`. `dkc` runs a command, in a lab or on
+/// loopback.
+pub fn wait_for_state(state: &str, limit: Duration, dkc: impl Fn(&str) -> Ran) {
+    let wanted = format!("c0: {state}");
+    wait_for(&wanted, limit, || (dkc("status cluster -n c0 --short").stdout.trim() == wanted).then_some(()));
 }
 
 /// `pause` computes the time between two questions from the time that the last question took.
