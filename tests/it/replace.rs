@@ -3,7 +3,7 @@
 
 use crate::support::cluster::{founded_for_both_protocols, preinstall_on};
 use crate::support::elastic::{ends_well, writes_go_on};
-use crate::support::load::{load_noticed_nothing, start_load};
+use crate::support::load::Load;
 use crate::support::writer::{start_writer, wait_until_acknowledged};
 
 #[test]
@@ -12,7 +12,7 @@ fn every_founder_is_replaced_one_alive_one_stopped_one_dead_with_its_host() {
     lab.dkc("register host --accept-new 10.77.0.15 10.77.0.16 10.77.0.17").ok();
     preinstall_on(&lab, &["h6", "h7"]);
     start_writer(&lab);
-    start_load(&lab);
+    let load = Load::start_in(&lab);
     wait_until_acknowledged(&lab, 200);
     lab.dkc("replace -n c0 --no 0 --address 10.77.0.15 --stage").ok().says("version 1");
     lab.dkc("plan apply 1 -n c0 --yes").ok().says("tolerates 1 failure");
@@ -27,7 +27,7 @@ fn every_founder_is_replaced_one_alive_one_stopped_one_dead_with_its_host() {
         .says("10.77.0.13 does not answer")
         .says("tolerates 1 failure");
     writes_go_on(&lab);
-    load_noticed_nothing(&lab);
+    load.end_and_verify();
     // No server is left that the slave was told of at first.
     lab.dkc("restart slave --id 0 --yes").ok();
     ends_well(&lab);

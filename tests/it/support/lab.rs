@@ -121,8 +121,21 @@ impl Lab {
 
     /// Returns the path under which this machine sees a file of a running host. Using it starts no process.
     pub fn path_on(&self, host: &str, path: &str) -> PathBuf {
+        PathBuf::from(format!("/proc/{}/root{path}", self.pid_of(host)))
+    }
+
+    /// Returns a command that runs a program of this machine in the network of a running host. `nsenter`
+    /// replaces itself with the program, so a signal to the child reaches the program.
+    pub fn in_network_of(&self, host: &str, program: &str) -> Command {
+        let mut command = Command::new("nsenter");
+        command.args(["-t", &self.pid_of(host), "-n", "--", program]);
+        command
+    }
+
+    /// Returns the id of a host's first process, or an empty text if the host is down.
+    fn pid_of(&self, host: &str) -> String {
         let pid = std::fs::read_to_string(format!("/run/dkc-lab/{}/{host}/pid", self.name));
-        PathBuf::from(format!("/proc/{}/root{path}", pid.unwrap_or_default().trim()))
+        pid.unwrap_or_default().trim().to_owned()
     }
 
     /// Removes the inventory and the SSH settings of the admin host, so that the next check begins afresh.
