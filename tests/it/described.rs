@@ -2,12 +2,8 @@
 //! and the Ansible playbook.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -15,6 +11,7 @@ use crate::cuts::cut_after_one_more_step;
 use crate::here::{Here, talk};
 use crate::support::program::preinstall;
 use crate::support::shared::free_port;
+use crate::support::writer::Writer;
 
 /// A description, as the ports that it uses.
 #[derive(Debug, Clone, PartialEq)]
@@ -112,32 +109,6 @@ fn assert_matches(here: &Here, wish: &Wish) {
     here.ok("status --drift --exit-code");
 }
 
-/// Writes numbered keys until `is_done`, and returns the numbers that were acknowledged.
-fn write_until(port: u16, is_done: &AtomicBool) -> Vec<u64> {
-    let (mut acknowledged, mut connection) = (Vec::new(), None);
-    for number in (0..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
-        std::thread::sleep(Duration::from_millis(20));
-        let open =
-            connection.take().or_else(|| TcpStream::connect(("127.0.0.1", port)).ok().map(BufReader::new));
-        let Some(mut open) = open else { continue };
-        let mut reply = String::new();
-        let sent =
-            write!(open.get_mut(), "set w{number} 0 0 1\r\nx\r\n").and_then(|()| open.read_line(&mut reply));
-        acknowledged.extend((reply == "STORED\r\n").then_some(number));
-        connection = sent.is_ok_and(|bytes| bytes > 0).then_some(open);
-    }
-    acknowledged
-}
-
-/// Ends the writer also when an assertion fails.
-struct Stop<'a>(&'a AtomicBool);
-
-impl Drop for Stop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// `SEED` and `DESCRIPTIONS` select another or a longer series.
 #[test]
 fn a_cluster_under_load_matches_each_of_a_series_of_random_descriptions() {
@@ -147,64 +118,52 @@ fn a_cluster_under_load_matches_each_of_a_series_of_random_descriptions() {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         state >> 33
     };
-    let (here, port, is_done) = (empty_machine(), free_port(), AtomicBool::new(false));
+    let (here, port) = (empty_machine(), free_port());
     let mut wish = Wish::of(3, port);
     let apply = format!("apply {} --yes", save(&here, &wish.text(&here)).display());
     assert!(changes(&here, &apply));
-    let acknowledged = std::thread::scope(|scope| {
-        let (writer, stop) = (scope.spawn(|| write_until(port, &is_done)), Stop(&is_done));
-        for round in 0..number("DESCRIPTIONS", 4) {
-            // Every kind of change has its turn, and the others join it at random.
-            let kinds: Vec<u64> = (0..5).filter(|kind| *kind == round % 5 || random() % 2 == 0).collect();
-            kinds.iter().for_each(|kind| wish.change(*kind, random() as usize));
-            println!("description {round}: changes {kinds:?}");
-            save(&here, &wish.text(&here));
-            if round % 2 == 1 {
-                // The shell is killed, and the same command continues.
-                cut_after_one_more_step(&here, &apply).expect("a step");
-            }
-            here.ok(&apply);
-            assert_matches(&here, &wish);
-            assert!(!changes(&here, &apply), "a second run changes nothing");
-        }
-
-        // The number of replicas goes down by a command. It then goes up by a description that adds a server.
-        wish.replicas = 1;
-        here.ok("modify cluster -n c0 --replicas 1");
-        assert!(here.ok("status").contains("keeps 3 replicas, but this inventory asks for 1"));
-        let refusal = here.exits("apply config -c c0 --yes", 5);
-        let word = refusal
-            .split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '@')
-            .find(|it| it.starts_with("c0@g"));
-        here.ok(&format!("apply config -c c0 --yes --confirm {}", word.expect(&refusal)));
-        assert_matches(&here, &wish);
-        wish.servers.push(free_port());
-        wish.replicas = 4;
+    let writer = Writer::start(port);
+    for round in 0..number("DESCRIPTIONS", 4) {
+        // Every kind of change has its turn, and the others join it at random.
+        let kinds: Vec<u64> = (0..5).filter(|kind| *kind == round % 5 || random() % 2 == 0).collect();
+        kinds.iter().for_each(|kind| wish.change(*kind, random() as usize));
+        println!("description {round}: changes {kinds:?}");
         save(&here, &wish.text(&here));
+        if round % 2 == 1 {
+            // The shell is killed, and the same command continues.
+            cut_after_one_more_step(&here, &apply).expect("a step");
+        }
         here.ok(&apply);
         assert_matches(&here, &wish);
         assert!(!changes(&here, &apply), "a second run changes nothing");
-
-        // A larger value needs a restart of every node.
-        wish.parameters["value_max_bytes"] = json!(4 << 20);
-        save(&here, &wish.text(&here));
-        let large = format!("set large 0 0 {}\r\n{}\r\nquit\r\n", 3 << 20, "x".repeat(3 << 20));
-        assert!(talk(port, &large).starts_with("SERVER_ERROR"));
-        here.ok(&apply);
-        assert_eq!(talk(port, &large), "STORED\r\n");
-        assert_matches(&here, &wish);
-        drop(stop);
-        writer.join().expect("the writer")
-    });
-    assert!(acknowledged.len() >= 100, "only {} writes were acknowledged", acknowledged.len());
-    for some in acknowledged.chunks(100) {
-        let keys: String = some.iter().map(|number| format!(" w{number}")).collect();
-        assert_eq!(
-            talk(port, &format!("get{keys}\r\nquit\r\n")).matches("VALUE").count(),
-            some.len(),
-            "{keys}"
-        );
     }
+
+    // The number of replicas goes down by a command. It then goes up by a description that adds a server.
+    wish.replicas = 1;
+    here.ok("modify cluster -n c0 --replicas 1");
+    assert!(here.ok("status").contains("keeps 3 replicas, but this inventory asks for 1"));
+    let refusal = here.exits("apply config -c c0 --yes", 5);
+    let word = refusal
+        .split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '@')
+        .find(|it| it.starts_with("c0@g"));
+    here.ok(&format!("apply config -c c0 --yes --confirm {}", word.expect(&refusal)));
+    assert_matches(&here, &wish);
+    wish.servers.push(free_port());
+    wish.replicas = 4;
+    save(&here, &wish.text(&here));
+    here.ok(&apply);
+    assert_matches(&here, &wish);
+    assert!(!changes(&here, &apply), "a second run changes nothing");
+
+    // A larger value needs a restart of every node.
+    wish.parameters["value_max_bytes"] = json!(4 << 20);
+    save(&here, &wish.text(&here));
+    let large = format!("set large 0 0 {}\r\n{}\r\nquit\r\n", 3 << 20, "x".repeat(3 << 20));
+    assert!(talk(port, &large).starts_with("SERVER_ERROR"));
+    here.ok(&apply);
+    assert_eq!(talk(port, &large), "STORED\r\n");
+    assert_matches(&here, &wish);
+    writer.end_and_verify();
     here.ok("check cluster -n c0 --data");
 }
 

@@ -57,8 +57,13 @@ pub fn acknowledged(lab: &Lab) -> Vec<u64> {
 }
 
 pub fn wait_until_acknowledged(lab: &Lab, count: usize) {
+    wait_for_writes(count, || acknowledged(lab).len());
+}
+
+/// `so_far` returns the number of acknowledged writes.
+fn wait_for_writes(count: usize, so_far: impl Fn() -> usize) {
     wait_for(&format!("{count} acknowledged writes"), Duration::from_secs(120), || {
-        (acknowledged(lab).len() >= count).then_some(())
+        (so_far() >= count).then_some(())
     });
 }
 
@@ -137,10 +142,8 @@ impl Writer {
 
     /// Waits until `count` more writes are acknowledged.
     pub fn wait_for_more(&self, count: usize) {
-        let wanted = self.progress.acknowledged.lock().len() + count;
-        wait_for(&format!("{wanted} acknowledged writes"), Duration::from_secs(120), || {
-            (self.progress.acknowledged.lock().len() >= wanted).then_some(())
-        });
+        let so_far = || self.progress.acknowledged.lock().len();
+        wait_for_writes(so_far() + count, so_far);
     }
 
     /// Ends the writer, and asserts that every acknowledged write is readable through the slave. Returns the
