@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use dkc_inventory::error_ids::STALE_RING;
+
 use crate::support::cluster::{founded, preinstall_on};
 use crate::support::elastic::{
     ends_well, is_merging, press_ctrl_c, with_a_spare_that_is_cut_off, writes_go_on,
@@ -100,7 +102,15 @@ fn a_shell_killed_at_any_moment_is_gone_on_with_by_the_same_command() {
         });
         lab.on("admin", &["pkill", "-9", "-x", "dkc"]);
     }
-    lab.dkc("grow -n c0 10.77.0.15:8020 --yes").ok();
+    let grow = || lab.dkc("grow -n c0 10.77.0.15:8020 --yes");
+    let mut grown = grow();
+    // The killed command's change can reach the ring after this command has made its plan. The refusal tells
+    // the operator to run the command again.
+    if grown.stderr.contains(STALE_RING) {
+        grown.exits(6);
+        grown = grow();
+    }
+    grown.ok();
     lab.wait_until_running();
     lab.dkc("show cluster c0").ok().says("No.: 3").never_says("No.: 4");
     lab.dkc("status cluster -n c0").ok().never_says("grow c0");
