@@ -14,7 +14,7 @@ use crate::observe::{DOWN_TIMEOUT, Scope};
 use crate::operation::{self, InventoryChanges};
 use crate::selector::SelectorMatches;
 use crate::session::Session;
-use crate::world::{builds, program};
+use crate::world::builds;
 
 /// Time that the servers need to notice that a peer's address no longer answers.
 const SILENCE_NOTICED: std::time::Duration = std::time::Duration::from_secs(4);
@@ -110,9 +110,7 @@ fn selection(inventory: &Inventory, args: &Args) -> Result<Selection, CommandErr
 /// Describes the program to deploy: the shell's own executable, and the builds for other platforms that are
 /// next to it.
 pub fn own_program() -> Result<Program, CommandError> {
-    let own = program::Program::own().map_err(operation::world_error)?;
-    let others = std::env::current_exe().map(|path| builds::beside(&path, own)).unwrap_or_default();
-    Ok(Program { others, ..builds::planned(own, None) })
+    builds::own().map_err(operation::world_error)
 }
 
 /// Returns the existing certificate authorities of the selected clusters. A step of the plan creates the

@@ -1,12 +1,53 @@
-//! Finds builds of the program for other architectures. A build such as `dkc-aarch64` is either next to `dkc`
-//! or, in packages, in `../lib/dkc`.
+//! Describes the builds of the program that can be deployed: the running one, and those for other
+//! architectures. A build such as `dkc-aarch64` is either next to `dkc` or, in packages, in `../lib/dkc`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::plan;
+use serde_json::json;
 
-use super::program::{ARCHITECTURES, Program};
+use super::WorldError;
+use super::program::{ARCHITECTURES, Program, RUNNING};
+
+/// Describes the shell's own executable, and the builds for other architectures that accompany it.
+pub fn own() -> Result<plan::Program, WorldError> {
+    let path = std::env::current_exe().ok();
+    let has_others = |path: &PathBuf| ARCHITECTURES.iter().any(|(_, name)| files(path, name).count() > 0);
+    if let Some(path) = path.filter(has_others) {
+        let own = Program::own()?;
+        return Ok(plan::Program { others: beside(&path, own), ..planned(own, None) });
+    }
+    let describe = || Ok(planned(Program::own()?, None));
+    if cfg!(debug_assertions) { remembered(Path::new(RUNNING), describe) } else { describe() }
+}
+
+/// Returns the description of a program from the file `PROGRAM.description`. If the file is from another
+/// build, calls `describe` and updates it. If there is no such file, only calls `describe`.
+///
+/// The gate creates the file, because reading the large debug build in every command slows the tests.
+fn remembered(
+    program: &Path,
+    describe: impl FnOnce() -> Result<plan::Program, WorldError>,
+) -> Result<plan::Program, WorldError> {
+    let read = || {
+        let path = program.canonicalize().ok()?.with_added_extension("description");
+        let text = std::fs::read_to_string(&path).ok()?;
+        let metadata = program.metadata().ok()?;
+        Some((path, text, (metadata.len(), metadata.modified().ok()?)))
+    };
+    let Some((path, text, build)) = read() else { return describe() };
+    // A file that another process has not finished is not valid JSON.
+    if let Ok((described, digest, bytes, architecture, glibc)) = serde_json::from_str(&text)
+        && build == described
+    {
+        return Ok(plan::Program { digest, bytes, architecture, glibc, ..plan::Program::default() });
+    }
+    let it = describe()?;
+    // If the file is read-only, the next process reads the program again.
+    let _ = std::fs::write(path, json!([build, it.digest, it.bytes, it.architecture, it.glibc]).to_string());
+    Ok(it)
+}
 
 /// Returns the description of a program that plans use.
 pub fn planned(program: &Program, file: Option<&Path>) -> plan::Program {
@@ -26,8 +67,7 @@ pub fn beside(path: &Path, program: &Program) -> Vec<plan::Program> {
     let architectures =
         ARCHITECTURES.iter().map(|(_, name)| *name).filter(|name| program.architecture() != Some(name));
     let build = |architecture: &str| {
-        ["", "../lib/dkc/"].iter().find_map(|place| {
-            let file = path.with_file_name(format!("{place}dkc-{architecture}")).canonicalize().ok()?;
+        files(path, architecture).find_map(|file| {
             let other =
                 Program::read(&file).ok().filter(|other| other.architecture() == Some(architecture))?;
             (ProgramVersions::told_by(&other.bytes) == ProgramVersions::told_by(&program.bytes))
@@ -35,4 +75,36 @@ pub fn beside(path: &Path, program: &Program) -> Vec<plan::Program> {
         })
     };
     architectures.filter_map(build).collect()
+}
+
+/// Returns the existing files that may hold a build for `architecture` of the program at `path`.
+fn files(path: &Path, architecture: &str) -> impl Iterator<Item = PathBuf> {
+    ["", "../lib/dkc/"].into_iter().filter_map(move |place| {
+        path.with_file_name(format!("{place}dkc-{architecture}")).canonicalize().ok()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_description_is_remembered_only_on_request_and_for_one_build() {
+        let directory = tempfile::tempdir().unwrap();
+        let program = directory.path().join("dkc");
+        let description = |digest: &str| plan::Program {
+            digest: digest.into(),
+            bytes: 3,
+            architecture: "x86_64".into(),
+            glibc: Some((2, 34)),
+            ..plan::Program::default()
+        };
+        let ask = |digest| remembered(&program, || Ok(description(digest))).unwrap();
+        std::fs::write(&program, "one").unwrap();
+        assert_eq!((ask("a"), ask("b")), (description("a"), description("b")));
+        std::fs::write(directory.path().join("dkc.description"), "").unwrap();
+        assert_eq!((ask("c"), ask("d")), (description("c"), description("c")));
+        std::fs::write(&program, "another").unwrap();
+        assert_eq!(ask("e"), description("e"));
+    }
 }

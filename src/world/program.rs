@@ -32,6 +32,9 @@ pub const SHORT_DIGEST: usize = 16;
 pub const ARCHITECTURES: [(Machine, &str); 3] =
     [(EM_X86_64, "x86_64"), (EM_AARCH64, "aarch64"), (EM_RISCV, "riscv64")];
 
+/// The running executable, even if its file has been replaced.
+pub(super) const RUNNING: &str = "/proc/self/exe";
+
 static OWN: OnceLock<Program> = OnceLock::new();
 
 /// A program as deployed, with its digest.
@@ -45,13 +48,9 @@ pub struct Program {
 
 impl Program {
     pub fn read(path: &Path) -> Result<Self, WorldError> {
-        Program::read_with(path, digest_of)
-    }
-
-    fn read_with(path: &Path, digest: impl FnOnce(&[u8]) -> String) -> Result<Self, WorldError> {
         let here = |source| WorldError::Here { what: format!("read {}", path.display()), source };
         let bytes = read_stripped(path).map_err(here)?;
-        Ok(Program { digest: digest(&bytes), bytes, packed: OnceLock::new() })
+        Ok(Program { digest: digest_of(&bytes), bytes, packed: OnceLock::new() })
     }
 
     /// Returns the running executable, which is also the program to deploy. It is read only once.
@@ -59,11 +58,7 @@ impl Program {
         if let Some(program) = OWN.get() {
             return Ok(program);
         }
-        let running = Path::new("/proc/self/exe");
-        let program = Program::read_with(running, |bytes| {
-            let remembered = cfg!(debug_assertions).then(|| remembered_digest(running, bytes));
-            remembered.flatten().unwrap_or_else(|| digest_of(bytes))
-        })?;
+        let program = Program::read(Path::new(RUNNING))?;
         Ok(OWN.get_or_init(|| program))
     }
 
@@ -126,24 +121,6 @@ impl Program {
     pub fn packed(&self) -> &[u8] {
         self.packed.get_or_init(|| gzip(&self.bytes, LEVEL))
     }
-}
-
-/// Returns the digest of a program from the file `PROGRAM.digest`, and updates the file if it is from another
-/// build. Returns `None` if there is no such file. The gate creates one, because hashing the large debug
-/// build in every command slows the tests.
-fn remembered_digest(program: &Path, bytes: &[u8]) -> Option<String> {
-    let path = program.canonicalize().ok()?.with_added_extension("digest");
-    let text = std::fs::read_to_string(&path).ok()?;
-    let metadata = program.metadata().ok()?;
-    let build = format!("{} {:?}\n", metadata.len(), metadata.modified().ok()?);
-    // The build comes last, so a line that another process has not finished does not match.
-    if let Some((digest, _)) = text.split_once(' ').filter(|(_, rest)| *rest == build) {
-        return Some(digest.to_owned());
-    }
-    let digest = digest_of(bytes);
-    // If the file is read-only, the next process hashes the program again.
-    let _ = std::fs::write(path, format!("{digest} {build}"));
-    Some(digest)
 }
 
 fn gzip(bytes: &[u8], level: Compression) -> Vec<u8> {
@@ -229,19 +206,6 @@ mod tests {
                 Program { digest: String::new(), bytes: text.as_bytes().to_vec(), packed: OnceLock::new() };
             assert_eq!(program.architecture(), None);
         }
-    }
-
-    #[test]
-    fn a_digest_is_remembered_only_on_request_and_for_one_build() {
-        let directory = tempfile::tempdir().unwrap();
-        let program = directory.path().join("dkc");
-        std::fs::write(&program, "one").unwrap();
-        assert_eq!(remembered_digest(&program, b"one"), None);
-        std::fs::write(directory.path().join("dkc.digest"), "").unwrap();
-        assert_eq!(remembered_digest(&program, b"one"), Some(digest_of(b"one")));
-        assert_eq!(remembered_digest(&program, b"not hashed"), Some(digest_of(b"one")));
-        std::fs::write(&program, "another").unwrap();
-        assert_eq!(remembered_digest(&program, b"another"), Some(digest_of(b"another")));
     }
 
     #[test]
