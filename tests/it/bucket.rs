@@ -82,9 +82,7 @@ impl Bucketed {
 fn holds(directory: &Path, text: &str) -> bool {
     fs::read_dir(directory).into_iter().flatten().flatten().any(|entry| match entry.path() {
         path if path.is_dir() => holds(&path, text),
-        path => {
-            fs::read(path).is_ok_and(|bytes| bytes.windows(text.len()).any(|part| part == text.as_bytes()))
-        }
+        path => fs::read(path).is_ok_and(|bytes| memchr::memmem::find(&bytes, text.as_bytes()).is_some()),
     })
 }
 
