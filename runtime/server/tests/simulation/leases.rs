@@ -194,7 +194,7 @@ async fn handed_over() -> bool {
     read(&old).await.is_some_and(|value| value == "old")
 }
 
-/// The seeds in which the scenario finds its fault.
+/// Returns the seeds in which the scenario finds its fault. With a mutant, the first such seed is enough.
 pub fn seeds_with<F: Future<Output = bool>>(mutant: Option<Mutant>, play: impl Fn() -> F) -> Vec<u64> {
     set_active(mutant);
     let is_stale = |seed: &u64| {
@@ -202,7 +202,8 @@ pub fn seeds_with<F: Future<Output = bool>>(mutant: Option<Mutant>, play: impl F
         simulation::run(*seed, || async { found.set(play().await) });
         found.get()
     };
-    let stale = (1..=SEEDS).filter(is_stale).collect();
+    let wanted = if mutant.is_some() { 1 } else { usize::MAX };
+    let stale = (1..=SEEDS).filter(is_stale).take(wanted).collect();
     set_active(None);
     stale
 }

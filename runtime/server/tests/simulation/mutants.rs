@@ -1,13 +1,19 @@
 //! Activates known bugs (mutants) one at a time. The checkers must detect each of them, which shows that the
 //! checkers work.
 
+use std::collections::BTreeMap;
+
 use dkc_platform::simulation::Mutant;
 use parking_lot::Mutex;
 
-use crate::{run_all, scenario};
+use crate::run_all;
+use crate::scenario::{self, Run};
 
 /// The number of seeds within which a mutant must be detected.
 const SEEDS_MAX: u64 = 1_000;
+/// A seed that has detected each mutant. A change of the server can give a seed another schedule, and the
+/// test then searches all seeds again. An outdated entry therefore only costs time.
+const KNOWN_SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulation/mutant_seeds.json");
 /// The maximum number of characters that are printed of the violations.
 const SHOWN_MAX: usize = 300;
 
@@ -50,36 +56,54 @@ const PLAYED: [Mutant; 21] = [
     Mutant::PurgeBehindSnapshot,
 ];
 
-fn check(mutant: Mutant) {
+/// Returns the violations of a run, unless its seed also fails without the mutant.
+fn detection(run: &Run) -> Option<(u64, String)> {
+    let is_noticed = !run.violations.is_empty() && scenario::run(run.seed, None).violations.is_empty();
+    is_noticed.then(|| (run.seed, run.violations.join("; ").replace('\n', " ")))
+}
+
+fn search(mutant: Mutant) -> Option<(u64, String)> {
     let caught = Mutex::new(None);
     run_all(1..SEEDS_MAX + 1, Some(mutant), |run| {
-        // A seed that also fails without the mutant does not count as a detection.
-        let is_noticed = !run.violations.is_empty() && scenario::run(run.seed, None).violations.is_empty();
+        let found = detection(&run);
         let mut caught = caught.lock();
-        if is_noticed && caught.is_none() {
-            *caught = Some((run.seed, run.violations.join("; ").replace('\n', " ")));
-        }
+        *caught = caught.take().or(found);
         caught.is_none()
     });
-    match caught.into_inner() {
-        Some((seed, what)) => {
-            let what: String = what.chars().take(SHOWN_MAX).collect();
-            println!("{mutant:?}: seed {seed}: {what}");
-        }
-        None => panic!("{mutant:?} was not noticed in {SEEDS_MAX} seeds"),
-    }
+    caught.into_inner()
+}
+
+/// Returns a seed that detects the mutant. The `known` seed is tried first.
+fn check(mutant: Mutant, known: Option<u64>) -> u64 {
+    let known = known.filter(|seed| *seed <= SEEDS_MAX);
+    let found = known.and_then(|seed| detection(&scenario::run(seed, Some(mutant))));
+    let Some((seed, what)) = found.or_else(|| search(mutant)) else {
+        panic!("{mutant:?} was not noticed in {SEEDS_MAX} seeds")
+    };
+    println!("{mutant:?}: seed {seed}: {}", what.chars().take(SHOWN_MAX).collect::<String>());
+    seed
 }
 
 #[test]
 fn every_mutant_is_noticed() {
     let wanted = std::env::var("MUTANT").ok();
+    let known: BTreeMap<String, u64> =
+        serde_json::from_str(&std::fs::read_to_string(KNOWN_SEEDS).unwrap()).expect(KNOWN_SEEDS);
+    let mut seeds = known.clone();
     for mutant in Mutant::ALL {
         let is_wanted = match &wanted {
             Some(wanted) => *wanted == format!("{mutant:?}"),
             None => !NOT_NOTICED_YET.contains(&mutant) && !PLAYED.contains(&mutant),
         };
         if is_wanted {
-            check(mutant);
+            let name = format!("{mutant:?}");
+            let seed = check(mutant, known.get(&name).copied());
+            seeds.insert(name, seed);
         }
+    }
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(KNOWN_SEEDS, serde_json::to_string_pretty(&seeds).unwrap() + "\n").unwrap();
+    } else if seeds != known {
+        println!("Some mutants needed a search. `UPDATE=1 tests/simulate every_mutant` saves their seeds.");
     }
 }
