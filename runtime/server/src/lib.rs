@@ -58,8 +58,7 @@
 //! - A disk is *full* when its free space is below a reserve. With still less space it is *short*, and the
 //!   server accepts no log entries with data.
 //! - A *run* of a server is one start of it. The *lineage* records the runs and log ends of this and other
-//!   servers. The *rollback check* (`standing`) uses it to detect a server that was restored from an old disk
-//!   image.
+//!   servers. The *rollback check* uses it to detect a server that was restored from an old disk image.
 //! - A *vote floor* is the last vote and log position of a dropped replica. It keeps the server from helping
 //!   to elect a leader that lacks entries which that replica acknowledged.
 //!

@@ -22,14 +22,14 @@ use crate::state::load::ServerLoads;
 const DONE: &[u8] = b"\x01done";
 
 pub struct PeerControl {
-    pub founding: Arc<Bootstrapper>,
+    pub bootstrapper: Arc<Bootstrapper>,
     pub hibernator: Arc<Hibernator>,
     pub liveness: Arc<Liveness>,
     pub gossip: Arc<Gossip>,
     pub cuts: Arc<ConsistentSnapshots>,
     pub feed: Arc<Feed>,
     pub loads: Arc<ServerLoads>,
-    pub standing: Arc<RollbackCheck>,
+    pub rollback_check: Arc<RollbackCheck>,
     pub clocks: Arc<Clocks>,
     pub replica_checks: Arc<ReplicaChecks>,
     pub present: RollCallResponder,
@@ -44,7 +44,7 @@ impl PeerControl {
 
     /// Passes the message to the component that recognises it, and returns the reply.
     pub async fn answer(&self, from: NodeUuid, body: &[u8]) -> Bytes {
-        if let Some(answer) = self.standing.answer(from, body).await {
+        if let Some(answer) = self.rollback_check.answer(from, body).await {
             return answer;
         }
         let at_once = self.clocks.answer(body).or_else(|| self.hibernator.answer(body));
@@ -64,7 +64,7 @@ impl PeerControl {
             return serde_json::to_vec(&(self.present)().await).unwrap_or_default().into();
         }
         if body == BEGIN_META {
-            if let Err(error) = self.founding.begin_meta_if_voter().await {
+            if let Err(error) = self.bootstrapper.begin_meta_if_voter().await {
                 tracing::warn!(%error, "founding the meta group failed");
             }
         } else if !self.liveness.hear_declined(body) && !self.loads.hear(body) {

@@ -78,7 +78,7 @@ impl Handler for ServerControl {
                     self.server.meta().begin_operation(id, holder, what).await
                 }
                 ControlRequest::HoldOperation { id } => {
-                    self.server.holders().speaks(id);
+                    self.server.lock_heartbeats().speaks(id);
                     ControlReply::Ok
                 }
                 ControlRequest::EndOperation { id } => self.server.meta().end_operation(id).await,
@@ -123,7 +123,7 @@ impl Handler for ServerControl {
 
 impl ServerControl {
     async fn found(&self) -> ControlReply {
-        match self.server.founding().found().await {
+        match self.server.bootstrapper().found().await {
             Ok(()) => ControlReply::Ok,
             Err(error) => ControlReply::refusal(error.to_string()),
         }

@@ -80,7 +80,7 @@ pub struct NodePort {
     pub replicas: Arc<Replicas>,
     pub leadership: Arc<Leadership>,
     pub disk: Arc<Disk>,
-    pub standing: Arc<RollbackCheck>,
+    pub rollback_check: Arc<RollbackCheck>,
 }
 
 /// Serves one admitted connection until it ends, and then cleans up. If the peer was a server and this server
@@ -99,7 +99,7 @@ pub async fn serve(port: Arc<NodePort>, connection: Connection) {
 }
 
 async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
-    let mut takes_part = port.standing.subscribe();
+    let mut takes_part = port.rollback_check.subscribe();
     if connection.alpn == Alpn::Snapshot {
         // An error means that this server is shutting down.
         if takes_part.wait_for(|takes_part| *takes_part).await.is_err() {
@@ -132,7 +132,7 @@ async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
             batch = connection.frames.next_batch(), if work.len() < WORK_MAX => {
                 let Ok(batch) = batch else { return };
                 connection.sender.ready().await;
-                let batch = held.pass(batch, port.standing.takes_part());
+                let batch = held.pass(batch, port.rollback_check.takes_part());
                 if held.is_full() {
                     return connection.sender.close("too many messages before this server may take part");
                 }

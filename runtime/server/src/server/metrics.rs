@@ -112,7 +112,7 @@ impl Server {
 
     /// Adds the disk latency, the clock offset, and the quality of the links to other servers.
     fn health_metrics(&self, text: &mut Text) {
-        let health = self.measuring.health();
+        let health = self.health_monitor.health();
         let disk =
             [(&metrics::DISK_SYNC, health.disk_sync_us), (&metrics::DISK_SYNC_MAX, health.disk_sync_max_us)];
         for (metric, took_us) in disk {

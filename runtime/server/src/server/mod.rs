@@ -95,7 +95,7 @@ pub struct Server {
     replicas: Arc<Replicas>,
     replica_checks: Arc<ReplicaChecks>,
     leadership: Arc<Leadership>,
-    founding: Arc<Bootstrapper>,
+    bootstrapper: Arc<Bootstrapper>,
     hibernator: Arc<Hibernator>,
     requests: Arc<Requests>,
     relays: Arc<Relays>,
@@ -103,12 +103,12 @@ pub struct Server {
     feed: Arc<Feed>,
     standby: Arc<Standby>,
     loads: Arc<ServerLoads>,
-    standing: Arc<RollbackCheck>,
+    rollback_check: Arc<RollbackCheck>,
     clocks: Arc<Clocks>,
-    measuring: Arc<HealthMonitor>,
+    health_monitor: Arc<HealthMonitor>,
     connections: PortConnections,
     program: Arc<OwnProgram>,
-    holders: LockHeartbeats,
+    lock_heartbeats: LockHeartbeats,
     home: NodeHome,
 }
 
@@ -137,10 +137,11 @@ impl Server {
         let (takes_part, _) = watch::channel(false);
         let clock = Arc::new(AgreedClock::default());
         let clocks = Arc::new(Clocks::new(clock.clone(), transport.clone()));
-        let measuring = HealthMonitor::new(local.clone(), disk.clone(), transport.clone(), clock.clone());
+        let health_monitor =
+            HealthMonitor::new(local.clone(), disk.clone(), transport.clone(), clock.clone());
         let context =
             group_context(&directory, &local, &ring, &transport, &takes_part, began, clock.clone())?;
-        let standing = RollbackCheck::new(
+        let rollback_check = RollbackCheck::new(
             local.clone(),
             disk.clone(),
             ring.clone(),
@@ -161,7 +162,8 @@ impl Server {
             leadership.clone(),
             transport.clone(),
         );
-        let founding = Bootstrapper::new(local.clone(), meta.clone(), replicas.clone(), transport.clone());
+        let bootstrapper =
+            Bootstrapper::new(local.clone(), meta.clone(), replicas.clone(), transport.clone());
         let requests = Requests::new(local.clone(), ring.clone(), replicas.clone(), disk.clone());
         let relays = Relays::new(ring.clone(), replicas.clone(), transport.clone());
         let cuts = Arc::new(ConsistentSnapshots::new(
@@ -197,7 +199,7 @@ impl Server {
             replica_checks: Arc::new(ReplicaChecks::new(replicas.clone())),
             replicas,
             leadership,
-            founding: Arc::new(founding),
+            bootstrapper: Arc::new(bootstrapper),
             hibernator: Arc::new(hibernator),
             requests: Arc::new(requests),
             relays: Arc::new(relays),
@@ -205,12 +207,12 @@ impl Server {
             feed,
             standby,
             loads,
-            standing: Arc::new(standing),
+            rollback_check: Arc::new(rollback_check),
             clocks,
-            measuring: Arc::new(measuring),
+            health_monitor: Arc::new(health_monitor),
             connections: PortConnections::of(&listener),
             program,
-            holders: LockHeartbeats::default(),
+            lock_heartbeats: LockHeartbeats::default(),
             home: NodeHome { directory, has_failed_before },
         };
         Ok((server, listener))
@@ -262,14 +264,14 @@ impl Server {
             certificates: self.certificates.clone(),
             slaves: listener.connected_slaves(),
             peer_control: PeerControl {
-                founding: self.founding.clone(),
+                bootstrapper: self.bootstrapper.clone(),
                 hibernator: self.hibernator.clone(),
                 liveness: self.liveness.clone(),
                 gossip: self.gossip.clone(),
                 cuts: self.cuts.clone(),
                 feed: self.feed.clone(),
                 loads: self.loads.clone(),
-                standing: self.standing.clone(),
+                rollback_check: self.rollback_check.clone(),
                 clocks: self.clocks.clone(),
                 replica_checks: self.replica_checks.clone(),
                 present: self.answering(),
@@ -279,7 +281,7 @@ impl Server {
             replicas: self.replicas.clone(),
             leadership: self.leadership.clone(),
             disk: self.disk.clone(),
-            standing: self.standing.clone(),
+            rollback_check: self.rollback_check.clone(),
         });
         let serve = move |connection| node_port::serve(port.clone(), connection);
         tasks.spawn(of_this_node(sources));
@@ -301,9 +303,9 @@ impl Server {
             self.replicas.clone(),
             self.loads.clone(),
         );
-        tasks.spawn(of_this_node(self.standing.clone().run()));
+        tasks.spawn(of_this_node(self.rollback_check.clone().run()));
         tasks.spawn(of_this_node(self.clocks.clone().run(self.replicas.clone())));
-        tasks.spawn(of_this_node(self.measuring.clone().run()));
+        tasks.spawn(of_this_node(self.health_monitor.clone().run()));
         tasks.spawn(of_this_node(splits.run()));
         if self.local.config().moved.contains_key(&self.local.config().node_uuid) {
             tasks.spawn(of_this_node(announce_address(
@@ -381,8 +383,13 @@ impl Server {
     }
 
     /// Returns the heartbeats that this server has received from holders of the operation lock.
+    pub fn lock_heartbeats(&self) -> &LockHeartbeats {
+        &self.lock_heartbeats
+    }
+
+    #[doc(hidden)]
     pub fn holders(&self) -> &LockHeartbeats {
-        &self.holders
+        self.lock_heartbeats()
     }
 
     pub fn replicas(&self) -> &Replicas {
@@ -407,8 +414,13 @@ impl Server {
         &self.standby
     }
 
+    pub fn bootstrapper(&self) -> &Bootstrapper {
+        &self.bootstrapper
+    }
+
+    #[doc(hidden)]
     pub fn founding(&self) -> &Bootstrapper {
-        &self.founding
+        self.bootstrapper()
     }
 
     pub fn connections(&self) -> &PortConnections {

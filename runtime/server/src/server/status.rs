@@ -104,7 +104,7 @@ impl Server {
             tablets_without_leader,
             tolerates: ring.as_deref().map_or(0, |ring| self.tolerates(ring)),
             disk_free_bytes: self.disk.free_bytes().unwrap_or(0),
-            trouble: self.disk.trouble().or_else(|| self.standing.trouble()),
+            trouble: self.disk.trouble().or_else(|| self.rollback_check.trouble()),
             merge: self.meta.state().merge().filter(|_| !is_brief).cloned(),
             operation: self.meta.state().operation().cloned(),
             holder_silent_ms: self.holder_silent_ms(),
@@ -115,7 +115,7 @@ impl Server {
                 writes: self.requests.writes(),
                 write_latency: self.local.write_latency().counted(),
             },
-            health: Some(self.measuring.health()),
+            health: Some(self.health_monitor.health()),
             state: StateSize {
                 live_bytes: self.replicas.live_bytes(),
                 disk_bytes: self.disk.store().disk_bytes(),
@@ -155,7 +155,7 @@ impl Server {
 
     fn holder_silent_ms(&self) -> Option<u64> {
         let id = self.meta.state().operation()?.id;
-        let silent = self.holders.silent_for(id, self.local.uptime())?;
+        let silent = self.lock_heartbeats.silent_for(id, self.local.uptime())?;
         Some(u64::try_from(silent.as_millis()).unwrap_or(u64::MAX))
     }
 

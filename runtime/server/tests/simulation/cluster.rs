@@ -217,7 +217,7 @@ impl Cluster {
         }
         let first = self.all()[0].clone();
         let (process, server) = (first.process().ok_or("no process")?, first.server().ok_or("no server")?);
-        let founded = spawn_in(&process, async move { server.founding().found().await }).await;
+        let founded = spawn_in(&process, async move { server.bootstrapper().found().await }).await;
         founded.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }
