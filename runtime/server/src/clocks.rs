@@ -41,10 +41,10 @@ impl Clocks {
     /// returns.
     pub async fn run(self: Arc<Self>, replicas: Arc<Replicas>) {
         loop {
-            let circle = self.transport.circle();
-            self.agreed.retain(|node| circle.is_near(node));
-            self.heard.lock().retain(|node, _| circle.is_near(*node));
-            let due = circle.near().filter(|node| self.is_due(*node));
+            let peer_set = self.transport.peer_set();
+            self.agreed.retain(|node| peer_set.is_near(node));
+            self.heard.lock().retain(|node, _| peer_set.is_near(*node));
+            let due = peer_set.near().filter(|node| self.is_due(*node));
             futures::future::join_all(due.map(|node| self.ask(node, ASK_MAX))).await;
             replicas.tablets().iter().for_each(|group| self.agreed.note_logged(group.machine.clock_ms()));
             self.agreed.compare();

@@ -39,10 +39,9 @@
 //!
 //! Other servers:
 //!
-//! - A server stays connected to its *peer set* (`circle` in the code). In a *small ring*, of up to 16
-//!   servers, that is all servers, and all count as its *partners*. In a *large ring*, it is the partners,
-//!   which share a tablet with it, and the voters of the meta group. These voters connect to all servers, and
-//!   report on them in *gossip* (`hearsay`).
+//! - A server stays connected to its *peer set*. In a *small ring*, of up to 16 servers, that is all servers,
+//!   and all count as its *partners*. In a *large ring*, it is the partners, which share a tablet with it,
+//!   and the voters of the meta group. These voters connect to all servers, and report on them in *gossip*.
 //! - A `PeerControl` is a message between servers outside Raft.
 //! - A server *declines* leadership when it is about to stop or its disk is full. The others then treat it as
 //!   *draining*, and transfer no leadership to it.

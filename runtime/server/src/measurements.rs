@@ -72,7 +72,7 @@ impl HealthMonitor {
                 Some((*node, link.target().clone()))
             };
             let silent: Vec<_> =
-                self.transport.circle().watched.iter().filter_map(target_if_silent).collect();
+                self.transport.peer_set().watched.iter().filter_map(target_if_silent).collect();
             let mut deaf = BTreeSet::new();
             if !silent.is_empty() {
                 let port = self.local.role().listen.port;
@@ -113,7 +113,7 @@ impl HealthMonitor {
             disk_sync_max_us: took.most.map(in_us),
             disk_waits_ms: took.running.map(|running| running.as_millis() as u64).filter(|waits| *waits > 0),
             clock_ahead_ms: self.clock.ahead_ms(),
-            peers: self.transport.circle().watched.iter().copied().filter_map(peer).collect(),
+            peers: self.transport.peer_set().watched.iter().copied().filter_map(peer).collect(),
         }
     }
 }

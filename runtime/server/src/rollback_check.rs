@@ -102,14 +102,14 @@ impl RollbackCheck {
         }
         self.takes_part.send_replace(true);
         let mut persisted = Instant::now();
-        let mut circle = self.transport.circle();
+        let mut peer_set = self.transport.peer_set();
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
-            let before = std::mem::replace(&mut circle, self.transport.circle());
-            if before != circle {
+            let before = std::mem::replace(&mut peer_set, self.transport.peer_set());
+            if before != peer_set {
                 self.told.lock().clear();
             }
-            let due = circle.near().filter(|node| self.is_due(*node, circle.partners.contains(node)));
+            let due = peer_set.near().filter(|node| self.is_due(*node, peer_set.partners.contains(node)));
             futures::future::join_all(due.map(|node| self.tell(node, REPORT_TIMEOUT))).await;
             if persisted.elapsed() >= PERSIST {
                 self.forget_strangers();
@@ -121,8 +121,8 @@ impl RollbackCheck {
 
     async fn ask_everybody(&self) {
         let until = Instant::now() + ANSWERS_MAX;
-        let circle = self.transport.circle();
-        let silent = futures::future::join_all(circle.near().map(|node| self.ask_until(node, until))).await;
+        let peer_set = self.transport.peer_set();
+        let silent = futures::future::join_all(peer_set.near().map(|node| self.ask_until(node, until))).await;
         let silent: Vec<u64> = silent.into_iter().flatten().map(|node| node.0).collect();
         if !silent.is_empty() {
             tracing::info!(nodes = ?silent, "taking part without having heard what these servers remember of this one");

@@ -84,25 +84,25 @@ mod tests {
         ids.into_iter().map(NodeId).collect()
     }
 
-    fn circle(own: u64, servers: u64, voters: &[u64], sharing: &[u64]) -> PeerSet {
+    fn peer_set(own: u64, servers: u64, voters: &[u64], sharing: &[u64]) -> PeerSet {
         let others = ids((1..=servers).filter(|id| *id != own));
         PeerSet::new(NodeId(own), &others, &ids(voters.to_vec()), &ids(sharing.to_vec()))
     }
 
     #[test]
     fn in_a_small_ring_everybody_is_a_partner() {
-        let small = circle(4, 4, &[1, 2, 3], &[]);
+        let small = peer_set(4, 4, &[1, 2, 3], &[]);
         assert_eq!((small.partners, small.watched, small.is_whole), (ids(1..=3), ids(1..=3), true));
     }
 
     #[test]
     fn in_a_large_ring_only_voters_watch_everybody() {
-        let plain = circle(50, 100, &[1, 2, 3], &[2, 50, 77, 200]);
+        let plain = peer_set(50, 100, &[1, 2, 3], &[2, 50, 77, 200]);
         assert_eq!(
             (plain.partners, plain.watched, plain.is_whole),
             (ids([2, 77]), ids([1, 2, 3, 77]), false)
         );
-        let voter = circle(1, 100, &[1, 2, 3], &[77]);
+        let voter = peer_set(1, 100, &[1, 2, 3], &[77]);
         assert_eq!((voter.partners, voter.watched, voter.is_whole), (ids([2, 3, 77]), ids(2..=100), true));
     }
 
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn voters_that_are_unknown_or_gone_are_looked_for_among_the_first() {
         for voters in [&[][..], &[101, 102, 103]] {
-            assert_eq!(circle(50, 100, voters, &[]).watched, ids(1..=ALL_CONNECTED_MAX as u64));
+            assert_eq!(peer_set(50, 100, voters, &[]).watched, ids(1..=ALL_CONNECTED_MAX as u64));
         }
     }
 }

@@ -65,7 +65,7 @@ pub struct Transport {
     /// that a rebuild copies. This traffic thus never delays Raft messages.
     relays: Peers,
     targets: RwLock<BTreeMap<NodeId, Target>>,
-    circle: watch::Sender<Arc<PeerSet>>,
+    peer_set: watch::Sender<Arc<PeerSet>>,
     /// The oldest wire (protocol) version in the ring, as reported by a voter of the meta group. It is used
     /// in a large ring, where this server is not connected to all others.
     oldest_wire_heard: AtomicU8,
@@ -75,9 +75,9 @@ pub struct Transport {
 impl Transport {
     /// Creates a transport without targets. `sending` limits the rate of outgoing snapshots.
     pub fn new(messages: Peers, snapshots: Peers, relays: Peers, sending: SnapshotSends) -> Transport {
-        let (targets, circle) = Default::default();
+        let (targets, peer_set) = Default::default();
         let oldest_wire_heard = AtomicU8::new(WIRE_VERSION);
-        Transport { messages, snapshots, relays, targets, circle, oldest_wire_heard, sending }
+        Transport { messages, snapshots, relays, targets, peer_set, oldest_wire_heard, sending }
     }
 
     /// Sets the addresses of the other servers, and closes the connections to addresses that are not among
@@ -102,24 +102,39 @@ impl Transport {
     }
 
     /// Returns the peer set, which lists the servers to which this server stays connected.
+    pub fn peer_set(&self) -> Arc<PeerSet> {
+        self.peer_set.borrow().clone()
+    }
+
+    #[doc(hidden)]
     pub fn circle(&self) -> Arc<PeerSet> {
-        self.circle.borrow().clone()
+        self.peer_set()
     }
 
+    pub fn peer_set_changes(&self) -> watch::Receiver<Arc<PeerSet>> {
+        self.peer_set.subscribe()
+    }
+
+    #[doc(hidden)]
     pub fn circle_changes(&self) -> watch::Receiver<Arc<PeerSet>> {
-        self.circle.subscribe()
+        self.peer_set_changes()
     }
 
-    pub fn set_circle(&self, circle: PeerSet) {
-        if *self.circle() != circle {
-            self.circle.send_replace(Arc::new(circle));
+    pub fn set_peer_set(&self, peer_set: PeerSet) {
+        if *self.peer_set() != peer_set {
+            self.peer_set.send_replace(Arc::new(peer_set));
         }
+    }
+
+    #[doc(hidden)]
+    pub fn set_circle(&self, peer_set: PeerSet) {
+        self.set_peer_set(peer_set);
     }
 
     /// Closes the connections to servers outside the peer set that were not used since the last call.
     pub fn disconnect_unused(&self) {
         let watched: HashSet<Target> =
-            self.circle().watched.iter().filter_map(|node| self.target(*node)).collect();
+            self.peer_set().watched.iter().filter_map(|node| self.target(*node)).collect();
         let links = [&self.messages, &self.snapshots, &self.relays].into_iter().flat_map(Peers::links);
         links.filter(|link| !watched.contains(link.target())).for_each(|link| link.rest_if_unused());
     }
@@ -142,7 +157,7 @@ impl Transport {
     /// in it.
     fn ring_of_learner(&self, group: GroupId, node: NodeId) -> Option<usize> {
         let servers = (group == GroupId::META).then(|| self.targets.read().len() + 1)?;
-        (dkc_net::is_large(servers) && !self.circle().voters.contains(&node)).then_some(servers)
+        (dkc_net::is_large(servers) && !self.peer_set().voters.contains(&node)).then_some(servers)
     }
 
     /// Returns the link that carries the Raft messages of all groups to `node`.
@@ -169,10 +184,10 @@ impl Transport {
 
     /// Returns the oldest wire version that any server is known to use. See [`Self::all_speak`].
     pub fn oldest_wire(&self) -> u8 {
-        let circle = self.circle();
+        let peer_set = self.peer_set();
         let heard =
-            if circle.is_whole { WIRE_VERSION } else { self.oldest_wire_heard.load(Ordering::Relaxed) };
-        circle.watched.iter().filter_map(|node| self.link(*node)?.wire_version()).fold(heard, u8::min)
+            if peer_set.is_whole { WIRE_VERSION } else { self.oldest_wire_heard.load(Ordering::Relaxed) };
+        peer_set.watched.iter().filter_map(|node| self.link(*node)?.wire_version()).fold(heard, u8::min)
     }
 
     /// Records the oldest wire version in the ring, as reported by a voter of the meta group.
@@ -225,8 +240,8 @@ impl Transport {
     /// replies and ignores them.
     pub async fn tell_connected(&self, body: Bytes) {
         let is_connected = |node: &NodeId| self.link(*node).is_some_and(|link| link.state().is_connected);
-        let circle = self.circle();
-        let telling = circle.watched.iter().copied().filter(is_connected).map(|node| {
+        let peer_set = self.peer_set();
+        let telling = peer_set.watched.iter().copied().filter(is_connected).map(|node| {
             let asking = self.ask(node, Kind::PeerControl, GroupId::META, body.clone(), REPORT_TIMEOUT);
             tokio::time::timeout(REPORT_TIMEOUT, asking)
         });

@@ -54,15 +54,15 @@ impl Gossip {
         // next voter only when it gets no usable answer.
         let mut turn = self.node.0 as usize;
         loop {
-            let circle = self.transport.circle();
-            let is_needed = !circle.is_whole || self.liveness.is_told_nothing();
-            let voter = circle.voters.iter().nth(turn % circle.voters.len().max(1));
+            let peer_set = self.transport.peer_set();
+            let is_needed = !peer_set.is_whole || self.liveness.is_told_nothing();
+            let voter = peer_set.voters.iter().nth(turn % peer_set.voters.len().max(1));
             let is_settled = match voter.filter(|_| is_needed) {
                 Some(voter) => self.ask(*voter).await,
                 None => true,
             };
             turn = turn.wrapping_add(usize::from(!is_settled));
-            let mut changes = self.transport.circle_changes();
+            let mut changes = self.transport.peer_set_changes();
             let pause = tokio::time::sleep(if is_settled { ASK_INTERVAL } else { ASK_AGAIN });
             tokio::select! {
                 biased;
@@ -80,9 +80,9 @@ impl Gossip {
             self.liveness.hear(None);
             return true;
         };
-        let Some(hearsay) = GossipSummary::decode(seen) else { return false };
-        self.transport.hear_oldest_wire(hearsay.oldest_wire);
-        self.liveness.hear(Some(hearsay));
+        let Some(gossip) = GossipSummary::decode(seen) else { return false };
+        self.transport.hear_oldest_wire(gossip.oldest_wire);
+        self.liveness.hear(Some(gossip));
         true
     }
 
@@ -91,7 +91,7 @@ impl Gossip {
         if body != SEEN {
             return None;
         }
-        if !self.transport.circle().is_whole {
+        if !self.transport.peer_set().is_whole {
             return Some(SEEN.into());
         }
         let mut kept = self.answer.lock();
@@ -100,13 +100,13 @@ impl Gossip {
     }
 
     fn seen(&self) -> Bytes {
-        let hearsay = GossipSummary {
+        let gossip = GossipSummary {
             oldest_wire: self.transport.oldest_wire(),
             load_per_s: self.loads.total_per_s(),
             hindered: self.liveness.hindered(),
         };
         let mut out = SEEN.to_vec();
-        hearsay.encode(&mut out);
+        gossip.encode(&mut out);
         out.into()
     }
 }

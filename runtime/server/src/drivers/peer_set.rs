@@ -55,10 +55,10 @@ impl PeerSetKeeper {
     fn draw(&self, placed: &BTreeSet<NodeId>) {
         let (others, voters) = (self.transport.others(), self.meta.group().voters_from_start());
         if self.liveness.is_told_nothing() || !dkc_net::is_large(others.len() + 1) {
-            return self.transport.set_circle(PeerSet::of_all(&others, &voters));
+            return self.transport.set_peer_set(PeerSet::of_all(&others, &voters));
         }
         let mut sharing = placed.clone();
         sharing.extend(self.replicas.tablets().iter().flat_map(|group| group.membership().nodes));
-        self.transport.set_circle(PeerSet::new(self.meta.node(), &others, &voters, &sharing));
+        self.transport.set_peer_set(PeerSet::new(self.meta.node(), &others, &voters, &sharing));
     }
 }

@@ -22,20 +22,20 @@ pub async fn learn_member_sources(
     sources: MemberSources,
 ) {
     let (mut learnt, mut since) = (BTreeSet::new(), Instant::now());
-    let mut circle = transport.circle_changes();
+    let mut peer_set = transport.peer_set_changes();
     loop {
         if since.elapsed() >= RESOLVE_INTERVAL {
             (learnt, since) = (BTreeSet::new(), Instant::now());
         }
         ring.borrow_and_update();
-        let watched = circle.borrow_and_update().watched.clone();
+        let watched = peer_set.borrow_and_update().watched.clone();
         let addresses = watched.into_iter().filter_map(|node| Some(transport.target(node)?.address));
         let new: Vec<NodeAddress> = addresses.filter(|address| learnt.insert(address.clone())).collect();
         futures::future::join_all(new.iter().map(|address| sources.learn_name(address))).await;
         tokio::select! {
             biased;
             Ok(()) = ring.changed() => {}
-            Ok(()) = circle.changed() => {}
+            Ok(()) = peer_set.changed() => {}
             () = tokio::time::sleep_until(since + RESOLVE_INTERVAL) => {}
         }
     }

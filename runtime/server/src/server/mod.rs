@@ -120,7 +120,7 @@ impl Server {
         let follower = Arc::new(server.meta_follower());
         // Open the groups that are on disk before the first request can arrive.
         follower.open_groups(&server.meta.state()).await;
-        tasks.spawn(of_this_node(server.circle_keeper().start()));
+        tasks.spawn(of_this_node(server.peer_set_keeper().start()));
         server.serve(listener, tasks);
         tasks.spawn(of_this_node(follower.clone().keep_ring_map()));
         tasks.spawn(of_this_node(follower.keep_groups()));
@@ -229,7 +229,7 @@ impl Server {
         )
     }
 
-    fn circle_keeper(&self) -> PeerSetKeeper {
+    fn peer_set_keeper(&self) -> PeerSetKeeper {
         PeerSetKeeper {
             ring: self.ring.clone(),
             meta: self.meta.clone(),

@@ -60,8 +60,9 @@ impl Server {
     }
 
     fn status_without_config(&self, may_be_brief: bool) -> NodeStatus {
-        let is_brief =
-            may_be_brief && !self.transport.circle().is_whole && self.liveness.by_hearsay(|_| ()).is_some();
+        let is_brief = may_be_brief
+            && !self.transport.peer_set().is_whole
+            && self.liveness.with_gossip(|_| ()).is_some();
         NodeStatus {
             release: env!("CARGO_PKG_VERSION").into(),
             cluster: self.local.config().cluster.clone(),

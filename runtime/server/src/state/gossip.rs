@@ -69,14 +69,14 @@ mod tests {
     fn it_has_its_golden_bytes_and_only_whole_entries_are_read() {
         let down = UnavailableReason::Down { silent: Duration::from_millis(258) };
         let hindered = [(NodeId(4), down), (NodeId(9), UnavailableReason::Declining)].into();
-        let hearsay = GossipSummary { oldest_wire: 7, load_per_s: 5, hindered };
+        let gossip = GossipSummary { oldest_wire: 7, load_per_s: 5, hindered };
         let mut bytes = Vec::new();
-        hearsay.encode(&mut bytes);
+        gossip.encode(&mut bytes);
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         let want =
             "07 0000000000000005 0000000000000004 00 0000000000000102 0000000000000009 01 0000000000000000";
         assert_eq!(hex, want.replace(' ', ""));
-        assert_eq!(GossipSummary::decode(&bytes), Some(hearsay));
+        assert_eq!(GossipSummary::decode(&bytes), Some(gossip));
         for cut in 0..bytes.len() {
             assert_eq!(
                 GossipSummary::decode(&bytes[..cut]).is_some(),

@@ -39,7 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const UNUSED_POLLS: usize = if cfg!(feature = "simulation") { 2 } else { 30 };
 /// Gossip of this age or older is ignored, and the servers outside the peer set then count as down. The time
 /// is long enough to try several voters of the meta group.
-const HEARSAY_MAX: Duration = Duration::from_secs(8);
+const GOSSIP_AGE_MAX: Duration = Duration::from_secs(8);
 
 /// The last reply to a request for gossip.
 #[derive(Default)]
@@ -48,7 +48,7 @@ enum GossipReply {
     NotYet,
     /// The voter of the meta group that answered runs a release that does not support gossip.
     Nothing,
-    Hearsay(Instant, GossipSummary),
+    Summary(Instant, GossipSummary),
 }
 
 pub struct Liveness {
@@ -77,30 +77,35 @@ impl Liveness {
             return node == self.node
                 || self.transport.link(node).is_some_and(|link| link.state().is_connected);
         }
-        let is_up = |hearsay: &GossipSummary| {
-            !matches!(hearsay.hindered.get(&node), Some(UnavailableReason::Down { .. }))
+        let is_up = |gossip: &GossipSummary| {
+            !matches!(gossip.hindered.get(&node), Some(UnavailableReason::Down { .. }))
         };
-        self.by_hearsay(is_up) == Some(true) && self.transport.target(node).is_some()
+        self.with_gossip(is_up) == Some(true) && self.transport.target(node).is_some()
     }
 
     /// Returns whether this server observes `node` directly instead of through gossip.
     pub fn is_watched(&self, node: NodeId) -> bool {
-        let circle = self.transport.circle();
-        node == self.node || circle.is_whole || circle.watched.contains(&node)
+        let peer_set = self.transport.peer_set();
+        node == self.node || peer_set.is_whole || peer_set.watched.contains(&node)
     }
 
     /// Applies `read` to the latest gossip. Returns `None` if there is no recent gossip.
-    pub fn by_hearsay<T>(&self, read: impl FnOnce(&GossipSummary) -> T) -> Option<T> {
+    pub fn with_gossip<T>(&self, read: impl FnOnce(&GossipSummary) -> T) -> Option<T> {
         match &*self.told.lock() {
-            GossipReply::Hearsay(at, hearsay) if at.elapsed() < HEARSAY_MAX => Some(read(hearsay)),
+            GossipReply::Summary(at, gossip) if at.elapsed() < GOSSIP_AGE_MAX => Some(read(gossip)),
             _ => None,
         }
     }
 
+    #[doc(hidden)]
+    pub fn by_hearsay<T>(&self, read: impl FnOnce(&GossipSummary) -> T) -> Option<T> {
+        self.with_gossip(read)
+    }
+
     /// Stores a voter's gossip. `None` means that the voter runs a release without gossip.
-    pub fn hear(&self, hearsay: Option<GossipSummary>) {
+    pub fn hear(&self, gossip: Option<GossipSummary>) {
         *self.told.lock() =
-            hearsay.map_or(GossipReply::Nothing, |hearsay| GossipReply::Hearsay(Instant::now(), hearsay));
+            gossip.map_or(GossipReply::Nothing, |gossip| GossipReply::Summary(Instant::now(), gossip));
     }
 
     /// Returns whether the last voter of the meta group that answered runs a release without gossip. This
@@ -128,12 +133,10 @@ impl Liveness {
             return None;
         }
         Some(match &*self.told.lock() {
-            GossipReply::Hearsay(at, hearsay) if !self.is_watched(node) => {
-                match hearsay.hindered.get(&node) {
-                    Some(UnavailableReason::Down { silent }) => silent.saturating_add(at.elapsed()),
-                    _ => at.elapsed(),
-                }
-            }
+            GossipReply::Summary(at, gossip) if !self.is_watched(node) => match gossip.hindered.get(&node) {
+                Some(UnavailableReason::Down { silent }) => silent.saturating_add(at.elapsed()),
+                _ => at.elapsed(),
+            },
             _ if !self.is_watched(node) => self.since.elapsed(),
             _ => self.seen.lock().get(&node).map_or(Duration::ZERO, Instant::elapsed),
         })
@@ -148,7 +151,8 @@ impl Liveness {
     /// stop or its disk is full. For a server outside the peer set, the answer comes from gossip.
     pub fn is_declining(&self, node: NodeId) -> bool {
         if !self.is_watched(node) {
-            return self.by_hearsay(|heard| heard.hindered.get(&node) == Some(&UnavailableReason::Declining))
+            return self
+                .with_gossip(|heard| heard.hindered.get(&node) == Some(&UnavailableReason::Declining))
                 == Some(true);
         }
         let draining = self.draining.lock();
@@ -172,22 +176,22 @@ impl Liveness {
 
     /// Keeps a connection to every server of the peer set, which [`Self::is_up`] relies on.
     pub async fn keep_connected(self: Arc<Self>) {
-        let mut changes = self.transport.circle_changes();
+        let mut changes = self.transport.peer_set_changes();
         for round in 0_usize.. {
-            let circle = changes.borrow_and_update().clone();
-            self.seen.lock().retain(|node, _| circle.watched.contains(node));
-            self.set_patience(&circle);
-            let connected = circle.watched.iter().filter(|node| self.connect(**node)).count();
+            let peer_set = changes.borrow_and_update().clone();
+            self.seen.lock().retain(|node, _| peer_set.watched.contains(node));
+            self.set_patience(&peer_set);
+            let connected = peer_set.watched.iter().filter(|node| self.connect(**node)).count();
             // If no server of the peer set is reachable, also try one of all known servers, a different one
             // every two rounds. While this server was down, its whole peer set may have left the ring, or it
             // may have been removed itself. Only a server outside the set could then tell it so.
-            if connected == 0 && !circle.is_whole && round > 0 {
+            if connected == 0 && !peer_set.is_whole && round > 0 {
                 let others = self.transport.others();
                 if let Some(node) = others.iter().nth(round / 2 % others.len().max(1)) {
                     self.connect(*node);
                 }
             }
-            if round % UNUSED_POLLS == 0 && !circle.is_whole {
+            if round % UNUSED_POLLS == 0 && !peer_set.is_whole {
                 self.transport.disconnect_unused();
             }
             // Wake early when the peer set changes, to connect to a new peer at once.
@@ -195,10 +199,10 @@ impl Liveness {
         }
     }
 
-    fn set_patience(&self, circle: &PeerSet) {
+    fn set_patience(&self, peer_set: &PeerSet) {
         let with_others = patience(self.transport.others().len() + 1);
-        for node in &circle.watched {
-            let patience = if circle.partners.contains(node) { Duration::ZERO } else { with_others };
+        for node in &peer_set.watched {
+            let patience = if peer_set.partners.contains(node) { Duration::ZERO } else { with_others };
             self.transport.link(*node).inspect(|link| link.set_patience(patience));
         }
     }

@@ -51,7 +51,7 @@ impl ServerLoads {
         told.retain(|_, (_, at)| at.elapsed() <= recent);
         let seen = told.values().fold(own_per_s, |sum, (per_s, _)| sum.saturating_add(*per_s));
         self.total_per_s.store(seen, Ordering::Relaxed);
-        seen.max(self.liveness.by_hearsay(|hearsay| hearsay.load_per_s).unwrap_or(0))
+        seen.max(self.liveness.with_gossip(|gossip| gossip.load_per_s).unwrap_or(0))
     }
 
     /// Returns the last sum that [`Self::add_up`] computed from direct reports, without gossip.

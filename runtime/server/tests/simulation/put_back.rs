@@ -67,7 +67,7 @@ impl Cast {
     fn is_witnessed(&self) -> bool {
         let witness = self.witness.id();
         let tells = |server: Arc<Server>| {
-            server.transport().circle().partners.contains(&witness) && server.liveness().is_up(witness)
+            server.transport().peer_set().partners.contains(&witness) && server.liveness().is_up(witness)
         };
         self.is_whole() && self.old.server().is_some_and(tells)
     }

@@ -30,12 +30,12 @@ const SLAVES: u64 = 300;
 const KEYS: u32 = 50;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const PHASE_MAX: Duration = Duration::from_secs(120);
-/// Hearsay has gone round, and connections that nobody uses have ended.
+/// Gossip has gone round, and connections that nobody uses have ended.
 const SETTLED: Duration = Duration::from_secs(5);
 const IDLE: Duration = Duration::from_secs(2);
 
 /// What one server may send in a second to each that it is connected to. Between partners these are beats,
-/// their answers and the time; between a voter and the rest pings, their answers and hearsay.
+/// their answers and the time; between a voter and the rest pings, their answers and gossip.
 const IDLE_MESSAGES_TO_PARTNER: u64 = 20;
 const IDLE_MESSAGES_TO_OTHER: u64 = 2;
 const IDLE_MESSAGES_TO_SLAVE: u64 = 6;
@@ -254,7 +254,7 @@ impl Ring {
         assert_eq!(listed, Some(Ok(self.map().tablets.len())));
     }
 
-    /// The last server in the list votes in no meta group, and knows of most others by hearsay only.
+    /// The last server in the list votes in no meta group, and knows of most others only through gossip.
     fn sees_down(&self, dead: &BTreeSet<NodeId>, tolerates: u32) -> bool {
         let last = self.cluster.running().pop().expect("a server");
         let said = status(&last, false);
