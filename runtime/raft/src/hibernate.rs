@@ -33,10 +33,10 @@ pub struct Hibernation {
     node: NodeId,
     /// Whether the group was used since the last call of `take_idle`.
     is_used: AtomicBool,
-    /// Mirrors whether `keeper` is `None`, so that requests to an awake group need not take the lock.
+    /// Mirrors whether `hibernating_under` is `None`, so that requests to an awake group need not take the lock.
     is_awake: AtomicBool,
     /// The leader process whose beats keep this replica in hibernation. `None` while the replica is awake.
-    keeper: Mutex<Option<LeaderProcess>>,
+    hibernating_under: Mutex<Option<LeaderProcess>>,
 }
 
 impl Hibernation {
@@ -46,7 +46,7 @@ impl Hibernation {
             node,
             is_used: AtomicBool::new(true),
             is_awake: AtomicBool::new(true),
-            keeper: Mutex::new(None),
+            hibernating_under: Mutex::new(None),
         }
     }
 
@@ -56,7 +56,7 @@ impl Hibernation {
         if !self.is_used.load(Ordering::Relaxed) {
             self.is_used.store(true, Ordering::SeqCst);
         }
-        if self.keeper().is_some_and(|keeper| keeper.leader == self.node) {
+        if self.hibernating_under().is_some_and(|process| process.leader == self.node) {
             self.wake();
         }
     }
@@ -67,8 +67,8 @@ impl Hibernation {
         if self.is_awake.load(Ordering::SeqCst) {
             return;
         }
-        let mut keeper = self.keeper.lock();
-        let Some(was) = keeper.take() else { return };
+        let mut hibernating_under = self.hibernating_under.lock();
+        let Some(was) = hibernating_under.take() else { return };
         self.raft.runtime_config().tick(true);
         self.is_awake.store(true, Ordering::SeqCst);
         if was.leader == self.node {
@@ -80,28 +80,40 @@ impl Hibernation {
         }
     }
 
-    /// Starts hibernation under this leader process: stops the timers and returns true. On the leader,
-    /// returns false instead if the group was used since the last call of [`Self::take_idle`].
-    pub fn rest(&self, under: LeaderProcess) -> bool {
-        let mut keeper = self.keeper.lock();
+    /// Stops this replica's timers, and records `under` as the process whose beats replace the heartbeats.
+    ///
+    /// Returns whether it did so. On a follower it always does. On the leader it changes nothing if the group
+    /// was used since the last call of [`Self::take_idle`], because the group is then no longer idle.
+    pub fn hibernate(&self, under: LeaderProcess) -> bool {
+        let mut hibernating_under = self.hibernating_under.lock();
         self.is_awake.store(false, Ordering::SeqCst);
         // This load must follow the store above. Then either this call sees the use, or `touch` sees that it
         // must wake the group.
         if under.leader == self.node && self.is_used.load(Ordering::SeqCst) {
-            self.is_awake.store(keeper.is_none(), Ordering::SeqCst);
+            self.is_awake.store(hibernating_under.is_none(), Ordering::SeqCst);
             return false;
         }
         self.raft.runtime_config().tick(false);
-        *keeper = Some(under);
+        *hibernating_under = Some(under);
         true
     }
 
+    #[doc(hidden)]
+    pub fn rest(&self, under: LeaderProcess) -> bool {
+        self.hibernate(under)
+    }
+
     /// Returns the process whose beats keep this replica in hibernation, or `None` if the replica is awake.
-    pub fn keeper(&self) -> Option<LeaderProcess> {
+    pub fn hibernating_under(&self) -> Option<LeaderProcess> {
         if self.is_awake.load(Ordering::SeqCst) {
             return None;
         }
-        *self.keeper.lock()
+        *self.hibernating_under.lock()
+    }
+
+    #[doc(hidden)]
+    pub fn keeper(&self) -> Option<LeaderProcess> {
+        self.hibernating_under()
     }
 
     /// Returns whether the group was unused since the last call, and starts a new period of observation.

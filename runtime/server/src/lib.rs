@@ -45,8 +45,8 @@
 //! - A `PeerControl` is a message between servers outside Raft.
 //! - A server *declines* leadership when it is about to stop or its disk is full. The others then treat it as
 //!   *draining*, and transfer no leadership to it.
-//! - An idle group *hibernates* (`rests`), which stops its Raft timers. A periodic *beat* from the leader's
-//!   server replaces its heartbeats.
+//! - An idle group *hibernates*, which stops its Raft timers. A periodic *beat* from the leader's server
+//!   replaces its heartbeats.
 //! - The *agreed time* is the median of the servers' clocks.
 //! - A *driver* is a background loop. A *round* or *poll* is one iteration of it.
 //!

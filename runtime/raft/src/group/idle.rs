@@ -34,10 +34,15 @@ impl Group {
 
     /// Handles a leader's request to hibernate, and returns whether this follower agreed. It agrees if it
     /// follows that leader in `term` and has applied its whole log, which must end at `last`.
-    pub fn rest_under(&self, keeper: LeaderProcess, term: u64, last: LogId) -> bool {
+    pub fn agree_to_hibernate(&self, process: LeaderProcess, term: u64, last: LogId) -> bool {
         let progress = self.progress();
-        let is_follower = progress.leader == Some(keeper.leader) && keeper.leader != self.node;
+        let is_follower = progress.leader == Some(process.leader) && process.leader != self.node;
         let lacks_nothing = progress.last_index == last.index && self.machine.applied() == Some(last);
-        is_follower && progress.term == term && lacks_nothing && self.hibernation.rest(keeper)
+        is_follower && progress.term == term && lacks_nothing && self.hibernation.hibernate(process)
+    }
+
+    #[doc(hidden)]
+    pub fn rest_under(&self, process: LeaderProcess, term: u64, last: LogId) -> bool {
+        self.agree_to_hibernate(process, term, last)
     }
 }

@@ -361,7 +361,7 @@ impl Group {
     /// down before dropping the replica. The result has no meaning on a follower.
     pub fn is_deserted(&self) -> bool {
         let answered = self.metrics.borrow_watched().last_quorum_acked;
-        self.hibernation.keeper().is_none()
+        self.hibernation.hibernating_under().is_none()
             && answered.is_none_or(|at| *at + self.read_lease * DESERTED_LEASES < Types::now())
             && !mutant::is_active(Mutant::DesertedLeaderStays)
     }

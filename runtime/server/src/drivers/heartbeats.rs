@@ -23,15 +23,15 @@ impl Default for Beats {
 }
 
 impl Beats {
-    pub fn hear(&self, keeper: LeaderProcess, now: Instant) {
+    pub fn hear(&self, process: LeaderProcess, now: Instant) {
         let mut heard = self.heard.lock();
-        heard.insert(keeper.leader, (keeper.run, now));
+        heard.insert(process.leader, (process.run, now));
     }
 
     /// Returns whether the leader's last beat is missing, older than `timeout`, or from another process.
-    pub fn is_missed(&self, keeper: LeaderProcess, now: Instant, timeout: Duration) -> bool {
+    pub fn is_missed(&self, process: LeaderProcess, now: Instant, timeout: Duration) -> bool {
         let heard = self.heard.lock();
-        heard.get(&keeper.leader).is_none_or(|(run, at)| *run != keeper.run || now > *at + timeout)
+        heard.get(&process.leader).is_none_or(|(run, at)| *run != process.run || now > *at + timeout)
     }
 }
 
@@ -42,12 +42,12 @@ mod tests {
     #[test]
     fn a_beat_is_missed_when_it_is_late_or_of_another_process() {
         let beats = Beats::default();
-        let keeper = LeaderProcess { leader: NodeId(1), run: 5 };
+        let process = LeaderProcess { leader: NodeId(1), run: 5 };
         let (now, timeout) = (Instant::now(), Duration::from_millis(300));
-        assert!(beats.is_missed(keeper, now, timeout));
-        beats.hear(keeper, now);
-        assert!(!beats.is_missed(keeper, now + timeout, timeout));
-        assert!(beats.is_missed(keeper, now + timeout + Duration::from_millis(1), timeout));
-        assert!(beats.is_missed(LeaderProcess { run: 6, ..keeper }, now, timeout));
+        assert!(beats.is_missed(process, now, timeout));
+        beats.hear(process, now);
+        assert!(!beats.is_missed(process, now + timeout, timeout));
+        assert!(beats.is_missed(process, now + timeout + Duration::from_millis(1), timeout));
+        assert!(beats.is_missed(LeaderProcess { run: 6, ..process }, now, timeout));
     }
 }

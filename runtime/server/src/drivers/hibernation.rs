@@ -40,7 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulat
 const IDLE_POLLS: u32 = if cfg!(feature = "simulation") { 2 } else { 5 };
 /// The limit on groups that this server hibernates concurrently. Further groups wait for the next batch. The
 /// limit is needed because the followers of all groups in a batch must answer within one heartbeat interval.
-const RESTS_AT_ONCE: usize = 32;
+const HIBERNATIONS_AT_ONCE: usize = 32;
 /// The timeout for the meta group's learners to agree to hibernation. If one has not agreed by then, the
 /// group stays awake. The timeout can be long, because the leader still sends heartbeats while it first asks
 /// them.
@@ -53,16 +53,16 @@ const BEATS_PER_ANSWER: u32 = 4;
 
 /// The prefix of a `PeerControl` that asks a follower to hibernate. A release without hibernation replies
 /// with other bytes, so the group stays awake.
-const REST: &[u8] = b"\x01rest";
+const HIBERNATE: &[u8] = b"\x01rest";
 const BEAT: &[u8] = b"\x01beat";
 /// The reply with which a replica agrees to hibernate.
-const RESTS: &[u8] = b"\x01rests";
+const AGREED: &[u8] = b"\x01rests";
 
 /// A leader's request that a follower hibernate. The follower agrees only if it is in `term`, and its log
 /// ends at `last` and is fully applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct HibernateRequest {
-    keeper: LeaderProcess,
+    process: LeaderProcess,
     group: GroupId,
     term: u64,
     last: LogId,
@@ -70,7 +70,7 @@ struct HibernateRequest {
 
 impl HibernateRequest {
     fn encode(&self) -> Bytes {
-        let mut out = encode_beat(REST, self.keeper);
+        let mut out = encode_beat(HIBERNATE, self.process);
         out.put_u16(self.group.0);
         out.put_u64(self.term);
         out.put_u64(self.last.leader_id.term);
@@ -79,12 +79,12 @@ impl HibernateRequest {
     }
 
     fn decode(mut rest: &[u8]) -> Option<HibernateRequest> {
-        let keeper = take_keeper(&mut rest)?;
+        let process = take_process(&mut rest)?;
         if rest.len() != 2 + 3 * 8 {
             return None;
         }
         let (group, term) = (GroupId(rest.get_u16()), rest.get_u64());
-        Some(HibernateRequest { keeper, group, term, last: log_id(rest.get_u64(), rest.get_u64()) })
+        Some(HibernateRequest { process, group, term, last: log_id(rest.get_u64(), rest.get_u64()) })
     }
 }
 
@@ -117,14 +117,14 @@ fn kept_awake(group: &Group) -> BTreeSet<NodeId> {
     if group.id == GroupId::META { group.voters() } else { group.membership().nodes }
 }
 
-fn encode_beat(word: &[u8], keeper: LeaderProcess) -> Vec<u8> {
+fn encode_beat(word: &[u8], process: LeaderProcess) -> Vec<u8> {
     let mut out = word.to_vec();
-    out.put_u64(keeper.leader.0);
-    out.put_u64(keeper.run);
+    out.put_u64(process.leader.0);
+    out.put_u64(process.run);
     out
 }
 
-fn take_keeper(rest: &mut &[u8]) -> Option<LeaderProcess> {
+fn take_process(rest: &mut &[u8]) -> Option<LeaderProcess> {
     (rest.len() >= 16).then(|| LeaderProcess { leader: NodeId(rest.get_u64()), run: rest.get_u64() })
 }
 
@@ -179,16 +179,17 @@ impl Hibernator {
         Duration::from_millis(silence_ms.start + dkc_platform::random::unique_u64() % spread_ms)
     }
 
-    fn own_keeper(&self) -> LeaderProcess {
+    fn own_process(&self) -> LeaderProcess {
         LeaderProcess { leader: self.local.id(), run: self.beats.run }
     }
 
     fn beat(&self, answer_within: Option<Duration>) {
-        let is_kept_here =
-            |group: &Arc<Group>| group.hibernation.keeper().is_some_and(|k| k.leader == self.local.id());
+        let is_kept_here = |group: &Arc<Group>| {
+            group.hibernation.hibernating_under().is_some_and(|k| k.leader == self.local.id())
+        };
         let kept = self.replicas.all().into_iter().filter(is_kept_here);
         let followers: BTreeSet<NodeId> = kept.flat_map(|group| kept_awake(&group)).collect();
-        let body: Bytes = encode_beat(BEAT, self.own_keeper()).into();
+        let body: Bytes = encode_beat(BEAT, self.own_process()).into();
         for node in followers.into_iter().filter(|node| *node != self.local.id()) {
             let Some(timeout) = answer_within else {
                 if let Some(Ok(client)) = self.transport.link(node).map(|link| link.current()) {
@@ -207,9 +208,10 @@ impl Hibernator {
 
     fn wake_abandoned(&self, timeout: Duration) {
         for group in self.replicas.all() {
-            let keeper = group.hibernation.keeper().filter(|keeper| keeper.leader != self.local.id());
+            let process =
+                group.hibernation.hibernating_under().filter(|process| process.leader != self.local.id());
             let is_abandoned =
-                keeper.is_some_and(|keeper| self.beats.is_missed(keeper, Instant::now(), timeout));
+                process.is_some_and(|process| self.beats.is_missed(process, Instant::now(), timeout));
             if is_abandoned && kept_awake(&group).contains(&self.local.id()) {
                 tracing::info!(group = %group.id, "group woken: heartbeat missed");
                 group.hibernation.wake();
@@ -233,42 +235,43 @@ impl Hibernator {
                 let is_idle = group.hibernation.take_idle() && group.is_leader();
                 let is_due =
                     idleness.entry(group.id).or_default().look(group.id, is_idle, group.operations.by_half());
-                if is_due && group.hibernation.keeper().is_none() {
+                if is_due && group.hibernation.hibernating_under().is_none() {
                     idle.push(group);
                 }
             }
             if let Some(at) = idle.iter().position(|group| group.id == GroupId::META) {
-                absent = self.put_meta_to_rest(&idle.remove(at)).await;
+                absent = self.try_hibernate_meta(&idle.remove(at)).await;
             }
             let nobody = BTreeSet::new();
-            idle.retain(|group| self.may_rest(group, &nobody));
-            for some in idle.chunks(RESTS_AT_ONCE) {
-                let rest =
-                    async |group: &Arc<Group>| self.put_to_rest(group, group.settled(&nobody), &nobody).await;
-                futures::future::join_all(some.iter().map(rest)).await;
+            idle.retain(|group| self.may_hibernate(group, &nobody));
+            for some in idle.chunks(HIBERNATIONS_AT_ONCE) {
+                let hibernate = async |group: &Arc<Group>| {
+                    self.try_hibernate(group, group.settled(&nobody), &nobody).await
+                };
+                futures::future::join_all(some.iter().map(hibernate)).await;
             }
         }
     }
 
     /// Tries to hibernate the meta group. Returns the learners that are down.
-    async fn put_meta_to_rest(&self, group: &Group) -> BTreeSet<NodeId> {
+    async fn try_hibernate_meta(&self, group: &Group) -> BTreeSet<NodeId> {
         let members = group.membership();
         let (present, absent): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
             members.nodes.difference(&members.voters).partition(|node| self.liveness.is_up(**node));
-        if let Some(end) = group.settled(&absent).filter(|_| self.may_rest(group, &absent))
+        if let Some(end) = group.settled(&absent).filter(|_| self.may_hibernate(group, &absent))
             && self.all_agree(group, end, present.clone(), LEARNERS_MAX).await
         {
-            self.put_to_rest(group, Some(end), &absent).await;
+            self.try_hibernate(group, Some(end), &absent).await;
             // Ask the learners to hibernate again, because a heartbeat that was sent after they agreed may
             // have woken them.
-            if group.hibernation.keeper().is_some() {
+            if group.hibernation.hibernating_under().is_some() {
                 self.all_agree(group, end, present, LEARNERS_MAX).await;
             }
         }
         absent
     }
 
-    fn may_rest(&self, group: &Group, absent: &BTreeSet<NodeId>) -> bool {
+    fn may_hibernate(&self, group: &Group, absent: &BTreeSet<NodeId>) -> bool {
         let meta = self.meta.state();
         let is_calm = match group.id.tablet() {
             None => meta.is_founded() && meta.merge().is_none() && meta.leaving().is_empty(),
@@ -292,9 +295,9 @@ impl Hibernator {
     ///
     /// `end` is the term and last log entry that the followers must have. If it is `None`, the group stays
     /// awake. `absent` lists the learners that are down and need not have that entry.
-    async fn put_to_rest(&self, group: &Group, end: Option<(u64, LogId)>, absent: &BTreeSet<NodeId>) {
+    async fn try_hibernate(&self, group: &Group, end: Option<(u64, LogId)>, absent: &BTreeSet<NodeId>) {
         let heartbeat = Duration::from_millis(self.local.parameters().heartbeat_ms);
-        let Some(end) = end.filter(|_| group.hibernation.rest(self.own_keeper())) else { return };
+        let Some(end) = end.filter(|_| group.hibernation.hibernate(self.own_process())) else { return };
         tokio::time::sleep(heartbeat).await;
         if group.settled(absent) == Some(end)
             && self.all_agree(group, end, kept_awake(group), heartbeat).await
@@ -314,12 +317,12 @@ impl Hibernator {
         members: BTreeSet<NodeId>,
         timeout: Duration,
     ) -> bool {
-        let body = HibernateRequest { keeper: self.own_keeper(), group: group.id, term, last }.encode();
+        let body = HibernateRequest { process: self.own_process(), group: group.id, term, last }.encode();
         let ask = |node: NodeId| {
             let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, body.clone(), timeout);
             async move {
                 let answer = tokio::time::timeout(timeout, asking).await;
-                matches!(answer, Ok(Ok(body)) if body == RESTS)
+                matches!(answer, Ok(Ok(body)) if body == AGREED)
             }
         };
         let others = members.into_iter().filter(|node| *node != self.local.id());
@@ -329,19 +332,20 @@ impl Hibernator {
     /// Answers a beat or a request to hibernate. Returns `None` for other messages.
     pub fn answer(&self, body: &[u8]) -> Option<Bytes> {
         if let Some(mut rest) = body.strip_prefix(BEAT) {
-            self.beats.hear(take_keeper(&mut rest)?, Instant::now());
+            self.beats.hear(take_process(&mut rest)?, Instant::now());
             return Some(Bytes::new());
         }
-        let ask = HibernateRequest::decode(body.strip_prefix(REST)?)?;
-        self.beats.hear(ask.keeper, Instant::now());
+        let ask = HibernateRequest::decode(body.strip_prefix(HIBERNATE)?)?;
+        self.beats.hear(ask.process, Instant::now());
         let group = self.replicas.get(ask.group)?;
-        let rests = !self.leadership.is_stopping() && group.rest_under(ask.keeper, ask.term, ask.last);
-        Some(if rests { Bytes::from_static(RESTS) } else { Bytes::new() })
+        let is_agreed =
+            !self.leadership.is_stopping() && group.agree_to_hibernate(ask.process, ask.term, ask.last);
+        Some(if is_agreed { Bytes::from_static(AGREED) } else { Bytes::new() })
     }
 
     /// Returns the number of hibernating groups on this server.
-    pub fn resting(&self) -> usize {
-        self.replicas.all().iter().filter(|group| group.hibernation.keeper().is_some()).count()
+    pub fn hibernating_groups(&self) -> usize {
+        self.replicas.all().iter().filter(|group| group.hibernation.hibernating_under().is_some()).count()
     }
 }
 
@@ -364,10 +368,10 @@ mod tests {
 
     #[test]
     fn what_a_leader_asks_reads_back_as_written_and_nothing_shorter_is_taken() {
-        let keeper = LeaderProcess { leader: NodeId(3), run: 0x0102_0304 };
-        let ask = HibernateRequest { keeper, group: GroupId(7), term: 9, last: log_id(8, 77) };
+        let process = LeaderProcess { leader: NodeId(3), run: 0x0102_0304 };
+        let ask = HibernateRequest { process, group: GroupId(7), term: 9, last: log_id(8, 77) };
         let bytes = ask.encode();
-        let body = bytes.strip_prefix(REST).unwrap();
+        let body = bytes.strip_prefix(HIBERNATE).unwrap();
         assert_eq!(HibernateRequest::decode(body), Some(ask));
         for cut in 0..body.len() {
             assert_eq!(HibernateRequest::decode(&body[..cut]), None, "cut at {cut}");

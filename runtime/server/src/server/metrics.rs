@@ -39,7 +39,7 @@ impl Server {
             (&metrics::LOG_SYNCS, log.rounds),
             (&metrics::LOG_ENTRIES, log.entries),
             (&metrics::LOG_TROUBLE, self.disk.trouble().is_some().into()),
-            (&metrics::GROUPS_HIBERNATING, self.hibernator.resting() as u64),
+            (&metrics::GROUPS_HIBERNATING, self.hibernator.hibernating_groups() as u64),
             (&metrics::REPLICAS_STOPPED, stopped.count() as u64),
             (&metrics::TABLETS_DIFFERING, problems.differences.len() as u64),
             (&metrics::COMPARISONS, self.replica_checks.comparisons()),

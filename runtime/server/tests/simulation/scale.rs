@@ -94,18 +94,18 @@ impl Ring {
     }
 
     /// Every server has the newest ring map, and all its groups hibernate.
-    async fn rests(&self) {
-        let is_resting = |member: &Rc<Member>, ring: &RingMap| {
+    async fn hibernates(&self) {
+        let is_hibernating = |member: &Rc<Member>, ring: &RingMap| {
             let server = server(member);
             let groups = server.replicas().all();
             server.ring().version() == ring.version
-                && groups.iter().all(|it| it.hibernation.keeper().is_some())
+                && groups.iter().all(|it| it.hibernation.hibernating_under().is_some())
         };
-        let all_rest = || {
+        let all_hibernate = || {
             let ring = self.map();
-            self.cluster.running().iter().all(|member| is_resting(member, &ring))
+            self.cluster.running().iter().all(|member| is_hibernating(member, &ring))
         };
-        self.until("all groups hibernate", all_rest).await;
+        self.until("all groups hibernate", all_hibernate).await;
     }
 
     /// Counts what each server sends while nothing happens.
@@ -271,7 +271,7 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
     let ring = Ring { cluster, client, began };
     ring.say(&format!("{servers} servers with {tablets} tablets are founded"));
     ring.counts(0).await;
-    ring.rests().await;
+    ring.hibernates().await;
     ring.idles().await;
     let last = ring.cluster.running().pop().expect("a server");
     let brief = status(&last, true);
@@ -312,7 +312,7 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
     futures::future::join_all(dead.iter().map(|member| member.start())).await;
     ring.until("it is seen again", || ring.sees_down(&BTreeSet::new(), 1)).await;
     ring.counts(4).await;
-    ring.rests().await;
+    ring.hibernates().await;
     ring.idles().await;
 
     // It has no tablets any more, and keeps nobody awake.
@@ -320,7 +320,7 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
     spare.end(CrashKind::PowerCut);
     ring.change(MemberChange::SuspendMerge).await;
     ring.until("the meta group hibernates without a learner", || {
-        meta.meta().group().hibernation.keeper().is_some()
+        meta.meta().group().hibernation.hibernating_under().is_some()
     })
     .await;
     spare.start().await;

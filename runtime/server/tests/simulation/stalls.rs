@@ -127,7 +127,10 @@ fn a_learner_that_restarts_while_its_group_hibernates_gets_the_last_entries() {
             .expect("a learner");
         learner.change(None, MemberChange::SuspendMerge).await;
         sleep(Duration::from_millis(50)).await;
-        assert!(comes(|| meta(&learner).hibernation.keeper().is_some()).await, "it does not hibernate");
+        assert!(
+            comes(|| meta(&learner).hibernation.hibernating_under().is_some()).await,
+            "it does not hibernate"
+        );
         let applied = meta(&learner).machine.applied();
         learner.end(CrashKind::Kill);
         learner.start().await;

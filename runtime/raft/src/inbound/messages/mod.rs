@@ -56,11 +56,11 @@ pub async fn answer(
     body: Bytes,
     accepts: AcceptPolicy,
 ) -> Result<Bytes, ReceiveError> {
-    let has_rested = group.hibernation.keeper().is_some();
+    let was_hibernating = group.hibernation.hibernating_under().is_some();
     group.hibernation.wake();
     match kind {
         Kind::RaftAppend => append(group, body, accepts).await,
-        Kind::RaftVote => vote(group, body, has_rested).await,
+        Kind::RaftVote => vote(group, body, was_hibernating).await,
         Kind::RaftTransfer => transfer(group, body, accepts).await,
         other => Err(ReceiveError::Stopped(format!("not a message for a group: {other:?}"))),
     }
@@ -96,9 +96,9 @@ async fn append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Byt
 /// A replica that was hibernating does not answer the pre-vote that woke it, because it cannot know yet
 /// whether the leader is alive. The candidate has either just started or lost the leader. The leader receives
 /// the request too, and sends a heartbeat if it is up. Otherwise this node's own election timer soon fires.
-async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, ReceiveError> {
+async fn vote(group: &Group, body: Bytes, was_hibernating: bool) -> Result<Bytes, ReceiveError> {
     let (mut request, is_pre_vote) = codec::decode_vote_request(body)?;
-    if is_pre_vote && has_rested {
+    if is_pre_vote && was_hibernating {
         return Err(ReceiveError::Hibernated);
     }
     if !group.may_vote_for(request.last_log_id) {
