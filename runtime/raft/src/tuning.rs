@@ -24,7 +24,7 @@ pub struct Tuning {
     queue_max: AtomicUsize,
     script_timeout_ms: AtomicU64,
     /// The memory budget for the pending writes of all tablets.
-    pub(super) room: Arc<WriteBudget>,
+    pub(super) write_budget: Arc<WriteBudget>,
     pub quotas: Quotas,
     /// The zone in which leaders should be, if one is configured.
     pub leader_zone: Mutex<Option<String>>,
@@ -40,7 +40,7 @@ impl Tuning {
             asks_majority: AtomicBool::default(),
             queue_max: AtomicUsize::default(),
             script_timeout_ms: AtomicU64::default(),
-            room: WriteBudget::new(queue_bytes_max),
+            write_budget: WriteBudget::new(queue_bytes_max),
             quotas: Quotas::default(),
             leader_zone: Mutex::default(),
             outbox: Arc::default(),

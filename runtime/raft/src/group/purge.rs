@@ -46,9 +46,9 @@ impl Group {
         if persisted.index < purged + grown + keep {
             return;
         }
-        let lacking = self.lacking_after(purged).filter(|_| may_wait).unwrap_or(u64::MAX);
+        let min_index = self.min_follower_index(purged).filter(|_| may_wait).unwrap_or(u64::MAX);
         let upto =
-            (persisted.index - keep).min(lacking.max(persisted.index.saturating_sub(WAITED_ENTRIES_MAX)));
+            (persisted.index - keep).min(min_index.max(persisted.index.saturating_sub(WAITED_ENTRIES_MAX)));
         if upto <= purged {
             return;
         }
@@ -69,7 +69,7 @@ impl Group {
     ///
     /// The entries after this index must be kept. Otherwise a follower that has just installed a snapshot
     /// would need another, and would never catch up under load.
-    fn lacking_after(&self, purged: u64) -> Option<u64> {
+    fn min_follower_index(&self, purged: u64) -> Option<u64> {
         let metrics = self.metrics.borrow_watched();
         let has = |(node, matched): (&u64, &Option<LogId>)| {
             let covered = self.transport.sending.covered(self.id, NodeId(*node)).unwrap_or(0);
@@ -81,8 +81,8 @@ impl Group {
         };
         let members = metrics.replication.iter().flatten().filter(|(node, _)| is_connected(node));
         // A follower that needs purged entries gets a snapshot anyway, so keeping more would not help it.
-        let lacking = members.map(has).filter(|has| *has >= purged).min();
-        lacking.filter(|_| !mutant::is_active(Mutant::PurgeBehindSnapshot))
+        let min_index = members.map(has).filter(|has| *has >= purged).min();
+        min_index.filter(|_| !mutant::is_active(Mutant::PurgeBehindSnapshot))
     }
 
     /// Purges the log if it was never purged and is not short, so that a new replica receives a snapshot and

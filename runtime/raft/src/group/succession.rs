@@ -21,7 +21,7 @@ const TURN: Duration = Duration::from_millis(15);
 impl Group {
     /// Campaigns after a delay if `leader` led this group and is disconnected. The server calls this when a
     /// connection from `leader` has closed.
-    pub async fn succeed(&self, leader: NodeId) {
+    pub async fn campaign_after_disconnect(&self, leader: NodeId) {
         let is_gone = || {
             self.leader() == Some(leader)
                 && self.transport.link(leader).is_some_and(|link| !link.state().is_connected)
@@ -44,5 +44,10 @@ impl Group {
             // The error is ignored, because the call fails only after the group has been closed.
             let _ = self.raft.trigger().elect(true).await;
         }
+    }
+
+    #[doc(hidden)]
+    pub async fn succeed(&self, leader: NodeId) {
+        self.campaign_after_disconnect(leader).await;
     }
 }

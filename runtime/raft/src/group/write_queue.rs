@@ -112,7 +112,11 @@ impl Group {
             return Err(Answer::Refused(NOT_EVERYWHERE.into()));
         }
         let queued = self.proposer.writes.max_capacity() - self.proposer.writes.capacity() + before;
-        self.tuning.room.take(size_bytes(write)).filter(|_| self.tuning.has_room(queued)).ok_or(Answer::Busy)
+        self.tuning
+            .write_budget
+            .take(size_bytes(write))
+            .filter(|_| self.tuning.has_room(queued))
+            .ok_or(Answer::Busy)
     }
 
     fn enqueue(&self, queued: AdmittedWrite) {

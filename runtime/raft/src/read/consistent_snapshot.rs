@@ -3,10 +3,10 @@
 //!
 //! `consistent_snapshot/` in `dkc-server` coordinates the tablets. The code calls such a snapshot a "cut".
 //!
-//! *Invariant (B1):* if [`Group::is_still`] returns true, no leader committed anything in the group between
-//! the snapshot and that call. The lease excludes other leaders, and this leader has applied no entry since.
-//! Nor can a tablet that was split off have acknowledged a write, because `is_still` returns false while a
-//! split that this leader proposed is pending.
+//! *Invariant (B1):* if [`Group::confirm_and_resume`] returns true, no leader committed anything in the group
+//! between the snapshot and that call. The lease excludes other leaders, and this leader has applied no entry
+//! since. Nor can a tablet that was split off have acknowledged a write, because the call returns false while
+//! a split that this leader proposed is pending.
 
 use std::ops::RangeInclusive;
 
@@ -42,7 +42,8 @@ pub struct FrozenTabletReader {
 
 impl Group {
     /// Pauses writes and takes this tablet's part of a consistent snapshot. Returns `None` if this node is
-    /// not the leader. The pause lasts until [`Group::is_still`] is called, or for [`HOLD_MAX`] at most.
+    /// not the leader. The pause lasts until [`Group::confirm_and_resume`] is called, or for [`HOLD_MAX`] at
+    /// most.
     pub async fn cut(&self) -> Result<Option<FrozenTablet>, StorageError> {
         if !self.leads_for_certain().await {
             return Ok(None);
@@ -62,17 +63,22 @@ impl Group {
         Ok(FrozenTablet::of(&self.machine)?.filter(|cut| !self.awaits_split(*cut.bounds.slots.end())))
     }
 
-    /// Returns whether this node still leads and `cut` is still the tablet's latest state. Also ends the
-    /// write pause.
-    pub async fn is_still(&self, cut: &FrozenTablet) -> bool {
-        let is_still = self.leads_for_certain().await
+    /// Returns whether this node still leads and `cut` is still the tablet's latest state. Ends the write
+    /// pause in either case.
+    pub async fn confirm_and_resume(&self, cut: &FrozenTablet) -> bool {
+        let is_current = self.leads_for_certain().await
             && self.machine.applied() == Some(cut.applied)
             && !self.awaits_split(*cut.bounds.slots.end())
             // A standby that is loading or applying changes has a state that its primary never had, so the
             // snapshot would not be consistent.
             && !matches!(self.machine.mode(), Mode::Loading | Mode::Applying);
         self.hold.release();
-        is_still
+        is_current
+    }
+
+    #[doc(hidden)]
+    pub async fn is_still(&self, cut: &FrozenTablet) -> bool {
+        self.confirm_and_resume(cut).await
     }
 
     /// Returns whether this node is the confirmed leader and has applied an entry of its own term. A new

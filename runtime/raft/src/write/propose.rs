@@ -221,16 +221,16 @@ impl Proposer {
         is_alone: &mut bool,
     ) -> Option<(Batch, PendingReplies, Option<Permit<'_>>)> {
         while pace.may_begin(count_writes(waiting), Instant::now()) {
-            let needs_rehearsal =
+            let needs_evaluation =
                 waiting.iter().flat_map(AdmittedWrite::all).any(|queued| queued.write.item.needs_rehearsal());
-            if !is_idle && (*is_alone || needs_rehearsal) {
+            if !is_idle && (*is_alone || needs_evaluation) {
                 return None;
             }
             let permit = self.fence_runs(waiting);
             if waiting.is_empty() {
                 return None;
             }
-            *is_alone = needs_rehearsal;
+            *is_alone = needs_evaluation;
             let (batch, taken) = next_batch(waiting);
             if !batch.items.is_empty() {
                 return Some((batch, taken, permit));

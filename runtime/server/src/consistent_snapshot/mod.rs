@@ -277,7 +277,7 @@ impl ConsistentSnapshots {
         };
         let each = tablets.into_iter().map(|(tablet, cut)| async move {
             let group = self.replicas.get(tablet.group())?;
-            group.is_still(&cut).await.then(|| SnapshotRange::of(tablet, &cut))
+            group.confirm_and_resume(&cut).await.then(|| SnapshotRange::of(tablet, &cut))
         });
         futures::future::join_all(each).await.into_iter().flatten().collect()
     }

@@ -92,7 +92,7 @@ pub async fn serve(port: Arc<NodePort>, connection: Connection) {
     take_frames(port.clone(), connection).await;
     if let Some(node) = server.and_then(|server| port.ring.member(server)) {
         for group in port.replicas.all().into_iter().filter(|group| group.leader() == Some(node)) {
-            dkc_platform::task::spawn(async move { group.succeed(node).await });
+            dkc_platform::task::spawn(async move { group.campaign_after_disconnect(node).await });
         }
     }
     port.replicas.tablets().iter().for_each(|group| group.machine.tracking.end(&sender));
