@@ -107,6 +107,24 @@ pub struct GroupContext {
 }
 
 /// This node's replica in one Raft group, which is either a tablet or the meta group.
+///
+/// Its methods are in several files, by concern:
+///
+/// | concern | files |
+/// |---|---|
+/// | opening, closing, progress, leadership transfer, meta proposals | `group/mod.rs` |
+/// | votes and campaigns | `group/election_state.rs`, `group/succession.rs` |
+/// | voters and learners | `group/members.rs` |
+/// | admitting writes | `group/write_queue.rs`, `group/space.rs` |
+/// | reads | `read/mod.rs`, `read/follower.rs`, `read/leader_query.rs` |
+/// | scripts that need no log entry | `group/unlogged_check.rs` |
+/// | consistent snapshots | `read/consistent_snapshot.rs` |
+/// | positions for the change feed | `group/feed_report.rs` |
+/// | splits | `group/splitting.rs` |
+/// | hibernation | `group/idle.rs` |
+/// | log purging | `group/purge.rs` |
+/// | stopped replicas and rebuilds | `repair/stopped.rs`, `repair/rebuild.rs` |
+/// | comparing replicas, and messages for repairs | `repair/compare.rs`, `repair/replica_peers.rs` |
 pub struct Group {
     pub id: GroupId,
     pub node: NodeId,

@@ -774,8 +774,12 @@ impl Machine {
         Ok((meta, SnapshotData::outgoing(self.store.snapshot()?, bytes, slots)))
     }
 
-    /// Returns a storage snapshot at one applied index, for a checksum or a rebuild. The tablet's slots are
-    /// included if the snapshot may also contain rows that a split gave to another tablet.
+    /// Returns the last applied log id with the membership, a storage snapshot at that entry, and a range of
+    /// slots. Checksums and rebuilds read the snapshot.
+    ///
+    /// After a split, the parent and the child share their stored rows, so the snapshot may contain rows of
+    /// the other tablet. The caller must then skip the keys outside the range, which is this tablet's slots.
+    /// The range is `None` if the tablet was never part of a split, and for the meta group.
     pub(crate) fn copy(
         &self,
     ) -> Result<(SnapshotMeta, TabletSnapshot, Option<RangeInclusive<SlotId>>), StorageError> {

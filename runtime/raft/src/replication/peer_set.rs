@@ -11,8 +11,9 @@ use std::time::Duration;
 use dkc_base::ids::NodeId;
 use dkc_net::{ALL_CONNECTED_MAX, is_large};
 
-/// The time that [`patience`] adds for every `ALL_CONNECTED_MAX` servers, not counting the first
-/// `ALL_CONNECTED_MAX`.
+/// A server pings a silent peer, and closes the connection if no reply arrives. In a large ring it waits
+/// longer before it pings some peers (see [`patience`]). The extra wait is one step from 32 servers, two
+/// steps from 48, and so on for every `ALL_CONNECTED_MAX` servers.
 const PATIENCE_STEP: Duration = Duration::from_millis(250);
 const PATIENCE_MAX: Duration = Duration::from_secs(3);
 
