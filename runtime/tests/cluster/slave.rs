@@ -246,20 +246,16 @@ fn who_says_nothing_or_never_ends_a_request_or_takes_no_answer_is_closed() {
     assert!(taken.len() < 64 * MIB, "it was answered in full");
 }
 
-/// So many connections have room in `slave_memory_bytes` as it is by default. None where the host allows
-/// fewer open files.
-fn idle_connections(listen: &str) -> Vec<TcpStream> {
-    const COUNT: usize = 10_000;
-    /// What the other tests of this process may have open meanwhile.
-    const FILES_BESIDE: u64 = 2_000;
-    /// Fewer than may wait to be accepted.
-    const AT_ONCE: usize = 500;
+/// Raises this process's limit on open files as far as the host allows, and returns the new limit.
+fn raise_open_files_limit() -> u64 {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
     setrlimit(Resource::RLIMIT_NOFILE, most, most).expect("it is raised");
-    if most < COUNT as u64 + FILES_BESIDE {
-        println!("no idle connections: this host allows {most} open files");
-        return Vec::new();
-    }
+    most
+}
+
+fn idle_connections(listen: &str, count: usize) -> Vec<TcpStream> {
+    /// Fewer than may wait to be accepted.
+    const AT_ONCE: usize = 500;
     let connect = |number: usize| {
         let mut application = Application::connect(listen);
         if number.is_multiple_of(AT_ONCE) {
@@ -267,21 +263,36 @@ fn idle_connections(listen: &str) -> Vec<TcpStream> {
         }
         application.stream.into_inner()
     };
-    (0..COUNT).map(connect).collect()
+    (0..count).map(connect).collect()
+}
+
+#[test]
+fn the_tools_of_libmemcached_work_beside_a_few_idle_connections() {
+    raise_open_files_limit();
+    libmemcached_works_beside_idle_connections(300);
+}
+
+/// This many connections fit in the default `slave_memory_bytes`.
+#[test]
+#[ignore = "needs 12,000 open files"]
+fn the_tools_of_libmemcached_work_beside_ten_thousand_idle_connections() {
+    // The other tests of this process may have 2,000 files open meanwhile.
+    let limit = raise_open_files_limit();
+    assert!(limit >= 12_000, "this test needs 12,000 open files, but the hard limit is {limit}");
+    libmemcached_works_beside_idle_connections(10_000);
 }
 
 /// libmemcached refuses a server whose version does not begin with three numbers, and so does what is built
 /// on it.
-#[test]
-fn the_tools_of_libmemcached_work_beside_ten_thousand_idle_connections() {
+fn libmemcached_works_beside_idle_connections(count: usize) {
     let lab = Lab::founded(1, 1, |_| {});
     let (mut slave, listen) = lab.slave(|parameters| parameters.connections_max = 12_000);
-    // As after a login: it raises the limit of open files itself.
+    // The soft limit on open files is too low for the idle connections, so the slave must raise it.
     slave.kill();
-    slave.start_under(&["sh", "-c", "ulimit -S -n 1024 && exec \"$@\"", "sh"]);
+    slave.start_under(&["sh", "-c", "ulimit -S -n 256 && exec \"$@\"", "sh"]);
     wait_for("the slave answers", || slave.try_node_status().is_some());
     let before = resident_bytes(&slave);
-    let mut idle = idle_connections(&listen);
+    let mut idle = idle_connections(&listen, count);
     let run = |words: &[&str]| {
         let server = format!("--servers={listen}");
         let output =
@@ -310,7 +321,6 @@ fn the_tools_of_libmemcached_work_beside_ten_thousand_idle_connections() {
     assert!(metric(&slave, "dkc_slave_connections ") > idle.len() as u64);
     let grown = resident_bytes(&slave).saturating_sub(before);
     assert!(grown as u64 <= Parameters::default().slave_memory_bytes, "{} MiB", grown / MIB);
-    if let Some(stream) = idle.pop() {
-        Application { stream: BufReader::new(stream) }.check("mn\r\n", "MN\r\n");
-    }
+    let stream = idle.pop().expect("an idle connection");
+    Application { stream: BufReader::new(stream) }.check("mn\r\n", "MN\r\n");
 }
