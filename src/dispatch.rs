@@ -317,6 +317,7 @@ mod tests {
                 let parsed = cli::parse_line(&words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
                 assert_eq!(parsed.command.has_dry_run(), has_dry_run, "{words:?}");
                 assert!(list != READ || parsed.command.kind() == Effect::Read, "{words:?}");
+                assert!(list != SHOW || parsed.command.kind() != Effect::Read, "{words:?} is not audited");
                 let line = words.join(" ") + " ";
                 missing.retain(|leaf| !line.starts_with(leaf));
             }

@@ -112,7 +112,8 @@ impl Args {
     pub fn is_changing(&self) -> bool {
         match self {
             Args::Schedule(args) => args.is_changing(),
-            _ => matches!(self, Args::Create(_) | Args::Follow(_) | Args::Delete(_) | Args::Prune(_)),
+            Args::List { .. } | Args::Show(_) | Args::Verify(_) | Args::Key(_) => false,
+            Args::Create(_) | Args::Follow(_) | Args::Delete(_) | Args::Prune(_) => true,
         }
     }
 }

@@ -232,7 +232,17 @@ impl Args {
                 | DataCommand::User(user::UserCommand::List)
                 | DataCommand::Export { .. },
             ) => false,
-            Some(_) => true,
+            Some(
+                DataCommand::Set { .. }
+                | DataCommand::Rm { .. }
+                | DataCommand::Rename { .. }
+                | DataCommand::Incr { .. }
+                | DataCommand::Decr { .. }
+                | DataCommand::Touch { .. }
+                | DataCommand::Import(_)
+                | DataCommand::Migrate(_)
+                | DataCommand::User(user::UserCommand::Set { .. } | user::UserCommand::Rm { .. }),
+            ) => true,
         }
     }
 

@@ -87,7 +87,10 @@ pub struct CreateArgs {
 
 impl Args {
     pub fn is_changing(&self) -> bool {
-        !matches!(self, Args::Status { .. })
+        match self {
+            Args::Status { .. } => false,
+            Args::Create(_) | Args::Promote { .. } | Args::Remove { .. } => true,
+        }
     }
 }
 

@@ -60,7 +60,10 @@ pub enum Args {
 
 impl Args {
     pub fn is_changing(&self) -> bool {
-        !matches!(self, Args::Show { .. })
+        match self {
+            Args::Show { .. } => false,
+            Args::Rotate { .. } | Args::Revoke { .. } => true,
+        }
     }
 }
 

@@ -127,7 +127,10 @@ fn parse_label(word: &str) -> Result<String, String> {
 
 impl Args {
     pub fn is_changing(&self) -> bool {
-        !matches!(self, Args::List { .. })
+        match self {
+            Args::List { .. } => false,
+            Args::Issue(_) | Args::Revoke { .. } => true,
+        }
     }
 }
 

@@ -73,7 +73,10 @@ pub enum Command {
 
 impl ScheduleArgs {
     pub fn is_changing(&self) -> bool {
-        !matches!(self.command, Some(Command::List { .. }))
+        match self.command {
+            Some(Command::List { .. }) => false,
+            None | Some(Command::Remove { .. }) => true,
+        }
     }
 }
 

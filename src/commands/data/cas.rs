@@ -107,7 +107,13 @@ impl Width {
 
 impl CasCommand {
     pub fn is_changing(&self) -> bool {
-        !matches!(self, CasCommand::Get { .. })
+        match self {
+            CasCommand::Get { .. } => false,
+            CasCommand::Init { .. }
+            | CasCommand::Set { .. }
+            | CasCommand::Incr { .. }
+            | CasCommand::Decr { .. } => true,
+        }
     }
 }
 

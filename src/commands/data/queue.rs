@@ -129,7 +129,10 @@ pub struct Dump {
 
 impl QueueCommand {
     pub fn is_changing(&self) -> bool {
-        !matches!(self, QueueCommand::Length(_) | QueueCommand::Dump(_))
+        match self {
+            QueueCommand::Length(_) | QueueCommand::Dump(_) => false,
+            QueueCommand::Push { .. } | QueueCommand::Pop(_) | QueueCommand::Remove(_) => true,
+        }
     }
 
     pub fn values(&self) -> Vec<&str> {
@@ -142,7 +145,10 @@ impl QueueCommand {
 
 impl KeyQueueCommand {
     pub fn is_changing(&self) -> bool {
-        !matches!(self, KeyQueueCommand::Length(_) | KeyQueueCommand::Dump(_))
+        match self {
+            KeyQueueCommand::Length(_) | KeyQueueCommand::Dump(_) => false,
+            KeyQueueCommand::Push { .. } | KeyQueueCommand::Pop(_) | KeyQueueCommand::Remove(_) => true,
+        }
     }
 
     pub fn values(&self) -> Vec<&str> {

@@ -72,7 +72,10 @@ pub enum SubCommand {
 
 impl SubCommand {
     pub fn is_changing(&self) -> bool {
-        !matches!(self, SubCommand::List { .. })
+        match self {
+            SubCommand::List { .. } => false,
+            SubCommand::Set { .. } | SubCommand::Add { .. } | SubCommand::Rm { .. } => true,
+        }
     }
 
     pub fn values(&self) -> Vec<&str> {
