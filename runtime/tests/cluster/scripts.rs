@@ -121,6 +121,9 @@ fn a_write_behind_a_slow_script_gets_its_large_answer() {
 #[test]
 fn a_hash_can_be_read_while_its_fields_keep_expiring() {
     const FIELDS: u64 = 3_000;
+    /// A read that waits for the last field causes a log entry on each of its retries, about a thousand in
+    /// all. Without such a read, the leader removes the fields with about a dozen entries.
+    const ENTRIES_MAX: u64 = 100;
     let lab = Lab::founded(1, 1, |_| {});
     let (_slave, mut application) = redis(&lab);
     application.check("HSET h stays v\r\n", ":1\r\n");
@@ -130,9 +133,20 @@ fn a_hash_can_be_read_while_its_fields_keep_expiring() {
     );
     lab.servers[0].reconfigure(|parameters| parameters.script_timeout_ms = 20_000);
     lab.servers[0].ask(&ControlRequest::Reload);
-    application.check(&format!("EVAL \"{fill} return 1\" 1 h\r\n"), ":1\r\n");
-    let left = application.line("HLEN h\r\n");
-    assert!(left.starts_with(':') && left != ":1\r\n", "the read has waited for the last field: {left}");
+    let entries = || lab.servers[0].status().tablets.iter().map(|tablet| tablet.last_index).sum::<u64>();
+    // On a slow machine, all fields may expire before the read begins. That proves nothing, so try again.
+    wait_for("a read that ends before the last field expires", || {
+        let before = entries();
+        application.check(&format!("EVAL \"{fill} return 1\" 1 h\r\n"), ":1\r\n");
+        let left = application.line("HLEN h\r\n");
+        assert!(left.starts_with(':'), "{left}");
+        if left != ":1\r\n" {
+            return true;
+        }
+        let appended = entries() - before;
+        assert!(appended <= ENTRIES_MAX, "the read has waited for the last field, with {appended} entries");
+        false
+    });
 }
 
 #[test]
