@@ -66,7 +66,8 @@ impl Store {
 
     /// Keeps a copy of the text that was just saved, so that a broken edit of the file loses nothing else.
     pub(super) fn keep_saved(&self, text: &str) {
-        // The inventory is saved already, and without the copy `undo --broken` uses the previous generation.
+        // Ignore a failure, because the inventory itself is already saved. If this copy is missing or
+        // outdated, `undo --broken` restores the previous generation instead.
         let directory = self.generations_dir();
         let _ = files::make_private_dir(&directory)
             .and_then(|()| files::replace(&directory.join(LAST_SAVED), text));

@@ -28,7 +28,7 @@
 //!
 //! - A simulated run is determined by its seed. The simulation accepts identities without proof, so it does
 //!   not compile without debug assertions and cannot be part of a release.
-//! - *T1:* one server's wrong clock does not move the time in a log, as long as the server hears from the
+//! - *T2:* one server's wrong clock does not move the time in a log, as long as the server hears from the
 //!   others ([`clock::agreed`]).
 //! - *D2:* a disk error ends the process and is never retried ([`fatal`]).
 //! - A panic ends the process, unless it happens inside [`contain::catch`].
