@@ -50,8 +50,7 @@
 //! 5. [`observe`] collects the facts about hosts, and [`world`] holds the connections to them.
 //! 6. [`store`] manages the inventory directory, and [`archive`] defines exports and backups.
 //!
-//! To add a verb, create its module in `commands` and add a variant to [`cli::Command`]. The compiler then
-//! requires you to decide in `dispatch` whether the verb is audited and whether it supports `--dry-run`.
+//! To add a verb or a subcommand, follow "Adding a shell command" in `CONTRIBUTING.md`.
 
 mod arguments;
 mod authority;
