@@ -194,6 +194,54 @@ pub(crate) struct Slave {
 }
 
 impl Slave {
+    /// Loads the certificates, starts the router and creates the shared state. No pair is open yet.
+    fn new(
+        directory: &Path,
+        config: NodeConfig,
+        id: SlaveId,
+        own: Arc<RecentWrites>,
+    ) -> Result<Slave, SlaveError> {
+        let identity = Identity { cluster: config.cluster_id, role: NodeRole::Slave, node: config.node_uuid };
+        let tls = Tls::load(directory, identity)?;
+        let router = start_router(directory, &config, tls.clone(), own.clone());
+        let traffic = Arc::new(Traffic::default());
+        let memory = Memory::new(config.parameters.slave_memory_bytes as usize);
+        let limits = Limits::of(&config.parameters);
+        let timeouts = Arc::new(Timeouts::new(limits, memory.clone(), traffic.clone()));
+        let connections_max = Arc::new(AtomicU32::new(config.parameters.connections_max));
+        let started = Instant::now();
+        let pairs = Pairs::new(SharedResources {
+            router: router.clone(),
+            tls: tls.clone(),
+            traffic: traffic.clone(),
+            memory: memory.clone(),
+            timeouts: timeouts.clone(),
+            value_max_bytes: config.parameters.value_max_bytes as usize,
+            connections_max: connections_max.clone(),
+            sources: Arc::default(),
+            own,
+            started,
+        });
+        let directory = directory.to_owned();
+        let certificates = Certificates::new(tls, directory.clone());
+        Ok(Slave {
+            in_use: ActiveConfig::new(&directory, config.clone()),
+            directory,
+            config,
+            id,
+            pairs,
+            router,
+            granted: granted_namespaces(&certificates).into(),
+            certificates,
+            traffic,
+            memory,
+            timeouts,
+            connections_max,
+            started,
+            partner: parking_lot::Mutex::default(),
+        })
+    }
+
     /// Returns the servers that the slave may ask to renew its certificate: the members that are in service
     /// and not leaving, or the configured servers until there is a ring map. A certificate that a leaving
     /// server has signed would be refused after that server's removal.
@@ -290,61 +338,11 @@ impl RunningSlave {
 /// Connects to the servers, opens the pairs and the control socket, and starts the background tasks.
 async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, SlaveError> {
     let Role::Slave(role) = config.role.clone() else { return Err(SlaveError::NotASlave) };
-    let identity = Identity { cluster: config.cluster_id, role: NodeRole::Slave, node: config.node_uuid };
-    let tls = Tls::load(directory, identity)?;
-    let saved = SavedRing::load(directory, &config);
     let own = Arc::new(RecentWrites::new());
-    let router = Router::new(RouterOptions {
-        tls: tls.clone(),
-        alpn: Alpn::Slave,
-        node_id: NodeId(0),
-        servers: saved.servers,
-        ring: saved.ring,
-        deadline: Duration::from_millis(config.parameters.request_deadline_ms),
-        is_following: true,
-        cache: Some(own.clone()),
-    });
-    router.set_moved(&config.moved);
-    let traffic = Arc::new(Traffic::default());
-    let memory = Memory::new(config.parameters.slave_memory_bytes as usize);
-    let limits = Limits::of(&config.parameters);
-    let timeouts = Arc::new(Timeouts::new(limits, memory.clone(), traffic.clone()));
-    let connections_max = Arc::new(AtomicU32::new(config.parameters.connections_max));
-    let started_at = Instant::now();
-    let pairs = Pairs::new(SharedResources {
-        router: router.clone(),
-        tls: tls.clone(),
-        traffic: traffic.clone(),
-        memory: memory.clone(),
-        timeouts: timeouts.clone(),
-        value_max_bytes: config.parameters.value_max_bytes as usize,
-        connections_max: connections_max.clone(),
-        sources: Arc::default(),
-        own: own.clone(),
-        started: started_at,
-    });
+    let slave = Arc::new(Slave::new(directory, config, role.id, own.clone())?);
     let possible = pairs::possible(&role.pairs);
-    let sockets = pairs.bind(&possible).await?;
-    let socket = directory.join(layout::CONTROL_SOCKET);
-    let control = control::open(&socket)?;
-    let directory = directory.to_owned();
-    let certificates = Certificates::new(tls, directory.clone());
-    let slave = Arc::new(Slave {
-        in_use: ActiveConfig::new(&directory, config.clone()),
-        directory,
-        config,
-        id: role.id,
-        pairs,
-        router,
-        granted: granted_namespaces(&certificates).into(),
-        certificates,
-        traffic,
-        memory,
-        timeouts,
-        connections_max,
-        started: started_at,
-        partner: parking_lot::Mutex::default(),
-    });
+    let sockets = slave.pairs.bind(&possible).await?;
+    let control = control::open(&directory.join(layout::CONTROL_SOCKET))?;
     // Load the saved choice between this cluster and its partner before opening the pairs, so that no command
     // goes to a cluster that is known to be no longer the primary.
     let partner = partner::Follower::load(slave.clone(), own.clone());
@@ -359,6 +357,23 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
     tasks.spawn(of_this_node(async move { own.tracked.keep_young().await }));
     tracing::info!(id = %slave.id, pairs = role.pairs.len(), "serving");
     Ok(RunningSlave { slave, history, tasks })
+}
+
+/// Creates the router, which starts from the saved ring map and servers.
+fn start_router(directory: &Path, config: &NodeConfig, tls: Arc<Tls>, own: Arc<RecentWrites>) -> Router {
+    let saved = SavedRing::load(directory, config);
+    let router = Router::new(RouterOptions {
+        tls,
+        alpn: Alpn::Slave,
+        node_id: NodeId(0),
+        servers: saved.servers,
+        ring: saved.ring,
+        deadline: Duration::from_millis(config.parameters.request_deadline_ms),
+        is_following: true,
+        cache: Some(own),
+    });
+    router.set_moved(&config.moved);
+    router
 }
 
 /// Starts the slave's background loops. They end when the result is dropped.
