@@ -234,7 +234,7 @@ async fn asked(
 ) -> Result<Trust, CommandError> {
     let name = &copy.cluster;
     let servers = inventory.servers_of(name);
-    operation::meet(session, inventory, &servers).await;
+    operation::connect(session, inventory, &servers).await;
     let (said, silent) =
         operation::ask_each(session, &servers, |node| anchors(&session.world, inventory, node)).await?;
     let installed: Vec<_> = said.iter().filter(|(_, anchors)| !anchors.is_empty()).collect();

@@ -32,7 +32,7 @@ struct Metrics {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let nodes = session.target(&args.nodes)?.nodes(&inventory).map_err(operation::refused("metrics"))?;
-    operation::meet(session, &inventory, &nodes).await;
+    operation::connect(session, &inventory, &nodes).await;
     let (said, failures) =
         operation::ask_each(session, &nodes, |node| ask(session, &inventory, node)).await?;
     let mut listing = Listing::new(&["node", "metrics"]);

@@ -141,7 +141,7 @@ async fn trusted_authorities(
             .next(format!("status cluster -n {name}"))
             .exit(Exit::Unreachable);
     for node in inventory.servers_of(name) {
-        operation::meet(session, inventory, std::slice::from_ref(&node)).await;
+        operation::connect(session, inventory, std::slice::from_ref(&node)).await;
         let answer = anchors(&session.world, inventory, &node).await;
         operation::pin_learned(session)?;
         match answer {

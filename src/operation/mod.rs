@@ -84,8 +84,9 @@ fn all_servers(cluster: &ClusterName) -> Target {
     Target::Servers { cluster: cluster.clone(), numbers: Vec::new() }
 }
 
-/// Connects to the hosts of these nodes, for commands without a plan.
-pub async fn meet(session: &Session, inventory: &Inventory, nodes: &[NodeName]) {
+/// Makes the first contact with the hosts of these nodes, for commands without a plan. It asks about their
+/// new host keys in one question. The login to each host happens when the command first uses that host.
+pub async fn connect(session: &Session, inventory: &Inventory, nodes: &[NodeName]) {
     session.world.expect(inventory.hosts.iter());
     let hosts: Vec<_> = nodes.iter().filter_map(|node| inventory.host_of(node)).collect();
     session.world.meet(inventory.hosts.iter().filter(|(address, _)| hosts.contains(*address))).await;
@@ -141,4 +142,4 @@ pub fn refused(verb: &str) -> impl Fn(PlanRefusals) -> CommandError + '_ {
 
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
-pub use self::{HostResults as Answers, JournalContent as Recorded};
+pub use self::{HostResults as Answers, JournalContent as Recorded, connect as meet};

@@ -223,7 +223,7 @@ pub struct Login {
     pins: Vec<String>,
     accept_new: bool,
     /// Whether to stop after the host has presented its key, without logging in.
-    is_look: bool,
+    is_host_key_only: bool,
     prompts: Arc<LoginPrompts>,
     /// The jump hosts on the route to the host, in order.
     way: OnceLock<Vec<Hop>>,
@@ -280,11 +280,22 @@ impl Login {
     }
 
     /// Creates a login that stops once the host has presented its key.
-    pub fn look(address: HostAddress, host: &model::Host, prompts: Arc<LoginPrompts>) -> Arc<Self> {
+    pub fn host_key_only(address: HostAddress, host: &model::Host, prompts: Arc<LoginPrompts>) -> Arc<Self> {
         Arc::new(Self::with(address, host, prompts, true))
     }
 
-    fn with(address: HostAddress, host: &model::Host, prompts: Arc<LoginPrompts>, is_look: bool) -> Self {
+    /// The name of [`Login::host_key_only`] in releases up to 0.2.0.
+    #[doc(hidden)]
+    pub fn look(address: HostAddress, host: &model::Host, prompts: Arc<LoginPrompts>) -> Arc<Self> {
+        Self::host_key_only(address, host, prompts)
+    }
+
+    fn with(
+        address: HostAddress,
+        host: &model::Host,
+        prompts: Arc<LoginPrompts>,
+        is_host_key_only: bool,
+    ) -> Self {
         let accepted = prompts.known().accepted_keys.get(&address).cloned();
         let pins =
             if host.host_key.is_empty() { accepted.into_iter().collect() } else { host.host_key.clone() };
@@ -293,7 +304,7 @@ impl Login {
             user: host.user.clone(),
             pins,
             accept_new: host.accept_new,
-            is_look,
+            is_host_key_only,
             prompts,
             way: OnceLock::new(),
             ssh: AtomicU32::new(0),
@@ -439,9 +450,9 @@ impl Login {
             if is_pinned || self.note_other_key(None, kind) {
                 self.state().verdict = Some(verdict);
             }
-            return is_pinned && !self.is_look;
+            return is_pinned && !self.is_host_key_only;
         }
-        if self.is_look {
+        if self.is_host_key_only {
             self.state().verdict = Some(KeyVerdict::Unknown(fingerprint.into()));
             return false;
         }

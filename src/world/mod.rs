@@ -292,8 +292,8 @@ impl World {
             dir: self.private_dir()?,
             serial: self.next_serial.fetch_add(1, Ordering::Relaxed),
         };
-        master::look_at_key(place, login::Login::look(address.clone(), host, self.prompts.clone()), host.port)
-            .await
+        let login = login::Login::host_key_only(address.clone(), host, self.prompts.clone());
+        master::look_at_key(place, login, host.port).await
     }
 
     /// Returns whether a login is waiting for the operator's answer. No host may be given up as slow during

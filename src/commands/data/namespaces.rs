@@ -98,7 +98,7 @@ async fn stored(
     cluster: &ClusterName,
 ) -> Result<BTreeSet<Namespace>, CommandError> {
     let servers = inventory.servers_of(cluster);
-    operation::meet(session, inventory, &servers).await;
+    operation::connect(session, inventory, &servers).await;
     let mut names = BTreeSet::new();
     let mut silent = 0;
     for some in servers.chunks(crate::observe::WIDTH) {

@@ -53,7 +53,7 @@ struct Line<'a> {
 pub async fn run(session: &mut Session, nodes: &[NodeName], lines: u32) -> Result<(), CommandError> {
     check(session, nodes)?;
     let inventory = session.inventory()?;
-    operation::meet(session, &inventory, nodes).await;
+    operation::connect(session, &inventory, nodes).await;
     let hosts = by_host(&inventory, nodes);
     let session = &*session;
     let ui = session.ui.clone();

@@ -47,7 +47,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     if args.follow {
         return follow::run(session, &nodes, args.lines).await;
     }
-    operation::meet(session, &inventory, &nodes).await;
+    operation::connect(session, &inventory, &nodes).await;
     let read = |node| read(&session.world, &inventory, node, args.lines);
     let (logs, failures) = operation::ask_each(session, &nodes, read).await?;
     let mut listing = Listing::new(&["node", "host", "log", "lines"]);

@@ -30,7 +30,7 @@ pub async fn run(session: &Session, args: &Args, since: Duration) -> Result<(), 
         if nodes.is_empty() {
             continue;
         }
-        operation::meet(session, &inventory, &nodes).await;
+        operation::connect(session, &inventory, &nodes).await;
         let steps = if format.is_some() { STEPS_OF_DATA } else { past::STEPS };
         let past = operation::recall(session, &inventory, (name, &nodes), since, steps).await;
         text += &(past::lines(&past).join("\n") + "\n");
