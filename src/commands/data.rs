@@ -187,7 +187,7 @@ pub enum DataCommand {
     Touch {
         #[arg(add = crate::complete::keys())]
         key: String,
-        /// Time to live, such as 60s; omit it to keep the key
+        /// Time to live, such as 60s; omit it to remove the expiry
         #[arg(value_name = "TIME", value_parser = crate::arguments::parse_time_to_live)]
         expires: Option<std::time::Duration>,
     },
