@@ -33,7 +33,7 @@ pub struct Hibernation {
     node: NodeId,
     /// Whether the group was used since the last call of `take_idle`.
     is_used: AtomicBool,
-    /// Mirrors whether `hibernating_under` is `None`, so that requests to an awake group need not take the lock.
+    /// Mirrors whether `hibernating_under` is `None`, so that requests to an awake group take no lock.
     is_awake: AtomicBool,
     /// The leader process whose beats keep this replica in hibernation. `None` while the replica is awake.
     hibernating_under: Mutex<Option<LeaderProcess>>,
