@@ -510,12 +510,17 @@ impl Write {
         }
     }
 
-    /// Returns whether the leader must evaluate this write and propose its [`Effects`] instead. The code
-    /// calls this evaluation a rehearsal.
-    pub fn needs_rehearsal(&self) -> bool {
+    /// Returns whether the leader must evaluate this write and propose its [`Effects`] instead. Some older
+    /// names call this evaluation a rehearsal.
+    pub fn needs_evaluation(&self) -> bool {
         let Write::Operations(all) = self else { return false };
         all.record_to_read().is_some()
             || all.has(|act| matches!(act, Act::Script(_) | Act::Publish(_) | Act::Compound(_)))
+    }
+
+    #[doc(hidden)]
+    pub fn needs_rehearsal(&self) -> bool {
+        self.needs_evaluation()
     }
 
     /// Returns whether the leader may answer without a log entry if the write changes nothing. The session

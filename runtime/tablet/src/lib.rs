@@ -306,7 +306,7 @@ impl Tablet {
         };
         // The leader evaluates a batch with the current layout, and replicas must apply it with the same one.
         // So a batch that needs an evaluation never starts a layout.
-        self.feature < layout.feature() && has_use() && !batch.items.iter().any(Item::needs_rehearsal)
+        self.feature < layout.feature() && has_use() && !batch.items.iter().any(Item::needs_evaluation)
     }
 
     /// Whether commands have a memory budget and are rolled back when they fail. A command that fails halfway

@@ -106,7 +106,7 @@ impl Group {
         }
         // A write that the leader evaluates is logged as its effects, and every server's release must be able
         // to apply such an entry.
-        let least = if write.needs_rehearsal() { Feature::Scripts } else { Feature::Basic };
+        let least = if write.needs_evaluation() { Feature::Scripts } else { Feature::Basic };
         let feature = write.feature().max(least);
         if feature > Feature::Basic && !self.transport.all_speak(first_version_with(feature)) {
             return Err(Answer::Refused(NOT_EVERYWHERE.into()));

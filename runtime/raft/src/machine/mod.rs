@@ -461,7 +461,7 @@ impl Machine {
         if batch.items.len() > 1 {
             return self.rehearse(&only(first.clone()), leader);
         }
-        let item = if first.write.needs_rehearsal() {
+        let item = if first.write.needs_evaluation() {
             let ScriptAbort(why) = ScriptAbort::because("ran into a bug in the server");
             first.with_effects(index, first.write.key()?, Vec::new(), Some(Value::error(why)))
         } else {

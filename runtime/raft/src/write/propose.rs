@@ -221,8 +221,10 @@ impl Proposer {
         is_alone: &mut bool,
     ) -> Option<(Batch, PendingReplies, Option<Permit<'_>>)> {
         while pace.may_begin(count_writes(waiting), Instant::now()) {
-            let needs_evaluation =
-                waiting.iter().flat_map(AdmittedWrite::all).any(|queued| queued.write.item.needs_rehearsal());
+            let needs_evaluation = waiting
+                .iter()
+                .flat_map(AdmittedWrite::all)
+                .any(|queued| queued.write.item.needs_evaluation());
             if !is_idle && (*is_alone || needs_evaluation) {
                 return None;
             }
@@ -292,7 +294,7 @@ impl Proposer {
         let starts = layout_upgrade::layout_to_start(&self.machine, &self.transport, &batch);
         let terms = EntryTerms { starts, ..self.rehearser.terms() };
         let (mut large_answers, mut unlogged) = (Vec::new(), None);
-        if batch.items.iter().any(|item| item.needs_rehearsal()) {
+        if batch.items.iter().any(|item| item.needs_evaluation()) {
             let first;
             EvaluatedBatch { first, batch, large_answers, unlogged } =
                 self.rehearser.rehearse(batch, terms).await;

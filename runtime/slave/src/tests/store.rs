@@ -166,13 +166,13 @@ impl Store {
     }
 
     fn apply(&self, tablet: &mut Tablet, rows: &CountedRows<'_>, item: Item) -> (Outcome, Changes) {
-        let needs_rehearsal = item.needs_rehearsal();
+        let needs_evaluation = item.needs_evaluation();
         let (mut batch, mut large_answer) =
             (Batch { now_ms: self.now_ms(), epoch: 1, items: vec![item] }, None);
         let (value_max_bytes, starts) =
             (self.value_max_bytes, Layout::newest(|layout| tablet.needs(layout, &batch)));
         tablet.set_terms(EntryTerms { value_max_bytes, has_budget: true, starts });
-        if needs_rehearsal {
+        if needs_evaluation {
             let mut rehearsed = Evaluation::new(tablet, &batch, 0).run(rows, &batch, self).unwrap();
             (batch, large_answer) = (rehearsed.batch, rehearsed.large_answers.remove(0));
         }

@@ -140,8 +140,8 @@ impl Batch {
 impl Item {
     /// Whether the leader must evaluate the item before proposing it, for example because it runs a script,
     /// publishes a message or watches an absent key.
-    pub fn needs_rehearsal(&self) -> bool {
-        self.write.needs_rehearsal() || self.absent_watches().next().is_some()
+    pub fn needs_evaluation(&self) -> bool {
+        self.write.needs_evaluation() || self.absent_watches().next().is_some()
     }
 
     fn absent_watches(&self) -> impl Iterator<Item = Key> {
@@ -230,7 +230,7 @@ impl Evaluation {
             large_answers.push(None);
             let item = &item.with_watches_resolved(context.tablet);
             let operations = match &item.write {
-                Write::Operations(operations) if item.write.needs_rehearsal() => operations,
+                Write::Operations(operations) if item.write.needs_evaluation() => operations,
                 _ => {
                     if !mutant::is_active(Mutant::RehearsalSkipsWrites) {
                         context.item(item)?;

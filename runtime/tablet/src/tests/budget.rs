@@ -67,7 +67,7 @@ impl Replica {
 
     fn apply(&mut self, items: Vec<Item>) -> Vec<Outcome> {
         let mut batch = Batch { now_ms: 1000, epoch: 1, items };
-        if batch.items.iter().any(Item::needs_rehearsal) {
+        if batch.items.iter().any(Item::needs_evaluation) {
             batch =
                 Evaluation::new(&self.tablet, &batch, 0).run(&self.rows, &batch, &NoScripts).unwrap().batch;
         }
