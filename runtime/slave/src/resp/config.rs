@@ -125,10 +125,14 @@ impl Resp {
                     events,
                 }))
                 .await;
-            // Each tablet stores the setting separately. If one fails, the others may have stored it.
-            outcomes
-                .and_then(|all| all.into_iter().try_for_each(|outcome| outcome.map(drop)))
-                .map_err(|error| words_of(&partly_done(error)))?;
+            let outcomes = outcomes.map_err(|error| words_of(&error))?;
+            // Each tablet stores the setting separately, so an error is definite only if none has stored it.
+            let may_be_stored = outcomes
+                .iter()
+                .any(|outcome| outcome.as_ref().err().is_none_or(RouteError::is_outcome_unknown));
+            if let Some(error) = outcomes.into_iter().find_map(Result::err) {
+                return Err(words_of(&if may_be_stored { partly_done(error) } else { error }));
+            }
         }
         let mut log = self.service.activity.slow_log();
         for (name, number) in numbers {
