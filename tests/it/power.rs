@@ -2,9 +2,11 @@
 //! older shell left torn is mended.
 
 use std::fs::OpenOptions;
+use std::time::Duration;
 
 use crate::here::Here;
 use crate::support::lab::{DISK, Lab};
+use crate::support::wait_for;
 
 fn registered() -> Lab {
     let lab = Lab::up_with_disk(1, DISK);
@@ -105,4 +107,34 @@ fn what_a_power_cut_left_empty_is_mended_by_a_deploy_and_data_is_left_alone() {
     // What has data but no whole identity is nobody's to mend: a person decides.
     empty(&["data/identity"]);
     here.exits("deploy --yes", 4);
+}
+
+/// Starts a process on each processor that appends to `/ticks`. Where the kernel allows it, they get
+/// real-time priority, so that one of them runs as soon as the host thaws.
+const TICKERS: &str = r#"exec 4<> <(:)
+for cpu in $(seq 0 $(($(nproc) - 1))); do
+  (self=$BASHPID; taskset -p -c $cpu $self; chrt -f -p 1 $self
+  while :; do echo >> /ticks; read -r -t 0.005 -u 4; done) &
+done
+sleep 0.1"#;
+
+/// A process that ran after the lab has copied the disk could acknowledge a write that the copy lacks.
+#[test]
+fn no_process_runs_between_the_freeze_and_the_end_of_a_power_cut() {
+    let lab = Lab::up(1, &[]);
+    let ticks = || std::fs::metadata(lab.path_on("h1", "/ticks")).map_or(0, |file| file.len());
+    for _ in 0..5 {
+        let before = ticks();
+        lab.run(&["service", "root", "h1", "bash", "-c", TICKERS]).ok();
+        wait_for("a tick", Duration::from_secs(60), || (ticks() > before).then_some(()));
+        lab.run(&["freeze", "h1"]).ok();
+        wait_for("the host to freeze", Duration::from_secs(60), || {
+            let events = std::fs::read_to_string(lab.path_on("h1", "/sys/fs/cgroup/cgroup.events"));
+            events.expect("the host's cgroup").contains("frozen 1").then_some(())
+        });
+        let frozen = ticks();
+        lab.run(&["powercut", "h1"]).ok();
+        lab.run(&["boot", "h1"]).ok();
+        assert_eq!(ticks(), frozen);
+    }
 }
