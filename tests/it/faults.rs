@@ -6,10 +6,10 @@ use std::time::Duration;
 use crate::here::Here;
 use crate::support::cluster::{founded_on_disks, registered, start};
 use crate::support::lab::{DISK, Lab};
-use crate::support::wait_for;
 use crate::support::writer::{
     Writer, acknowledged, all_acknowledged_are_there, end_writer, start_fast_writer, wait_until_acknowledged,
 };
+use crate::support::{wait_for, wait_for_state};
 
 #[test]
 fn a_server_killed_during_writes_loses_nothing_and_service_resumes() {
@@ -28,7 +28,7 @@ fn a_server_killed_during_writes_loses_nothing_and_service_resumes() {
     here.dkc("status cluster --short").says("c0: degraded");
     writer.end_and_verify();
     here.ok("start cluster -n c0 --yes");
-    here.wait_until_running();
+    wait_for_state("running", Duration::from_secs(30), |line| here.dkc(line));
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn a_leader_cut_off_from_the_others_but_not_from_the_slave_loses_nothing_and_ans
     wait_until_acknowledged(&lab, before + 200);
     end_writer(&lab);
     all_acknowledged_are_there(&lab);
-    lab.wait_until_running();
+    wait_for_state("running", Duration::from_secs(30), |line| lab.dkc(line));
 }
 
 /// Returns while h1 writes the tables of an ingestion that its engine does not name yet, as seen on the host

@@ -9,7 +9,7 @@ use crate::here::Here;
 use crate::support::cluster::{self, founded};
 use crate::support::lab::Lab;
 use crate::support::terminal::Terminal;
-use crate::support::wait_for;
+use crate::support::{wait_for, wait_for_state};
 
 /// The session of the documentation, at a terminal, with one host under systemd and three without.
 #[test]
@@ -185,7 +185,7 @@ fn under_systemd_a_killed_daemon_comes_back_by_itself_and_stop_and_start_go_thro
         (shown("ActiveState") == "active" && !["0", &killed].contains(&shown("MainPID").as_str()))
             .then_some(())
     });
-    lab.wait_until_running();
+    wait_for_state("running", Duration::from_secs(30), |line| lab.dkc(line));
     lab.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
     lab.dkc("stop slave --id 0 --yes").ok();
     lab.dkc("stop cluster -n c0 --yes").ok();

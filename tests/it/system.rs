@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::lab::Lab;
-use crate::support::wait_for;
+use crate::support::{wait_for, wait_for_state};
 
 const UNIT: &str = "dkcd@c0-0.service";
 
@@ -38,7 +38,7 @@ fn lives_under_the_systems_manager(lab: &Lab, user: &str) {
         (shown(lab, "ActiveState") == "active" && !["0", &killed].contains(&shown(lab, "MainPID").as_str()))
             .then_some(())
     });
-    lab.wait_until_running();
+    wait_for_state("running", Duration::from_secs(30), |line| lab.dkc(line));
     lab.dkc("data print -n c0 kept").ok().prints("\"kept\" => \"yes\"");
     lab.dkc("logs -n c0").ok().says("journalctl -u dkcd@c0-0.service").says("serving");
 
