@@ -96,7 +96,7 @@ impl Desk {
 
     /// The program of the hosts, but for the release that it says it is.
     fn make_release(&self, file: &str) {
-        const NEXT: &str = "0.3.0";
+        const NEXT: &str = "0.4.0";
         let (from, to) = (TOLD_RELEASE, TOLD_RELEASE.replace(env!("CARGO_PKG_VERSION"), NEXT));
         let get =
             "ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new dkc@h1 cat /var/lib/dkc/c0-0/dkcd";

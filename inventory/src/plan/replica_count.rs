@@ -177,7 +177,7 @@ impl ReplicaChange<'_> {
         if after < wanted {
             words += &format!("; {wanted} replicas need more servers");
         }
-        words + "; after this, the servers cannot be rolled back to 0.2.0 or earlier"
+        words + "; after this, the servers cannot be rolled back to 0.1.0"
     }
 }
 

@@ -17,8 +17,8 @@ static EXCHANGE: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new(
 /// Whether the parameter `log_format` selects JSON.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
-/// The module names that `log_level` accepts from releases up to 0.2.0, when the daemon was one crate. Each
-/// is paired with the prefixes of its current log targets.
+/// The module names that `log_level` accepts from the 0.1.0 releases, when the daemon was one crate. Each is
+/// paired with the prefixes of its current log targets.
 const RELEASED_PARTS: &[(&str, &[&str])] = &[
     ("dkcd", &["dkc_"]),
     ("dkcd::raft", &["dkc_raft", "dkc_services"]),
