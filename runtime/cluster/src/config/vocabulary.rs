@@ -12,8 +12,8 @@ use serde_yaml::Value;
 
 use super::{NodeConfig, Parameter, Parameters, Protocol, Role};
 
-/// The set of configuration fields that a program can read. The number rises with each release that adds
-/// fields.
+/// The set of configuration fields that a program can read. The number rises after each release. Only
+/// development builds between 0.1.0 and 0.2.0 have the numbers 4 to 6.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Vocabulary(pub u32);
@@ -57,6 +57,8 @@ const SECOND: &[&str] = &[
 ];
 /// Parameters that the third release added.
 const THIRD: &[&str] = &["round_trip_ms", "leader_zone", "script_timeout_ms", "quotas"];
+/// Parameters that the seventh vocabulary added.
+const SEVENTH: &[&str] = &["feed_buffer_bytes"];
 /// The fields of a pair in the first release.
 const PAIR_FIRST: &[&str] = &["listen", "protocol", "namespace"];
 /// Fields of a pair that the second release added.
@@ -75,7 +77,7 @@ const PAIR_SECTIONS: &[(&str, &[&str])] = &[
     ("cache", &["bytes", "ttl_ms"]),
 ];
 
-/// Fields of `upstream_access` that release 0.2.0 added. It added no other field.
+/// Fields of `upstream_access` that the fourth vocabulary added. It added no other field.
 const PAIR_SECTIONS_FOURTH: &[&str] = &["seeds", "sentinel_user", "sentinel_password_file"];
 
 /// The parameters that open the metrics port to the network.
@@ -95,14 +97,16 @@ impl Vocabulary {
     pub const SECOND: Vocabulary = Vocabulary(2);
     /// The vocabulary of the first release that reports its vocabulary.
     pub const THIRD: Vocabulary = Vocabulary(3);
-    /// The vocabulary of release 0.2.0.
+    /// The vocabulary that added seed addresses and a password for Sentinels.
     pub const FOURTH: Vocabulary = Vocabulary(4);
     /// The vocabulary that added password rotation and the metrics address.
     pub const FIFTH: Vocabulary = Vocabulary(5);
     /// The vocabulary that added the emulation of Redis Cluster and Sentinel.
     pub const SIXTH: Vocabulary = Vocabulary(6);
+    /// The vocabulary of release 0.2.0.
+    pub const SEVENTH: Vocabulary = Vocabulary(7);
     /// The vocabulary of this program.
-    pub const NEWEST: Vocabulary = Vocabulary(7);
+    pub const NEWEST: Vocabulary = Vocabulary(8);
 
     /// Returns whether this vocabulary includes `word`. `added` lists the words that each release added,
     /// oldest first.
@@ -130,7 +134,7 @@ impl Vocabulary {
     }
 
     fn has_parameter(self, name: &str) -> bool {
-        self.has(&[FIRST, SECOND, THIRD, &[], &METRICS_ACCESS], name)
+        self.has(&[FIRST, SECOND, THIRD, &[], &METRICS_ACCESS, &[], SEVENTH], name)
             || (self == Vocabulary::FIRST && name == CACHE_BYTES)
     }
 
@@ -303,11 +307,24 @@ mod tests {
     #[test]
     fn the_fifth_vocabulary_has_no_feed_buffer_and_no_emulation() {
         let fifth = slave(redis()).in_words_of(Vocabulary::FIFTH).unwrap();
-        assert_eq!(fifth["parameters"].as_mapping().unwrap().len(), PARAMETERS.len() - 1);
+        let listed = FIRST.len() + SECOND.len() + THIRD.len() + METRICS_ACCESS.len();
+        assert_eq!(fifth["parameters"].as_mapping().unwrap().len(), listed);
         assert!(fifth["parameters"].get("feed_buffer_bytes").is_none());
         assert!(Vocabulary::FIFTH.reads("role: {slave: {pairs: [{old_password_sha256: a}]}}"));
         let emulating = slave(Pair { emulate: "cluster".parse().ok(), ..redis() });
         assert_eq!(emulating.in_words_of(Vocabulary::FIFTH).unwrap_err(), "emulate of a pair");
+    }
+
+    #[test]
+    fn the_seventh_vocabulary_has_the_fields_of_0_2_0_and_no_later_ones() {
+        let emulating = slave(Pair { emulate: "cluster".parse().ok(), ..redis() });
+        let seventh = emulating.in_words_of(Vocabulary::SEVENTH).unwrap();
+        assert_eq!(seventh["parameters"].as_mapping().unwrap().len(), 39, "0.2.0 has 39 parameters");
+        let text = serde_yaml::to_string(&seventh).unwrap();
+        assert!(Vocabulary::SEVENTH.reads(&text) && !Vocabulary::SIXTH.reads(&text));
+        for later in ["parameters: {later: 1}", "role: {slave: {pairs: [{later: 1}]}}"] {
+            assert!(!Vocabulary::SEVENTH.reads(later) && Vocabulary::NEWEST.reads(later), "{later}");
+        }
     }
 
     #[test]
