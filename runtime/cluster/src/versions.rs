@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(ProgramVersions::told_by(&told(&json)), Some(own));
         assert_eq!(
             json,
-            r#"{"release":"0.9.0","wire":[1,15],"state":[1,9],"log":[1,1],"meta":[1,8],"vocabulary":7}"#
+            r#"{"release":"0.9.0","wire":[1,15],"state":[1,9],"log":[1,1],"meta":[1,8],"vocabulary":8}"#
         );
         for silent in [&b""[..], b"#!/bin/sh\n", MARK_BACKWARDS, &told("{}"), &told("{\"release\":\"1\"")] {
             assert_eq!(ProgramVersions::told_by(silent), None);
