@@ -76,7 +76,8 @@ metrics! {
     PEER_SENT_AGAIN = "dkc_peer_sent_again_ratio", Gauge, "Share of the packets to another server that were retransmitted.";
     PEER_UNANSWERED = "dkc_peer_unanswered_seconds", Gauge, "How long another server has been silent. 0 while it answers.";
     GROUPS_HIBERNATING = "dkc_groups_hibernating", Gauge, "Raft groups without running timers, because they are idle.";
-    REPLICAS_STOPPED = "dkc_replicas_stopped", Gauge, "Replicas on this server that have stopped at a log entry that they cannot apply.";
+    REPLICAS_STOPPED = "dkc_replicas_stopped", Gauge, "Replicas on this server that have stopped, because they cannot apply a log entry or their data cannot be read.";
+    REPLICAS_REBUILT = "dkc_replicas_rebuilt_total", Counter, "Replicas that this server has rebuilt by itself, because their data could not be read.";
     TABLETS_DIFFERING = "dkc_tablets_differing", Gauge, "Tablets on this server whose replicas differed when they were last compared.";
     DISK_FREE = "dkc_disk_free_bytes", Gauge, "Free space on the file system of the data directory.";
     DISK_SIZE = "dkc_disk_size_bytes", Gauge, "Size of the file system of the data directory.";

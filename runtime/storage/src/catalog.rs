@@ -17,6 +17,7 @@ use dkc_cluster::ring::SlotId;
 use dkc_kv::Feature;
 
 use crate::StorageError;
+use crate::incarnation::{PREFIX_BYTES, number_of};
 use crate::row_prefix::SharedRows;
 
 /// The base format, with one keyspace and an incarnation in front of every row. Format 1 had a keyspace for
@@ -40,6 +41,10 @@ pub const FORMAT_WITH_STANDBY: u32 = dkc_cluster::versions::STATE_FORMAT_STANDBY
 /// The most characters of an unknown format version that an error message shows.
 const FORMAT_SHOWN_MAX: usize = 20;
 const FIRST_WORDS: &str = "dkcd state";
+
+/// The count of commits that marks a group whose rows were lost. A release that does not know the mark finds
+/// that commits are missing, and refuses the directory.
+pub(crate) const ROWS_LOST: u64 = u64::MAX;
 
 /// The catalog's record of one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +70,16 @@ pub struct Catalog {
 }
 
 impl Catalog {
+    /// Returns the groups that read the row with this engine key, each with its own incarnation.
+    pub(crate) fn owners_of<'c>(&'c self, key: &'c [u8]) -> impl Iterator<Item = (GroupId, u64)> + 'c {
+        let (number, slot) = (number_of(key), key.get(PREFIX_BYTES..).and_then(dkc_tablet::slot_in));
+        let owns = move |entry: &CatalogEntry| match (&entry.rows, slot) {
+            (Some(rows), Some(slot)) => number == Some(rows.incarnation) && rows.slots.contains(&slot),
+            _ => number == Some(entry.incarnation),
+        };
+        self.groups.iter().filter(move |(_, entry)| owns(entry)).map(|(group, entry)| (*group, entry.incarnation))
+    }
+
     /// Returns the lowest format that can represent this state, so that a rollback to an older release stays
     /// possible for as long as it can.
     pub fn format_version(&self) -> u32 {

@@ -19,11 +19,15 @@ use crate::moving::{SEPARATE_FROM_BYTES, SMALLER};
 use crate::{StorageError, StorageOptions};
 
 pub const ENGINE_DIRECTORY: &str = "fjall";
+/// The engine's subdirectory that has one numbered directory for each keyspace.
+pub const KEYSPACES_DIRECTORY: &str = "keyspaces";
 pub const ROWS_KEYSPACE: &str = "rows";
 const CATALOG_FILE: &str = "catalog";
 const CATALOG_MODE: u32 = 0o600;
-/// The number of compaction threads. With two, a large compaction does not delay all the small ones.
-const WORKER_THREADS: usize = 2;
+/// The number of the engine's threads. Of several threads, fjall 3.1.13 reserves the first for flushes, which
+/// this store never needs. That thread puts each request for a compaction back into the queue, and so uses a
+/// whole processor while the others are busy.
+const WORKER_THREADS: usize = 1;
 /// The nice value of the compaction threads of a large store, so that client requests get the processor
 /// first.
 const COMPACTION_NICENESS: i32 = 10;

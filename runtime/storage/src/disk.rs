@@ -9,6 +9,9 @@
 //! - All rows of an ingestion have one sequence number. So a later ingestion wins, and a snapshot sees all of
 //!   an ingestion or none of it.
 //! - Keys must be written in ascending order. Otherwise the engine panics.
+//! - `drop_range` leaves counts of deleted blob files behind, which are harmless until their ids are used
+//!   again after a restart. `repair/` removes them before the engine opens.
+//! - A failed compaction of the engine's own shows only as `Poisoned`, without its cause.
 
 use std::fs::{self, File};
 use std::ops::Bound;
@@ -19,6 +22,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use dkc_platform::durable_file;
 use fjall::{AbstractTree, Database, Keyspace, PersistMode, Readable};
 
 use crate::database::{
@@ -28,7 +32,7 @@ use crate::database::{
 use crate::engine::{Engine, EntryCounts, IngestedRow, Ingestion, Sizes, View, Visit, VisitEntry};
 use crate::incarnation::Incarnations;
 use crate::merging::{SnapshotRegistry, VALUES_DIRECTORY};
-use crate::{StorageError, StorageOptions, entries, format_migration, merging};
+use crate::{Catalog, StorageError, StorageOptions, entries, format_migration, merging, repair};
 
 /// The longest key. The engine panics on a longer one, even in a read.
 const KEY_MAX_BYTES: usize = u16::MAX as usize;
@@ -44,11 +48,14 @@ const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// written.
 const PIECES_WAITING: usize = 1;
 
-/// Creates the directory, or converts it from format 1 if necessary. Returns the text of the catalog.
+/// Creates the directory, or converts it from format 1 if necessary, and checks the engine's files. Returns the
+/// text of the catalog.
 pub fn prepare(directory: &Path, options: &StorageOptions) -> Result<String, StorageError> {
     fs::create_dir_all(directory).map_err(StorageError::io("make", directory))?;
     if let Some(text) = read_catalog(directory)? {
-        return format_migration::take_over(directory, text, options);
+        let mut catalog = Catalog::parse(&format_migration::take_over(directory, text, options)?, directory)?;
+        repair::check(directory, &mut catalog)?;
+        return Ok(catalog.render());
     }
     if directory.join(ENGINE_DIRECTORY).exists() {
         let why = "there are rows but no catalog that says whose they are".to_owned();
@@ -56,7 +63,7 @@ pub fn prepare(directory: &Path, options: &StorageOptions) -> Result<String, Sto
     }
     // Write the catalog before the engine's directory exists. After a crash, a directory of the engine
     // without a catalog would count as damage.
-    let text = crate::Catalog::default().render();
+    let text = Catalog::default().render();
     write_catalog(directory, &text)?;
     Ok(text)
 }
@@ -72,6 +79,10 @@ pub fn open(
     // A crash during the conversion from format 1 may have left old keyspaces.
     format_migration::remove_keyspaces(&database, |name| name != ROWS_KEYSPACE)?;
     let rows = rows_keyspace(&database)?;
+    // Neither the engine nor the log syncs the names of the directories that it creates.
+    for created in [rows.path(), &directory.join(ENGINE_DIRECTORY), directory] {
+        durable_file::sync_directory_of(created).map_err(StorageError::io("sync the parent of", created))?;
+    }
     if empties_files(&rows) {
         moments.spare_files();
     }
@@ -174,7 +185,12 @@ impl Engine for Fjall {
     fn forget(&self, from: &[u8], to: &[u8]) -> Result<(), StorageError> {
         let _changing = self.changing.clone();
         let forgotten = self.rows.tree.drop_range::<&[u8], _>(from..to);
-        forgotten.map_err(|source| StorageError::engine("forget rows")(source.into()))
+        forgotten.map_err(|source| self.failed("forget rows")(source.into()))
+    }
+
+    fn first_key(&self, from: &[u8], to: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        let key = self.rows.range::<&[u8], _>(bounds(from, to)).next().map(fjall::Guard::key).transpose();
+        Ok(key.map_err(self.failed("read a key"))?.map(|key| key.to_vec()))
     }
 
     fn write_catalog(&self, text: &str) -> Result<(), StorageError> {
@@ -225,11 +241,20 @@ impl Engine for Fjall {
 
     fn release(&self) -> Result<(), StorageError> {
         let _changing = self.changing.clone();
-        merging::release(&self.database, &self.rows, &self.moments).map_err(StorageError::engine("compact"))
+        merging::release(&self.database, &self.rows, &self.moments).map_err(self.failed("compact"))
     }
 }
 
 impl Fjall {
+    /// Converts an error after which the process ends. Its cause may be a damaged table, on which the engine
+    /// would fail again, so the next start is asked to check all tables.
+    fn failed(&self, step: &'static str) -> impl FnOnce(fjall::Error) -> StorageError {
+        move |source| {
+            repair::request_check(&self.directory);
+            StorageError::engine(step)(source)
+        }
+    }
+
     /// Runs a compaction on a new thread and waits for it. The compaction may lower its thread's priority,
     /// which must not affect a pooled thread.
     fn compact_apart(&self, compact: impl FnOnce() -> fjall::Result<()> + Send) -> Result<(), StorageError> {
@@ -237,7 +262,7 @@ impl Fjall {
         std::thread::scope(|scope| {
             let merging = std::thread::Builder::new().name("state-merge".into()).spawn_scoped(scope, compact);
             let merging = merging.map_err(StorageError::io("start a thread for", "the state store"))?;
-            merging.join().unwrap_or(Err(fjall::Error::Poisoned)).map_err(StorageError::engine("compact"))
+            merging.join().unwrap_or(Err(fjall::Error::Poisoned)).map_err(self.failed("compact"))
         })
     }
 
@@ -245,7 +270,7 @@ impl Fjall {
         let until = Instant::now() + COMPACTION_WAIT_MAX;
         loop {
             // The journal is empty, so this call only reports whether a background compaction has failed.
-            self.database.persist(PersistMode::Buffer).map_err(StorageError::engine("compact"))?;
+            self.database.persist(PersistMode::Buffer).map_err(self.failed("compact"))?;
             if self.rows.tree.l0_run_count() < WAITING_RUNS_MAX || Instant::now() >= until {
                 return Ok(());
             }

@@ -45,6 +45,12 @@ pub trait Engine: View {
         false
     }
 
+    /// Returns the first key in `from..to` without reading its value, if the engine can. A caller uses it to
+    /// step over a value that cannot be read.
+    fn first_key(&self, _from: &[u8], _to: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        Ok(None)
+    }
+
     /// Returns the free bytes on the disk.
     fn free_bytes(&self) -> Result<u64, StorageError>;
     fn sizes(&self) -> Result<Sizes, StorageError>;

@@ -1,9 +1,11 @@
-//! Defines the errors of the state store. After an engine error no result of the engine can be trusted. The
+//! Defines the errors of the state store. A row that cannot be read stops only its group
+//! ([`StorageError::Unreadable`]). After any other engine error no result of the engine can be trusted. The
 //! daemon then exits ([`StorageError::is_fatal`]), and the next start reads what is really on disk.
 
 use std::io;
 use std::path::PathBuf;
 
+use dkc_cluster::control::UNREADABLE;
 use dkc_kv::codec::BadBytes;
 
 /// An error of the state store.
@@ -34,6 +36,17 @@ pub enum StorageError {
     BadBytes(#[from] BadBytes),
     #[error("taking over a snapshot was given up: {0}")]
     InstallFailed(String),
+    /// The group has lost rows. Every read of its state fails until a snapshot replaces that state.
+    #[error("{UNREADABLE}: {0}")]
+    Unreadable(String),
+}
+
+/// Returns whether a read has failed because the data is gone: the file is missing or too short, its content
+/// is invalid, or the disk cannot read the sector. A lack of memory or descriptors is no such reason.
+pub(crate) fn is_lost_data(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+    matches!(error.kind(), InvalidData | NotFound | UnexpectedEof)
+        || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
 impl StorageError {
@@ -49,11 +62,23 @@ impl StorageError {
     pub fn is_damage(&self) -> bool {
         use fjall::Error::{InvalidVersion, Io, Locked, Poisoned};
         match self {
-            StorageError::Damaged { .. } | StorageError::BadBytes(_) => true,
+            StorageError::Damaged { .. } | StorageError::BadBytes(_) | StorageError::Unreadable(_) => true,
             StorageError::Engine { source, .. } => !matches!(
                 source,
                 Io(_) | Locked | Poisoned | InvalidVersion(_) | fjall::Error::Storage(lsm_tree::Error::Io(_))
             ),
+            _ => false,
+        }
+    }
+
+    /// Returns whether the engine could not read a row because its data is damaged or gone.
+    pub(crate) fn is_lost_data(&self) -> bool {
+        use fjall::Error::{Io, Storage};
+        match self {
+            StorageError::Engine { source: Io(error) | Storage(lsm_tree::Error::Io(error)), .. } => {
+                is_lost_data(error)
+            }
+            StorageError::Engine { .. } => self.is_damage(),
             _ => false,
         }
     }

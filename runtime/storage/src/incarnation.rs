@@ -44,6 +44,8 @@ impl Part {
 #[derive(Default)]
 pub struct Incarnations {
     inner: Mutex<Inner>,
+    /// Whether `Inner::unreadable` has any element, so that reads of a healthy store take no lock.
+    has_unreadable: AtomicBool,
 }
 
 #[derive(Default)]
@@ -52,6 +54,8 @@ struct Inner {
     kept: BTreeMap<u64, Vec<Part>>,
     /// Inclusive ranges of released incarnations whose space is not freed yet.
     ended: Vec<(u64, u64)>,
+    /// The reason why each state that has lost rows cannot be read, by its own incarnation.
+    unreadable: BTreeMap<u64, String>,
 }
 
 impl Incarnations {
@@ -82,6 +86,20 @@ impl Incarnations {
             None => Some(false),
             Some(parts) => parts.contains(&Part::Whole).then_some(true),
         }
+    }
+
+    /// Records that the state whose own incarnation is `number` has lost rows. The first reason is kept.
+    pub(crate) fn mark_unreadable(&self, number: u64, why: &str) {
+        let mut inner = self.inner.lock();
+        if inner.kept.contains_key(&number) && !inner.unreadable.contains_key(&number) {
+            tracing::error!(incarnation = number, why, "a replica cannot be read; see dkc status");
+            inner.unreadable.insert(number, why.into());
+            self.has_unreadable.store(true, Ordering::Release);
+        }
+    }
+
+    pub(crate) fn has_unreadable(&self) -> bool {
+        self.has_unreadable.load(Ordering::Acquire)
     }
 
     /// Removes the protection of `held` although it is still in use. Only a mutant (a bug that the simulation
@@ -134,6 +152,16 @@ impl Incarnation {
         [&prefix(self.number)[..], row].concat()
     }
 
+    /// See [`Incarnations::mark_unreadable`].
+    pub(crate) fn mark_unreadable(&self, why: &str) {
+        self.all.mark_unreadable(self.number, why);
+    }
+
+    /// Returns why the state with this incarnation as its own cannot be read, if it has lost rows.
+    pub(crate) fn unreadable(&self) -> Option<String> {
+        self.all.has_unreadable().then(|| self.all.inner.lock().unreadable.get(&self.number).cloned())?
+    }
+
     /// Allows the claim to end when it is dropped. Call this once the catalog no longer names these rows.
     pub fn forget(&self) {
         self.is_forgotten.store(true, Ordering::Relaxed);
@@ -154,6 +182,8 @@ impl Drop for Incarnation {
         if parts.is_empty() {
             inner.kept.remove(&self.number);
             inner.ended.push((self.number, self.number));
+            inner.unreadable.remove(&self.number);
+            self.all.has_unreadable.store(!inner.unreadable.is_empty(), Ordering::Release);
         }
     }
 }

@@ -33,7 +33,8 @@
 //! - *D1:* no acknowledged write is lost. A write that is not yet ingested is in the Raft log, which is
 //!   purged only up to [`TabletStore::durable_applied`]. That position advances only after the ingestion is
 //!   durable (`IngestionJob::step`).
-//! - *D3:* a directory opens only if it has every commit that the catalog counts (`open_stores`).
+//! - *D3:* a directory opens only if it has every commit that the catalog counts (`open_stores`). A group that
+//!   has lost rows answers every read with [`StorageError::Unreadable`] until a snapshot replaces its state.
 //! - *D5:* a group's rows (including its sessions and clock), applied position and membership are frozen
 //!   under one lock and written in one atomic ingestion (`TabletStore::freeze`).
 //! - *D6:* an installed snapshot replaces the state by one change of the catalog (`TabletStore::switch_to`).
@@ -48,12 +49,15 @@
 //! 3. [`incarnation`] and [`catalog`] decide which rows on disk are live.
 //! 4. [`engine`] lists what the store needs from the LSM tree. `disk.rs` implements it with fjall.
 //! 5. `reclaim.rs` decides when to compact tables and move values to free disk space.
+//! 6. `repair/` checks the engine's files before the engine opens them.
 
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "the simulated engine has no files"))]
 
 mod budget;
 mod cache;
 pub mod catalog;
+#[cfg(all(test, not(feature = "simulation")))]
+mod crash_tests;
 #[cfg(not(feature = "simulation"))]
 mod database;
 mod dead_entries;
@@ -84,6 +88,8 @@ mod model_tests;
 mod moving;
 mod position;
 mod reclaim;
+#[cfg(not(feature = "simulation"))]
+mod repair;
 mod row;
 mod row_prefix;
 mod snapshot;
@@ -106,7 +112,7 @@ use budget::Budget;
 pub use budget::Usage;
 use bytes::Bytes;
 use cache::NodeCache;
-use catalog::{Catalog, CatalogEntry};
+use catalog::{Catalog, CatalogEntry, ROWS_LOST};
 use dead_entries::DeadEntries;
 #[cfg(feature = "simulation")]
 pub use disk::has_position_of;
@@ -356,7 +362,9 @@ fn open_stores(
             continue;
         }
         let (found, counted) = (store.commits(), catalog.groups.get(&group).map_or(0, |entry| entry.commits));
-        if found < counted {
+        if counted == ROWS_LOST {
+            store.home()?.mark_unreadable("values or blocks were missing from its files");
+        } else if found < counted {
             let why = format!("group {group} has {found} commits, but {counted} were on disk before");
             return Err(shared.damaged(why));
         }

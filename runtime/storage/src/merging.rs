@@ -25,7 +25,7 @@ use crate::moving::SMALLER;
 use crate::reclaim::MERGED_AT_ONCE_BYTES;
 
 /// The engine's subdirectories of a keyspace, for tables and for blob files (separated values).
-const TABLES_DIRECTORY: &str = "tables";
+pub const TABLES_DIRECTORY: &str = "tables";
 pub const VALUES_DIRECTORY: &str = "blobs";
 const TABLE_BYTES: u64 = 16 << 20;
 /// The most compactions in one call of `compact_by`. Each one moves a few tables to the next level.
@@ -39,8 +39,8 @@ const FRONT_TABLE_BYTES: u64 = TABLE_BYTES / SMALLER;
 const FRONT_TABLES: u8 = 2;
 const FRONT_BYTES: u64 = FRONT_TABLES as u64 * FRONT_TABLE_BYTES;
 const FRONT_RATIOS: [f32; 2] = [16.0, 10.0];
-/// Two levels that almost never have tables. Compacting them only drops old manifest versions.
-const EMPTY_LEVELS: (u8, u8) = (1, 2);
+/// The levels between the first and the last. The engine fills them from the last one upwards.
+const INNER_LEVELS: std::ops::RangeInclusive<u8> = 1..=5;
 
 /// The registry of open engine snapshots, which the code calls moments. All other reads see the newest rows.
 #[derive(Default)]
@@ -187,7 +187,14 @@ fn compact_by(
 /// takes dead blob files out of the manifest. The second drops the version that still listed those files.
 pub fn release(database: &Database, rows: &Keyspace, moments: &SnapshotRegistry) -> fjall::Result<()> {
     for _ in 0..2 {
-        let nothing = Arc::new(PullDown(EMPTY_LEVELS.0, EMPTY_LEVELS.1));
+        // The strategy rewrites all tables of its level, for which the disk may have no room. If every level
+        // has tables, the next ordinary compaction removes the files.
+        let version = rows.tree.current_version();
+        let is_empty = |level: &u8| version.level(usize::from(*level)).is_some_and(|level| level.is_empty());
+        let Some(level) = INNER_LEVELS.clone().find(is_empty) else { break };
+        // The version would keep its files.
+        drop(version);
+        let nothing = Arc::new(PullDown(level, level));
         rows.tree.compact(nothing, moments.earliest(database))?;
     }
     Ok(())

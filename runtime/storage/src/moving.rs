@@ -68,27 +68,44 @@ impl Storage {
 impl Shared {
     fn write_again(&self) -> Result<StepOutput, StorageError> {
         // Appending a zero byte gives the next larger key.
-        let from = self.reclaiming.lock().after().map_or_else(Vec::new, |after| [after, &[0]].concat());
+        let after = |key: &[u8]| [key, &[0]].concat();
+        let mut from = self.reclaiming.lock().after().map_or_else(Vec::new, after);
         let (mut writer, mut bytes, mut looked_at, mut last) = (Writer::default(), 0, 0, Vec::new());
         let mut written = Ok(());
         let mut is_full = false;
-        self.engine.scan(&from, &END, &mut |key, value| {
-            is_full = bytes >= STEP_BYTES || looked_at >= STEP_ROWS;
-            if is_full {
-                return false;
-            }
-            looked_at += 1;
-            last.clear();
-            last.extend_from_slice(key);
-            // Skip abandoned rows, which the next compaction removes.
-            if value.len() >= SEPARATE_FROM_BYTES as usize && self.incarnations.is_kept(key) {
-                bytes += value.len() as u64;
-                written = writer.add(self, key, value);
-            }
-            written.is_ok()
-        })?;
+        while !is_full {
+            let scanned = self.engine.scan(&from, &END, &mut |key, value| {
+                is_full = bytes >= STEP_BYTES || looked_at >= STEP_ROWS;
+                if is_full {
+                    return false;
+                }
+                looked_at += 1;
+                last.clear();
+                last.extend_from_slice(key);
+                // Skip abandoned rows, which the next compaction removes.
+                if value.len() >= SEPARATE_FROM_BYTES as usize && self.incarnations.is_kept(key) {
+                    bytes += value.len() as u64;
+                    written = writer.add(self, key, value);
+                }
+                written.is_ok()
+            });
+            let Err(error) = scanned else { break };
+            last = self.step_over_lost_value(&from.max(after(&last)), error)?;
+            (from, looked_at) = (after(&last), looked_at + 1);
+            is_full = looked_at >= STEP_ROWS;
+        }
         written?;
         Ok(StepOutput { ingestion: writer.end(self)?, bytes, last: is_full.then_some(last) })
+    }
+
+    /// Handles the `error` of a scan that has reached `from`. If a value is lost, marks the groups that own
+    /// it as unreadable and returns its key, so that the other groups' space is still reclaimed.
+    fn step_over_lost_value(&self, from: &[u8], error: StorageError) -> Result<Vec<u8>, StorageError> {
+        let key = if error.is_lost_data() { self.engine.first_key(from, &END)? } else { None };
+        let Some(key) = key else { return Err(error) };
+        let owners: Vec<_> = self.catalog.lock().owners_of(&key).collect();
+        owners.iter().for_each(|(_, number)| self.incarnations.mark_unreadable(*number, &error.to_string()));
+        Ok(key)
     }
 }
 

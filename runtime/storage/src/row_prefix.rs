@@ -77,6 +77,25 @@ impl RowLocation {
         }
     }
 
+    /// Fails if this state has lost rows. Its other rows must not be used either, because an absent row could
+    /// not be told from a lost one.
+    pub fn check_readable(&self) -> Result<(), StorageError> {
+        self.own.unreadable().map_or(Ok(()), |why| Err(StorageError::Unreadable(why)))
+    }
+
+    pub fn mark_unreadable(&self, why: &str) {
+        self.own.mark_unreadable(why);
+    }
+
+    /// Handles an error of a read from the engine. If data is lost, marks this state as unreadable.
+    pub fn read_failed(&self, error: StorageError) -> StorageError {
+        if !error.is_lost_data() {
+            return error;
+        }
+        self.mark_unreadable(&error.to_string());
+        StorageError::Unreadable(error.to_string())
+    }
+
     pub fn forget(&self) {
         self.own.forget();
         self.slots.forget();
@@ -110,6 +129,7 @@ impl RowLocation {
         to: &[u8],
         visit: VisitEntry<'_>,
     ) -> Result<(), StorageError> {
+        self.check_readable()?;
         let whole = [KindRange { incarnation: self.own.number(), from: 0, to: SYSTEM_KIND }];
         let stretches = if self.own.number() == self.slots.number() { &whole[..] } else { &self.stretches() };
         let mut goes_on = true;
@@ -120,7 +140,8 @@ impl RowLocation {
                 engine.scan_entries(&stretch.key(from), &stretch.key(to), &mut |key, value| {
                     goes_on = visit(&key[PREFIX_BYTES..], value);
                     goes_on
-                })?;
+                })
+                .map_err(|error| self.read_failed(error))?;
             }
         }
         Ok(())

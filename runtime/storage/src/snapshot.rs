@@ -105,9 +105,11 @@ impl Rows for TabletSnapshot {
     type Error = StorageError;
 
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        let home = &self.inner.home;
+        home.check_readable()?;
         match self.inner.layers.iter().find_map(|layer| layer.get(row)) {
             Some(value) => Ok(value.clone()),
-            None => self.inner.view.get(&self.inner.home.key(row)),
+            None => self.inner.view.get(&home.key(row)).map_err(|error| home.read_failed(error)),
         }
     }
 

@@ -7,6 +7,7 @@
 //! *Invariant:* only one task commits. Other tasks read from snapshots, or the caller keeps them out during a
 //! commit, so they see only whole batches.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,7 +22,7 @@ use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::cache::RowCache;
 use crate::engine::View;
-use crate::incarnation::Part;
+use crate::incarnation::{PREFIX_BYTES, Part};
 use crate::memtable::{FrozenMemtable, Memtables, PendingSplits};
 use crate::position::Position;
 use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, check_row, decode_applied};
@@ -229,6 +230,27 @@ impl TabletStore {
         self.inner.shared.budget.wait_for_room().await;
     }
 
+    /// Returns [`StorageError::Unreadable`] if the group has lost rows. This is cheap in a healthy store.
+    #[doc(hidden)]
+    pub fn unreadable(&self) -> Option<StorageError> {
+        self.inner.shared.incarnations.has_unreadable().then(|| self.home().ok()?.check_readable().err())?
+    }
+
+    /// Returns those of the group's rows of these kinds that can still be read on disk. They describe an
+    /// unreadable replica, and must not be served.
+    #[doc(hidden)]
+    pub fn remains(&self, kinds: RangeInclusive<u8>) -> BTreeMap<Vec<u8>, Bytes> {
+        let mut rows = BTreeMap::new();
+        let Ok(home) = self.home() else { return rows };
+        let (from, to) = (home.key(&[*kinds.start()]), home.key(&[*kinds.end(), u8::MAX]));
+        // An error only ends the scan early.
+        let _ = self.inner.shared.engine.scan(&from, &to, &mut |key, value| {
+            rows.insert(key[PREFIX_BYTES..].to_vec(), Bytes::copy_from_slice(value));
+            true
+        });
+        rows
+    }
+
     pub fn applied(&self) -> Option<Bytes> {
         self.read().position.applied.clone()
     }
@@ -337,6 +359,7 @@ impl TabletStore {
         let (key, changes) = {
             let state = self.read();
             let home = self.live(&state)?;
+            home.check_readable()?;
             if let Some(value) = state.memtable.get(row) {
                 return Ok(value);
             }
@@ -349,7 +372,10 @@ impl TabletStore {
         before_engine()?;
         // The lock can be released here, because no task commits during this read. An ingestion cannot change
         // the row either, since it only writes rows that were in the memtable.
-        let value = self.inner.shared.engine.get(&key)?;
+        let value = match self.inner.shared.engine.get(&key) {
+            Ok(value) => value,
+            Err(error) => return Err(self.home()?.read_failed(error)),
+        };
         self.inner.cache.lock().looked_up(changes, row, &value);
         Ok(value)
     }

@@ -54,8 +54,19 @@ pub struct StoppedReplica {
     pub tablet: TabletId,
     /// The first log entry that it has not applied.
     pub index: u64,
-    /// The reason why that entry could not be applied. `None` if the replica only pauses while it is rebuilt.
+    /// The reason why that entry could not be applied, or why the replica's data cannot be read. `None` if
+    /// the replica only pauses while it is rebuilt.
     pub failure: Option<String>,
+}
+
+/// The start of [`StoppedReplica::failure`] if the replica has lost rows.
+pub const UNREADABLE: &str = "its data cannot be read";
+
+impl StoppedReplica {
+    /// Returns whether the replica has stopped because it has lost rows, and not because of a log entry.
+    pub fn is_unreadable(&self) -> bool {
+        self.failure.as_deref().is_some_and(|failure| failure.starts_with(UNREADABLE))
+    }
 }
 
 /// A log entry that could not be applied.

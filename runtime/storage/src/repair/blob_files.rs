@@ -1,0 +1,133 @@
+//! Reads the totals of a blob file, and checks that a table's pointer leads to the value that it was written
+//! for. lsm-tree keeps both private, so this file follows its format (`vlog/` in lsm-tree 3.1.10).
+
+use std::fs::File;
+use std::io::{self, Cursor, Read};
+use std::ops::AddAssign;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use bytes::Buf;
+use lsm_tree::CompressionType;
+use lsm_tree::table::{Block, DataBlock};
+
+use crate::StorageError;
+use crate::error::is_lost_data;
+use crate::merging::VALUES_DIRECTORY;
+
+const TOTALS_SECTION: &[u8] = b"meta";
+const TOTALS_MAGIC: &[u8] = b"META";
+const VALUE_MAGIC: &[u8] = b"BLOB";
+/// A value's header has the magic bytes, a checksum, a sequence number, the length of the key and the two
+/// sizes of the value. The key follows it.
+const HEADER_BYTES: usize = 4 + 16 + 8 + 2 + 4 + 4;
+
+/// The number and size of some values of one blob file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ValueCounts {
+    pub values: u64,
+    pub bytes: u64,
+    /// The size after compression.
+    pub stored_bytes: u64,
+}
+
+impl AddAssign for ValueCounts {
+    fn add_assign(&mut self, other: ValueCounts) {
+        self.values = self.values.saturating_add(other.values);
+        self.bytes = self.bytes.saturating_add(other.bytes);
+        self.stored_bytes = self.stored_bytes.saturating_add(other.stored_bytes);
+    }
+}
+
+impl ValueCounts {
+    /// Returns whether `dead` and `live` together are exactly these values. The compressed size is ignored,
+    /// because the engine does not always update it and decides nothing by it.
+    pub fn is_sum_of(self, mut dead: ValueCounts, live: ValueCounts) -> bool {
+        dead += live;
+        (dead.values, dead.bytes) == (self.values, self.bytes)
+    }
+
+    /// Returns the values that are not among `live`, or `None` if `live` has more than there are.
+    pub fn without(self, live: ValueCounts) -> Option<ValueCounts> {
+        Some(ValueCounts {
+            values: self.values.checked_sub(live.values)?,
+            bytes: self.bytes.checked_sub(live.bytes)?,
+            stored_bytes: self.stored_bytes.saturating_sub(live.stored_bytes),
+        })
+    }
+}
+
+/// What a table stores in place of a separated value.
+#[derive(Debug, Clone, Copy)]
+pub struct ValuePointer {
+    pub file: u64,
+    offset: u64,
+    pub counts: ValueCounts,
+}
+
+impl ValuePointer {
+    pub fn decode(mut bytes: &[u8]) -> Option<ValuePointer> {
+        // The pointer is four numbers in LEB128, which postcard also uses.
+        let mut number = || {
+            let (number, rest) = postcard::take_from_bytes::<u64>(bytes).ok()?;
+            bytes = rest;
+            Some(number)
+        };
+        let (offset, file, stored_bytes, bytes) = (number()?, number()?, number()?, number()?);
+        Some(ValuePointer { file, offset, counts: ValueCounts { values: 1, bytes, stored_bytes } })
+    }
+
+    /// Returns whether the file has a value of this key and size at the pointer's offset. The engine does not
+    /// compare the key, so it would return another key's value from a later file with the same id.
+    pub fn leads_to(&self, key: &[u8], tree: &Path) -> Result<bool, StorageError> {
+        let (path, mut record) = (path_of(tree, self.file), vec![0; HEADER_BYTES + key.len()]);
+        match File::open(&path).and_then(|file| file.read_exact_at(&mut record, self.offset)) {
+            Err(error) if is_lost_data(&error) => return Ok(false),
+            read => read.map_err(StorageError::io("read", path))?,
+        }
+        let mut sizes = &record[HEADER_BYTES - 10..];
+        let found = (usize::from(sizes.get_u16_le()), sizes.get_u32_le().into(), sizes.get_u32_le().into());
+        Ok(record.starts_with(VALUE_MAGIC)
+            && found == (key.len(), self.counts.bytes, self.counts.stored_bytes)
+            && record[HEADER_BYTES..] == *key)
+    }
+}
+
+pub fn path_of(tree: &Path, id: u64) -> PathBuf {
+    tree.join(VALUES_DIRECTORY).join(id.to_string())
+}
+
+/// Returns the counts of all values in a blob file, or `None` if the file is missing or its end is damaged.
+/// The engine does not open with such a file in its manifest.
+pub fn totals(tree: &Path, id: u64) -> Result<Option<ValueCounts>, StorageError> {
+    let path = path_of(tree, id);
+    match read_totals_section(&path) {
+        Ok(section) => Ok(decode_totals(&section)),
+        Err(error) if is_lost_data(&error) => Ok(None),
+        Err(error) => Err(StorageError::io("read", path)(error)),
+    }
+}
+
+fn read_totals_section(path: &Path) -> io::Result<Vec<u8>> {
+    let archive = match sfa::Reader::new(path) {
+        Ok(archive) => archive,
+        // The reader seeks back from the end, which is an invalid argument if the file is too short.
+        Err(sfa::Error::Io(error)) if error.kind() != io::ErrorKind::InvalidInput => return Err(error),
+        Err(_) => return Err(io::ErrorKind::InvalidData.into()),
+    };
+    let mut section = Vec::new();
+    let entry = archive.toc().section(TOTALS_SECTION).ok_or(io::ErrorKind::InvalidData)?;
+    entry.reader(path)?.read_to_end(&mut section)?;
+    Ok(section)
+}
+
+fn decode_totals(section: &[u8]) -> Option<ValueCounts> {
+    let mut block = Cursor::new(section.strip_prefix(TOTALS_MAGIC)?);
+    let block = DataBlock::new(Block::from_reader(&mut block, CompressionType::None).ok()?);
+    let number = |name: &[u8]| (&block.point_read(name, u64::MAX)?.value[..]).try_get_u64_le().ok();
+    Some(ValueCounts {
+        values: number(b"item_count")?,
+        bytes: number(b"uncompressed_size")?,
+        stored_bytes: number(b"file_size")?,
+    })
+}
