@@ -123,6 +123,8 @@ impl Store {
     fn with_stale_counts() -> Store {
         let mut store = Store::new();
         store.install(0, 1, SMALL);
+        // After each of the two restarts, the ids of blob files begin at 0.
+        store.reopen();
         store.install(1, 2, LARGE);
         store.drop_tablet(1);
         store.reopen_unchecked();
