@@ -85,7 +85,8 @@ impl TabletReplicas {
     /// Returns the index and failure message of the log entry that blocks the whole tablet. An entry blocks
     /// the tablet if no voter that answers has applied it.
     pub fn blocking_entry(&self) -> Option<(u64, &str)> {
-        let (_, furthest) = self.stopped.iter().max_by_key(|(_, stopped)| stopped.index)?;
+        let at_entries = self.stopped.iter().filter(|(_, stopped)| !stopped.is_unreadable());
+        let (_, furthest) = at_entries.max_by_key(|(_, stopped)| stopped.index)?;
         Some((furthest.index, furthest.failure.as_deref()?)).filter(|_| self.running.is_empty())
     }
 

@@ -1,14 +1,15 @@
 //! Derives facts about a cluster's ring from its servers' answers: which members are up, how many failures
 //! the cluster tolerates, how much data a membership change would move, and how far a merge has progressed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeId, TabletId};
 use dkc_cluster::control::{MetaView, NodeStatus, RoleStatus, ServerStatus};
 use dkc_cluster::feed::{ClusterRole, ConsumerStatus, StandbyStatus};
 use dkc_cluster::meta::MoveState;
 use dkc_cluster::ring::{
-    Assignment, MemberAction, Node, PlaceNode, RingMap, ServiceState, members_after, placement_after,
+    Assignment, MemberAction, Node, PlaceNode, RingMap, ServiceState, TabletPlace, members_after,
+    placement_after,
 };
 use serde::Serialize;
 
@@ -43,6 +44,8 @@ pub struct RingFacts<'a> {
     hearing: ClusterLiveness,
     /// The size of each tablet's largest replica, in bytes.
     bytes: BTreeMap<TabletId, u64>,
+    /// The replicas that have stopped. They still vote, but are no copy of the data.
+    stopped: BTreeSet<(TabletId, NodeId)>,
 }
 
 /// The predicted result and cost of a membership change.
@@ -127,7 +130,10 @@ impl<'a> RingFacts<'a> {
             let most = bytes.entry(held.tablet).or_insert(0);
             *most = held.bytes.max(*most);
         }
-        Some(RingFacts { view, statuses, speaker, hearing, bytes })
+        let stopped = statuses.iter().flat_map(|status| {
+            status.replica_problems.stopped.iter().map(|replica| (replica.tablet, status.node_id))
+        });
+        Some(RingFacts { view, stopped: stopped.collect(), statuses, speaker, hearing, bytes })
     }
 
     /// Looks up a member of the ring by its member number.
@@ -252,15 +258,24 @@ impl<'a> RingFacts<'a> {
     /// Returns the number of tablets that have fewer running voters than [`RingFacts::copies_wanted`].
     pub fn tablets_below_target(&self) -> usize {
         let wanted = self.copies_wanted();
-        let up = |voters: &Vec<NodeId>| voters.iter().filter(|node| self.is_up(**node)).count();
-        self.view.ring.tablets.iter().filter(|place| up(&place.voters) < wanted).count()
+        let up = |place| self.intact_voters(place).filter(|node| self.is_up(*node)).count();
+        self.view.ring.tablets.iter().filter(|place| up(place) < wanted).count()
+    }
+
+    /// Returns the tablet's voters whose replica has not stopped.
+    fn intact_voters(&self, place: &'a TabletPlace) -> impl Iterator<Item = NodeId> {
+        place.voters.iter().copied().filter(|node| !self.stopped.contains(&(place.tablet, *node)))
     }
 
     /// Returns how many more server failures every Raft group survives. Only servers that can accept writes
-    /// now are counted. Returns `None` if a tablet has already lost its quorum.
+    /// now, and replicas that have not stopped, are counted. Returns `None` if a tablet has lost its quorum.
     pub fn tolerates(&self) -> Option<u32> {
-        let places = self.view.ring.tablets.iter().map(|place| &place.voters);
-        let room = places.map(|voters| self.room(voters, &[])).min().unwrap_or(Some(0))?;
+        let room = |place: &'a TabletPlace| {
+            let stopped = place.voters.iter().filter(|node| self.stopped.contains(&(place.tablet, **node)));
+            let stopped = stopped.filter(|node| self.takes_writes(**node)).count() as u32;
+            Some(self.room(&place.voters, &[])?.saturating_sub(stopped))
+        };
+        let room = self.view.ring.tablets.iter().map(room).min().unwrap_or(Some(0))?;
         Some(room.min(self.speaker.tolerates))
     }
 

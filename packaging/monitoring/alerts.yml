@@ -106,8 +106,15 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "a replica on {{ $labels.instance }} has stopped at a log entry that it cannot apply"
+          summary: "a replica on {{ $labels.instance }} has stopped: it cannot apply a log entry, or its data cannot be read"
           description: "If all replicas of the tablet have stopped, its keys are unavailable. For the repair command, see: dkc status"
+      - alert: DkcReplicaRebuilt
+        expr: increase(dkc_replicas_rebuilt_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has rebuilt a replica whose data could not be read"
+          description: "Its disk may be failing. Check the kernel's log, and run: dkc check cluster --data"
       - alert: DkcReplicasDiffer
         expr: dkc_tablets_differing > 0
         labels:

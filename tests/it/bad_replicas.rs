@@ -1,9 +1,14 @@
 //! A log entry that panics and a replica whose data differs: each is found, and repaired by the command that
 //! `status` prints. The faults are injected through `runtime/raft/src/injected.rs`, which release builds lack.
+//! A replica whose files are damaged is rebuilt without a command.
 
+use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 
+use dkc_cluster::config::layout::STATE_DIR;
 use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus};
 use dkc_cluster::ring::slot_of;
 
@@ -233,4 +238,91 @@ fn the_background_comparison_finds_a_flipped_value() {
     assert_eq!(cluster.ask(&format!("set {} value0", key("k", 0))), "+OK");
     let advice = cluster.advice("No.1: its replica of tablet 0 differs from No.0, No.2");
     assert_eq!(advice, "repair rebuild -n c0 --tablet 0 --no 1");
+}
+
+impl Cluster {
+    /// Stores a value that goes into a blob file and appears in it unchanged, and returns the value.
+    fn store_large(&self, key: &str) -> String {
+        let store = |key: &str| {
+            let value: String = (0..40).map(|_| uuid::Uuid::new_v4().simple().to_string()).collect();
+            assert_eq!(self.ask(&format!("set {key} {value}")), "+OK");
+            (0..3).for_each(|number| drop(self.find_on_disk(number, &value)));
+            value
+        };
+        let value = store(key);
+        // Reads use the memtable until its flush has ended. The next flush begins only after that.
+        store("later");
+        value
+    }
+
+    /// Waits until the server has written the value, and returns its blob file and its position there.
+    fn find_on_disk(&self, number: usize, value: &str) -> (PathBuf, usize) {
+        let directory =
+            self.here.dir(&format!("c0-{number}")).join(STATE_DIR).join("fjall/keyspaces/1/blobs");
+        wait_for("the value to reach a blob file", LIMIT, || {
+            std::fs::read_dir(&directory).ok()?.flatten().find_map(|file| {
+                let content = std::fs::read(file.path()).ok()?;
+                // Compression may have replaced some pieces.
+                let mut pieces = value.as_bytes().chunks_exact(16);
+                Some((file.path(), pieces.find_map(|piece| memchr::memmem::find(&content, piece))?))
+            })
+        })
+    }
+
+    fn damage(&self, number: usize, value: &str) {
+        let (path, at) = self.find_on_disk(number, value);
+        File::options().write(true).open(path).unwrap().write_all_at(b"!", at as u64).unwrap();
+    }
+
+    fn wait_for_rebuilds(&self, number: usize, count: u64) {
+        let is_done = || self.metric(number, "dkc_replicas_rebuilt_total ") == count;
+        wait_for("the server to rebuild its replica", LIMIT, || is_done().then_some(()));
+    }
+}
+
+#[test]
+fn an_unreadable_replica_is_rebuilt_while_its_server_keeps_serving() {
+    let cluster = Cluster::start("");
+    let (here, other) = (&cluster.here, key("other", 1));
+    here.ok("modify config -n c0 persist_interval_ms=1s");
+    here.ok("apply config -n c0 --yes");
+    let pids = [0, 1, 2].map(|number| here.pid(number));
+
+    // Only a check finds the damage on a follower. A client finds it on the leader, and gets the right value.
+    let first = cluster.store_large(&key("first", 0));
+    let is_follower = |number: &usize| {
+        let said = cluster.status(*number).unwrap();
+        said.tablets[0].leader != Some(said.node_id)
+    };
+    let follower = (0..3).find(is_follower).unwrap();
+    cluster.damage(follower, &first);
+    assert!(here.exits("check cluster -n c0 --data", 1).contains("not fully compared: 1"));
+    cluster.wait_for_rebuilds(follower, 1);
+    let second = cluster.store_large(&key("second", 0));
+    let leader = wait_for("a leader", LIMIT, || (0..3).find(|number| !is_follower(number)));
+    cluster.damage(leader, &second);
+    assert_eq!(cluster.ask(&format!("get {}", key("second", 0))), second);
+    cluster.wait_for_rebuilds(leader, 1 + u64::from(leader == follower));
+    cluster.ends_equal(2);
+    assert_eq!([0, 1, 2].map(|number| here.pid(number)), pids);
+
+    // A blob file disappears while its server is stopped.
+    let third = cluster.store_large(&key("third", 0));
+    let (file, _) = cluster.find_on_disk(2, &third);
+    here.ok("stop cluster -n c0 --no 2 --yes");
+    std::fs::remove_file(file).unwrap();
+    here.ok("start cluster -n c0 --no 2 --yes");
+    cluster.wait_for_rebuilds(2, 1);
+    cluster.ends_equal(2);
+
+    // Without an intact replica the tablet stops, and the other one goes on.
+    let last = cluster.store_large(&key("last", 0));
+    (0..3).for_each(|number| cluster.damage(number, &last));
+    let answer = cluster.ask(&format!("get {}", key("last", 0)));
+    assert!(answer.contains("tablet 0 has stopped because its data cannot be read"), "{answer}");
+    assert_eq!(cluster.ask(&format!("incr {other}")), ":1");
+    let said = here.dkc("status cluster -n c0");
+    said.says("tablet 0 cannot be read on No.0, No.1, No.2").says("tablets_below_replicas: 1");
+    assert_eq!(cluster.metric(0, "dkc_tablets_missing_replicas "), 1);
+    assert_eq!(cluster.metric(0, "dkc_failures_tolerated "), 0);
 }

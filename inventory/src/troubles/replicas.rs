@@ -1,4 +1,5 @@
-//! Detects tablets and replicas that have stopped at a log entry, and replicas whose data differs.
+//! Detects tablets and replicas that have stopped at a log entry or cannot be read, and replicas whose data
+//! differs.
 
 use dkc_base::ids::MemberNo;
 
@@ -17,6 +18,16 @@ fn of_tablet(look: &DiagnosisContext<'_>, replicas: &TabletReplicas) -> Vec<Heal
         let advice = format!("repair skip -n {cluster} --tablet {tablet} --entry {index}");
         return vec![HealthProblem::new(Severity::Outage, "", what).advise(advice)];
     }
+    let unreadable = replicas.stopped.iter().filter(|(_, stopped)| stopped.is_unreadable());
+    let unreadable: Vec<MemberNo> = unreadable.map(|(number, _)| *number).collect();
+    if !unreadable.is_empty() && replicas.running.is_empty() {
+        let what = format!("is NOT fully serving: tablet {tablet} cannot be read on {}", listed(&unreadable));
+        let advice = match replicas.silent.first() {
+            Some(number) => format!("start cluster -n {cluster} --no {number}"),
+            None => "no intact replica is left: restore a backup into a new cluster (help restore)".into(),
+        };
+        return vec![HealthProblem::new(Severity::Outage, "", what).advise(advice)];
+    }
     let rebuild = format!("repair rebuild -n {cluster} --tablet {tablet}");
     let of_replica = |number: MemberNo, what: String| {
         HealthProblem::new(
@@ -28,6 +39,10 @@ fn of_tablet(look: &DiagnosisContext<'_>, replicas: &TabletReplicas) -> Vec<Heal
     let mut found = Vec::new();
     for (number, stopped) in &replicas.stopped {
         found.push(match &stopped.failure {
+            Some(failure) if stopped.is_unreadable() => {
+                of_replica(*number, format!("will be rebuilt automatically, because {failure}"))
+                    .advise(format!("if it stays: {rebuild} --no {number}"))
+            }
             Some(failure) => {
                 of_replica(*number, format!("has stopped at entry {}: {failure}", stopped.index))
                     .advise(format!("{rebuild} --no {number}"))

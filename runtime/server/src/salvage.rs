@@ -160,7 +160,13 @@ fn read(
         let opened = store.tablet(tablet).map_err(DiskError::from)?;
         let machine = Machine::open(tablet.group(), opened, bounds).map_err(SalvageError::from)?;
         let has_state = |tablet| store.has_tablet(tablet);
-        for found in replay_tablet(&machine, tablet, log.group(tablet.group()), has_state)? {
+        let replayed = replay_tablet(&machine, tablet, log.group(tablet.group()), has_state);
+        // The other servers may have an intact replica, and this disk's other tablets are still needed.
+        if machine.is_stopped() {
+            tracing::error!(%tablet, "the replica cannot be read and is left out");
+            continue;
+        }
+        for found in replayed? {
             cuts.insert(found.tablet.tablet, found.cut);
             tablets.push(found.tablet);
         }

@@ -77,7 +77,10 @@ impl Catalog {
             (Some(rows), Some(slot)) => number == Some(rows.incarnation) && rows.slots.contains(&slot),
             _ => number == Some(entry.incarnation),
         };
-        self.groups.iter().filter(move |(_, entry)| owns(entry)).map(|(group, entry)| (*group, entry.incarnation))
+        self.groups
+            .iter()
+            .filter(move |(_, entry)| owns(entry))
+            .map(|(group, entry)| (*group, entry.incarnation))
     }
 
     /// Returns the lowest format that can represent this state, so that a rollback to an older release stays

@@ -137,11 +137,12 @@ impl RowLocation {
             let (first, end) = ([stretch.from], [stretch.to]);
             let (from, to) = (from.max(&first), to.min(&end));
             if goes_on && from < to {
-                engine.scan_entries(&stretch.key(from), &stretch.key(to), &mut |key, value| {
-                    goes_on = visit(&key[PREFIX_BYTES..], value);
-                    goes_on
-                })
-                .map_err(|error| self.read_failed(error))?;
+                engine
+                    .scan_entries(&stretch.key(from), &stretch.key(to), &mut |key, value| {
+                        goes_on = visit(&key[PREFIX_BYTES..], value);
+                        goes_on
+                    })
+                    .map_err(|error| self.read_failed(error))?;
             }
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! Applies the committed entries of a tablet, and stops the replica at an entry that cannot be applied.
+//! Applies the committed entries of a tablet, and stops the replica at an entry that cannot be applied. A
+//! replica whose rows cannot be read stops in the same way.
 //!
 //! A stopped replica still votes and stores the log, and Raft keeps passing it committed entries. These form
 //! the backlog. The replica only searches the backlog for skip markers, which are entries that tell all
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 use dkc_kv::Feature;
 use dkc_services::key_events::Outbox;
+use dkc_storage::StorageError;
 use dkc_tablet::{Batch, Outcome};
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder};
@@ -104,7 +106,7 @@ impl Applier {
         let marker = Marker::of(entry);
         if let Some(Marker::Skip(index)) = marker {
             backlog.to_skip.insert(index);
-            if self.machine.stop().is_some_and(|stop| stop.index == index && stop.failure.is_some()) {
+            if self.machine.stop().is_some_and(|stop| stop.index == index && stop.is_entry_bad) {
                 self.catch_up(backlog).await?;
             }
         }
@@ -152,9 +154,11 @@ impl Applier {
             Ok(applied) => applied,
             Err(MachineError::Entry(failure)) => {
                 tracing::error!(group = %machine.group, index, failure, "replica stopped; see dkc status");
-                *machine.stop.lock() = Some(Stop { index, failure: Some(failure) });
+                *machine.stop.lock() = Some(Stop { index, failure: Some(failure), is_entry_bad: true });
                 return Ok(None);
             }
+            // The state in memory may have changed, but nothing uses it until a copy has replaced it.
+            Err(MachineError::Storage(StorageError::Unreadable(_))) => return Ok(None),
             Err(error) => return Err(io_error(error)),
         };
         // Record the newest kind of write that the entry used, so that older releases refuse this data
@@ -238,7 +242,7 @@ impl Applier {
     pub(crate) async fn pause(&self) -> u64 {
         let _backlog = self.lock().await;
         let index = self.machine.next_index();
-        self.machine.stop.lock().get_or_insert(Stop { index, failure: None });
+        self.machine.stop.lock().get_or_insert(Stop { index, failure: None, is_entry_bad: false });
         index
     }
 

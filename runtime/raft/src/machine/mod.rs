@@ -162,8 +162,10 @@ pub struct ReadState {
 pub(crate) struct Stop {
     /// The first entry that is not applied.
     pub index: u64,
-    /// The error with which the entry failed. `None` if the replica only pauses for a rebuild.
+    /// The error with which the entry or a read failed. `None` if the replica only pauses for a rebuild.
     pub failure: Option<String>,
+    /// Whether the entry at `index` has failed. Otherwise the cause lies in this replica alone.
+    pub is_entry_bad: bool,
 }
 
 /// The replicated state of one group, shared by its Raft task and its readers.
@@ -290,13 +292,23 @@ impl Machine {
         self.bounds.value_max_bytes
     }
 
-    pub(crate) fn stop(&self) -> Option<Stop> {
-        self.stop.lock().clone()
+    /// Returns the reason if this tablet's replica has lost rows. The meta group cannot stop or be rebuilt.
+    pub(crate) fn unreadable(&self) -> Option<StorageError> {
+        self.store.unreadable().filter(|_| self.group != GroupId::META)
     }
 
-    /// Returns whether the replica has stopped at a failed entry or is paused for a rebuild.
+    pub(crate) fn stop(&self) -> Option<Stop> {
+        match self.unreadable() {
+            Some(why) => {
+                Some(Stop { index: self.next_index(), failure: Some(why.to_string()), is_entry_bad: false })
+            }
+            None => self.stop.lock().clone(),
+        }
+    }
+
+    /// Returns whether the replica has stopped at a failed entry, cannot be read, or is paused for a rebuild.
     pub fn is_stopped(&self) -> bool {
-        self.stop.lock().is_some()
+        self.stop.lock().is_some() || self.unreadable().is_some()
     }
 
     /// Returns whether this server has dropped the replica.
@@ -350,7 +362,7 @@ impl Machine {
         now_ms: u64,
     ) -> ReadState {
         self.read_rows(&self.read_state(), LongWorkPolicy::LeaveRuntime, reads, bytes_max, now_ms)
-            .unwrap_or_else(|error| dkc_platform::fatal::disk(&error))
+            .unwrap_or_else(not_read)
     }
 
     /// Like [`Machine::read`], for a task that also serves other tablets. If the state is locked or the reads
@@ -379,15 +391,7 @@ impl Machine {
             }
             Some(found) => found,
         };
-        match found {
-            Ok(found) => found,
-            // The replica was dropped meanwhile. The `None` reply tells the caller that the key is not here.
-            Err(StorageError::Dropped(_)) => {
-                let (replies, mode) = (vec![None], Mode::Primary);
-                ReadState { replies, applied: None, last_slot: SlotId(0), is_overdue: false, mode }
-            }
-            Err(error) => dkc_platform::fatal::disk(&error),
-        }
+        found.unwrap_or_else(not_read)
     }
 
     fn read_rows<'a>(
@@ -433,7 +437,7 @@ impl Machine {
     }
 
     /// Evaluates a batch as if it were the next entry, without changing the state. Returns `None` if an entry
-    /// was applied meanwhile.
+    /// was applied meanwhile, or if the replica cannot be read.
     pub(crate) fn rehearse(&self, batch: &Batch, leader: &dyn Leader) -> Option<EvaluatedBatch> {
         let state = self.read_state();
         let index = state.next_index();
@@ -446,7 +450,7 @@ impl Machine {
         };
         match catch(|| rehearsal.run(&rows, batch, leader)) {
             Ok(Ok(rehearsed)) => Some(rehearsed),
-            Ok(Err(StorageError::Dropped(_))) => None,
+            Ok(Err(StorageError::Dropped(_) | StorageError::Unreadable(_))) => None,
             Ok(Err(error)) => dkc_platform::fatal::disk(&error),
             Err(_) => self.rehearse_after_panic(batch, leader, index),
         }
@@ -489,7 +493,7 @@ impl Machine {
         let victims = |tablet: &Tablet| catch(|| tablet.victims(&self.store, of, hand, read_ms)).ok();
         match self.read_state().tablet().and_then(victims) {
             Some(Ok(victims)) => victims,
-            None | Some(Err(StorageError::Dropped(_))) => Victims::default(),
+            None | Some(Err(StorageError::Dropped(_) | StorageError::Unreadable(_))) => Victims::default(),
             Some(Err(error)) => dkc_platform::fatal::disk(&error),
         }
     }
@@ -819,6 +823,33 @@ impl Machine {
     }
 }
 
+/// Handles a failed read. If the replica was dropped or cannot be read, the `None` reply tells the caller that
+/// the key is not here, so that the client asks another replica.
+fn not_read(error: StorageError) -> ReadState {
+    if !matches!(error, StorageError::Dropped(_) | StorageError::Unreadable(_)) {
+        dkc_platform::fatal::disk(&error)
+    }
+    ReadState {
+        replies: vec![None],
+        applied: None,
+        last_slot: SlotId(0),
+        is_overdue: false,
+        mode: Mode::Primary,
+    }
+}
+
+/// Opens a tablet. A replica that cannot be read is described by what remains of its system rows, so that it
+/// can vote and store the log until it is rebuilt.
+fn open_tablet(store: &TabletStore, bounds: &TabletBounds) -> Result<Tablet, StorageError> {
+    match Tablet::open(store, bounds.value_max_bytes, bounds.slots.clone()) {
+        Err(StorageError::Unreadable(_)) => {
+            let remains = store.remains(rows::KIND_SYSTEM..=rows::KIND_SYSTEM);
+            Ok(Tablet::open(&remains, bounds.value_max_bytes, bounds.slots.clone())?)
+        }
+        opened => opened,
+    }
+}
+
 fn load(group: GroupId, store: &TabletStore, bounds: &TabletBounds) -> Result<State, MachineError> {
     let broken = |source| MachineError::Codec { group, source };
     let applied = match store.applied() {
@@ -839,8 +870,8 @@ fn load(group: GroupId, store: &TabletStore, bounds: &TabletBounds) -> Result<St
         };
         Kind::Meta(Box::new(meta))
     } else {
-        let tablet = Tablet::open(store, bounds.value_max_bytes, bounds.slots.clone())?;
-        if let Some(slots) = tablet.slots_among_siblings() {
+        let tablet = open_tablet(store, bounds)?;
+        if let Some(slots) = tablet.slots_among_siblings().filter(|_| store.unreadable().is_none()) {
             store.keep_slots(slots)?;
         }
         Kind::Tablet(Box::new(tablet))

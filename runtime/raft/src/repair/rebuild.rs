@@ -39,6 +39,22 @@ fn refused(why: impl Display) -> RepairError {
 }
 
 impl Group {
+    /// Rebuilds this replica if it cannot be read, from a voter that runs and is not known to differ from the
+    /// majority. Returns `None` if there is nothing to do. The future must not be cancelled.
+    #[doc(hidden)]
+    pub async fn rebuild_if_unreadable(&self) -> Option<Result<(), RepairError>> {
+        self.machine.unreadable()?;
+        let (views, voters, difference) = (self.exchange_views().await, self.voters(), self.difference());
+        let is_trusted = |node: &NodeId| difference.as_ref().is_none_or(|it| it.majority().contains(node));
+        let running = views.iter().filter(|(_, view)| !view.is_stopped).map(|(node, _)| *node);
+        // A follower has more spare capacity than the leader.
+        let source = running
+            .filter(|node| voters.contains(node) && is_trusted(node))
+            .min_by_key(|node| self.leader() == Some(*node));
+        let Some(source) = source else { return Some(Err(refused("no intact replica answers"))) };
+        Some(self.rebuild(source, self.transport.sending.bytes_per_s()).await)
+    }
+
     /// Replaces this replica's state with a copy from the replica on `source`. A leader first tries to
     /// transfer its leadership to `source`. The future must not be cancelled, or the replica stays paused.
     pub async fn rebuild(&self, source: NodeId, bytes_per_s: u64) -> Result<(), RepairError> {

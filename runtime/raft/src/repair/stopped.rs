@@ -48,18 +48,23 @@ impl Group {
     /// replica may take over, so that clients retry. Once all reachable voters have stopped, it is a refusal,
     /// unless this replica only pauses for a rebuild.
     pub fn answer_while_stopped(&self) -> Option<Answer> {
-        let StoppedReplica { tablet, index, failure } = self.stopped()?;
-        Some(if failure.is_some() && self.repair.is_tablet_stopped.load(Ordering::Relaxed) {
+        let stopped = self.stopped()?;
+        let StoppedReplica { tablet, index, .. } = stopped;
+        Some(if stopped.failure.is_none() || !self.repair.is_tablet_stopped.load(Ordering::Relaxed) {
+            Answer::Busy
+        } else if stopped.is_unreadable() {
+            Answer::Refused(format!(
+                "tablet {tablet} has stopped because its data cannot be read; see dkc status"
+            ))
+        } else {
             Answer::Refused(format!(
                 "tablet {tablet} has stopped because log entry {index} cannot be applied; see dkc status"
             ))
-        } else {
-            Answer::Busy
         })
     }
 
     /// Reports a stop of this replica to the others. A stopped leader also transfers its leadership to a
-    /// replica that has applied more entries or, during a rebuild, to any running replica.
+    /// replica that has applied more entries or, if no entry is at fault, to any running replica.
     pub async fn report_stop(&self) {
         let Some(stop) = self.machine.stop() else {
             return self.repair.is_tablet_stopped.store(false, Ordering::Relaxed);
@@ -70,7 +75,7 @@ impl Group {
         let caught_up = self.caught_up(LAG_MAX_ENTRIES);
         let can_lead = |(node, view): &&(NodeId, ReplicaView)| {
             caught_up.contains(node)
-                && (view.next_index > stop.index || (stop.failure.is_none() && !view.is_stopped))
+                && (view.next_index > stop.index || (!stop.is_entry_bad && !view.is_stopped))
         };
         let best = views.iter().filter(can_lead).max_by_key(|(_, view)| (!view.is_stopped, view.next_index));
         if let Some((to, _)) = best.filter(|_| self.is_leader() && self.machine.is_stopped()) {
@@ -82,7 +87,7 @@ impl Group {
     /// the entry at `index` failed.
     pub fn failed_entry(&self, index: u64) -> Result<FailedEntry, RepairError> {
         let Some(StoppedReplica { tablet, failure: Some(failure), .. }) =
-            self.stopped().filter(|stopped| stopped.index == index)
+            self.stopped().filter(|stopped| stopped.index == index && !stopped.is_unreadable())
         else {
             return Err(RepairError::Refused(format!("the replica has not stopped at entry {index}")));
         };

@@ -187,7 +187,7 @@ async fn send_chunks(
         let (from, state, slots) = (after.take(), state.clone(), slots.clone());
         let reading = dkc_platform::task::spawn_blocking(move || chunk_after(&state, from.as_deref(), slots));
         let chunk = reading.await.map_err(|error| broken(&error.to_string()))?;
-        let Some((body, next)) = chunk.map_err(|error| read_failed(&error))? else { break };
+        let Some((body, next)) = chunk.map_err(|error| read_failed(group, &error))? else { break };
         under_way.chunk(body.len()).await;
         client.ready().await;
         let client = client.clone();
@@ -232,7 +232,12 @@ async fn ask(
 fn broken(why: &str) -> StreamingError<Types> {
     StreamingError::Network(NetworkError::from_string(why))
 }
-fn read_failed(error: &StorageError) -> StreamingError<Types> {
+/// A storage error ends the process. A tablet's leader that cannot be read only fails this transfer, and then
+/// hands its leadership to another replica.
+fn read_failed(group: GroupId, error: &StorageError) -> StreamingError<Types> {
+    if matches!(error, StorageError::Unreadable(_)) && group != GroupId::META {
+        return broken(&error.to_string());
+    }
     let source = openraft::impls::BoxedErrorSource::from_string(error);
     StreamingError::StorageError(openraft::StorageError::read_snapshot(None, source))
 }

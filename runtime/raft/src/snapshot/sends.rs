@@ -44,6 +44,10 @@ impl SnapshotSends {
         }))
     }
 
+    pub(crate) fn bytes_per_s(&self) -> u64 {
+        self.0.bytes_per_s.load(Ordering::Relaxed)
+    }
+
     /// Changes the rate limit. Chunks that are already scheduled keep their time.
     pub fn set_bytes_per_s(&self, bytes_per_s: u64) {
         self.0.bytes_per_s.store(bytes_per_s.max(1), Ordering::Relaxed);

@@ -1,6 +1,6 @@
 //! Watches this server's replicas. One loop tells the other replicas of a tablet when the local one has
-//! stopped applying entries. Another compares the replicas of the tablets that this server leads, one tablet
-//! at a time. The simulation runs neither loop.
+//! stopped applying entries, and rebuilds the replicas that cannot be read. Another compares the replicas of
+//! the tablets that this server leads, one tablet at a time. The simulation runs neither loop.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,15 +24,18 @@ const ROUND: Duration = Duration::from_secs(24 * 3600);
 /// The longest pause before a server's first comparison after its start, so that a server that restarts often
 /// still compares tablets. It is also the longest pause while the server leads no tablet.
 const FIRST_PAUSE_MAX: Duration = Duration::from_secs(3600);
+/// The pause after a round in which the rebuild of an unreadable replica has failed.
+const REBUILD_PAUSE: Duration = Duration::from_secs(5);
 
 pub struct ReplicaChecks {
     replicas: Arc<Replicas>,
     comparisons: AtomicU64,
+    rebuilds: AtomicU64,
 }
 
 impl ReplicaChecks {
     pub fn new(replicas: Arc<Replicas>) -> ReplicaChecks {
-        ReplicaChecks { replicas, comparisons: AtomicU64::new(0) }
+        ReplicaChecks { replicas, comparisons: AtomicU64::new(0), rebuilds: AtomicU64::new(0) }
     }
 
     pub fn problems(&self) -> ReplicaProblems {
@@ -46,6 +49,11 @@ impl ReplicaChecks {
     /// The number of comparisons that this server has completed since it started.
     pub fn comparisons(&self) -> u64 {
         self.comparisons.load(Ordering::Relaxed)
+    }
+
+    /// The number of unreadable replicas that this server has rebuilt by itself since it started.
+    pub(crate) fn rebuilds(&self) -> u64 {
+        self.rebuilds.load(Ordering::Relaxed)
     }
 
     pub async fn compare(&self, group: &Group, is_background: bool) -> Result<Comparison, RepairError> {
@@ -65,8 +73,52 @@ impl ReplicaChecks {
 
     /// Tells the other replicas of a tablet when the local one has stopped applying entries, or when their
     /// data is known to differ. Also releases storage snapshots that a repair or comparison no longer reads.
-    /// Never returns.
+    /// Meanwhile it rebuilds the replicas that cannot be read. Never returns.
     pub async fn keep_reporting(self: Arc<Self>) {
+        futures::future::join(self.report(), self.rebuild_unreadable()).await;
+    }
+
+    /// Rebuilds one replica at a time, so that the copies share the rate limit and the disk's free space.
+    async fn rebuild_unreadable(&self) {
+        loop {
+            grid::pause(POLL_INTERVAL).await;
+            let mut has_failed = false;
+            for group in self.replicas.tablets() {
+                if !group.stopped().is_some_and(|stopped| stopped.is_unreadable()) {
+                    continue;
+                }
+                let outcome = if self.replicas.has_room_for(group.machine.size_bytes()) {
+                    // In its own task, the rebuild is not cancelled halfway.
+                    let group = group.clone();
+                    dkc_platform::task::spawn(async move { group.rebuild_if_unreadable().await })
+                        .await
+                        .ok()
+                        .flatten()
+                } else {
+                    Some(Err(RepairError::Refused("the disk has no room for a copy".into())))
+                };
+                match outcome {
+                    Some(Ok(())) => {
+                        self.rebuilds.fetch_add(1, Ordering::Relaxed);
+                        dkc_platform::activity::happened(format!(
+                            "rebuilt its unreadable replica of group {}",
+                            group.id
+                        ));
+                    }
+                    Some(Err(error)) => {
+                        tracing::warn!(group = %group.id, %error, "unreadable replica not rebuilt; will retry");
+                        has_failed = true;
+                    }
+                    None => {}
+                }
+            }
+            if has_failed {
+                tokio::time::sleep(REBUILD_PAUSE).await;
+            }
+        }
+    }
+
+    async fn report(&self) {
         for poll in (0..POLLS_PER_EXCHANGE).cycle() {
             grid::pause(POLL_INTERVAL).await;
             let report = async |group: Arc<Group>| {

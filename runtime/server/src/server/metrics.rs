@@ -41,6 +41,7 @@ impl Server {
             (&metrics::LOG_TROUBLE, self.disk.trouble().is_some().into()),
             (&metrics::GROUPS_HIBERNATING, self.hibernator.hibernating_groups() as u64),
             (&metrics::REPLICAS_STOPPED, stopped.count() as u64),
+            (&metrics::REPLICAS_REBUILT, self.replica_checks.rebuilds()),
             (&metrics::TABLETS_DIFFERING, problems.differences.len() as u64),
             (&metrics::COMPARISONS, self.replica_checks.comparisons()),
         ];

@@ -208,11 +208,24 @@ impl Server {
         voters.iter().filter(|node| self.liveness.is_up(**node)).count()
     }
 
+    /// Returns the tablet's voters without those whose replica is known to have stopped. Such a replica still
+    /// votes, but it is no copy of the data.
+    fn intact_voters(&self, place: &TabletPlace) -> Vec<NodeId> {
+        let group = self.replicas.get(place.tablet.group());
+        let has_stopped = |node: NodeId| {
+            let is_own = node == self.local.id();
+            group
+                .as_ref()
+                .is_some_and(|it| if is_own { it.machine.is_stopped() } else { it.is_stopped_at(node) })
+        };
+        place.voters.iter().copied().filter(|node| !has_stopped(*node)).collect()
+    }
+
     fn meta_voters(&self) -> Vec<NodeId> {
         self.meta.group().voters().into_iter().collect()
     }
 
-    /// Returns the number of tablets that have fewer voters up than they should have. That target is the
+    /// Returns the number of tablets that have fewer intact voters up than they should have. That target is the
     /// replication factor, or the number of servers in service if that is lower. While a raised replication
     /// factor is still being carried out, the replicas that it will add do not count as missing.
     pub(super) fn missing_replicas(&self, ring: &RingMap) -> usize {
@@ -220,7 +233,8 @@ impl Server {
         let (wanted, is_changing) =
             (holders.count().min(ring.replicas as usize), self.meta.state().has_pending_replicas());
         let is_short = |place: &&TabletPlace| {
-            self.up(&place.voters) < if is_changing { wanted.min(place.voters.len()) } else { wanted }
+            self.up(&self.intact_voters(place))
+                < if is_changing { wanted.min(place.voters.len()) } else { wanted }
         };
         ring.tablets.iter().filter(is_short).count()
     }
@@ -238,9 +252,15 @@ impl Server {
     }
 
     pub(super) fn tolerates(&self, ring: &RingMap) -> u32 {
-        let meta = self.meta_voters();
-        let groups = ring.tablets.iter().map(|place| place.voters.as_slice()).chain([meta.as_slice()]);
-        failures_to_spare(groups, |node| self.takes_writes(node))
+        let of_tablet = |place: &TabletPlace| {
+            let intact = self.intact_voters(place);
+            failures_to_spare([&place.voters[..]].into_iter(), |node| {
+                intact.contains(&node) && self.takes_writes(node)
+            })
+        };
+        let of_meta =
+            failures_to_spare([&self.meta_voters()[..]].into_iter(), |node| self.takes_writes(node));
+        ring.tablets.iter().map(of_tablet).fold(of_meta, u32::min)
     }
 
     /// Returns whether `node` accepts writes. Another server counts as accepting them if it is up and does

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
+use dkc_cluster::control::StateSize;
 use dkc_cluster::ring::SlotId;
 use dkc_log::SharedLog;
 use dkc_raft::election::vote_floor::{VoteFloor, VoteFloorError};
@@ -85,6 +86,12 @@ impl Replicas {
     /// Returns the approximate size of the records in all open tablets.
     pub fn live_bytes(&self) -> u64 {
         self.tablets().iter().map(|group| group.machine.size_bytes()).sum()
+    }
+
+    /// Returns whether the disk can take this many more bytes of rows, and still keep its reserve.
+    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
+        let needed_bytes = bytes.saturating_add(StateSize::reserve_for(self.store.disk_bytes()));
+        self.store.free_bytes().is_ok_and(|free_bytes| free_bytes >= needed_bytes)
     }
 
     /// Returns a receiver that changes whenever a split creates a child tablet on this server.

@@ -64,11 +64,13 @@ impl DiskImage {
 
     fn visit(&mut self, path: &Path) -> u64 {
         let metadata = fs::metadata(path).unwrap();
-        let empty = if metadata.is_dir() { Durable::Directory(vec![Listing::new()]) } else { Durable::File(vec![]) };
+        let empty =
+            if metadata.is_dir() { Durable::Directory(vec![Listing::new()]) } else { Durable::File(vec![]) };
         self.inodes.entry(metadata.ino()).or_insert_with(|| (File::open(path).unwrap(), empty));
         if metadata.is_dir() {
             let names = fs::read_dir(path).unwrap().map(Result::unwrap);
-            let listing: Listing = names.map(|entry| (entry.file_name(), self.visit(&entry.path()))).collect();
+            let listing: Listing =
+                names.map(|entry| (entry.file_name(), self.visit(&entry.path()))).collect();
             if let Some((_, Durable::Directory(listings))) = self.inodes.get_mut(&metadata.ino())
                 && listings.last() != Some(&listing)
             {

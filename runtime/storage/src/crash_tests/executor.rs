@@ -15,7 +15,8 @@ use dkc_tablet::{Changes, Rows};
 
 use super::log_model::GROUPS;
 use super::requests::{
-    Content, LogChange, LoggedGroup, Reading, Reply, Request, Row, SLOTS, StoreRequest, fingerprint, receive, send,
+    Content, LogChange, LoggedGroup, Reading, Reply, Request, Row, SLOTS, StoreRequest, fingerprint, receive,
+    send,
 };
 use super::{disk_image, tracer};
 use crate::ingest::IngestionJob;
@@ -44,7 +45,8 @@ struct Executor {
 #[test]
 #[ignore = "the child process of the crash tests"]
 fn serve_requests() {
-    let directory = PathBuf::from(std::env::var_os(tracer::DIRECTORY_VARIABLE).expect("started by a crash test"));
+    let directory =
+        PathBuf::from(std::env::var_os(tracer::DIRECTORY_VARIABLE).expect("started by a crash test"));
     crate::repair::IS_SKIPPED.set(std::env::var_os(tracer::UNCHECKED_VARIABLE).is_some());
     // As in the daemon, a panic on any thread ends the process.
     std::panic::set_hook(Box::new(|panic| {
@@ -60,7 +62,9 @@ fn serve_requests() {
             (Request::Open, _) => executor = Some(Executor::open(&directory)),
             (Request::Close, _) => executor = None,
             (Request::Store(request), Some(open)) => reply.reading = open.store_request(request).unwrap(),
-            (Request::Log { group, change, is_awaited }, Some(open)) => open.log_change(group, change, is_awaited),
+            (Request::Log { group, change, is_awaited }, Some(open)) => {
+                open.log_change(group, change, is_awaited)
+            }
             (Request::ReadLog, Some(open)) => reply.log = (0..GROUPS).map(|it| open.read_log(it)).collect(),
             (request, None) => panic!("{request:?} before the store is open"),
         }
@@ -146,7 +150,12 @@ impl Executor {
                     applied: position(applied),
                     membership: position(applied),
                 };
-                self.tablet(tablet).commit_split(Changes::new(), position(applied), slot_ids(keeps), Some(new))?;
+                self.tablet(tablet).commit_split(
+                    Changes::new(),
+                    position(applied),
+                    slot_ids(keeps),
+                    Some(new),
+                )?;
             }
             StoreRequest::KeepSlots { tablet, slots } => self.tablet(tablet).keep_slots(slot_ids(slots))?,
             StoreRequest::Ingest { steps } => {
@@ -160,14 +169,17 @@ impl Executor {
             StoreRequest::BeginInstall { tablet, rows } => {
                 let install = self.install.insert(Install::begin(self.tablet(tablet))?);
                 for chunk in rows.chunks(CHUNK_ROWS) {
-                    install.add_chunk(chunk.iter().map(|(row, it)| (row.key().into(), it.bytes())).collect())?;
+                    install
+                        .add_chunk(chunk.iter().map(|(row, it)| (row.key().into(), it.bytes())).collect())?;
                 }
             }
             StoreRequest::FinishInstall { applied } => {
                 self.install.take().unwrap().finish(position(applied), Some(position(applied)))?;
             }
             StoreRequest::AbandonInstall => self.install = None,
-            StoreRequest::OpenSnapshot { tablet } => self.snapshots.push_back(self.tablet(tablet).snapshot()?),
+            StoreRequest::OpenSnapshot { tablet } => {
+                self.snapshots.push_back(self.tablet(tablet).snapshot()?)
+            }
             StoreRequest::CloseSnapshot { slots } => {
                 return read_snapshot(&self.snapshots.pop_front().unwrap(), slots);
             }

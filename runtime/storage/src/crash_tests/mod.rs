@@ -99,7 +99,9 @@ fn run(seed: u64, is_unchecked: bool, coverage: &mut Coverage) {
         // A low number makes the crash interrupt the recovery from the previous one.
         let limit = if random.u8(..5) == 0 { random.u64(..40) } else { random.u64(..900) };
         let mut child = Child::start(disk, Some(limit), is_unchecked);
-        let Err(Crashed) = models.work(&mut child, random) else { unreachable!("only a crash ends the work") };
+        let Err(Crashed) = models.work(&mut child, random) else {
+            unreachable!("only a crash ends the work")
+        };
         coverage.requests += child.requests;
         coverage.file_operations += limit;
         disk = child.end();
@@ -117,7 +119,9 @@ fn run(seed: u64, is_unchecked: bool, coverage: &mut Coverage) {
 }
 
 fn number_in(variable: &str) -> Option<u64> {
-    std::env::var(variable).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{variable} is no number")))
+    std::env::var(variable)
+        .ok()
+        .map(|text| text.parse().unwrap_or_else(|_| panic!("{variable} is no number")))
 }
 
 #[test]

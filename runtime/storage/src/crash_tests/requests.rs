@@ -132,24 +132,55 @@ pub type Content = BTreeMap<Row, Fingerprint>;
 /// An operation on the store. Applied positions are numbers, and each is used only once in a run.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum StoreRequest {
-    Create { tablet: u16 },
-    Drop { tablet: u16 },
-    Commit { tablet: u16, changes: Vec<(Row, Option<Value>)>, applied: u64, sets_membership: bool },
-    Split { tablet: u16, keeps: RangeInclusive<u16>, child: u16, gives: RangeInclusive<u16>, applied: u64 },
-    KeepSlots { tablet: u16, slots: RangeInclusive<u16> },
+    Create {
+        tablet: u16,
+    },
+    Drop {
+        tablet: u16,
+    },
+    Commit {
+        tablet: u16,
+        changes: Vec<(Row, Option<Value>)>,
+        applied: u64,
+        sets_membership: bool,
+    },
+    Split {
+        tablet: u16,
+        keeps: RangeInclusive<u16>,
+        child: u16,
+        gives: RangeInclusive<u16>,
+        applied: u64,
+    },
+    KeepSlots {
+        tablet: u16,
+        slots: RangeInclusive<u16>,
+    },
     /// Starts or continues an ingestion, and runs at most this many of its steps.
-    Ingest { steps: u32 },
-    BeginInstall { tablet: u16, rows: Vec<(Row, Value)> },
-    FinishInstall { applied: u64 },
+    Ingest {
+        steps: u32,
+    },
+    BeginInstall {
+        tablet: u16,
+        rows: Vec<(Row, Value)>,
+    },
+    FinishInstall {
+        applied: u64,
+    },
     AbandonInstall,
-    OpenSnapshot { tablet: u16 },
+    OpenSnapshot {
+        tablet: u16,
+    },
     /// Reads the oldest open snapshot and closes it.
-    CloseSnapshot { slots: RangeInclusive<u16> },
+    CloseSnapshot {
+        slots: RangeInclusive<u16>,
+    },
     /// Runs `Storage::reclaim` as if nothing were live, so that it merges tables and moves values.
     Reclaim,
     Merge,
     Release,
-    Read { tablet: u16 },
+    Read {
+        tablet: u16,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -168,7 +199,11 @@ pub enum Request {
     Close,
     Store(StoreRequest),
     /// With `is_awaited`, the reply follows the change's callback. Otherwise the change is only queued.
-    Log { group: u16, change: LogChange, is_awaited: bool },
+    Log {
+        group: u16,
+        change: LogChange,
+        is_awaited: bool,
+    },
     ReadLog,
 }
 

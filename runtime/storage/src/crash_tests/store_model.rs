@@ -35,7 +35,12 @@ impl State {
         assert_eq!((reading.applied, reading.membership), (self.applied, self.membership), "{what}");
         for (how, found) in [("scan", &reading.scanned), ("lookup", &reading.fetched)] {
             for row in Row::all(self.slots.clone()) {
-                assert_eq!(found.get(&row), self.rows.get(&row), "{how} of {row:?} in {what} at {}", self.applied);
+                assert_eq!(
+                    found.get(&row),
+                    self.rows.get(&row),
+                    "{how} of {row:?} in {what} at {}",
+                    self.applied
+                );
             }
         }
     }
@@ -135,7 +140,10 @@ impl StoreModel {
             let Some(state) = known.states.first() else {
                 panic!("tablet {tablet} has recovered {applied}, but {durable} was durable")
             };
-            assert!(state.children.iter().all(|it| found.contains_key(it)), "a split of {tablet} is half done");
+            assert!(
+                state.children.iter().all(|it| found.contains_key(it)),
+                "a split of {tablet} is half done"
+            );
             known.is_open = true;
         }
         self.tablets.retain(|tablet, _| found.contains_key(tablet));
@@ -172,7 +180,9 @@ impl StoreModel {
                 StoreRequest::Create { tablet }
             }
             (Step::Drop, Some(tablet)) => return self.drop_tablet(child, tablet),
-            (Step::Split, Some(tablet)) if open.len() < TABLETS_MAX && self.newest(tablet).slots.len() > 1 => {
+            (Step::Split, Some(tablet))
+                if open.len() < TABLETS_MAX && self.newest(tablet).slots.len() > 1 =>
+            {
                 self.split(tablet, random)
             }
             (Step::Commit | Step::Split, Some(tablet)) => self.commit(tablet, random),
@@ -206,7 +216,8 @@ impl StoreModel {
                 1..4 => Row(Some(*state.slots.start()), random.u8(..4)),
                 _ => Row(Some(random.u16(state.slots.clone())), random.u8(..ROWS_PER_SLOT)),
             };
-            let value = if is_small { values.of_length(random.usize(..60), random) } else { values.draw(random) };
+            let value =
+                if is_small { values.of_length(random.usize(..60), random) } else { values.draw(random) };
             changes.insert(row, (random.u8(..5) > 0).then_some(value));
         }
         for (row, value) in &changes {
@@ -217,7 +228,12 @@ impl StoreModel {
         if sets_membership {
             state.membership = state.applied;
         }
-        StoreRequest::Commit { tablet, changes: changes.into_iter().collect(), applied: state.applied, sets_membership }
+        StoreRequest::Commit {
+            tablet,
+            changes: changes.into_iter().collect(),
+            applied: state.applied,
+            sets_membership,
+        }
     }
 
     fn split(&mut self, tablet: u16, random: &mut Rng) -> StoreRequest {
@@ -241,7 +257,10 @@ impl StoreModel {
         }
         self.tablets.get_mut(&tablet).unwrap().is_open = false;
         self.ask(child, StoreRequest::Drop { tablet })?;
-        assert!(self.tablets.remove(&tablet).is_some_and(|known| !known.is_open), "tablet {tablet} has stayed");
+        assert!(
+            self.tablets.remove(&tablet).is_some_and(|known| !known.is_open),
+            "tablet {tablet} has stayed"
+        );
         if self.installing.take_if(|(into, _)| *into == tablet).is_some() {
             self.ask(child, StoreRequest::AbandonInstall)?;
         }

@@ -77,7 +77,8 @@ pub fn submit(socket: &UnixStream) {
     send(socket, &gettid().as_raw()).unwrap();
     // Without a tracer, the filter would make the calls fail.
     receive::<()>(socket).unwrap();
-    let mut calls: BTreeMap<_, _> = WRITES.iter().chain(&SYNCS).chain(NAME_CHANGES).map(|it| (*it, vec![])).collect();
+    let mut calls: BTreeMap<_, _> =
+        WRITES.iter().chain(&SYNCS).chain(NAME_CHANGES).map(|it| (*it, vec![])).collect();
     let creates = libc::O_CREAT as u64;
     let creates = SeccompCondition::new(2, SeccompCmpArgLen::Dword, SeccompCmpOp::MaskedEq(creates), creates);
     calls.insert(libc::SYS_openat, vec![SeccompRule::new(vec![creates.unwrap()]).unwrap()]);

@@ -75,7 +75,8 @@ impl Manifest {
         let archive = sfa::Reader::from_reader(&mut Cursor::new(bytes)).ok()?;
         let content = |entry: &sfa::TocEntry| bytes.get(entry.pos() as usize..)?.get(..entry.len() as usize);
         let section = |name| content(archive.toc().section(name)?);
-        let sections = archive.toc().iter().map(|entry| Some((entry.name().to_vec(), content(entry)?.to_vec())));
+        let sections =
+            archive.toc().iter().map(|entry| Some((entry.name().to_vec(), content(entry)?.to_vec())));
         Some(Manifest {
             number,
             sections: sections.collect::<Option<_>>()?,
@@ -94,7 +95,8 @@ impl Manifest {
     pub fn replace_table(&mut self, id: u64, new: Option<ListedTable>) {
         for level in &mut self.levels {
             for run in level.iter_mut() {
-                *run = run.iter().filter_map(|table| if table.id == id { new } else { Some(*table) }).collect();
+                *run =
+                    run.iter().filter_map(|table| if table.id == id { new } else { Some(*table) }).collect();
             }
             // The engine panics on an empty run.
             level.retain(|run| !run.is_empty());

@@ -158,7 +158,9 @@ impl<'d> TreeCheck<'d> {
         for (table, listed) in self.tables.all.iter().zip(listed) {
             let is_whole = !reads_all || tables::has_right_checksum(table)?;
             match listed {
-                Some(listed) if is_whole && !listed.keys().any(|id| doubted.contains(id)) => links.push(listed),
+                Some(listed) if is_whole && !listed.keys().any(|id| doubted.contains(id)) => {
+                    links.push(listed)
+                }
                 listed => {
                     let found = self.inspect(table, &doubted, catalog, &mut losers)?;
                     if !is_whole || found.gap.is_some() || listed.as_ref() != Some(&found.links) {
@@ -233,7 +235,8 @@ impl<'d> TreeCheck<'d> {
     /// had sequence numbers up to `seqno`. With older ones, the replica would vote in an outdated group.
     fn check_positions(&self, lost: &KeyRange, seqno: u64, catalog: &Catalog) -> Result<(), StorageError> {
         for (group, entry) in &catalog.groups {
-            let keys = [APPLIED_ROW, MEMBERSHIP_ROW].map(|row| [&prefix(entry.incarnation)[..], row].concat());
+            let keys =
+                [APPLIED_ROW, MEMBERSHIP_ROW].map(|row| [&prefix(entry.incarnation)[..], row].concat());
             if keys.iter().any(|key| lost.contains_key(key) && !self.tables.has_newer(key, seqno)) {
                 return Err(self.refusal(format!("the applied position of group {group} cannot be read")));
             }

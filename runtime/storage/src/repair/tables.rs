@@ -56,7 +56,8 @@ fn unless_lost<T>(result: lsm_tree::Result<T>) -> Result<Option<T>, StorageError
 pub fn listed_links(table: &Table) -> Result<Option<Links>, StorageError> {
     let links = unless_lost(table.list_blob_file_references())?;
     let counts = |link: lsm_tree::table::writer::LinkedFile| {
-        let counts = ValueCounts { values: link.len as u64, bytes: link.bytes, stored_bytes: link.on_disk_bytes };
+        let counts =
+            ValueCounts { values: link.len as u64, bytes: link.bytes, stored_bytes: link.on_disk_bytes };
         (link.blob_file_id, counts)
     };
     Ok(links.map(|links| links.into_iter().flatten().map(counts).collect()))
@@ -65,7 +66,8 @@ pub fn listed_links(table: &Table) -> Result<Option<Links>, StorageError> {
 /// Reads the whole file, and returns whether it has the checksum that the manifest lists.
 pub fn has_right_checksum(table: &Table) -> Result<bool, StorageError> {
     let checksum = || -> io::Result<u128> {
-        let (mut file, mut hasher, mut buffer) = (File::open(&*table.path)?, Xxh3::new(), vec![0; READ_BYTES]);
+        let (mut file, mut hasher, mut buffer) =
+            (File::open(&*table.path)?, Xxh3::new(), vec![0; READ_BYTES]);
         loop {
             match file.read(&mut buffer)? {
                 0 => return Ok(hasher.digest128()),
@@ -89,7 +91,8 @@ impl Tables {
         let open = |listed: &ListedTable| {
             let path = tree.join(TABLES_DIRECTORY).join(listed.id.to_string());
             let (checksum, files) = (Checksum::from_raw(listed.checksum), Some(files.clone()));
-            let table = Table::recover(path, checksum, listed.base_seqno, 0, cache.clone(), files, false, false);
+            let table =
+                Table::recover(path, checksum, listed.base_seqno, 0, cache.clone(), files, false, false);
             let why = format!("table {} is missing or cannot be opened", listed.id);
             unless_lost(table)?.ok_or_else(|| StorageError::Damaged { path: tree.into(), why })
         };
@@ -119,11 +122,13 @@ impl Tables {
             if entry.key.value_type != ValueType::Indirection {
                 return visit(entry, true);
             }
-            let Some(pointer) = ValuePointer::decode(&entry.value).filter(|it| present.contains_key(&it.file))
+            let Some(pointer) =
+                ValuePointer::decode(&entry.value).filter(|it| present.contains_key(&it.file))
             else {
                 return visit(entry, false);
             };
-            let is_intact = !doubted.contains(&pointer.file) || pointer.leads_to(&entry.key.user_key, &self.tree)?;
+            let is_intact =
+                !doubted.contains(&pointer.file) || pointer.leads_to(&entry.key.user_key, &self.tree)?;
             if is_intact {
                 *links.entry(pointer.file).or_default() += pointer.counts;
             }
@@ -136,7 +141,8 @@ impl Tables {
                 // The gap ends at the first key that can be reached from the table's end. That key belongs to
                 // the gap, because its newer versions may be in the damaged block.
                 let reachable = table.iter().rev().map_while(Result::ok).map(|entry| entry.key.user_key);
-                let last = reachable.take_while(|key| *key >= first).last().unwrap_or_else(|| keys.max().clone());
+                let last =
+                    reachable.take_while(|key| *key >= first).last().unwrap_or_else(|| keys.max().clone());
                 gap = Some(KeyRange::new((first, last)));
                 break;
             };
@@ -165,12 +171,17 @@ impl Tables {
             .use_data_block_compression(table.metadata.data_block_compression)
             .use_partitioned_index()
             .use_partitioned_filter();
-        let write = |entry, is_intact| if is_intact { writer.write(entry).map_err(engine_error) } else { Ok(()) };
+        let write =
+            |entry, is_intact| if is_intact { writer.write(entry).map_err(engine_error) } else { Ok(()) };
         for (file, counts) in self.pass(table, blob_files, write)?.links {
             writer.link_blob_file(file, counts.values as usize, counts.bytes, counts.stored_bytes);
         }
         // The entries were read with the base added to their sequence numbers.
-        let listed = |(id, checksum): (u64, Checksum)| ListedTable { id, checksum: checksum.into_u128(), base_seqno: 0 };
+        let listed = |(id, checksum): (u64, Checksum)| ListedTable {
+            id,
+            checksum: checksum.into_u128(),
+            base_seqno: 0,
+        };
         Ok(writer.finish().map_err(engine_error)?.map(listed))
     }
 }

@@ -67,7 +67,9 @@ impl Store {
 
     fn fill(&self, store: TabletStore, salt: u64, length: usize) {
         let mut install = Install::begin(store).unwrap();
-        install.add_chunk((0..ROWS).map(|number| (row(number), value(salt, number, length))).collect()).unwrap();
+        install
+            .add_chunk((0..ROWS).map(|number| (row(number), value(salt, number, length))).collect())
+            .unwrap();
         install.finish(Bytes::from_static(b"applied"), Some(Bytes::from_static(b"members"))).unwrap();
     }
 
