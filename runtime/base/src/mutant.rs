@@ -20,7 +20,8 @@ pub enum Mutant {
     UnknownReportedAsFailed,
     /// The leader answers a read without checking its lease afterwards.
     ReadWithoutLease,
-    /// A restarted leader resumes leading without an election.
+    /// Has no effect. openraft no longer lets a restarted leader resume leading without an election.
+    #[doc(hidden)]
     LeaderRestore,
     /// Replicas are removed before their replacements have caught up.
     RemoveBeforeCatchUp,

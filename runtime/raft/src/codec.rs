@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::impls::EmptyNode;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest, VoteRequest,
     VoteResponse,
 };
 use openraft::vote::RaftLeaderId;
@@ -288,30 +288,45 @@ pub fn decode_append(bytes: Bytes) -> Decoded<AppendEntriesRequest<Types>> {
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-pub fn encode_append_answer(answer: &AppendEntriesResponse<Types>) -> Bytes {
+/// Encodes a follower's reply. It omits the log ids, which the leader knows from its request.
+pub fn encode_append_answer(answer: &AppendResult<Types>) -> Bytes {
     let mut out = versioned(19);
     match answer {
-        AppendEntriesResponse::Success => out.put_u8(0),
-        AppendEntriesResponse::PartialSuccess(id) => {
-            out.put_u8(1);
-            put_log_id(&mut out, id.as_ref());
-        }
-        AppendEntriesResponse::Conflict => out.put_u8(2),
-        AppendEntriesResponse::HigherVote(vote) => {
+        Ok(_) => out.put_u8(0),
+        Err(AppendError::Conflict { log_id: _, hint: _ }) => out.put_u8(2),
+        Err(AppendError::HigherVote(vote)) => {
             out.put_u8(3);
             put_vote(&mut out, vote);
         }
     }
     out.freeze()
 }
-pub fn decode_append_answer(bytes: Bytes) -> Decoded<AppendEntriesResponse<Types>> {
+
+/// The log ids of an append request: the entry before its first one, and its last one.
+#[derive(Debug, Clone, Copy)]
+pub struct AppendedRange {
+    previous: Option<LogId>,
+    last: Option<LogId>,
+}
+
+impl AppendedRange {
+    pub fn of(request: &AppendEntriesRequest<Types>) -> AppendedRange {
+        let previous = request.prev_log_id;
+        AppendedRange { previous, last: request.entries.last().map(|entry| entry.log_id).or(previous) }
+    }
+}
+
+/// Decodes the reply to the request with this range.
+pub fn decode_append_answer(bytes: Bytes, range: AppendedRange) -> Decoded<AppendResult<Types>> {
     let mut reader = Reader::versioned("append answer", bytes)?;
-    let answer = match reader.u8()? {
-        0 => AppendEntriesResponse::Success,
-        1 => AppendEntriesResponse::PartialSuccess(reader.log_id()?),
-        2 => AppendEntriesResponse::Conflict,
-        3 => AppendEntriesResponse::HigherVote(reader.vote()?),
-        found => return Err(CodecError::Kind { what: "append answer", found }),
+    let answer = match (reader.u8()?, range.previous) {
+        (0, _) => Ok(range.last),
+        // The follower has accepted only a part.
+        (1, _) => Ok(reader.log_id()?),
+        // A request that starts at the beginning of the log cannot conflict.
+        (2, Some(log_id)) => Err(AppendError::Conflict { log_id, hint: None }),
+        (3, _) => Err(AppendError::HigherVote(reader.vote()?)),
+        (found, _) => return Err(CodecError::Kind { what: "append answer", found }),
     };
     reader.end()?;
     Ok(answer)
@@ -322,17 +337,19 @@ pub fn decode_append_answer(bytes: Bytes) -> Decoded<AppendEntriesResponse<Types
 pub fn encode_vote_request(request: &VoteRequest<Types>, is_pre_vote: bool) -> Bytes {
     let mut out = versioned(36);
     out.put_u8(u8::from(is_pre_vote));
-    out.put_u8(u8::from(request.leadership_transfer));
+    out.put_u8(u8::from(request.leadership_transfer_from.is_some()));
     put_vote(&mut out, &request.vote);
     put_log_id(&mut out, request.last_log_id.as_ref());
     out.freeze()
 }
+/// Decodes a request for a vote or a pre-vote. The bytes only say whether a leader has handed over, and not
+/// which one. `leadership_transfer_from` then holds the candidate's own vote, which overrides no lease.
 pub fn decode_vote_request(bytes: Bytes) -> Decoded<(VoteRequest<Types>, bool)> {
     let mut reader = Reader::versioned("vote request", bytes)?;
     let (is_pre_vote, leadership_transfer) = (reader.bool()?, reader.bool()?);
     let vote = reader.vote()?;
     let mut request = VoteRequest::new(vote, reader.log_id()?);
-    request.leadership_transfer = leadership_transfer;
+    request.leadership_transfer_from = leadership_transfer.then_some(vote);
     reader.end()?;
     Ok((request, is_pre_vote))
 }
@@ -525,14 +542,16 @@ mod tests {
 
     #[test]
     fn answers_read_back_as_written() {
-        for answer in [
-            AppendEntriesResponse::Success,
-            AppendEntriesResponse::PartialSuccess(Some(log_id(1, 2))),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(vote()),
-        ] {
-            assert_eq!(decode_append_answer(encode_append_answer(&answer)), Ok(answer));
+        let range = AppendedRange { previous: Some(log_id(1, 1)), last: Some(log_id(1, 3)) };
+        let conflict = AppendError::Conflict { log_id: log_id(1, 1), hint: None };
+        for (answer, kind) in
+            [(Ok(range.last), 0), (Err(conflict), 2), (Err(AppendError::HigherVote(vote())), 3)]
+        {
+            assert_eq!(encode_append_answer(&answer)[1], kind, "earlier releases read this byte");
+            assert_eq!(decode_append_answer(encode_append_answer(&answer), range), Ok(answer));
         }
+        let partial = [&[VERSION, 1][..], &encode_log_id(Some(&log_id(1, 2)))[1..]].concat();
+        assert_eq!(decode_append_answer(partial.into(), range), Ok(Ok(Some(log_id(1, 2)))));
         let answer = VoteResponse::<Types>::new(vote(), Some(log_id(1, 2)), true);
         assert_eq!(decode_vote_answer(encode_vote_answer(&answer)), Ok(answer));
         let request = VoteRequest::<Types>::new(vote(), None);

@@ -1,8 +1,8 @@
 //! Wraps openraft's async runtime so that it waits longer for the reply to a heartbeat.
 //!
-//! openraft abandons a heartbeat after one heartbeat interval, and a later reply does not renew the leader's
-//! lease. With a longer round trip, or a follower with a slow disk, the leader could never answer a read. The
-//! only other use of this timeout in openraft is its shutdown.
+//! openraft logs a warning for a heartbeat or a vote request that takes longer than its own short timeouts,
+//! although it still uses the reply. With a long round trip, it would do so for every heartbeat. The only other
+//! use of this timeout in openraft is its shutdown.
 
 use std::marker::PhantomData;
 use std::time::Duration;

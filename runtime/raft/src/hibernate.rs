@@ -37,17 +37,33 @@ pub struct Hibernation {
     is_awake: AtomicBool,
     /// The leader process whose beats keep this replica in hibernation. `None` while the replica is awake.
     hibernating_under: Mutex<Option<LeaderProcess>>,
+    /// Whether the replica may campaign while it is awake. It changes only under the lock above.
+    may_elect: AtomicBool,
 }
 
 impl Hibernation {
     pub fn new(raft: Raft, node: NodeId) -> Hibernation {
         Hibernation {
+            may_elect: AtomicBool::new(raft.config().enable_elect),
             raft,
             node,
             is_used: AtomicBool::new(true),
             is_awake: AtomicBool::new(true),
             hibernating_under: Mutex::new(None),
         }
+    }
+
+    /// Lets the replica campaign from now on, whenever it is awake.
+    pub(crate) fn allow_elections(&self) {
+        let hibernating_under = self.hibernating_under.lock();
+        self.may_elect.store(true, Ordering::Relaxed);
+        self.run_timers(hibernating_under.is_none());
+    }
+
+    /// Starts or stops openraft's heartbeat timer and its election timer.
+    fn run_timers(&self, is_awake: bool) {
+        self.raft.runtime_config().tick(is_awake);
+        self.raft.runtime_config().elect(is_awake && self.may_elect.load(Ordering::Relaxed));
     }
 
     /// Marks the group as used, and wakes it if this node is its leader. Call it before every read, write or
@@ -69,7 +85,7 @@ impl Hibernation {
         }
         let mut hibernating_under = self.hibernating_under.lock();
         let Some(was) = hibernating_under.take() else { return };
-        self.raft.runtime_config().tick(true);
+        self.run_timers(true);
         self.is_awake.store(true, Ordering::SeqCst);
         if was.leader == self.node {
             let raft = self.raft.clone();
@@ -93,7 +109,7 @@ impl Hibernation {
             self.is_awake.store(hibernating_under.is_none(), Ordering::SeqCst);
             return false;
         }
-        self.raft.runtime_config().tick(false);
+        self.run_timers(false);
         *hibernating_under = Some(under);
         true
     }

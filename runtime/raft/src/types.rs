@@ -54,7 +54,9 @@ impl openraft::RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Proposal, u64, openraft::impls::EmptyNode>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, openraft::impls::EmptyNode>;
+    type Payload = openraft::EntryPayload<Proposal, Membership>;
     type Entry = openraft::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
     type Responder<T>
         = openraft::impls::OneshotResponder<Self, T>

@@ -22,7 +22,8 @@ use crate::codec;
 use crate::election::promise::Promise;
 use crate::election::tie_break::PreVoteTieBreak;
 use crate::election::vote_floor::{VoteFloor, later};
-use crate::machine::{Machine, Raft};
+use crate::hibernate::Hibernation;
+use crate::machine::Machine;
 use crate::replication::log_store::LogStore;
 use crate::types::{LogId, Vote};
 
@@ -94,8 +95,12 @@ impl Group {
         let spread = Duration::from_millis(election_ms.end) - Duration::from_millis(election_ms.start);
         let at = election.promise.map(|promise| promise.campaign_at(spread));
         let waits_for = (election.takes_part.clone(), at, election.floor);
-        let electing =
-            elect_later(waits_for, self.raft.clone(), self.metrics.clone(), election.may_elect.clone());
+        let electing = elect_later(
+            waits_for,
+            self.hibernation.clone(),
+            self.metrics.clone(),
+            election.may_elect.clone(),
+        );
         Some(dkc_platform::task::spawn(electing))
     }
 }
@@ -139,7 +144,7 @@ async fn restore_vote(log: &GroupLog, promised: Vote) -> Result<(), std::io::Err
 /// reached its vote floor.
 async fn elect_later(
     (mut takes_part, at, floor): (watch::Receiver<bool>, Option<Instant>, Option<LogId>),
-    raft: Raft,
+    hibernation: Arc<Hibernation>,
     mut metrics: MetricsReceiver,
     may_elect: Arc<AtomicBool>,
 ) {
@@ -154,6 +159,6 @@ async fn elect_later(
             return;
         }
     }
-    raft.runtime_config().elect(true);
+    hibernation.allow_elections();
     may_elect.store(true, Ordering::Relaxed);
 }

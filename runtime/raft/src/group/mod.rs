@@ -213,9 +213,9 @@ fn settings(
         election_timeout_max: parameters.election_ms().end,
         enable_pre_vote: Some(true),
         enable_elect: may_elect,
-        // By default, openraft resumes leadership after a restart without an election. That is switched off,
-        // because such a leader served stale reads in a test.
-        enable_leader_restore: Some(mutant::is_active(Mutant::LeaderRestore)),
+        // By default, a restarted leader campaigns at once, even while `enable_elect` is off. It must first
+        // find out whether its disk was restored to an older state.
+        enable_leader_restore: Some(false),
         max_payload_entries: APPEND_ENTRIES_MAX,
         // Only entries that the state store has made durable may be purged, so openraft must not decide when
         // to purge.

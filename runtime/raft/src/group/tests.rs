@@ -51,10 +51,10 @@ async fn a_replica_stands_for_election_only_if_it_may_elect() {
     let entries = vec![Entry { log_id: first_log_id(), payload: Payload::Membership(membership) }];
     let vote = Vote::new_committed(1, 1);
     let append = AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit: None };
-    group.raft.append_entries(append).await.unwrap();
+    group.raft.append_entries(append).await.unwrap().unwrap();
     // After its vote for another candidate, the replica knows no leader.
-    let request =
-        VoteRequest { vote: Vote::new(2, 2), last_log_id: Some(first_log_id()), leadership_transfer: true };
+    let mut request = VoteRequest::new(Vote::new(2, 2), Some(first_log_id()));
+    request.leadership_transfer_from = Some(vote);
     assert!(group.raft.vote(request).await.unwrap().vote_granted);
     let wait = group.raft.wait(Some(LIMIT));
     wait.metrics(|now| now.current_term == 2 && now.current_leader.is_none(), "no leader").await.unwrap();

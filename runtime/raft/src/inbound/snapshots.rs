@@ -11,7 +11,6 @@ use dkc_base::ids::GroupId;
 use dkc_cluster::wire::{Frame, Kind};
 use dkc_net::Connection;
 use dkc_storage::{Install, StorageError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 
 use crate::codec;
 use crate::group::Group;
@@ -118,17 +117,7 @@ async fn install_durably(
 ) -> Result<Vote, String> {
     let snapshot = openraft::storage::Snapshot { meta, snapshot: SnapshotData::incoming(install) };
     let answer = group.raft.install_full_snapshot(vote, snapshot).await.map_err(|error| error.to_string())?;
-    if answer.vote != vote {
-        return Ok(answer.vote);
-    }
-    // openraft 0.10.0-alpha.37 acknowledges a snapshot at once if the log already covers it, even if those
-    // entries are not synced yet. An empty append serves as a barrier, because openraft answers it only after
-    // all earlier writes are durable.
-    let barrier = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-    match group.raft.append_entries(barrier).await.map_err(|error| error.to_string())? {
-        AppendEntriesResponse::HigherVote(higher) => Ok(higher),
-        _ => Ok(vote),
-    }
+    Ok(answer.vote)
 }
 
 #[cfg(test)]

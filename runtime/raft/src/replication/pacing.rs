@@ -9,11 +9,6 @@
 //!
 //! openraft puts all available entries into a request when its stream is polled, so polling later is enough
 //! to batch them.
-//!
-//! *Invariant (L1):* a reply renews the lease only from the time at which its own request was sent. openraft
-//! instead uses the send time of the latest request that ends at the same entry, although that request may
-//! never arrive. A successful reply is therefore withheld from openraft if the next request in flight has no
-//! entries, and thus ends at the same entry.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -23,7 +18,7 @@ use std::time::Duration;
 use futures::stream::{self, Stream, StreamExt};
 use openraft::LogIdOptionExt;
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::AppendEntriesRequest;
 use tokio::time::{Instant, Sleep};
 
 use super::log_ends::LogEnds;
@@ -48,7 +43,7 @@ const DEFER_BYTES_MAX: usize = 256 * 1024;
 const LATE_ANSWERS: u32 = 3;
 
 pub type Append = AppendEntriesRequest<Types>;
-pub type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;
+pub type AppendResult = Result<openraft::raft::AppendResult<Types>, RPCError<Types>>;
 
 /// The connection to a follower.
 pub trait Follower: Send + Sync {
@@ -140,7 +135,10 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
             let oldest = async { Some((&mut self.in_flight.front_mut()?.1).await) };
             tokio::select! {
                 biased;
-                Some(answer) = oldest => if self.counts(&answer) { return Some(answer) },
+                Some(answer) = oldest => {
+                    self.note_answer();
+                    return Some(answer);
+                }
                 request = request, if may_send => if let Some(request) = request {
                     self.send(&request);
                     self.is_paced = true;
@@ -151,15 +149,12 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
         }
     }
 
-    /// Records the reply to the oldest request, and returns whether to pass it to openraft. A successful
-    /// reply is withheld if the next request has no entries, because openraft would extend the lease too far
-    /// (L1).
-    fn counts(&mut self, answer: &AppendResult) -> bool {
+    /// Records the reply to the oldest request.
+    fn note_answer(&mut self) {
         if let Some((Some(first), _)) = self.in_flight.pop_front() {
             let is_late = first < self.ends.committed();
             self.late_answers = if is_late { self.late_answers.saturating_add(1) } else { 0 };
         }
-        !matches!((answer, self.in_flight.front()), (Ok(Ok(_)), Some((None, _))))
     }
 }
 
@@ -236,13 +231,6 @@ mod tests {
             assert!(tokio::time::timeout(DEFER_MAX * 2, self.answers.next()).await.is_err());
             self.unanswered.lock().len()
         }
-    }
-
-    #[tokio::test]
-    async fn an_answer_does_not_stand_for_a_later_request_without_entries() {
-        let mut leader = Leader::new();
-        assert_eq!(leader.offer(0), 2);
-        assert_eq!((leader.answer(), leader.answer()), (false, true));
     }
 
     #[tokio::test]

@@ -23,8 +23,8 @@ use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use parking_lot::RwLock;
 use tokio::sync::{oneshot, watch};
@@ -33,6 +33,7 @@ use tokio::time::Instant;
 use super::log_ends::LogEnds;
 use super::pacing::{Append, AppendResult, Follower, replicate};
 use super::peer_set::PeerSet;
+use crate::codec::AppendedRange;
 use crate::election::tie_break::PreVoteTieBreak;
 use crate::heartbeat_timeout::APPEND_MAX;
 use crate::snapshot::SnapshotData;
@@ -358,8 +359,7 @@ impl Follower for ConnectedFollower {
     }
 
     fn send(&self, request: &Append) -> Self::Answer {
-        let previous: Option<LogId> = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        let range = AppendedRange::of(request);
         let (answer, answered) = oneshot::channel();
         let deadline =
             Instant::now() + append_timeout(request.entries.iter().map(codec::payload_bytes).sum());
@@ -370,7 +370,7 @@ impl Follower for ConnectedFollower {
             let frame =
                 answered.await.unwrap_or_else(|_| Err(NetError::Lost("the connection has ended".into())));
             let body = frame.map_err(rpc_error)?.body;
-            Ok(codec::decode_append_answer(body).map_err(bad_answer)?.into_stream_result(previous, last))
+            codec::decode_append_answer(body, range).map_err(bad_answer)
         })
     }
 }
@@ -378,22 +378,18 @@ impl Follower for ConnectedFollower {
 impl RaftNetworkV2<Types> for Network {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-        _: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<Types>> {
+    async fn append_entries(&mut self, request: AppendEntriesRequest<Types>, _: RPCOption) -> AppendResult {
         let body = codec::encode_append(&request);
         let timeout = append_timeout(body.len());
         let body = self.ask(Kind::RaftAppend, body, timeout).await?;
-        codec::decode_append_answer(body).map_err(bad_answer)
+        codec::decode_append_answer(body, AppendedRange::of(&request)).map_err(bad_answer)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
         _: RPCOption,
-    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<Types>>>>>
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, AppendResult>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {

@@ -16,6 +16,14 @@ impl openraft::Instant for HostInstant {
             Instant::now() - Process::current().map_or(Duration::ZERO, |process| process.stood_still()),
         )
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_add(duration).map(HostInstant)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_sub(duration).map(HostInstant)
+    }
 }
 
 impl Add<Duration> for HostInstant {

@@ -30,6 +30,9 @@ const SHOWN_MAX: usize = 300;
 const NOT_NOTICED_YET: [Mutant; 3] =
     [Mutant::DropWithoutVoteFloor, Mutant::ReadWhileSplitting, Mutant::ValuesMovedOutOfTurn];
 
+/// The mutants whose bug can no longer be switched on. Their names stay, because they are public.
+const IMPOSSIBLE: [Mutant; 1] = [Mutant::LeaderRestore];
+
 /// The mutants that have a dedicated test for the scenario that exposes them. The tests are in `leases`,
 /// `clocks`, `catching_up`, `stalls`, `put_back`, `crowded`, `pauses` and `standby`.
 const PLAYED: [Mutant; 21] = [
@@ -93,7 +96,7 @@ fn every_mutant_is_noticed() {
     for mutant in Mutant::ALL {
         let is_wanted = match &wanted {
             Some(wanted) => *wanted == format!("{mutant:?}"),
-            None => !NOT_NOTICED_YET.contains(&mutant) && !PLAYED.contains(&mutant),
+            None => ![&NOT_NOTICED_YET[..], &PLAYED, &IMPOSSIBLE].concat().contains(&mutant),
         };
         if is_wanted {
             let name = format!("{mutant:?}");

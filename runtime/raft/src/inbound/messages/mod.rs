@@ -12,7 +12,7 @@ use openraft::raft::{TransferLeaderError, VoteResponse};
 
 use crate::codec;
 use crate::group::Group;
-use crate::types::{Entry, LogId, Types};
+use crate::types::{Entry, LogId, Types, Vote};
 
 /// The reason why a message gets no reply. The sender notices through its own timeout.
 #[derive(Debug, thiserror::Error)]
@@ -71,9 +71,8 @@ pub async fn answer(
 /// full can still be read.
 async fn append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Bytes, ReceiveError> {
     let mut request = codec::decode_append(body)?;
-    // openraft 0.10.0-alpha.37 checks its leadership before it reads the commit index. A deposed leader can
-    // therefore send a later term's commit, and this node would apply entries that were overwritten. Such a
-    // commit is ignored.
+    // A deposed leader of release 0.2.0 or earlier can send a later term's commit, and this node would apply
+    // entries that were overwritten. Such a commit is ignored.
     let term = request.vote.leader_id.term;
     request.leader_commit = request.leader_commit.filter(|commit| commit.leader_id.term <= term);
     if !accepts.data {
@@ -107,10 +106,11 @@ async fn vote(group: &Group, body: Bytes, was_hibernating: bool) -> Result<Bytes
     // A leader that transfers its leadership has given up its lease, so a vote for its successor need not
     // wait for this node's promise. The request's transfer flag is trusted only in a real vote for the next
     // term.
-    request.leadership_transfer = request.leadership_transfer
-        && !is_pre_vote
-        && is_next_term(group, request.vote.leader_id.term).await?;
-    if !request.leadership_transfer {
+    request.leadership_transfer_from = match request.leadership_transfer_from {
+        Some(_) if !is_pre_vote => vote_before(group, request.vote.leader_id.term).await?,
+        _ => None,
+    };
+    if request.leadership_transfer_from.is_none() {
         group.is_free_to_vote_for(NodeId(request.vote.leader_id.voted_for)).await;
     }
     let answer = if is_pre_vote {
@@ -127,15 +127,15 @@ async fn vote(group: &Group, body: Bytes, was_hibernating: bool) -> Result<Bytes
     Ok(codec::encode_vote_answer(&answer.map_err(stopped)?))
 }
 
-/// Returns whether `term` directly follows this node's term. A leadership transfer starts the term directly
-/// after the old leader's, and ends only that leader's lease. openraft 0.10.0-alpha.37 lets a transfer's vote
-/// request override the lease of any leader, so the caller must check the term.
+/// Returns this node's vote if `term` directly follows its term. A leadership transfer starts the term
+/// directly after the old leader's, and ends only that leader's lease. A term has only one leader, so this is
+/// the vote of the leader that has handed over, if this node follows a leader at all.
 ///
 /// This asks the Raft task, because its metrics can lag and a valid transfer would then be refused. If the
-/// term rises before the vote is handled, openraft refuses the request or has no lease to override.
-async fn is_next_term(group: &Group, term: u64) -> Result<bool, ReceiveError> {
-    let current = group.raft.with_raft_state(|state| state.vote_ref().leader_id.term).await;
-    Ok(term.checked_sub(1) == Some(current.map_err(stopped)?))
+/// vote changes before the request is handled, openraft applies the new leader's lease.
+async fn vote_before(group: &Group, term: u64) -> Result<Option<Vote>, ReceiveError> {
+    let current = group.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
+    Ok(Some(current).filter(|current| term.checked_sub(1) == Some(current.leader_id.term)))
 }
 
 /// Handles a leadership transfer. A node that is about to stop or is short of disk space refuses, because it

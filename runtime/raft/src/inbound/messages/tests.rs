@@ -9,7 +9,7 @@ use dkc_log::{LogOptions, SharedLog};
 use dkc_net::testing::{Authority, hello_of};
 use dkc_net::{Alpn, NodeRole, Peers};
 use dkc_storage::{Storage, StorageOptions};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use tokio::sync::{oneshot, watch};
 
 use super::*;
@@ -66,10 +66,10 @@ impl Follower {
         let entry =
             |(index, term): (u64, &u64)| Entry { log_id: log_id(*term, index), payload: Payload::Blank };
         let entries = (0..).zip(terms).map(entry).collect();
-        let body =
-            codec::encode_append(&AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit });
-        let reply = answer(&self.group, Kind::RaftAppend, body, ACCEPTS_ALL).await.unwrap();
-        assert!(matches!(codec::decode_append_answer(reply), Ok(AppendEntriesResponse::Success)));
+        let request = AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit };
+        let reply = answer(&self.group, Kind::RaftAppend, codec::encode_append(&request), ACCEPTS_ALL).await;
+        let answer = codec::decode_append_answer(reply.unwrap(), codec::AppendedRange::of(&request));
+        assert!(matches!(answer, Ok(Ok(_))));
     }
 
     pub async fn committed(&self) -> Option<LogId> {
@@ -89,7 +89,9 @@ impl Follower {
     }
 
     async fn grants(&self, term: u64, leadership_transfer: bool) -> bool {
-        let request = VoteRequest { vote: Vote::new(term, 2), last_log_id: None, leadership_transfer };
+        let vote = Vote::new(term, 2);
+        let leadership_transfer_from = leadership_transfer.then_some(vote);
+        let request = VoteRequest { vote, last_log_id: None, leadership_transfer_from };
         let body = codec::encode_vote_request(&request, false);
         let reply = answer(&self.group, Kind::RaftVote, body, ACCEPTS_ALL).await.unwrap();
         codec::decode_vote_answer(reply).unwrap().vote_granted
