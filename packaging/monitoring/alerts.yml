@@ -100,6 +100,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write its log"
           description: "It acknowledges nothing; most likely its disk is full. See: dkc status cluster"
+      - alert: DkcFrequentElections
+        expr: dkc_recent_elections >= 3
+        labels:
+          severity: warning
+        annotations:
+          summary: "a group on {{ $labels.instance }} keeps replacing leaders that are still running"
+          description: "Requests wait during each election. A server may be short of processor time. See: dkc status"
       - alert: DkcReplicaStopped
         expr: dkc_replicas_stopped > 0
         for: 15s

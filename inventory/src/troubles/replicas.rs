@@ -1,14 +1,27 @@
-//! Detects tablets and replicas that have stopped at a log entry or cannot be read, and replicas whose data
-//! differs.
+//! Detects tablets and replicas that have stopped at a log entry or cannot be read, replicas whose data
+//! differs, and frequent elections.
 
 use dkc_base::ids::MemberNo;
+use dkc_cluster::control::RECENT_ELECTIONS_S;
 
 use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::replicas::{TabletReplicas, listed};
 
 pub(super) fn replicas(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let tablets = look.ring.iter().flat_map(TabletReplicas::with_problems);
-    tablets.flat_map(|replicas| of_tablet(look, &replicas)).collect()
+    tablets.flat_map(|replicas| of_tablet(look, &replicas)).chain(elections(look)).collect()
+}
+
+fn elections(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+    let statuses = look.ring.as_ref()?.statuses.iter();
+    let count = statuses.filter_map(|status| status.replica_problems.frequent_elections).max()?;
+    let what = format!(
+        "keeps electing leaders: {count} elections in one group within {RECENT_ELECTIONS_S} s, although its \
+         leaders were running"
+    );
+    let advice =
+        "give the servers more processor time, or raise election_timeout_min_ms and election_timeout_max_ms";
+    Some(HealthProblem::new(Severity::Slow, "", what).advise(advice))
 }
 
 fn of_tablet(look: &DiagnosisContext<'_>, replicas: &TabletReplicas) -> Vec<HealthProblem> {

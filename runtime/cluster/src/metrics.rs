@@ -90,6 +90,7 @@ metrics! {
     FEED_BUFFER = "dkc_feed_buffer_bytes", Gauge, "Recent changes that the server keeps for consumers of the change feed, up to feed_buffer_bytes.";
     STANDBY_LAG = "dkc_standby_lag_seconds", Gauge, "Age of the state that this standby cluster shows. Only one of its servers reports it.";
     CERTIFICATE_EXPIRY = "dkc_certificate_expiry_timestamp_seconds", Gauge, "Time at which a certificate expires: that of the node, of a server's issuer, or of the authority. Slaves report it too.";
+    RECENT_ELECTIONS = "dkc_recent_elections", Gauge, "Elections in the last minute that replaced a leader that was still connected, in the group of this server that had the most.";
     COMPARISONS = "dkc_replica_comparisons_total", Counter, "Comparisons of a tablet's replicas that this server has completed as the leader.";
 }
 

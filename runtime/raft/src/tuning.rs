@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dkc_cluster::config::{Parameters, ReadPolicy};
+use dkc_platform::clock::awake::AwakeClock;
 use dkc_services::feed_buffer::FeedBuffer;
 use dkc_services::key_events::Outbox;
 use dkc_services::quotas::Quotas;
@@ -32,6 +33,9 @@ pub struct Tuning {
     pub outbox: Arc<Outbox>,
     /// The recent changes of all tablets, for the change feed.
     pub feed: Arc<FeedBuffer>,
+    /// Measures the silence of other servers. The server makes it tick.
+    #[doc(hidden)]
+    pub awake: Arc<AwakeClock>,
 }
 
 impl Tuning {
@@ -45,6 +49,7 @@ impl Tuning {
             leader_zone: Mutex::default(),
             outbox: Arc::default(),
             feed: Arc::default(),
+            awake: Arc::default(),
         };
         tuning.set(parameters);
         Arc::new(tuning)

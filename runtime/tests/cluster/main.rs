@@ -42,6 +42,7 @@ mod slave;
 mod split;
 #[cfg(not(feature = "simulation"))]
 mod standby;
+mod starvation;
 mod stored_collections;
 mod stranger;
 mod supervision;

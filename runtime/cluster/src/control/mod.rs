@@ -44,7 +44,8 @@ pub use health::{Health, PeerHealth};
 pub use history::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
 pub use latency::{LATENCY_BOUNDS_US, Latency};
 pub use replicas::{
-    Comparison, FailedEntry, ReplicaChecksum, ReplicaProblems, ReplicaRequest, StoppedReplica, UNREADABLE,
+    Comparison, FREQUENT_ELECTIONS, FailedEntry, RECENT_ELECTIONS_S, ReplicaChecksum, ReplicaProblems,
+    ReplicaRequest, StoppedReplica, UNREADABLE,
 };
 
 pub use crate::meta::MetaView;

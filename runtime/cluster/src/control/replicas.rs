@@ -38,12 +38,21 @@ pub struct ReplicaProblems {
     /// The latest comparison of each tablet whose replicas differ.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differences: Vec<Comparison>,
+    /// How often one group has replaced a leader that was still connected, in the last [`RECENT_ELECTIONS_S`].
+    /// It is the highest count of any group, and is set only from [`FREQUENT_ELECTIONS`] on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub frequent_elections: Option<u32>,
 }
+
+/// The time in seconds for which a needless election lengthens the election timeout and is reported.
+pub const RECENT_ELECTIONS_S: u64 = 60;
+/// This many recent needless elections in one group are a problem. A network partition causes one.
+pub const FREQUENT_ELECTIONS: u32 = 3;
 
 impl ReplicaProblems {
     /// True if there are no problems.
     pub fn is_empty(&self) -> bool {
-        self.stopped.is_empty() && self.differences.is_empty()
+        self.stopped.is_empty() && self.differences.is_empty() && self.frequent_elections.is_none()
     }
 }
 

@@ -3,6 +3,8 @@
 //! everywhere, so that a simulation controls them too.
 
 pub mod agreed;
+#[doc(hidden)]
+pub mod awake;
 pub mod grid;
 pub mod standstill;
 

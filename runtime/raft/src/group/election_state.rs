@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::{Group, GroupContext, MetricsReceiver};
 use crate::codec;
+use crate::election::patience::Patience;
 use crate::election::promise::Promise;
 use crate::election::tie_break::PreVoteTieBreak;
 use crate::election::vote_floor::{VoteFloor, later};
@@ -42,6 +43,7 @@ pub struct ElectionState {
     /// if there was no such replica, or this one had already caught up when the group was opened.
     floor: Option<LogId>,
     pub(crate) rivals: Arc<PreVoteTieBreak>,
+    pub(crate) patience: Arc<Patience>,
 }
 
 impl ElectionState {
@@ -55,12 +57,18 @@ impl ElectionState {
     ) -> Result<ElectionState, std::io::Error> {
         let (promise, floor) = restore_vote_limits(context, machine, log, vote_floor).await?;
         let may_elect = floor.is_none() && promise.is_none() && *context.takes_part.borrow();
+        let (own, transport) = (context.node, context.transport.clone());
+        let connected_for =
+            move |node| if node == own { Some(Duration::MAX) } else { transport.link(node)?.connected_for() };
+        let least = Duration::from_millis(context.parameters.election_ms().start);
+        let patience = Patience::new(context.tuning.awake.clone(), least, Box::new(connected_for));
         Ok(ElectionState {
             may_elect: Arc::new(AtomicBool::new(may_elect)),
             takes_part: context.takes_part.clone(),
             promise,
             floor,
             rivals: Arc::default(),
+            patience: Arc::new(patience),
         })
     }
 
@@ -70,6 +78,12 @@ impl ElectionState {
 }
 
 impl Group {
+    /// Returns how often this replica has recently voted to replace a leader that was still connected.
+    #[doc(hidden)]
+    pub fn recent_elections(&self) -> u32 {
+        self.election.patience.recent_elections() as u32
+    }
+
     /// Returns whether the vote floor allows a vote for a candidate with this last log id. Either the
     /// candidate or this replica must have reached the floor.
     pub fn may_vote_for(&self, candidate_last: Option<LogId>) -> bool {

@@ -49,6 +49,7 @@ use tokio::time::Instant;
 
 pub use self::feed_report::FeedReport;
 pub use self::members::Members;
+use crate::election::patience::Patience;
 use crate::election::vote_floor::VoteFloor;
 use crate::group::election_state::ElectionState;
 use crate::group::freshness::Freshness;
@@ -292,7 +293,8 @@ impl Group {
         context: &GroupContext,
         queue: mpsc::Receiver<AdmittedWrite>,
     ) -> Vec<JoinHandle<()>> {
-        let following = follow_role(self.id, self.raft.clone(), self.machine.clone());
+        let following =
+            follow_role(self.id, self.raft.clone(), self.machine.clone(), self.election.patience.clone());
         let mut tasks = vec![dkc_platform::task::spawn(following)];
         tasks.extend(self.spawn_elect_later(context));
         if self.id != GroupId::META {
@@ -415,6 +417,7 @@ async fn start_raft(
     let network = NetworkOfGroup {
         ends: ends.clone(),
         rivals: election.rivals.clone(),
+        patience: election.patience.clone(),
         transport: context.transport.clone(),
         group,
     };
@@ -439,16 +442,14 @@ async fn start_raft(
 ///
 /// The loop watches the server metrics and not the full metrics, which change with every entry. The channel
 /// of the server metrics closes when the Raft task ends, and the full metrics then hold the error.
-async fn follow_role(group: GroupId, raft: Raft, machine: Arc<Machine>) {
+async fn follow_role(group: GroupId, raft: Raft, machine: Arc<Machine>, patience: Arc<Patience>) {
     let mut role = raft.server_metrics();
     let mut led = false;
     while role.changed().await.is_ok() {
         let leads = role.borrow_watched().state == ServerState::Leader;
-        if !std::mem::replace(&mut led, leads)
-            && leads
-            && let Some(tablet) = group.tablet()
-        {
-            dkc_platform::activity::elected(tablet);
+        if !std::mem::replace(&mut led, leads) && leads {
+            patience.hear_leader(machine.node());
+            group.tablet().into_iter().for_each(dkc_platform::activity::elected);
         }
         machine.tracking.changed_all();
     }

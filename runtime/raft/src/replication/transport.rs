@@ -34,6 +34,7 @@ use super::log_ends::LogEnds;
 use super::pacing::{Append, AppendResult, Follower, replicate};
 use super::peer_set::PeerSet;
 use crate::codec::AppendedRange;
+use crate::election::patience::Patience;
 use crate::election::tie_break::PreVoteTieBreak;
 use crate::heartbeat_timeout::APPEND_MAX;
 use crate::snapshot::SnapshotData;
@@ -254,6 +255,7 @@ impl Transport {
 pub struct NetworkOfGroup {
     pub ends: Arc<LogEnds>,
     pub rivals: Arc<PreVoteTieBreak>,
+    pub(crate) patience: Arc<Patience>,
     pub transport: Arc<Transport>,
     pub group: GroupId,
 }
@@ -263,6 +265,7 @@ impl RaftNetworkFactory<Types> for NetworkOfGroup {
     async fn new_client(&mut self, target: u64, _: &openraft::impls::EmptyNode) -> Network {
         Network {
             rivals: self.rivals.clone(),
+            patience: self.patience.clone(),
             ends: self.ends.clone(),
             transport: self.transport.clone(),
             group: self.group,
@@ -276,6 +279,7 @@ impl RaftNetworkFactory<Types> for NetworkOfGroup {
 pub struct Network {
     ends: Arc<LogEnds>,
     rivals: Arc<PreVoteTieBreak>,
+    patience: Arc<Patience>,
     transport: Arc<Transport>,
     group: GroupId,
     target: NodeId,
@@ -413,10 +417,17 @@ impl RaftNetworkV2<Types> for Network {
     }
 
     async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Rpc<VoteResponse<Types>> {
+        if request.leadership_transfer_from.is_none() {
+            self.patience.note_vote(request.vote.leader_id.term);
+        }
         self.ask_vote(request, false).await
     }
 
     async fn pre_vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Rpc<VoteResponse<Types>> {
+        if !self.patience.may_campaign().await {
+            // openraft ignores a refusal that has the lowest vote, and would log an error.
+            return Ok(VoteResponse::new(Vote::new(0, 0), None, false));
+        }
         self.rivals.ask(self.target, &request);
         let answer = self.ask_vote(request, true).await;
         self.rivals.answered(self.target);

@@ -150,25 +150,26 @@ impl Hibernator {
         Hibernator { local, meta, replicas, liveness, leadership, transport, beats: Beats::default() }
     }
 
-    /// Sends beats, and wakes the groups whose leader's beats are missing. Never returns.
+    /// Sends beats, wakes the groups whose leader's beats are missing, and makes the awake clock tick. Never
+    /// returns.
     pub async fn keep_beating(self: Arc<Self>) {
         let heartbeat = Duration::from_millis(self.local.parameters().heartbeat_ms);
         let timeout = self.draw_beat_timeout();
         // This interval fits two beats into the shortest election timeout. With the default parameters it
         // also equals the interval of the disk space check, so one timer wake-up serves both.
         let mut beats = grid::interval(heartbeat * 4 / 3);
-        let mut has_waited = false;
         for count in (0..BEATS_PER_ANSWER).cycle() {
-            let is_late = beats.tick().await.elapsed() > heartbeat;
+            beats.tick().await;
+            self.local.tuning().awake.tick(heartbeat * 2);
             self.beat((count == 0).then_some(heartbeat * BEAT_TIMEOUT_HEARTBEATS));
-            // If this tick is late, this process has stalled, and the beats of other servers may be waiting
-            // unread. Skip the check for missed beats then, but never twice in a row. A false alarm would
-            // wake hundreds of groups, which would stall this server again, and its peers with it.
-            has_waited = is_late && !has_waited;
-            if !has_waited {
-                self.wake_abandoned(timeout);
-            }
+            self.wake_abandoned(timeout);
         }
+    }
+
+    /// Returns the time without this process's pauses, after which the beats of other servers may be waiting
+    /// unread. A false alarm would wake hundreds of groups, which would stall this server again.
+    fn now(&self) -> Instant {
+        self.local.tuning().awake.now()
     }
 
     /// Picks the timeout for missed beats. It is random, like an election timeout, so that the followers of a
@@ -211,7 +212,7 @@ impl Hibernator {
             let process =
                 group.hibernation.hibernating_under().filter(|process| process.leader != self.local.id());
             let is_abandoned =
-                process.is_some_and(|process| self.beats.is_missed(process, Instant::now(), timeout));
+                process.is_some_and(|process| self.beats.is_missed(process, self.now(), timeout));
             if is_abandoned && kept_awake(&group).contains(&self.local.id()) {
                 tracing::info!(group = %group.id, "group woken: heartbeat missed");
                 group.hibernation.wake();
@@ -332,11 +333,11 @@ impl Hibernator {
     /// Answers a beat or a request to hibernate. Returns `None` for other messages.
     pub fn answer(&self, body: &[u8]) -> Option<Bytes> {
         if let Some(mut rest) = body.strip_prefix(BEAT) {
-            self.beats.hear(take_process(&mut rest)?, Instant::now());
+            self.beats.hear(take_process(&mut rest)?, self.now());
             return Some(Bytes::new());
         }
         let ask = HibernateRequest::decode(body.strip_prefix(HIBERNATE)?)?;
-        self.beats.hear(ask.process, Instant::now());
+        self.beats.hear(ask.process, self.now());
         let group = self.replicas.get(ask.group)?;
         let is_agreed =
             !self.leadership.is_stopping() && group.agree_to_hibernate(ask.process, ask.term, ask.last);

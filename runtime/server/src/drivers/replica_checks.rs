@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_cluster::control::{Comparison, ReplicaProblems};
+use dkc_cluster::control::{Comparison, FREQUENT_ELECTIONS, ReplicaProblems};
 use dkc_platform::clock::grid;
 use dkc_raft::{Group, RepairError, ReplicaMessage};
 
@@ -43,7 +43,13 @@ impl ReplicaChecks {
         ReplicaProblems {
             stopped: tablets.iter().filter_map(|group| group.stopped()).collect(),
             differences: tablets.iter().filter_map(|group| group.difference()).collect(),
+            frequent_elections: Some(self.recent_elections()).filter(|count| *count >= FREQUENT_ELECTIONS),
         }
+    }
+
+    /// The highest number of recent needless elections in any group of this server.
+    pub(crate) fn recent_elections(&self) -> u32 {
+        self.replicas.all().iter().map(|group| group.recent_elections()).max().unwrap_or(0)
     }
 
     /// The number of comparisons that this server has completed since it started.

@@ -42,6 +42,7 @@ impl Server {
             (&metrics::GROUPS_HIBERNATING, self.hibernator.hibernating_groups() as u64),
             (&metrics::REPLICAS_STOPPED, stopped.count() as u64),
             (&metrics::REPLICAS_REBUILT, self.replica_checks.rebuilds()),
+            (&metrics::RECENT_ELECTIONS, self.replica_checks.recent_elections().into()),
             (&metrics::TABLETS_DIFFERING, problems.differences.len() as u64),
             (&metrics::COMPARISONS, self.replica_checks.comparisons()),
         ];

@@ -4,6 +4,8 @@
 #[cfg(test)]
 pub(crate) mod tests;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use dkc_base::ids::NodeId;
 use dkc_cluster::wire::Kind;
@@ -57,6 +59,9 @@ pub async fn answer(
     accepts: AcceptPolicy,
 ) -> Result<Bytes, ReceiveError> {
     let was_hibernating = group.hibernation.hibernating_under().is_some();
+    if was_hibernating {
+        group.election.patience.hold(Duration::from_millis(group.raft.config().heartbeat_interval));
+    }
     group.hibernation.wake();
     match kind {
         Kind::RaftAppend => append(group, body, accepts).await,
@@ -75,6 +80,9 @@ async fn append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Byt
     // entries that were overwritten. Such a commit is ignored.
     let term = request.vote.leader_id.term;
     request.leader_commit = request.leader_commit.filter(|commit| commit.leader_id.term <= term);
+    if term >= group.progress().term {
+        group.election.patience.hear_leader(NodeId(request.vote.leader_id.voted_for));
+    }
     if !accepts.data {
         // Entries up to `last_index` are still accepted. To find the end of this node's log, a new leader
         // first sends entries that this node may already have.
@@ -114,7 +122,7 @@ async fn vote(group: &Group, body: Bytes, was_hibernating: bool) -> Result<Bytes
         group.is_free_to_vote_for(NodeId(request.vote.leader_id.voted_for)).await;
     }
     let answer = if is_pre_vote {
-        let is_withheld = group.election.rivals.withhold(&request);
+        let is_withheld = !group.election.patience.has_run_out() || group.election.rivals.withhold(&request);
         group
             .raft
             .pre_vote(request)
@@ -122,7 +130,12 @@ async fn vote(group: &Group, body: Bytes, was_hibernating: bool) -> Result<Bytes
             .map(|answer| VoteResponse { vote_granted: answer.vote_granted && !is_withheld, ..answer })
     } else {
         let _ending = group.held_lease.end();
-        group.raft.vote(request).await
+        let (term, is_transfer) = (request.vote.leader_id.term, request.leadership_transfer_from.is_some());
+        let answer = group.raft.vote(request).await;
+        if !is_transfer && answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
+            group.election.patience.note_vote(term);
+        }
+        answer
     };
     Ok(codec::encode_vote_answer(&answer.map_err(stopped)?))
 }
