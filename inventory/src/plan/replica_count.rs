@@ -22,7 +22,7 @@ use crate::model::{Inventory, NodeName, node_dir};
 use crate::observed::ObservedState;
 use crate::ring_facts::{RingFacts, amount, replica_change_words};
 
-/// The failures that the meta group survives with its three voters, whatever the number of replicas.
+/// The failures that the meta group survives in every release. Up to 0.2.0 it always had three voters.
 const META_TOLERATES: u32 = 1;
 
 /// Plans `apply config`: the steps of [`apply`], and then each cluster's change of the number of replicas.

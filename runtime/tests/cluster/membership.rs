@@ -136,3 +136,27 @@ fn one_server_grows_to_three_and_five_and_shrinks_to_three_while_others_write() 
     let reply = lab.servers[2].set("after", "all");
     assert!(matches!(reply, ControlReply::Data(Reply::Stored { .. })), "{reply:?}");
 }
+
+#[test]
+fn the_meta_voters_spread_over_zones_and_follow_the_number_of_replicas() {
+    let mut lab = Lab::new(5, 2, |_| ());
+    for server in &lab.servers {
+        server.rewrite(|config| {
+            for (entry, zone) in config.servers.iter_mut().zip(["a", "a", "a", "b", "c"]) {
+                entry.zone = Some(zone.into());
+            }
+        });
+    }
+    lab.start_all();
+    lab.found();
+    let voters = |lab: &Lab| lab.servers[0].status().meta_voters.iter().map(|it| it.0).collect::<Vec<_>>();
+    wait_for("a voter in each zone", || matches!(voters(&lab)[..], [_, 4, 5]));
+
+    let five = MemberChange::SetReplicas { replicas: 5 };
+    wait_for("the change is accepted", || lab.servers[0].change(five.clone()) == ControlReply::Ok);
+    wait_for("five voters", || voters(&lab).len() == 5);
+    lab.servers[3].kill();
+    lab.servers[4].kill();
+    let leader = || lab.servers[0].status().meta_leader.filter(|leader| leader.0 <= 3);
+    wait_for("the meta group has a leader without two servers", || leader().is_some());
+}

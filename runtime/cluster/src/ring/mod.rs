@@ -14,6 +14,7 @@ mod change;
 mod difference;
 mod invariants;
 mod load;
+mod meta_voters;
 mod place;
 #[cfg(test)]
 mod place_tests;
@@ -23,7 +24,8 @@ mod slot;
 pub use change::{members_after, placement_after, tablets_wanted};
 pub use difference::RingDifference;
 pub use load::{ClusterLoad, TabletLoad, is_worth_a_split};
-pub use place::{Assignment, PlaceNode, TabletAssignment, next_voters_of_meta, place, voters_of_meta};
+pub use meta_voters::{next_voters_of_meta, spread_voters_of_meta, voters_of_meta};
+pub use place::{Assignment, PlaceNode, TabletAssignment, place};
 pub use slot::{
     UPSTREAM_MARK, companion, founding_slots, routing_part, slot_of, tablet_range, tablet_ranges,
 };

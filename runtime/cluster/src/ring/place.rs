@@ -21,10 +21,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Node, RingMap};
 
-/// The wanted number of voters in the meta group. More voters would slow its commits, and would let it
-/// survive more failures than the tablets do.
-const META_VOTERS: usize = 3;
-
 /// The properties of a node that affect placement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlaceNode {
@@ -99,28 +95,6 @@ pub fn place(nodes: &[PlaceNode], tablets: u16, replicas: u32, previous: Option<
     placement.fill();
     placement.balance();
     placement.finish(previous)
-}
-
-/// Chooses the initial voters of the meta group. It prefers distinct hosts, and then the lowest node ids.
-pub fn voters_of_meta<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<NodeId> {
-    next_voters_of_meta(nodes, &BTreeSet::new())
-}
-
-/// Chooses the voters of the meta group like [`voters_of_meta`], but prefers the `present` voters to lower
-/// node ids.
-pub fn next_voters_of_meta<'a>(
-    nodes: impl IntoIterator<Item = &'a Node>,
-    present: &BTreeSet<NodeId>,
-) -> Vec<NodeId> {
-    let mut sorted: Vec<&Node> = nodes.into_iter().collect();
-    sorted.sort_by_key(|node| (!present.contains(&node.node_id), node.node_id));
-    let mut hosts = BTreeSet::new();
-    let (first, again): (Vec<&Node>, Vec<&Node>) =
-        sorted.into_iter().partition(|node| hosts.insert(&node.address.host));
-    let by_host = first.into_iter().chain(again);
-    let mut voters: Vec<NodeId> = by_host.map(|node| node.node_id).take(META_VOTERS).collect();
-    voters.sort();
-    voters
 }
 
 /// The working state of [`place`]. It uses indexes instead of ids: a `node` is an index into `nodes`, which

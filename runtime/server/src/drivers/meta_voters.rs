@@ -1,11 +1,11 @@
-//! Maintains the members of the meta group. Its leader adds every server of the ring map as a learner, makes
-//! up to three servers that are in service voters, and removes the servers that have left the ring map.
+//! Maintains the members of the meta group. Its leader adds every server of the ring map as a learner, chooses
+//! the voters among the servers that are in service, and removes the servers that have left the ring map.
 
 use std::collections::BTreeSet;
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::meta::MetaState;
-use dkc_cluster::ring::{MemberAction, Node, RingMap, ServiceState, next_voters_of_meta};
+use dkc_cluster::ring::{MemberAction, Node, RingMap, ServiceState, spread_voters_of_meta};
 use dkc_raft::GroupError;
 
 use crate::state::leadership::Leadership;
@@ -30,12 +30,16 @@ pub async fn keep_meta_members(meta: &MetaGroup, leadership: &Leadership, state:
         }
         return;
     }
-    if let Err(error) = try_keep_meta_members(meta, ring).await {
+    if let Err(error) = try_keep_meta_members(meta, leadership, ring).await {
         tracing::debug!(%error, "meta group membership not changed; will retry");
     }
 }
 
-async fn try_keep_meta_members(meta: &MetaGroup, ring: &RingMap) -> Result<(), GroupError> {
+async fn try_keep_meta_members(
+    meta: &MetaGroup,
+    leadership: &Leadership,
+    ring: &RingMap,
+) -> Result<(), GroupError> {
     let group = meta.group();
     let members = group.membership();
     let is_registered = |node: &NodeId| ring.node(*node).is_some();
@@ -46,9 +50,12 @@ async fn try_keep_meta_members(meta: &MetaGroup, ring: &RingMap) -> Result<(), G
         tracing::info!(nodes = ?new, "meta group learners added");
         return Ok(());
     }
-    let wanted = next_voters_of_meta(ring.nodes.iter().filter(|node| may_vote(node)), &members.voters);
-    let is_changed = members.is_joint || members.voters != wanted.iter().copied().collect();
-    if is_changed && !wanted.is_empty() && can_begin_to_vote(meta, &wanted, &members.voters) {
+    let near = group.caught_up(LAG_MAX_ENTRIES);
+    let is_ready = |node: &NodeId| *node == meta.node() || (near.contains(node) && leadership.is_up(*node));
+    let ready = members.nodes.iter().copied().filter(is_ready).collect();
+    if let Some(wanted) = wanted_voters(ring, &members.voters, &ready)
+        && (members.is_joint || members.voters != wanted.iter().copied().collect())
+    {
         group.change_voters(&wanted, &members).await?;
         tracing::info!(voters = ?wanted, "meta group voters changed");
         return Ok(());
@@ -62,9 +69,21 @@ async fn try_keep_meta_members(meta: &MetaGroup, ring: &RingMap) -> Result<(), G
     Ok(())
 }
 
-fn can_begin_to_vote(meta: &MetaGroup, wanted: &[NodeId], present: &BTreeSet<NodeId>) -> bool {
-    let near = meta.group().caught_up(LAG_MAX_ENTRIES);
-    wanted.iter().all(|node| present.contains(node) || *node == meta.node() || near.contains(node))
+/// Returns the voters that the group should have now, or `None` if a change must wait for a server. A server
+/// becomes a voter only if it is `ready`, which means that it is up and has caught up.
+fn wanted_voters(
+    ring: &RingMap,
+    present: &BTreeSet<NodeId>,
+    ready: &BTreeSet<NodeId>,
+) -> Option<Vec<NodeId>> {
+    let eligible: Vec<&Node> = ring.nodes.iter().filter(|node| may_vote(node)).collect();
+    let is_available = |node: &&Node| present.contains(&node.node_id) || ready.contains(&node.node_id);
+    let available: Vec<&Node> = eligible.iter().copied().filter(is_available).collect();
+    let wanted = spread_voters_of_meta(&available, ring.replicas, present, ready);
+    // The group does not shrink only because the successor of a voter is not ready yet.
+    let ideal = spread_voters_of_meta(&eligible, ring.replicas, present, ready).len();
+    let has_quorum = wanted.iter().filter(|node| ready.contains(node)).count() > wanted.len() / 2;
+    (has_quorum && wanted.len() >= ideal.min(present.len())).then_some(wanted)
 }
 
 /// Returns whether the server may be a voter of the meta group. A server that is still joining may not. A

@@ -106,6 +106,11 @@ impl Leadership {
         !self.is_stopping() && !self.disk.is_full()
     }
 
+    /// Returns whether `node` is up. A quiet group cannot tell that from the node's log.
+    pub(crate) fn is_up(&self, node: NodeId) -> bool {
+        self.liveness.is_up(node)
+    }
+
     /// Keeps transferring leadership to the preferred leaders. Never returns.
     pub async fn keep_balanced(self: Arc<Self>) {
         let mut skip = std::collections::BTreeMap::new();
