@@ -17,6 +17,7 @@ use dkc_inventory::render;
 use dkc_inventory::ring_facts::leaderless;
 
 use super::super::journal::JournalError;
+use super::feed_wait::wait_for_consumers;
 use super::servers::ANSWER_LIMIT;
 use super::service;
 use crate::authority::AuthorityError;
@@ -585,12 +586,17 @@ impl HostStep<'_> {
         }
     }
 
-    /// Asks the daemon to transfer its leaderships before the next step stops it. It succeeds if the daemon
-    /// is down or hangs, because the other servers have then already elected new leaders.
+    /// Asks the daemon to transfer its leaderships before the next step stops it, and waits for the
+    /// consumers of the change feed. It succeeds if the daemon is down or hangs, because the other servers
+    /// have then already elected new leaders.
     async fn prepare_stop(&self, dir: &str) -> Result<(), StepError> {
         let Ok(mut control) = self.host.control(dir).await else { return Ok(()) };
         match control.ask(&ControlRequest::PrepareStop, PREPARE_LIMIT).await {
-            Ok(reply) => accepted(reply),
+            Ok(reply) => {
+                accepted(reply)?;
+                wait_for_consumers(&mut control).await;
+                Ok(())
+            }
             Err(WorldError::NoDaemon { .. }) if self.status(dir).await.is_none() => Ok(()),
             Err(error) => Err(error.into()),
         }

@@ -13,6 +13,7 @@ mod backup;
 mod canary;
 mod certificates;
 mod cluster;
+mod feed_wait;
 mod host;
 mod live_restore;
 mod lock_heartbeat;
