@@ -126,6 +126,7 @@ impl ServerProcess {
             tasks.shutdown().await;
             dkc_node::logging::end_of_groups(&server.local().parameters().log_level);
             server.close().await.map_err(DiskError::from)?;
+            server.save_feed();
             if let Err(error) = std::fs::remove_file(socket) {
                 tracing::warn!(%error, "control socket not removed");
             }

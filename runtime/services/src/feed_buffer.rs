@@ -9,6 +9,8 @@
 //! *Invariant:* the changes of all replicas together take at most `feed_buffer_bytes`. The oldest are dropped
 //! first, and a write never waits for a consumer.
 
+mod recording;
+
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -20,6 +22,8 @@ use dkc_tablet::{Captured, CapturedChanges};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+#[doc(hidden)]
+pub use self::recording::Recording;
 use crate::feed_gate::FeedGate;
 
 /// A server stops recording changes once no consumer has asked for a marker for this long.
@@ -118,6 +122,8 @@ pub struct ReplicaPosition {
 /// The recorded changes of one replica.
 pub struct ReplicaFeed {
     pub buffer: Arc<FeedBuffer>,
+    /// The reference by which the buffer's queue names this replica.
+    this: Weak<ReplicaFeed>,
     state: Mutex<State>,
 }
 
@@ -164,7 +170,7 @@ impl ReplicaFeed {
             complete_after: applied.index,
             entries: VecDeque::new(),
         };
-        Arc::new(ReplicaFeed { buffer, state: Mutex::new(state) })
+        Arc::new_cyclic(|this| ReplicaFeed { buffer, this: this.clone(), state: Mutex::new(state) })
     }
 
     /// Waits while a marker is being taken (see [`FeedGate`]), and then records that the entry at `index` may
@@ -249,6 +255,7 @@ impl ReplicaFeed {
 
 #[cfg(test)]
 mod tests {
+    use dkc_base::ids::TabletId;
     use dkc_kv::change::Change;
     use dkc_tablet::CapturedWriter;
 
@@ -295,6 +302,37 @@ mod tests {
         let first = replica.page((1, 0), 1).unwrap();
         let second = replica.page(first.next.unwrap(), 1).unwrap();
         assert_eq!((first.changes.len(), second.changes.len(), second.next), (2, 1, None));
+    }
+
+    #[test]
+    fn a_reopened_replica_takes_the_saved_changes_that_reach_its_own_record() {
+        let [first, second] = replicas(u64::MAX);
+        for index in 1..=3 {
+            first.advance(at(index), rows(&[&index.to_string()], 1));
+            second.advance(at(index), rows(&[&index.to_string()], 1));
+        }
+        let entry_bytes = first.buffer.bytes() / 6;
+        let both = [(TabletId(0), &*first), (TabletId(1), &*second)].into();
+        let recording = first.buffer.export(&both, u64::MAX);
+        // Both replicas open at this index, and apply the next entry before they get the saved changes.
+        let reopened = |index: u64, entries_max: u64| {
+            let buffer = Arc::<FeedBuffer>::default();
+            buffer.set_limit(entries_max * entry_bytes);
+            buffer.resume(first.buffer.requests());
+            assert!(buffer.is_recording());
+            let pair = [(); 2].map(|()| ReplicaFeed::new(buffer.clone(), at(index)));
+            pair.iter().for_each(|replica| replica.advance(at(index + 1), rows(&["n"], 1)));
+            buffer.import(&[(TabletId(0), &*pair[0]), (TabletId(1), &*pair[1])].into(), recording.clone());
+            pair
+        };
+        assert_eq!(indexes(&reopened(3, 100)[0], 1, 4), Ok(vec![1, 2, 3, 4]));
+        assert_eq!(indexes(&reopened(2, 100)[0], 1, 3), Ok(vec![1, 2, 3]), "entry 3 was applied again");
+        assert_eq!(indexes(&reopened(4, 100)[0], 4, 5), Err(Missing::Lost), "nobody recorded entry 4");
+        for replica in reopened(3, 4) {
+            assert_eq!(indexes(&replica, 3, 4), Ok(vec![3, 4]), "a small buffer keeps the newest changes");
+            assert_eq!(indexes(&replica, 2, 4), Err(Missing::Lost));
+        }
+        assert_eq!(first.buffer.export(&both, 2 * entry_bytes).ranges[&TabletId(1)], (2, 3));
     }
 
     #[tokio::test(start_paused = true)]

@@ -8,6 +8,7 @@ mod certificates;
 mod conditions;
 mod consistent_snapshot;
 mod enrolment;
+mod feed;
 // The simulated disk has no format.
 #[cfg(not(feature = "simulation"))]
 mod formats;

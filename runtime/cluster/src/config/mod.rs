@@ -220,6 +220,9 @@ pub mod layout {
     /// The file with the continuous backups that follow the cluster. Only the status and the metrics use it,
     /// so it is safe to delete.
     pub const CONSUMERS: &str = "data/consumers.json";
+    /// The file in which a stopped server keeps its recent changes for the change feed. The next start
+    /// deletes it. Deleting it earlier loses no data, but consumers may get a gap.
+    pub const SAVED_FEED: &str = "data/saved-feed";
     /// The file that marks a node as removed from the cluster. It names the server that reported the removal.
     /// The daemon does not start while the file exists.
     pub const REMOVED: &str = "REMOVED";

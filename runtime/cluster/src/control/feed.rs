@@ -1,16 +1,56 @@
 //! Carries the requests and replies of the change feed through a control socket.
+//!
+//! A [`FeedHistoryId`] may follow the packed request or reply. Release 0.2.0 ignores these trailing bytes.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use dkc_kv::codec::{pack, unpack};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::{Blob, ControlReply, ControlRequest};
 use crate::feed::{FeedReply, FeedRequest};
+
+/// Names the history to which a position in the change feed belongs. A cluster that was created again repeats
+/// the positions of its predecessor, but does not know its ids.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedHistoryId(pub u64);
+
+impl FeedHistoryId {
+    /// Returns the id as 16 hexadecimal digits.
+    pub fn to_word(self) -> String {
+        hex::encode(self.0.to_be_bytes())
+    }
+
+    /// Parses the result of [`FeedHistoryId::to_word`].
+    pub fn of_word(word: &str) -> Option<FeedHistoryId> {
+        Some(FeedHistoryId(u64::from_be_bytes(hex::decode(word).ok()?.try_into().ok()?)))
+    }
+}
+
+/// Unpacks a message and the id that may follow it.
+fn unpack_with_history<T: DeserializeOwned>(packed: &Blob) -> Option<(T, Option<FeedHistoryId>)> {
+    let bytes = packed.to_bytes().ok()?;
+    let (message, rest) = postcard::take_from_bytes::<T>(&bytes).ok()?;
+    Some((message, unpack(rest, "history").ok()))
+}
 
 impl FeedRequest {
     /// Wraps the request for a control socket.
     pub fn to_control(&self) -> ControlRequest {
         ControlRequest::Feed { request: Blob::compact(&pack(self)) }
+    }
+
+    /// Like [`FeedRequest::to_control`], but a cluster that lacks this history replies [`FeedReply::Gap`].
+    #[doc(hidden)]
+    pub fn to_control_with_history(&self, history: FeedHistoryId) -> ControlRequest {
+        ControlRequest::Feed { request: Blob::compact(&pack(&(self, history))) }
+    }
+
+    /// Unwraps a request and the history that it requires. Returns `None` for a request of a later release.
+    #[doc(hidden)]
+    pub fn of_control_with_history(request: &Blob) -> Option<(FeedRequest, Option<FeedHistoryId>)> {
+        unpack_with_history(request)
     }
 }
 
@@ -21,18 +61,53 @@ impl FeedReply {
         ControlReply::Feed(Blob::Base64(STANDARD.encode(pack(self))))
     }
 
+    /// Like [`FeedReply::to_control`], and names the history to which a marker belongs.
+    #[doc(hidden)]
+    pub fn to_control_with_history(&self, history: FeedHistoryId) -> ControlReply {
+        ControlReply::Feed(Blob::Base64(STANDARD.encode(pack(&(self, history)))))
+    }
+
     /// Unwraps a reply from a control socket.
     pub fn of_control(reply: ControlReply) -> FeedReply {
-        let unpacked = match reply {
-            ControlReply::Feed(packed) => {
-                packed.to_bytes().ok().and_then(|bytes| unpack(&bytes, "reply").ok())
-            }
+        FeedReply::of_control_with_history(reply).0
+    }
+
+    /// Unwraps a reply, and the history if the server has named one.
+    #[doc(hidden)]
+    pub fn of_control_with_history(reply: ControlReply) -> (FeedReply, Option<FeedHistoryId>) {
+        let unreadable = || FeedReply::Refused("the server's reply is unreadable".into());
+        let failure = match reply {
+            ControlReply::Feed(packed) => match unpack_with_history(&packed) {
+                Some(unpacked) => return unpacked,
+                None => unreadable(),
+            },
             ControlReply::Error { message, .. } if message.contains("unknown variant") => {
-                Some(FeedReply::Refused("a server runs a release without the change feed; upgrade it".into()))
+                FeedReply::Refused("a server runs a release without the change feed; upgrade it".into())
             }
-            ControlReply::Error { message, .. } => Some(FeedReply::Unavailable(message)),
-            _ => None,
+            ControlReply::Error { message, .. } => FeedReply::Unavailable(message),
+            _ => unreadable(),
         };
-        unpacked.unwrap_or_else(|| FeedReply::Refused("the server's reply is unreadable".into()))
+        (failure, None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_history_follows_a_message_without_changing_it() {
+        let (request, id) = (FeedRequest::Mark(None), FeedHistoryId(300));
+        for (sent, history) in [(request.to_control(), None), (request.to_control_with_history(id), Some(id))]
+        {
+            let ControlRequest::Feed { request: packed } = sent else { panic!("{sent:?}") };
+            assert_eq!(FeedRequest::of_control_with_history(&packed), Some((request.clone(), history)));
+            let as_released = unpack::<FeedRequest>(&packed.to_bytes().unwrap(), "request");
+            assert_eq!(as_released, Ok(request.clone()));
+        }
+        let reply = FeedReply::Gap;
+        for (sent, history) in [(reply.to_control(), None), (reply.to_control_with_history(id), Some(id))] {
+            assert_eq!(FeedReply::of_control_with_history(sent), (FeedReply::Gap, history));
+        }
     }
 }

@@ -40,6 +40,8 @@ pub use activity::{ACTIVITY_ROWS_MAX, Activity, BigKey, BusyClient, HotKey, Slow
 pub use blob::BadBase64;
 pub use data::DataRequest;
 pub use exported::{ExportedContent, ExportedRecord, is_inside_collection};
+#[doc(hidden)]
+pub use feed::FeedHistoryId;
 pub use health::{Health, PeerHealth};
 pub use history::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
 pub use latency::{LATENCY_BOUNDS_US, Latency};

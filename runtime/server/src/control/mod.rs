@@ -11,9 +11,9 @@ mod snapshot;
 use std::sync::Arc;
 
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest};
+use dkc_cluster::feed::FeedRequest;
 use dkc_cluster::member::{ControlWord, status_text};
 use dkc_cluster::meta::MemberChange;
-use dkc_kv::codec::unpack;
 use dkc_node::config;
 use dkc_node::control::{Handler, reloaded};
 use dkc_router::Router;
@@ -130,10 +130,22 @@ impl ServerControl {
     }
 
     async fn feed(&self, request: &Blob) -> ControlReply {
-        match request.to_bytes().ok().and_then(|request| unpack(&request, "request").ok()) {
-            Some(request) => self.server.standby().serve(request).await.to_control(),
-            None => ControlReply::refusal(dkc_kv::NOT_EVERYWHERE),
+        let Some((request, history)) = FeedRequest::of_control_with_history(request) else {
+            return ControlReply::refusal(dkc_kv::NOT_EVERYWHERE);
+        };
+        let feed = self.server.feed();
+        if let Some(history) = history
+            && let Err(failure) = feed.check_history(history).await
+        {
+            return failure.to_control();
         }
+        let is_mark = matches!(request, FeedRequest::Mark(_));
+        let serving = self.server.standby().serve(request);
+        if !is_mark {
+            return serving.await.to_control();
+        }
+        let (reply, history) = tokio::join!(serving, feed.announce_history());
+        reply.to_control_with_history(history)
     }
 
     async fn word(&self, line: &str) -> ControlReply {

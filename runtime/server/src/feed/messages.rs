@@ -1,6 +1,7 @@
 //! Defines the messages with which one server asks the others for their parts of the change feed.
 
 use dkc_base::ids::{Namespace, NodeId, TabletId};
+use dkc_cluster::control::FeedHistoryId;
 use dkc_cluster::feed::{ChangeCursor, ConsumerReport, CopyRequest, FeedReply};
 use dkc_kv::change::Slots;
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,10 @@ pub enum PeerRequest {
     Changes(ChangeCursor, u64, Option<Namespace>),
     /// Describes, reads or drops the single-tablet snapshot that the server keeps under this number.
     Copy(u64, CopyRequest),
+    /// Tells the server the id that the sender gives to its markers.
+    RememberHistory(FeedHistoryId),
+    /// Asks whether the server remembers this id. The reply is `Done` or `Gap`.
+    FindHistory(FeedHistoryId),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

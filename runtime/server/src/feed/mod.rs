@@ -4,8 +4,10 @@
 mod changes;
 mod consumers;
 mod copies;
+mod histories;
 mod markers;
 mod messages;
+mod saved;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +24,7 @@ use dkc_kv::standby::Mode;
 use dkc_platform::clock::agreed::AgreedClock;
 use dkc_raft::Transport;
 use dkc_services::feed_buffer::FeedBuffer;
+pub use histories::Histories;
 use messages::{PREFIX, PeerReply, PeerRequest};
 
 use crate::consistent_snapshot::ConsistentSnapshots;
@@ -50,6 +53,7 @@ pub struct Feed {
     pub clock: Arc<AgreedClock>,
     pub buffer: Arc<FeedBuffer>,
     pub consumers: Arc<Consumers>,
+    pub histories: Histories,
 }
 
 impl Feed {
@@ -68,11 +72,7 @@ impl Feed {
             FeedRequest::Mark(consumer) => self.mark(consumer).await,
             FeedRequest::Changes(request) => self.changes(request).await,
             FeedRequest::Forget(name) => {
-                let (request, ring) = (PeerRequest::Forget(name), self.ring.map());
-                let nodes = ring.iter().flat_map(|ring| &ring.nodes);
-                let telling: Vec<_> =
-                    nodes.map(|node| self.ask(node.node_id, &request, FORGET_MAX)).collect();
-                futures::future::join_all(telling).await;
+                self.ask_all(&PeerRequest::Forget(name), FORGET_MAX).await;
                 FeedReply::Done
             }
             FeedRequest::SnapshotPosition(id) => FeedReply::Positions(self.cuts.positions(id)),
@@ -80,6 +80,14 @@ impl Feed {
             FeedRequest::Copy(id, request) => self.use_copy(id, request).await,
             _ => FeedReply::Refused("this is not a request for changes".into()),
         }
+    }
+
+    /// Sends a request to all servers at once, including this one.
+    async fn ask_all(&self, request: &PeerRequest, timeout: Duration) -> Vec<Result<PeerReply, AskError>> {
+        let ring = self.ring.map();
+        let nodes = ring.iter().flat_map(|ring| &ring.nodes);
+        let asking: Vec<_> = nodes.map(|node| self.ask(node.node_id, request, timeout)).collect();
+        futures::future::join_all(asking).await
     }
 
     async fn ask(
@@ -138,6 +146,12 @@ impl Feed {
                 return self.local_changes(start, last, namespace).await;
             }
             PeerRequest::Copy(number, request) => self.local_copy(number, request).await,
+            PeerRequest::RememberHistory(id) => {
+                self.histories.remember(id);
+                FeedReply::Done
+            }
+            PeerRequest::FindHistory(id) if self.histories.knows(id) => FeedReply::Done,
+            PeerRequest::FindHistory(_) => FeedReply::Gap,
         })
     }
 

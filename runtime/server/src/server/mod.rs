@@ -40,7 +40,7 @@ use crate::drivers::replica_checks::ReplicaChecks;
 use crate::drivers::serviceout::take_out_the_overdue;
 use crate::drivers::split_driver::SplitDriver;
 use crate::drivers::token_sweep::keep_tokens_swept;
-use crate::feed::{Consumers, Feed};
+use crate::feed::{Consumers, Feed, Histories};
 use crate::lock_holders::LockHeartbeats;
 use crate::measurements::HealthMonitor;
 use crate::node_port;
@@ -118,8 +118,12 @@ impl Server {
         let (server, listener) = Server::open(parts).await?;
         let server = Arc::new(server);
         let follower = Arc::new(server.meta_follower());
+        let recording = server.feed.load(&server.home.directory);
         // Open the groups that are on disk before the first request can arrive.
         follower.open_groups(&server.meta.state()).await;
+        if let Some(recording) = recording {
+            server.feed.restore(recording);
+        }
         tasks.spawn(of_this_node(server.peer_set_keeper().start()));
         server.serve(listener, tasks);
         tasks.spawn(of_this_node(follower.clone().keep_ring_map()));
@@ -181,6 +185,7 @@ impl Server {
             clock,
             buffer: local.tuning().feed.clone(),
             consumers: Arc::new(Consumers::load(directory.join(dkc_cluster::config::layout::CONSUMERS))),
+            histories: Histories::default(),
         });
         let standby =
             Arc::new(Standby::new(local.config().cluster.clone(), feed.clone(), certificates.clone()));
@@ -352,6 +357,17 @@ impl Server {
             tracing::warn!("groups did not stop in time");
         }
         self.disk.close().await
+    }
+
+    /// Saves the recent changes of the change feed for the next process. Call it after [`Server::close`].
+    pub(crate) fn save_feed(&self) {
+        if let Err(error) = self.feed.save(&self.home.directory) {
+            tracing::warn!(%error, "recent changes not saved; the change feed may have a gap");
+        }
+    }
+
+    pub(crate) fn feed(&self) -> &Feed {
+        &self.feed
     }
 
     pub fn local(&self) -> &LocalNode {
