@@ -3,6 +3,7 @@
 
 pub mod create;
 mod follow;
+mod history;
 mod key;
 mod parameters;
 mod parent;

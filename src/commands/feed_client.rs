@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::control::{ControlReply, ControlRequest, FeedHistoryId};
 use dkc_cluster::feed::{
     ChangeCursor, ChangesRequest, ConsumerReport, EntryChanges, FeedPosition, FeedReply, FeedRequest, Marker,
     marker_interval,
@@ -28,8 +28,39 @@ pub struct FeedClient<'s> {
     turn: usize,
 }
 
-/// The changes between two positions, page by page.
-pub struct Pages(Option<ChangesRequest>);
+/// A position in the feed, with the history that it belongs to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Checkpoint {
+    pub position: FeedPosition,
+    /// `None` if the position comes from release 0.2.0. It is then accepted in any history.
+    pub history: Option<FeedHistoryId>,
+}
+
+impl Checkpoint {
+    pub fn to_word(&self) -> String {
+        let history = self.history.map(|id| format!(".{}", id.to_word()));
+        self.position.to_word() + &history.unwrap_or_default()
+    }
+
+    pub fn of_word(word: &str) -> Option<Checkpoint> {
+        let (position, history) = match word.split_once('.') {
+            Some((position, history)) => (position, Some(FeedHistoryId::of_word(history)?)),
+            None => (word, None),
+        };
+        Some(Checkpoint { position: FeedPosition::of_word(position)?, history })
+    }
+}
+
+/// A new marker.
+pub struct Marked {
+    pub marker: Marker,
+    pub history: Option<FeedHistoryId>,
+    /// The time to wait for the next marker.
+    pub interval: Duration,
+}
+
+/// The changes between two positions, page by page, and the history that the cluster must have.
+pub struct Pages(Option<ChangesRequest>, Option<FeedHistoryId>);
 
 pub enum Page {
     /// Changes that come after the first position.
@@ -40,14 +71,14 @@ pub enum Page {
 }
 
 impl Pages {
-    pub fn between(from: &FeedPosition, to: &FeedPosition, namespace: Option<&Namespace>) -> Pages {
+    pub fn between(from: &Checkpoint, to: &Checkpoint, namespace: Option<&Namespace>) -> Pages {
         let request = ChangesRequest {
-            from: from.clone(),
-            to: to.clone(),
+            from: from.position.clone(),
+            to: to.position.clone(),
             cursor: None,
             namespace: namespace.cloned(),
         };
-        Pages((from != to).then_some(request))
+        Pages((from != to).then_some(request), from.history.or(to.history))
     }
 
     fn advance(&mut self, next: Option<ChangeCursor>) {
@@ -64,11 +95,12 @@ impl<'s> FeedClient<'s> {
         FeedClient { session, cluster, client: None, turn: 0 }
     }
 
-    /// Returns a new marker, and the time to wait for the next one.
-    pub async fn mark(&mut self, report: Option<ConsumerReport>) -> Result<(Marker, Duration), CommandError> {
-        match self.ask(&FeedRequest::Mark(report)).await? {
-            FeedReply::Marker(marker, pause_ms) => Ok((marker, marker_interval(pause_ms))),
-            other => Err(self.refused(other)),
+    pub async fn mark(&mut self, report: Option<ConsumerReport>) -> Result<Marked, CommandError> {
+        match self.ask(&FeedRequest::Mark(report), None).await? {
+            (FeedReply::Marker(marker, pause_ms), history) => {
+                Ok(Marked { marker, history, interval: marker_interval(pause_ms) })
+            }
+            (other, _) => Err(self.refused(other)),
         }
     }
 
@@ -78,7 +110,7 @@ impl<'s> FeedClient<'s> {
         if !request.to.is_at_least(&from) {
             return Ok(Page::Gap);
         }
-        match self.ask(&FeedRequest::Changes(request)).await? {
+        match self.ask(&FeedRequest::Changes(request), pages.1).await?.0 {
             FeedReply::Changes(entries, next) => {
                 pages.advance(next);
                 let later = |entry: EntryChanges| EntryChanges {
@@ -95,15 +127,20 @@ impl<'s> FeedClient<'s> {
         }
     }
 
-    async fn ask(&mut self, request: &FeedRequest) -> Result<FeedReply, CommandError> {
-        let (request, session, mut failures) = (request.to_control(), self.session, 0);
+    async fn ask(
+        &mut self,
+        request: &FeedRequest,
+        history: Option<FeedHistoryId>,
+    ) -> Result<(FeedReply, Option<FeedHistoryId>), CommandError> {
+        let request = history.map_or_else(|| request.to_control(), |id| request.to_control_with_history(id));
+        let (session, mut failures) = (self.session, 0);
         loop {
             let reply = tokio::select! {
                 () = session.interrupt.pressed(1) => return Err(CommandError::new(&codes::INTERRUPTED, "interrupted")),
                 reply = self.ask_once(&request) => reply?,
             };
-            let why = match reply.map(FeedReply::of_control) {
-                Ok(FeedReply::Unavailable(why)) | Err(why) => why,
+            let why = match reply.map(FeedReply::of_control_with_history) {
+                Ok((FeedReply::Unavailable(why), _)) | Err(why) => why,
                 Ok(reply) => {
                     if failures >= QUIET_FAILURES {
                         session.ui.say(&format!("{} answers again", self.cluster));
@@ -155,5 +192,26 @@ impl<'s> FeedClient<'s> {
     fn refused(&self, reply: FeedReply) -> CommandError {
         CommandError::new(&codes::DATA_REFUSED, format!("cannot read the changes of {}", self.cluster))
             .cause(reply.into_error())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_may_name_a_history_and_an_equal_position_of_another_history_is_checked() {
+        let words = ["AQAA_38J", "AQAA_38J.0000000000000007", "AQAA_38J.00000000000000f8"];
+        let [released, first, second] = words.map(|word| Checkpoint::of_word(word).unwrap());
+        assert_eq!([&released, &first, &second].map(Checkpoint::to_word), words);
+        assert_eq!((released.history, first.history), (None, Some(FeedHistoryId(7))));
+        assert_eq!(
+            ["AQAA_38J.", "AQAA_38J.07", ".0000000000000007"].map(Checkpoint::of_word),
+            [None, None, None]
+        );
+
+        assert!(Pages::between(&first, &first, None).0.is_none());
+        let pages = Pages::between(&first, &second, None);
+        assert_eq!((pages.0.is_some(), pages.1), (true, first.history));
     }
 }

@@ -106,7 +106,7 @@ fn report_windows(session: &Session, cluster: &ClusterName, runs: &[Run]) -> Res
         .next("make a backup in the same place while backup follow runs"))
 }
 
-/// Deletes all segments in a directory. Other files stay.
+/// Deletes all segments in a directory, and their history file. Other files stay.
 pub fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(), CommandError> {
     let all = list_segments(&*place.open().map_err(archive_error)?).map_err(archive_error)?;
     session
@@ -117,6 +117,7 @@ pub fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(
     }
     session.confirm_word("No moment between the backups can be restored afterwards.", name)?;
     remove_segments(session, place, &all)?;
+    super::history::remove(&*place.open().map_err(archive_error)?).map_err(archive_error)?;
     if let BackupLocation::Directory(path) = place {
         let _ = std::fs::remove_dir(path);
     }

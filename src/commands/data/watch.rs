@@ -1,14 +1,14 @@
 //! `data watch` prints the change feed of a namespace.
 
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::feed::{FeedPosition, Marker};
+use dkc_cluster::feed::Marker;
 use dkc_kv::change::Change;
 use serde_json::json;
 use tokio::time::Instant;
 
 use crate::archive::Selection;
 use crate::archive::continuous::events::event;
-use crate::commands::feed_client::{FeedClient, Page, Pages};
+use crate::commands::feed_client::{Checkpoint, FeedClient, Marked, Page, Pages};
 use crate::error::{CommandError, codes};
 use crate::moment;
 use crate::session::Session;
@@ -25,7 +25,7 @@ use crate::session::Session;
 pub struct Args {
     /// Start after the marker with this position (default: now)
     #[arg(long, value_name = "POSITION", value_parser = parse_position)]
-    from: Option<FeedPosition>,
+    from: Option<Checkpoint>,
     /// Only keys with this prefix; repeatable
     #[arg(long, value_name = "TEXT")]
     prefix: Vec<String>,
@@ -34,8 +34,8 @@ pub struct Args {
     once: bool,
 }
 
-fn parse_position(word: &str) -> Result<FeedPosition, String> {
-    let position = FeedPosition::of_word(word.trim().trim_matches('"'));
+fn parse_position(word: &str) -> Result<Checkpoint, String> {
+    let position = Checkpoint::of_word(word.trim().trim_matches('"'));
     position.ok_or_else(|| "expected the position of a marker that data watch has printed".into())
 }
 
@@ -64,8 +64,9 @@ async fn watch(
     let mut is_first = true;
     while !session.ui.is_output_closed() {
         let began = Instant::now();
-        let (Marker { time_ms, position }, interval) = feed.mark(None).await?;
-        let mut pages = Pages::between(reached.as_ref().unwrap_or(&position), &position, Some(namespace));
+        let Marked { marker: Marker { time_ms, position }, history, interval } = feed.mark(None).await?;
+        let next = Checkpoint { position, history };
+        let mut pages = Pages::between(reached.as_ref().unwrap_or(&next), &next, Some(namespace));
         loop {
             match feed.next_page(&mut pages).await? {
                 Page::Changes(entries) => {
@@ -78,15 +79,15 @@ async fn watch(
                 Page::Gap => return Err(gap(cluster)),
             }
         }
-        if std::mem::take(&mut is_first) || reached.as_ref() != Some(&position) {
+        if std::mem::take(&mut is_first) || reached.as_ref().is_none_or(|it| it.position != next.position) {
             let marker =
-                json!({"event": "marker", "time": moment::text(time_ms), "position": position.to_word()});
+                json!({"event": "marker", "time": moment::text(time_ms), "position": next.to_word()});
             session.ui.data_line(&marker.to_string());
         }
         if args.once {
             break;
         }
-        reached = Some(position);
+        reached = Some(next);
         tokio::time::sleep_until(began + interval).await;
     }
     Ok(())
@@ -94,6 +95,6 @@ async fn watch(
 
 fn gap(cluster: &ClusterName) -> CommandError {
     CommandError::new(&codes::DATA_REFUSED, format!("{cluster} no longer has all changes after the last marker"))
-        .cause("the reader was too slow or away for too long, servers restarted, or the position is from another cluster")
+        .cause("the reader was too slow or away for too long, servers crashed, or the position is from another cluster or from before this one was created again")
         .next("watch again without --from, and read the keys with: data export")
 }

@@ -14,6 +14,7 @@ use crate::applications::{LIMIT, ask, slaves};
 use crate::clients::runs;
 use crate::export::content;
 use crate::here::Here;
+use crate::other_hosts::word_after;
 use crate::support::shared::free_port;
 use crate::support::{wait_for, wait_for_slowly};
 
@@ -182,7 +183,47 @@ fn the_second_before_a_flush_under_load_comes_back_with_every_type() {
 }
 
 #[test]
-fn a_restart_ends_a_window_and_prune_keeps_it_until_told_otherwise() {
+fn consumers_continue_after_a_restart_and_get_a_gap_in_a_recreated_cluster() {
+    let here = Here::running(1);
+    let watch = |from: &str| format!("data watch -n c0 --once --from {from}");
+    let position = || {
+        let marker: Value = serde_json::from_slice(&here.run("data watch -n c0 --once").stdout).unwrap();
+        marker["position"].as_str().unwrap().to_owned()
+    };
+    let follow = || {
+        let follower = Follower::start(&here, "");
+        stored_moment(&here);
+        follower.stop();
+        windows(&here).len()
+    };
+    follow();
+    let start = position();
+    here.ok("data set -n c0 before-restart v");
+    here.ok("restart cluster -n c0 --yes");
+    here.ok("data set -n c0 after-restart v");
+    let events = String::from_utf8(here.run(&watch(&start)).stdout).unwrap();
+    assert!(events.contains("before-restart") && events.contains("after-restart"), "{events}");
+    assert_eq!(follow(), 1);
+
+    let old = position();
+    here.ok("stop cluster -n c0 --yes");
+    let plan = here.ok("destroy cluster -n c0 --dry-run");
+    here.ok(&format!("destroy cluster -n c0 --confirm {}", word_after(&plan, "to confirm: ")));
+    here.deploy();
+    here.ok("start cluster -n c0 --yes");
+    position();
+    // Release 0.2.0 prints no history. Its position is accepted once the new cluster has passed it.
+    let ((as_released, _), mut keys) = (old.split_once('.').unwrap(), 0..);
+    wait_for("the old position", LIMIT, || {
+        here.ok(&format!("data set -n c0 new{} v", keys.next().unwrap()));
+        here.run(&watch(as_released)).status.success().then_some(())
+    });
+    assert!(here.exits(&watch(&old), 1).contains("no longer has all changes"));
+    assert_eq!(follow(), 2);
+}
+
+#[test]
+fn a_crash_ends_a_window_and_prune_keeps_it_until_told_otherwise() {
     let here = Here::running(1);
     let follower = Follower::start(&here, "");
     stored_moment(&here);
@@ -190,7 +231,8 @@ fn a_restart_ends_a_window_and_prune_keeps_it_until_told_otherwise() {
     let first = stored_moment(&here);
     follower.stop();
     here.ok("data set -n c0 k missed");
-    here.ok("restart cluster -n c0 --yes");
+    here.crash("c0-0");
+    here.wait_until_running();
     assert!(here.ok("status cluster -n c0").contains("backup to"), "the stopped follower is still reported");
     let follower = Follower::start(&here, "");
     wait_for_slowly("another window", LIMIT, || (windows(&here).len() == 2).then_some(()));
@@ -220,7 +262,7 @@ fn a_restart_ends_a_window_and_prune_keeps_it_until_told_otherwise() {
     bases.for_each(|base| std::fs::remove_dir_all(base).unwrap());
     assert!(here.ok("backup list").contains("have no base backup"));
     assert!(here.exits("backup verify c0.changes", 4).contains("no moment of c0 can be restored"));
-    std::fs::write(files("c0.changes").next().unwrap(), "x").unwrap();
+    std::fs::write(files("c0.changes").find(|it| !it.ends_with("history.json")).unwrap(), "x").unwrap();
     assert!(here.exits("backup verify c0.changes", 4).contains("c0.changes is damaged in 1 place"));
 
     here.ok("backup delete c0.changes --confirm c0.changes");

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, ClusterName};
-use dkc_cluster::feed::{ConsumerKind, ConsumerReport, Marker};
+use dkc_cluster::control::FeedHistoryId;
+use dkc_cluster::feed::{ConsumerKind, ConsumerReport};
 use tokio::time::Instant;
 
 use super::base::Base;
@@ -14,8 +15,9 @@ use super::upload::Uploads;
 use crate::archive::continuous::{Segment, Step, directory_name};
 use crate::archive::{self, BackupLocation};
 use crate::commands::backup::create::{HowArgs, recipients};
+use crate::commands::backup::history::ChainHistory;
 use crate::commands::backup::{archive_error, windows};
-use crate::commands::feed_client::{FeedClient, Page, Pages};
+use crate::commands::feed_client::{Checkpoint, FeedClient, Marked, Page, Pages};
 use crate::error::{CommandError, codes};
 use crate::moment;
 use crate::session::Session;
@@ -41,6 +43,8 @@ pub struct Stream<'a> {
 struct Progress {
     /// The segment that is being filled.
     open: Segment,
+    /// The history to which the last marker of `open` belongs.
+    history: Option<FeedHistoryId>,
     open_bytes: usize,
     opened_at: Instant,
     uploads: Uploads,
@@ -60,7 +64,7 @@ impl Progress {
             ended.steps.drain(..ended.steps.len().saturating_sub(1));
         }
         if !ended.steps.is_empty() {
-            self.uploads.push(ended, bytes);
+            self.uploads.push(ended, self.history, bytes);
         }
     }
 }
@@ -77,17 +81,22 @@ impl Stream<'_> {
         let backups = archive::list(self.place).map_err(archive_error)?;
         let last = windows::runs(self.place, self.cluster, &backups).map_err(archive_error)?.pop();
         let last = last.filter(|run| run.cluster_id == self.cluster_id && run.window().is_some());
+        let store = self.place.join(&directory_name(self.cluster)).open().map_err(archive_error)?;
+        let stored = ChainHistory::read(&*store).map_err(archive_error)?;
+        // The file names another chain only if the last run has already ended with a gap.
+        let last = last.filter(|run| stored.is_none_or(|stored| stored.chain == run.segments[0].chain));
         let restorable_ms = last.as_ref().map(|run| run.end.time_ms);
-        let (chain, start) = match last {
-            Some(run) => (run.segments[0].chain, run.end),
+        let (chain, start, history) = match last {
+            Some(run) => (run.segments[0].chain, run.end, stored.and_then(|stored| stored.history)),
             None => {
                 base.want();
-                (new_chain(), feed.mark(self.report(None)).await?.0)
+                let Marked { marker, history, .. } = feed.mark(self.report(None)).await?;
+                (new_chain(), marker, history)
             }
         };
-        let store = self.place.join(&directory_name(self.cluster)).open().map_err(archive_error)?;
         let mut progress = Progress {
             open: Segment { chain, cluster_id: self.cluster_id, start, steps: Vec::new() },
+            history,
             open_bytes: 0,
             opened_at: Instant::now(),
             uploads: Uploads::new(Arc::from(store), recipients),
@@ -124,9 +133,9 @@ impl Stream<'_> {
         }
         let mut interval = FULL_PAUSE;
         if progress.uploads.waiting_bytes() < WAITING_BYTES_MAX {
-            let marker;
-            (marker, interval) = feed.mark(self.report(progress.restorable_ms)).await?;
-            self.read_to(feed, marker, progress).await?;
+            let marked = feed.mark(self.report(progress.restorable_ms)).await?;
+            interval = marked.interval;
+            self.read_to(feed, marked, progress).await?;
         }
         // The first segment is stored at once, so that a location that fails is reported early.
         let is_due =
@@ -145,14 +154,15 @@ impl Stream<'_> {
     async fn read_to(
         &self,
         feed: &mut FeedClient<'_>,
-        mut marker: Marker,
+        Marked { mut marker, history, .. }: Marked,
         progress: &mut Progress,
     ) -> Result<(), CommandError> {
         let reached = progress.open.end();
         // The next server may have an earlier clock, but the names of segments need rising times.
         marker.time_ms = marker.time_ms.max(reached.time_ms + 1);
-        let (mut pages, mut entries) =
-            (Pages::between(&reached.position, &marker.position, None), Vec::new());
+        let from = Checkpoint { position: reached.position.clone(), history: progress.history };
+        let to = Checkpoint { position: marker.position.clone(), history };
+        let (mut pages, mut entries) = (Pages::between(&from, &to, None), Vec::new());
         loop {
             match feed.next_page(&mut pages).await? {
                 Page::Changes(more) => entries.extend(more),
@@ -165,6 +175,7 @@ impl Stream<'_> {
                     ));
                     progress.end_segment();
                     (progress.open.chain, progress.open.start) = (new_chain(), marker);
+                    progress.history = history;
                     progress.base.want();
                     return Ok(());
                 }
@@ -173,6 +184,7 @@ impl Stream<'_> {
         let step = Step { marker, entries };
         progress.open_bytes += step.size_bytes();
         progress.open.steps.push(step);
+        progress.history = history;
         Ok(())
     }
 

@@ -4,19 +4,23 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use dkc_cluster::control::FeedHistoryId;
 use dkc_cluster::feed::Marker;
 use tokio::task::JoinHandle;
 
 use crate::archive::ArchiveError;
 use crate::archive::continuous::{Segment, SegmentName};
 use crate::archive::store::Store;
+use crate::commands::backup::history::ChainHistory;
 
 pub struct Uploads {
     store: Arc<dyn Store>,
     /// The public keys for the next attempt.
     pub recipients: Arc<[String]>,
-    /// The segments that are not stored yet, each with its size.
-    waiting: VecDeque<(Arc<Segment>, usize)>,
+    /// The segments that are not stored yet, each with its history and its size.
+    waiting: VecDeque<(Arc<Segment>, ChainHistory, usize)>,
+    /// The history of the last segment that was stored.
+    stored_history: Option<ChainHistory>,
     /// The attempt to store the first of them. It returns the stored name and the marker at its start.
     writing: Option<JoinHandle<Result<(SegmentName, Marker), ArchiveError>>>,
     /// The result of the last successful attempt.
@@ -25,11 +29,19 @@ pub struct Uploads {
 
 impl Uploads {
     pub fn new(store: Arc<dyn Store>, recipients: Vec<String>) -> Uploads {
-        Uploads { store, recipients: recipients.into(), waiting: VecDeque::new(), writing: None, last: None }
+        Uploads {
+            store,
+            recipients: recipients.into(),
+            waiting: VecDeque::new(),
+            stored_history: None,
+            writing: None,
+            last: None,
+        }
     }
 
-    pub fn push(&mut self, segment: Segment, bytes: usize) {
-        self.waiting.push_back((Arc::new(segment), bytes));
+    pub fn push(&mut self, segment: Segment, history: Option<FeedHistoryId>, bytes: usize) {
+        let history = ChainHistory { chain: segment.chain, history };
+        self.waiting.push_back((Arc::new(segment), history, bytes));
         self.start();
     }
 
@@ -38,7 +50,7 @@ impl Uploads {
     }
 
     pub fn waiting_bytes(&self) -> usize {
-        self.waiting.iter().map(|(_, bytes)| bytes).sum()
+        self.waiting.iter().map(|(_, _, bytes)| bytes).sum()
     }
 
     /// Returns the time of the last marker that is stored.
@@ -48,13 +60,17 @@ impl Uploads {
 
     /// Starts an attempt, unless one is running.
     pub fn start(&mut self) {
-        let Some((segment, _)) = self.waiting.front().filter(|_| self.writing.is_none()) else { return };
+        let Some((segment, history, _)) = self.waiting.front().filter(|_| self.writing.is_none()) else {
+            return;
+        };
         let (store, recipients, segment) = (self.store.clone(), self.recipients.clone(), segment.clone());
+        let new_history = Some(*history).filter(|history| self.stored_history != Some(*history));
         // An idle segment replaces an idle one before it, so that an idle cluster does not fill the location.
         let name = segment.name();
         let replaced =
             self.last.clone().filter(|(last, _)| last.is_idle && name.is_idle && last.chain == name.chain);
         self.writing = Some(tokio::task::spawn_blocking(move || {
+            new_history.map_or(Ok(()), |history| history.write(&*store))?;
             let Some((replaced, start)) = replaced else {
                 return segment.write(&*store, &recipients).map(|()| (name, segment.start.clone()));
             };
@@ -72,7 +88,7 @@ impl Uploads {
         let outcome = writing.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         self.writing = None;
         self.last = Some(outcome?);
-        self.waiting.pop_front();
+        self.stored_history = self.waiting.pop_front().map(|(_, history, _)| history);
         self.start();
         Ok(())
     }
