@@ -7,6 +7,7 @@
 
 mod activity;
 mod addresses;
+mod affected;
 mod applications;
 mod apply;
 mod authority;
