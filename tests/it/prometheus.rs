@@ -18,6 +18,7 @@ const ABOUT_THE_MACHINE: &[&str] = &[
     "DkcDiskStuck",
     "DkcDiskFilling",
     "DkcDiskNearlyFull",
+    "DkcFrequentElections",
     "DkcPacketsLost",
     "DkcStateBehind",
 ];
