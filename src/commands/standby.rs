@@ -1,7 +1,8 @@
 //! `standby` creates, shows, promotes and removes a second cluster that follows every change of the first.
 
 use dkc_base::ids::{ClusterName, NodeAddress};
-use dkc_cluster::feed::{ClusterRole, StandbyStatus};
+use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, StandbyStatus};
+use dkc_cluster::promotion::OrderStage;
 use dkc_inventory::edit::{self, RegisterCluster};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
@@ -12,16 +13,20 @@ use uuid::Uuid;
 
 use super::backup::create;
 use super::backup::{DEFAULT_DIRECTORY, time_of};
+use super::feed_client::FeedClient;
 use super::launch;
 use super::partner::observe_pair;
 use super::register::parse_config;
 use crate::arguments::{NamedCluster, NewShape, OnlyCluster};
-use crate::error::{CommandError, codes};
+use crate::error::{CommandError, Exit, codes};
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::store::holder;
 use crate::ui::{Format, Listing};
+
+/// The limit on attempts to cancel a promotion. The next attempt goes to another server if one is silent.
+const CANCEL_ATTEMPTS_MAX: u32 = 5;
 
 /// Keep a second cluster at another site that can take over
 ///
@@ -45,7 +50,9 @@ pub enum Args {
     #[command(
         after_help = "The old primary is fenced, which means that it refuses all requests. Without --force, that happens first, \
                             and no write is lost. With --force, it happens as soon as the old primary is reachable.\n\n\
-                            EXAMPLES\n  standby promote -n c1\n  standby promote -n c1 --force --dry-run"
+                            Without --force, writes pause for at most 5 s. The command fails, and the old primary stays the primary, \
+                            if the standby is too far behind for that. Ctrl-C cancels the promotion.\n\n\
+                            EXAMPLES\n  standby promote -n c1\n  standby promote -n c1 --cancel\n  standby promote -n c1 --force --dry-run"
     )]
     Promote {
         #[command(flatten)]
@@ -53,6 +60,9 @@ pub enum Args {
         /// The primary is lost: promote without it, and lose the writes that have not arrived
         #[arg(long)]
         force: bool,
+        /// Cancel a planned promotion that is still open
+        #[arg(long, conflicts_with = "force")]
+        cancel: bool,
     },
     /// Separate a cluster from its partner; both keep their data and accept writes
     #[command(after_help = "EXAMPLES\n  standby remove -n c1")]
@@ -98,7 +108,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let plan = match args {
         Args::Create(args) => return create(session, args).await,
         Args::Status { of } => return status(session, of.name.as_ref()).await,
-        Args::Promote { of, force } => {
+        Args::Promote { of, cancel: true, .. } => return cancel(session, &of.name).await,
+        Args::Promote { of, force, cancel: false } => {
             // A lost primary would only delay the plan.
             let (inventory, observed) = if force {
                 let hosts = operation::cluster_hosts("standby", &session.inventory()?, &of.name)?;
@@ -119,6 +130,45 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 
 fn role_of(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Option<StandbyStatus> {
     RingFacts::of(inventory, observed, cluster)?.standby().cloned()
+}
+
+/// Cancels an open planned promotion. This has no plan, because the command that is being cancelled may hold
+/// the inventory's lock.
+async fn cancel(session: &mut Session, cluster: &ClusterName) -> Result<(), CommandError> {
+    let hosts = operation::cluster_hosts("standby", &session.inventory()?, cluster)?;
+    let (inventory, observed) = operation::observe(session, hosts).await?;
+    let order = role_of(&inventory, &observed, cluster).and_then(|status| status.order);
+    let is_open = order.is_some_and(|order| order.stage == OrderStage::CatchingUp);
+    session.ui.note_change(is_open);
+    let nothing_to_do = format!("{cluster} has no promotion that can be cancelled");
+    if session.settings.dry_run {
+        session.ui.say(&if is_open {
+            format!("would cancel the promotion of {cluster}")
+        } else {
+            nothing_to_do
+        });
+        let is_pending = session.settings.exit_code && is_open;
+        return if is_pending { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) };
+    }
+    // The request is sent in any case, because a server of release 0.2.0 does not report its order.
+    let request = FeedRequest::Order(0, Order::Cancel).to_control();
+    let (mut client, mut why) = (FeedClient::new(session, cluster), String::new());
+    for _ in 0..CANCEL_ATTEMPTS_MAX {
+        match client.ask_once(&request).await?.map(FeedReply::of_control) {
+            Ok(FeedReply::Done) => {
+                session.ui.say(&if is_open { format!("{cluster} stays the standby") } else { nothing_to_do });
+                return Ok(());
+            }
+            Ok(FeedReply::Unavailable(reason)) | Err(reason) => why = reason,
+            Ok(other) => {
+                why = other.into_error();
+                break;
+            }
+        }
+    }
+    Err(CommandError::new(&codes::DATA_REFUSED, format!("cannot cancel the promotion of {cluster}"))
+        .cause(why)
+        .next(format!("standby status -n {cluster}")))
 }
 
 async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandError> {
@@ -249,6 +299,9 @@ async fn status(session: &mut Session, only: Option<&ClusterName>) -> Result<(),
 }
 
 fn state(status: &StandbyStatus) -> String {
+    if let Some(order) = status.order {
+        return status.trouble.as_ref().map_or_else(|| order.to_string(), |why| format!("{order}: {why}"));
+    }
     match (status.role, &status.trouble, status.copied_percent) {
         (ClusterRole::Primary, ..) if status.must_fence => {
             format!("accepts writes; {} is not fenced yet", status.partner)

@@ -5,6 +5,7 @@
 
 use dkc_base::ids::ClusterName;
 use dkc_cluster::feed::{ClusterRole, StandbyStatus};
+use dkc_cluster::promotion::{PAUSE_MAX, WIRE_VERSION_BOUNDED_PROMOTION};
 
 use super::backup::{one_step, serving};
 use super::header::endpoints;
@@ -200,9 +201,7 @@ pub fn promote_standby(
         plan.confirm = Some(format!("{cluster}@g{}", inventory.generation));
         plan.impact.extend(forced_impact(cluster, status));
     } else {
-        plan.impact.push(format!(
-            "writes pause briefly, none is lost, and {partner} refuses all requests afterwards"
-        ));
+        plan.impact.extend(planned_impact(inventory, observed, cluster, partner));
     }
     plan.impact.push(format!("the slaves of {partner} switch to {cluster} automatically"));
     plan.impact.push(format!("backups and data watch do not switch: set them up for {cluster}"));
@@ -244,6 +243,29 @@ fn check_promotion(
         _ => return Ok(()),
     };
     Err(refuse(what, advice))
+}
+
+/// Describes the pause of a planned promotion. Only servers of release 0.3.0 or later limit it.
+fn planned_impact(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+    partner: &ClusterName,
+) -> [String; 2] {
+    let is_old = |node: &NodeName| {
+        let program = observed.node(node).and_then(|view| view.status.as_ref()?.program.as_ref());
+        node.is_server()
+            && program.is_some_and(|it| it.versions.wire.newest < u32::from(WIRE_VERSION_BOUNDED_PROMOTION))
+    };
+    let old = [cluster, partner].into_iter().flat_map(|name| inventory.nodes_of(name)).find(is_old);
+    let pause = match old {
+        Some(node) => format!("writes pause without a time limit, because {node} runs an earlier release"),
+        None => format!(
+            "writes pause for at most {} s; if {cluster} needs longer, {partner} stays the primary",
+            PAUSE_MAX.as_secs()
+        ),
+    };
+    [pause, format!("no write is lost, and {partner} refuses all requests afterwards")]
 }
 
 /// Describes the writes that a forced promotion loses.

@@ -3,6 +3,7 @@
 use dkc_cluster::feed::{
     ClusterRole, ConsumerKind, ConsumerStatus, LAG_WARNING_MS, PartnerLink, StandbyStatus,
 };
+use dkc_cluster::promotion::OrderStage;
 
 use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::duration::duration;
@@ -39,6 +40,14 @@ fn behind(look: &DiagnosisContext<'_>, consumer: &ConsumerStatus) -> Option<Heal
 fn of_role(look: &DiagnosisContext<'_>, status: &StandbyStatus) -> Option<HealthProblem> {
     let (cluster, partner) = (look.cluster, &status.partner);
     let why = status.trouble.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+    if let Some(order) = status.order.filter(|order| order.stage != OrderStage::ChangingRole) {
+        let advice = match order.stage {
+            OrderStage::CatchingUp => format!("wait, or cancel it: standby promote -n {cluster} --cancel"),
+            _ => format!("standby status -n {cluster}"),
+        };
+        let what = format!("{cluster} is {order}{why}");
+        return Some(HealthProblem::new(Severity::Notice, "", what).advise(advice));
+    }
     let (what, advice) = match (status.role, status.lag_ms) {
         (ClusterRole::Fenced, _) => (
             format!("{cluster} refuses all requests, because {partner} was promoted"),

@@ -62,6 +62,8 @@ pub mod lineage;
 pub mod member;
 pub mod meta;
 pub mod metrics;
+#[doc(hidden)]
+pub mod promotion;
 pub mod ring;
 pub mod salvage;
 pub mod token;

@@ -8,11 +8,12 @@
 use dkc_base::ids::{ClusterId, NodeUuid};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, Pairing, RoleView};
+use dkc_cluster::promotion::OrderStage;
 use dkc_cluster::token::{JoinToken, Secret, TokenId};
 use uuid::Uuid;
 
 use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of};
-use crate::lab::{Lab, Server, wait_for};
+use crate::lab::{Lab, Server, set_at, wait_for};
 use crate::redis_client::Client;
 use crate::rolling_upgrade::start_with_wire;
 use crate::stored_collections::restart;
@@ -70,6 +71,36 @@ fn a_fenced_directory_stays_fenced_and_keeps_its_data() {
 }
 
 #[test]
+fn a_paused_primary_resumes_writes_without_its_standby_and_refuses_the_late_fence() {
+    let mut lab = Lab::founded(1, 2, |_| {});
+    let order = |lab: &Lab, number, order| ask(&lab.servers[0], &FeedRequest::Order(number, order));
+    let mark = |lab: &Lab| ask(&lab.servers[0], &FeedRequest::Mark(None));
+    let state = |lab: &Lab| {
+        let status = lab.servers[0].status().feed.standby?;
+        Some((status.role, status.order.map(|order| order.stage)))
+    };
+    let wait_for_writes = |lab: &Lab| {
+        for key in 0..16 {
+            wait_for("a write", || set_at(&lab.servers[0].socket(), &format!("k{key}"), "v"));
+        }
+    };
+    wait_for("the pairing", || ask(&lab.servers[0], &pair(1)) == FeedReply::Done);
+    assert_eq!(order(&lab, 2, Order::Pause(1)), FeedReply::Done);
+    assert_eq!(state(&lab), Some((ClusterRole::Fenced, Some(OrderStage::Paused))));
+    assert!(matches!(mark(&lab), FeedReply::Unavailable(_)), "a continuous backup keeps trying");
+    restart(&mut lab);
+    wait_for_writes(&lab);
+    assert!(matches!(order(&lab, 3, Order::Fence(1)), FeedReply::Refused(_)));
+    assert!(matches!(order(&lab, 4, Order::Pause(1)), FeedReply::Refused(_)));
+    wait_for_writes(&lab);
+
+    assert_eq!(order(&lab, 5, Order::Pause(2)), FeedReply::Done);
+    assert_eq!(order(&lab, 6, Order::Fence(2)), FeedReply::Done);
+    wait_for("the permanent fence", || state(&lab) == Some((ClusterRole::Fenced, None)));
+    assert!(matches!(mark(&lab), FeedReply::Refused(_)));
+}
+
+#[test]
 fn the_feed_and_a_standby_wait_for_the_last_server_to_be_upgraded() {
     let mut lab = Lab::new(3, 1, |_| {});
     start_with_wire(&mut lab.servers[2], EARLIER_WIRE_VERSION);
@@ -79,6 +110,9 @@ fn the_feed_and_a_standby_wait_for_the_last_server_to_be_upgraded() {
     lab.wait_for_leaders();
     assert_ne!(ask(&lab.servers[0], &pair(1)), FeedReply::Done);
     assert!(lab.servers.iter().all(|server| formats_of(server).state < 9));
+    // After this refusal, a standby fences the primary without a pause.
+    let (pause, refusal) = (FeedRequest::Order(3, Order::Pause(1)), dkc_kv::NOT_EVERYWHERE.to_owned());
+    assert_eq!(ask(&lab.servers[0], &pause), FeedReply::Refused(refusal));
     lab.servers[2].stop();
     lab.servers[2].start();
     lab.servers[2].wait_until_it_answers();

@@ -97,7 +97,7 @@ impl Servers<'_> {
                 self.become_standby(cluster, (primary, primary_endpoints), by).await
             }
             ClusterAction::WaitStandby => self.wait_standby().await,
-            ClusterAction::Promote { is_forced: false } => self.order(Order::Promote).await,
+            ClusterAction::Promote { is_forced: false } => self.promote().await,
             ClusterAction::Promote { is_forced: true } => self.order(Order::ForcePromote).await,
             ClusterAction::Unpair { .. } => self.order(Order::Unpair).await,
             ClusterAction::Canary => self.canary().await,

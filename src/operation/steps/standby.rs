@@ -1,5 +1,5 @@
-//! Executes the steps that pair two clusters and change their roles. The servers do the work, so an
-//! interrupted shell stops only the waiting.
+//! Executes the steps that pair two clusters and change their roles. The servers do the work. An interrupted
+//! shell cancels a planned promotion, and otherwise stops only the waiting.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use dkc_base::ids::ClusterName;
 use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, Pairing, StandbyStatus, link_token_id};
 use dkc_cluster::meta::{NewToken, REUSABLE_TOKEN_TTL_MAX_MS, TOKEN_USES_UNLIMITED};
+use dkc_cluster::promotion::HEARTBEAT_INTERVAL;
 use dkc_cluster::token::JoinToken;
 use dkc_inventory::plan::Endpoint;
 use dkc_kv::standby::staging;
@@ -73,8 +74,54 @@ impl Servers<'_> {
 
     /// Gives the cluster an order, and waits for its outcome.
     pub async fn order(&self, order: Order) -> Result<(), StepError> {
-        let (request, began) = (FeedRequest::Order(new_snapshot_id(), order).to_control(), Instant::now());
+        self.numbered_order(new_snapshot_id(), order).await
+    }
+
+    /// Runs a planned promotion. Ctrl-C cancels it, and the servers end it if the heartbeats stop.
+    pub async fn promote(&self) -> Result<(), StepError> {
+        let number = new_snapshot_id();
+        // Each server has a loop of its own, so that a silent server does not delay the other heartbeats.
+        let heartbeats = self.endpoints.iter().map(|endpoint| async move {
+            loop {
+                self.send_heartbeat(endpoint, number).await;
+                tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+            }
+        });
+        let result = tokio::select! {
+            biased;
+            result = self.numbered_order(number, Order::Promote) => result,
+            () = self.interrupt.pressed(1) => Err(StepError::Interrupted),
+            _ = futures::future::join_all(heartbeats) => Err(StepError::Interrupted),
+        };
+        if matches!(result, Err(StepError::Interrupted)) {
+            (self.on_words)("cancelling the promotion");
+            let request = FeedRequest::Order(number, Order::Cancel).to_control();
+            let why = match self.ask_any(&request, ORDER_ANSWER_LIMIT).await.map(FeedReply::of_control) {
+                Ok(FeedReply::Done) => return result,
+                Ok(other) => other.into_error(),
+                Err(error) => error.to_string(),
+            };
+            return Err(StepError::Refused(format!(
+                "interrupted, but the promotion was not cancelled: {why}"
+            )));
+        }
+        result
+    }
+
+    /// Errors are ignored, because a server may be down or run an earlier release.
+    async fn send_heartbeat(&self, endpoint: &Endpoint, number: u64) {
+        let request = FeedRequest::Order(number, Order::Heartbeat).to_control();
+        let _ = self.ask(endpoint, &request, ANSWER_LIMIT).await;
+    }
+
+    async fn numbered_order(&self, number: u64, order: Order) -> Result<(), StepError> {
+        let has_heartbeats = order == Order::Promote;
+        let (request, began) = (FeedRequest::Order(number, order).to_control(), Instant::now());
         for endpoint in self.endpoints.iter().cycle() {
+            // An order depends on heartbeats only if the server that stores it has received one.
+            if has_heartbeats {
+                self.send_heartbeat(endpoint, number).await;
+            }
             let why = match self.ask(endpoint, &request, ORDER_ANSWER_LIMIT).await.map(FeedReply::of_control)
             {
                 Ok(FeedReply::Done) => break,

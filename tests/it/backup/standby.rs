@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dkc_cluster::feed::{FeedReply, FeedRequest, Order};
 use serde_json::Value;
 
 use super::client::{Client, words};
@@ -36,6 +37,45 @@ fn wait_until_slave_reaches_standby(dkc: impl Fn(&str) -> String) {
     wait_for_slowly("the slave to reach the standby", LIMIT, || {
         (!dkc("standby promote -n c1 --dry-run").contains("has not reached")).then_some(())
     });
+}
+
+/// Sends an order to the server in the directory `node`, as a shell would.
+fn order(node: &str, number: u64, order: Order) -> FeedReply {
+    let request = serde_json::to_string(&FeedRequest::Order(number, order).to_control()).unwrap();
+    let reply = runs(&format!("{node}/dkcd"), &["ctl", "--dir", node, &request]);
+    FeedReply::of_control(serde_json::from_str(&reply).expect(&reply))
+}
+
+/// Checks that a promotion of `c1` ends when its shell is killed, and that an open one is visible and can be
+/// cancelled. A shell that is killed after its first heartbeat leaves the order open for a few seconds.
+fn promotions_end_with_their_command_or_a_cancellation(here: &Here) {
+    let node = format!("{}/c1-0", here.data());
+    let promote = |number| {
+        assert_eq!(order(&node, number, Order::Heartbeat), FeedReply::Done);
+        order(&node, number, Order::Promote).into_error()
+    };
+    let why = promote(1);
+    assert!(why.contains("stopped sending heartbeats; writes were not paused"), "{why}");
+
+    // On a slow machine the order may end before the commands have run, so this is repeated.
+    let mut number = 1;
+    wait_for("a visible promotion that is cancelled", LIMIT, || {
+        number += 1;
+        std::thread::scope(|scope| {
+            let promoting = scope.spawn(move || promote(number));
+            let is_listed = wait_for("the open order", LIMIT, || {
+                let is_listed = rows(here, "standby status")[1]["order"]["stage"] == "catching_up";
+                (is_listed || promoting.is_finished()).then_some(is_listed)
+            });
+            let is_reported = here.dkc("status cluster -n c1").stdout.contains("catching up for a promotion");
+            here.ok("standby promote -n c1 --cancel");
+            let why = promoting.join().unwrap();
+            (is_listed && is_reported && why.contains("was cancelled")).then_some(())
+        })
+    });
+    assert!(promote(number).contains("was cancelled"), "a repeated request does not reopen the order");
+    let roles = rows(here, "standby status");
+    assert!(roles[0]["role"] == "primary" && roles[1]["order"].is_null(), "{roles:?}");
 }
 
 #[test]
@@ -78,7 +118,10 @@ fn a_standby_has_every_type_and_takes_over_and_hands_back() {
     wait_until_slave_reaches_standby(|line| here.ok(line));
     let said = here.ok("status");
     assert!(!said.contains("not in this inventory"), "the partner's nodes are no strangers: {said}");
+    promotions_end_with_their_command_or_a_cancellation(&here);
+    assert!(here.ok("standby promote -n c1 --dry-run").contains("writes pause for at most 5 s"));
     here.ok("standby promote -n c1 --yes");
+    assert!(here.exits("standby promote -n c1 --cancel", 1).contains("is the primary"));
     pass(&first, &second, "promoted");
     assert!(here.exits("data set -n c0 k v", 1).contains("fenced"));
     assert!(here.exits("data watch -n c0 --once", 1).contains("fenced"));

@@ -4,6 +4,7 @@ use dkc_base::ids::{ClusterId, ClusterName, NodeUuid};
 use serde::{Deserialize, Serialize};
 use uuid::{Builder, Uuid, Version};
 
+use crate::promotion::OpenOrder;
 use crate::ring::Node;
 use crate::token::{JoinToken, TokenId};
 
@@ -38,7 +39,8 @@ pub enum Order {
     Pair(Pairing),
     /// Makes the cluster the standby of this partner, which has this generation. Its own data is replaced.
     Follow(Pairing, u64),
-    /// Fences the primary, applies its last changes, and makes this standby the primary.
+    /// Pauses the primary, applies its last changes, fences it, and makes this standby the primary. It fails
+    /// if the pause would be too long, and has a deadline.
     Promote,
     /// Makes the cluster the primary at once, and fences the partner as soon as it is reachable.
     ForcePromote,
@@ -46,6 +48,13 @@ pub enum Order {
     Fence(u64),
     /// Forgets the partner. The cluster keeps its data and accepts writes.
     Unpair,
+    /// Makes a primary refuse all requests for a few seconds, for the promotion with this generation. It then
+    /// accepts writes again, unless a `Fence` of that generation has arrived.
+    Pause(u64),
+    /// Ends the open `Promote`, if there is one. It is refused once the standby is taking over.
+    Cancel,
+    /// Reports that the sender still waits for the `Promote` with the same number. It is not stored.
+    Heartbeat,
 }
 
 /// The role of a cluster.
@@ -114,6 +123,9 @@ pub struct StandbyStatus {
     pub was_forced: bool,
     /// The reason why the driver's last attempt failed.
     pub trouble: Option<String>,
+    /// The order that the cluster has not finished yet. Release 0.2.0 does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub order: Option<OpenOrder>,
 }
 
 /// A slave's report on the partner of its cluster.

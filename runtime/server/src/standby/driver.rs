@@ -1,5 +1,5 @@
 //! Runs the standby driver on the server that leads the tablet with slot 0. The driver is active only while a
-//! role change is requested, the cluster is a standby, or a former primary must still be fenced.
+//! role change is requested, the cluster is a standby or is paused, or a former primary must still be fenced.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,14 +8,18 @@ use dkc_kv::standby::StandbyState;
 use dkc_platform::clock::grid;
 use dkc_raft::Group;
 use dkc_router::Router;
+use tokio::time::Instant;
 
 use super::note::Note;
 use super::session::{Activity, Context, Session};
 use super::tablets::Tablets;
+use super::terms::Promotions;
 
 /// The interval at which a server checks whether it has become the driver.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
+/// The interval at which the driver checks the deadline and the heartbeats of a planned promotion.
+const TERMS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns this server's replica of the tablet with slot 0.
 pub fn first_replica(context: &Context) -> Option<Arc<Group>> {
@@ -32,7 +36,7 @@ fn has_work(state: &Option<StandbyState>) -> bool {
 
 /// Runs the driver while this server leads the tablet with slot 0. Restarts it after an error, and when a new
 /// order (a request to change the cluster's role) is stored. Never returns.
-pub async fn run(context: &Context, router: &Router) {
+pub async fn run(context: &Context, promotions: &Promotions, router: &Router) {
     loop {
         let Some(group) = first_replica(context).filter(|group| group.is_leader()) else {
             *context.activity.lock() = Activity::default();
@@ -61,7 +65,7 @@ pub async fn run(context: &Context, router: &Router) {
             biased;
             () = has_new_order => {}
             () = is_deposed => {}
-            result = drive(context, router) => if let Err(why) = result {
+            result = drive(context, promotions, router) => if let Err(why) = result {
                 context.report_trouble(Some(why));
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
@@ -69,20 +73,50 @@ pub async fn run(context: &Context, router: &Router) {
     }
 }
 
-async fn drive(context: &Context, router: &Router) -> Result<(), String> {
+async fn drive(context: &Context, promotions: &Promotions, router: &Router) -> Result<(), String> {
     let (tablets, state) = Tablets::claim(router.clone()).await?;
     let note = Note::of(&state)?;
     let order = note.open_order(&state);
+    let promotion = promotions.open(&note, &state, context.feed.now_ms());
+    let promotion = promotion.as_ref();
+    let ending = || promotions.ending(promotion?, Instant::now(), context.feed.now_ms());
     let mut session = Session::new(context, tablets, note);
-    // Only a standby can have staged changes that the previous driver left unapplied. In the other roles the
-    // mode of the tablets changes only for a requested role change, and `carry_out` then sets it in every
-    // tablet.
-    if session.note.role == dkc_cluster::feed::ClusterRole::Standby {
-        session.take_over().await?;
+    // This comes before `take_over`, which may have a large batch to finish.
+    if let Some((open, ending)) = promotion.zip(ending()) {
+        session.end_promotion(open.number, ending).await?;
+        context.report_trouble(None);
+        return Ok(());
     }
-    if let Some((number, order)) = order {
-        session.carry_out(number, order).await?;
-        *context.activity.lock() = Activity::default();
+    let has_ended = async {
+        if promotion.is_none() {
+            std::future::pending::<()>().await;
+        }
+        while ending().is_none() {
+            tokio::time::sleep(TERMS_INTERVAL).await;
+        }
+    };
+    let working = async {
+        // Only a standby can have staged changes that the previous driver left unapplied. In the other roles
+        // the mode of the tablets changes only for an order or at the end of a pause, and is then set in
+        // every tablet.
+        if session.note.role == dkc_cluster::feed::ClusterRole::Standby {
+            session.take_over().await?;
+        }
+        while promotion.is_some_and(|open| !promotions.may_start(open)) {
+            tokio::time::sleep(TERMS_INTERVAL).await;
+        }
+        if let Some((number, order)) = order {
+            session.carry_out(number, order).await?;
+            *context.activity.lock() = Activity::default();
+        }
+        Ok::<_, String>(())
+    };
+    tokio::select! {
+        biased;
+        // The interrupted session is unusable. The next one decides from the stored note whether the
+        // promotion fails or must be finished.
+        () = has_ended => return Ok(()),
+        result = working => result?,
     }
     session.do_duties().await
 }

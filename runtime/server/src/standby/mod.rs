@@ -10,7 +10,7 @@
 //!  Mark, Changes ◀── link ──── follow.rs ──▶ queue.rs ── stage ────────▶ namespace dkc-standby
 //!  OpenCopy, Copy ◀─────────── compare.rs ─▶    │                             │
 //!                                               ▼                             ▼
-//!  Fence ◀──────────────────── orders.rs     session.rs ─ close, apply, open ─▶ keys
+//!  Pause, Fence ◀───────────── promotion.rs  session.rs ─ close, apply, open ─▶ keys
 //! ```
 
 mod compare;
@@ -19,9 +19,12 @@ mod follow;
 mod link;
 mod note;
 mod orders;
+mod pause;
+mod promotion;
 mod queue;
 mod session;
 mod tablets;
+mod terms;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -30,14 +33,18 @@ use dkc_base::ids::{ClusterName, Namespace, NodeUuid};
 use dkc_cluster::feed::{
     ClusterRole, FeedReply, FeedRequest, Order, Pairing, PartnerCertificate, RoleView, StandbyStatus, is_link,
 };
+use dkc_cluster::promotion::{OpenOrder, OrderStage, WIRE_VERSION_BOUNDED_PROMOTION};
+use dkc_kv::NOT_EVERYWHERE;
 use dkc_kv::codec::{pack, unpack};
-use dkc_kv::standby::{FENCED, Mode, Settings, staging};
+use dkc_kv::standby::{FENCED, Mode, Settings, StandbyState, staging};
 use dkc_net::Peer;
 use dkc_net::certificates::Certificates;
 use dkc_router::Router;
-use note::Note;
+use note::{Note, is_paused};
 use session::Context;
 use tablets::Tablets;
+use terms::{Promotions, Terms};
+use tokio::time::Instant;
 
 use crate::feed::Feed;
 
@@ -45,22 +52,24 @@ use crate::feed::Feed;
 /// After that the sender gets `Unavailable`, but the order stays stored and the driver keeps working on it.
 const OUTCOME_MAX: Duration = Duration::from_secs(30);
 const OUTCOME_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const TOO_LATE: &str = "the standby is already taking over, or is the primary";
 
 pub struct Standby {
     context: Context,
     certificates: Arc<Certificates>,
+    promotions: Promotions,
     router: OnceLock<Router>,
 }
 
 impl Standby {
     pub fn new(name: ClusterName, feed: Arc<Feed>, certificates: Arc<Certificates>) -> Standby {
         let context = Context { name, feed, link: link::Link::default(), activity: Default::default() };
-        Standby { context, certificates, router: OnceLock::new() }
+        Standby { context, certificates, promotions: Promotions::default(), router: OnceLock::new() }
     }
 
     /// Runs the standby driver whenever this server leads the tablet with slot 0. Never returns.
     pub async fn run(self: Arc<Self>, router: Router) {
-        driver::run(&self.context, self.router.get_or_init(|| router)).await;
+        driver::run(&self.context, &self.promotions, self.router.get_or_init(|| router)).await;
     }
 
     /// Returns the standby settings with the highest generation (number of promotions) among this server's
@@ -74,7 +83,8 @@ impl Standby {
         let settings = started.map(|group| {
             group.machine.standby().borrow().as_ref().map(|state| state.settings.clone()).unwrap_or_default()
         });
-        settings.max_by_key(|settings| (settings.generation, !settings.pairing.is_empty()))
+        // A pause is the first state of its generation.
+        settings.max_by_key(|it| (it.generation, !it.pairing.is_empty(), !is_paused(it)))
     }
 
     fn pairing(&self) -> Option<Pairing> {
@@ -98,7 +108,9 @@ impl Standby {
     /// this server does not lead the tablet with slot 0.
     pub fn status(&self) -> Option<StandbyStatus> {
         let group = driver::first_replica(&self.context).filter(|group| group.is_leader())?;
-        let note = Note::of(group.machine.standby().borrow().as_ref()?).ok()?;
+        let state = Option::clone(&group.machine.standby().borrow())?;
+        let note = Note::of(&state).ok()?;
+        let order = open_order(&note, &state, self.context.feed.now_ms());
         let (pairing, activity) = (note.pairing?, self.context.activity.lock().clone());
         let moment_ms = note.marker.map(|marker| marker.time_ms.max(activity.moment_ms.unwrap_or(0)));
         let is_standby = note.role == ClusterRole::Standby;
@@ -114,6 +126,7 @@ impl Standby {
             must_fence: note.must_fence,
             was_forced: note.was_forced,
             trouble: activity.trouble,
+            order,
         })
     }
 
@@ -122,7 +135,21 @@ impl Standby {
     pub async fn serve(&self, request: FeedRequest) -> FeedReply {
         match request {
             FeedRequest::Role => self.role(),
+            FeedRequest::Order(number, Order::Heartbeat) => {
+                self.promotions.hear(number, Instant::now());
+                FeedReply::Done
+            }
+            // Any server may become the driver, and one of release 0.2.0 would ignore these orders.
+            FeedRequest::Order(_, Order::Pause(_) | Order::Cancel)
+                if !self.context.feed.transport.all_speak(WIRE_VERSION_BOUNDED_PROMOTION) =>
+            {
+                FeedReply::Refused(NOT_EVERYWHERE.into())
+            }
             FeedRequest::Order(number, order) => self.order(number, order).await,
+            // A continuous backup must keep trying, because writes resume here if the promotion fails.
+            FeedRequest::Mark(_) if self.settings().is_some_and(|it| is_paused(&it)) => {
+                FeedReply::Unavailable("the cluster has paused for the promotion of its standby".into())
+            }
             // A fenced cluster (a former primary) gives out no markers. A continuous backup would otherwise
             // look up to date, although new writes go to the partner cluster.
             FeedRequest::Mark(_) if self.settings().is_some_and(|it| it.mode == Mode::Fenced) => {
@@ -162,7 +189,7 @@ impl Standby {
             FeedRequest::Changes(_)
             | FeedRequest::OpenCopy(_)
             | FeedRequest::Copy(..)
-            | FeedRequest::Order(_, Order::Fence(_))
+            | FeedRequest::Order(_, Order::Pause(_) | Order::Fence(_))
                 if is_partner =>
             {
                 self.serve(request).await
@@ -208,18 +235,12 @@ impl Standby {
             return FeedReply::Unavailable("the server is starting".into());
         };
         let outcome = async {
-            let order = pack(&(number, order));
-            Tablets::order(router.clone(), order.clone()).await?;
-            loop {
-                let state = Tablets::state(router.clone()).await?;
-                match Note::of(&state)?.outcome {
-                    Some((done, outcome)) if done == number => return Ok(outcome),
-                    _ if state.order != order => {
-                        return Ok(Err("a later order has replaced this one".into()));
-                    }
-                    _ => tokio::time::sleep(OUTCOME_POLL_INTERVAL).await,
-                }
+            match order {
+                Order::Cancel => return cancel_promotion(router).await,
+                Order::Promote => self.store_promotion(router, number).await?,
+                order => Tablets::order(router.clone(), pack(&(number, order))).await?,
             }
+            outcome_of(router, number).await
         };
         match tokio::time::timeout(OUTCOME_MAX, outcome).await {
             Ok(Ok(outcome)) => outcome.map_or_else(FeedReply::Refused, |()| FeedReply::Done),
@@ -227,4 +248,64 @@ impl Standby {
             Err(_) => FeedReply::Unavailable("the cluster is still working on it".into()),
         }
     }
+
+    /// Stores a planned promotion with its terms. A repeated request changes nothing, so it neither extends
+    /// the deadline nor undoes a cancellation.
+    async fn store_promotion(&self, router: &Router, number: u64) -> Result<(), String> {
+        if stored_number(&Tablets::state(router.clone()).await?) == Some(number) {
+            return Ok(());
+        }
+        let has_heartbeats = self.promotions.heard_at(number).is_some();
+        let terms = Terms::starting_at(self.context.feed.now_ms(), has_heartbeats);
+        Tablets::order(router.clone(), terms.order(number)).await
+    }
+}
+
+fn stored_number(state: &StandbyState) -> Option<u64> {
+    unpack(&state.order, "order").ok()
+}
+
+/// Waits until the driver has recorded the outcome of an order. The caller limits the time.
+async fn outcome_of(router: &Router, number: u64) -> Result<Result<(), String>, String> {
+    loop {
+        let state = Tablets::state(router.clone()).await?;
+        match Note::of(&state)?.outcome {
+            Some((done, outcome)) if done == number => return Ok(outcome),
+            _ if stored_number(&state) != Some(number) => {
+                return Ok(Err("a later order has replaced this one".into()));
+            }
+            _ => tokio::time::sleep(OUTCOME_POLL_INTERVAL).await,
+        }
+    }
+}
+
+/// Marks the open planned promotion as cancelled, if there is one, and waits until the driver has ended it.
+async fn cancel_promotion(router: &Router) -> Result<Result<(), String>, String> {
+    let state = Tablets::state(router.clone()).await?;
+    let note = Note::of(&state)?;
+    let is_too_late = match note.open_order(&state) {
+        _ if note.role == ClusterRole::Primary || note.is_promoting => true,
+        Some((_, Order::ForcePromote)) => true,
+        Some((number, Order::Promote)) => {
+            Tablets::order(router.clone(), Terms::CANCELLED.order(number)).await?;
+            outcome_of(router, number).await?.is_ok()
+        }
+        _ => false,
+    };
+    Ok(if is_too_late { Err(TOO_LATE.into()) } else { Ok(()) })
+}
+
+/// Describes the unfinished order for the status report. A pause counts as one until it has ended.
+fn open_order(note: &Note, state: &StandbyState, now_ms: u64) -> Option<OpenOrder> {
+    if let Some(left) = note.pause_left(now_ms) {
+        return Some(OpenOrder { stage: OrderStage::Paused, ends_in_ms: Some(left.as_millis() as u64) });
+    }
+    let (stage, terms) = match note.open_order(state)?.1 {
+        Order::Promote if note.role == ClusterRole::Standby && !note.is_promoting => {
+            (OrderStage::CatchingUp, Terms::of(state))
+        }
+        Order::Promote | Order::ForcePromote => (OrderStage::TakingOver, None),
+        _ => (OrderStage::ChangingRole, None),
+    };
+    Some(OpenOrder { stage, ends_in_ms: terms.map(|terms| terms.deadline_ms.saturating_sub(now_ms)) })
 }

@@ -1,6 +1,7 @@
 //! Defines the *note*, which is the standby driver's durable state. The tablet with slot 0 stores it.
 //!
-//! *Invariant:* these types are stored with postcard. A new field needs a new state format.
+//! *Invariant:* these types are stored with postcard. A new field needs a new state format, unless it is an
+//! `Option` at the end of the note that an earlier release can safely drop.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +14,9 @@ use serde::{Deserialize, Serialize};
 /// The number of consecutive slots in a *region*. The driver records which regions a batch of changes
 /// touches, so that it pauses reads only in tablets that overlap them.
 const REGION_SLOTS: u16 = 64;
+
+/// The encoding of `None` for each field that release 0.2.0 does not write. Postcard ignores surplus bytes.
+const ABSENT_FIELDS: [u8; 2] = [0; 2];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
@@ -29,8 +33,8 @@ pub struct Note {
     /// set when the primary no longer has the changes after `marker`, or when a change did not match the
     /// data.
     pub must_compare: bool,
-    /// Whether a planned promotion has reached the point at which this standby fences the primary (makes it
-    /// refuse all requests). From then on errors are retried, because giving up could leave no primary.
+    /// Whether a planned promotion has reached the point at which this standby fences the primary
+    /// permanently. From then on errors are retried, because giving up could leave no primary.
     pub is_promoting: bool,
     /// Whether this cluster was promoted by force and must still fence the former primary (make it refuse all
     /// requests). The driver retries until the former primary confirms.
@@ -40,6 +44,11 @@ pub struct Note {
     /// The number of the last order (request to change the cluster's role) that the driver has finished, and
     /// its result. An error holds the reason for the refusal.
     pub outcome: Option<(u64, Result<(), String>)>,
+    /// The time at which this cluster ends its pause (`pause.rs`), in milliseconds since the Unix epoch. It
+    /// stays set until every tablet accepts writes again.
+    pub pause_ends_ms: Option<u64>,
+    /// The number of the last order for which this standby has asked its primary to pause.
+    pub paused_for: Option<u64>,
 }
 
 /// A batch of staged changes that leads from one marker to a later one.
@@ -75,7 +84,8 @@ impl Note {
         if state.note.is_empty() {
             return Ok(Note::default());
         }
-        unpack(&state.note, "state of the standby").map_err(|bad| bad.to_string())
+        let padded = [&state.note[..], &ABSENT_FIELDS[..]].concat();
+        unpack(&padded, "state of the standby").map_err(|bad| bad.to_string())
     }
 
     /// Returns the stored order (request to change the cluster's role) and its number. Returns `None` if
@@ -85,9 +95,15 @@ impl Note {
         self.outcome.as_ref().is_none_or(|(done, _)| *done != order.0).then_some(order)
     }
 
-    /// Returns whether the driver has ongoing work: following the primary, or fencing the former primary.
+    /// Returns whether the driver has ongoing work: following the primary, fencing the former primary, or
+    /// ending a pause.
     pub fn has_duties(&self) -> bool {
-        self.role == ClusterRole::Standby || self.must_fence
+        self.role == ClusterRole::Standby || self.must_fence || self.pause_ends_ms.is_some()
+    }
+
+    /// Returns whether the cluster is fenced only until `pause_ends_ms`.
+    pub fn is_paused(&self) -> bool {
+        self.role == ClusterRole::Fenced && self.pause_ends_ms.is_some()
     }
 
     /// Returns the mode that all tablets have while no changes are being applied.
@@ -101,6 +117,30 @@ impl Note {
     }
 
     pub fn settings(&self, mode: Mode) -> Settings {
-        Settings { mode, generation: self.generation, pairing: pack(&self.pairing) }
+        Settings { mode, generation: self.generation, pairing: pack(&(&self.pairing, self.is_paused())) }
+    }
+}
+
+/// Returns whether a tablet got these settings during a pause. The flag follows the pairing, where release
+/// 0.2.0 ignores it.
+pub fn is_paused(settings: &Settings) -> bool {
+    matches!(unpack::<(Option<Pairing>, bool)>(&settings.pairing, "pairing"), Ok((_, true)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_note_of_release_0_2_0_is_readable_and_is_the_start_of_a_present_note() {
+        // A standby of generation 3 that is promoting, and has finished order 7.
+        let released = vec![1, 3, 0, 0, 0, 0, 1, 0, 0, 1, 7, 0];
+        let of = |note| Note::of(&StandbyState { note, ..StandbyState::default() }).unwrap();
+        let (role, outcome) = (ClusterRole::Standby, Some((7, Ok(()))));
+        let note = Note { role, generation: 3, is_promoting: true, outcome, ..Note::default() };
+        assert_eq!(of(released.clone().into()), note);
+        let note = Note { pause_ends_ms: Some(9), paused_for: Some(8), ..note };
+        assert!(pack(&note).starts_with(&released));
+        assert_eq!(of(pack(&note)), note);
     }
 }

@@ -12,7 +12,6 @@ use std::time::Duration;
 use dkc_cluster::feed::{ChangesRequest, FeedPosition, FeedReply, FeedRequest, Order, Pairing};
 use dkc_cluster::token::{JoinToken, Secret, TokenId};
 use dkc_kv::change::{Change, Edit};
-use dkc_kv::standby::FENCED;
 use dkc_kv::{Command, Expiry, Read, Reply, StoreMode, Write};
 use dkc_platform::simulation::{self, Mutant, set_active, world};
 use futures::future::join_all;
@@ -97,7 +96,7 @@ impl Run {
         self.violation.borrow_mut().get_or_insert(what);
     }
 
-    /// Extends a chain until the cluster is fenced.
+    /// Extends a chain until the run is over. It outlasts a fence, because the primary may resume writes.
     async fn write(&self, client: &Client, chain: u32) {
         let store = |number, value: u64| Write::Store {
             key: key(number),
@@ -110,7 +109,6 @@ impl Run {
             while !self.is_over.get() {
                 match client.execute(Command::Write(write.clone())).await {
                     Ok(reply) => return Some(reply),
-                    Err(error) if error.to_string().contains(FENCED) => break,
                     Err(_) => pause(50).await,
                 }
             }

@@ -1,0 +1,175 @@
+//! Decides when an open planned promotion ends without success: at its deadline, when it is cancelled, or
+//! when its shell stops sending heartbeats.
+//!
+//! The *terms* are stored behind the order, so they also bind a later driver. Release 0.2.0 ignores them
+//! there. Heartbeats are kept only in memory, and the shell sends them to every server.
+
+use bytes::Bytes;
+use dkc_cluster::feed::{ClusterRole, Order};
+use dkc_cluster::promotion::{PROMOTION_MAX, SILENCE_MAX};
+use dkc_kv::codec::{pack, unpack};
+use dkc_kv::standby::StandbyState;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::note::Note;
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Terms {
+    /// The deadline by the servers' clocks, in milliseconds since the Unix epoch.
+    pub deadline_ms: u64,
+    /// Whether the shell sends heartbeats. A shell of release 0.2.0 sends none.
+    pub has_heartbeats: bool,
+    pub is_cancelled: bool,
+}
+
+impl Terms {
+    pub const CANCELLED: Terms = Terms { deadline_ms: 0, has_heartbeats: false, is_cancelled: true };
+
+    pub fn starting_at(now_ms: u64, has_heartbeats: bool) -> Terms {
+        Terms { deadline_ms: now_ms + PROMOTION_MAX.as_millis() as u64, has_heartbeats, is_cancelled: false }
+    }
+
+    /// Returns the terms of the stored order. It has none if a server of release 0.2.0 stored it.
+    pub fn of(state: &StandbyState) -> Option<Terms> {
+        unpack::<(u64, Order, Terms)>(&state.order, "order").ok().map(|(_, _, terms)| terms)
+    }
+
+    /// Returns the stored form of a planned promotion with these terms.
+    pub fn order(self, number: u64) -> Bytes {
+        pack(&(number, Order::Promote, self))
+    }
+}
+
+/// A planned promotion that can still end without success, as a driver found it at its start.
+pub struct OpenPromotion {
+    pub number: u64,
+    terms: Terms,
+    /// Whether an earlier driver has asked the primary to pause for it.
+    has_paused: bool,
+    /// When this server first worked on it.
+    found_at: Instant,
+}
+
+/// The reason why a planned promotion ends without success.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    Cancelled,
+    /// Its pause failed or was interrupted. One order pauses writes at most once.
+    PauseFailed,
+    /// Its shell has stopped sending heartbeats.
+    Abandoned,
+    Overdue,
+}
+
+/// What one server remembers of planned promotions. Each entry starts with the number of an order.
+#[derive(Default)]
+pub struct Promotions {
+    /// The last heartbeat.
+    heard: Mutex<Option<(u64, Instant)>>,
+    /// When this server first worked on the order, by its own clock and in milliseconds since the Unix epoch.
+    found: Mutex<Option<(u64, Instant, u64)>>,
+}
+
+impl Promotions {
+    pub fn hear(&self, number: u64, now: Instant) {
+        *self.heard.lock() = Some((number, now));
+    }
+
+    pub fn heard_at(&self, number: u64) -> Option<Instant> {
+        self.heard.lock().filter(|(heard, _)| *heard == number).map(|(_, at)| at)
+    }
+
+    /// Returns the open order if it is a planned promotion in which the standby is not yet taking over.
+    pub fn open(&self, note: &Note, state: &StandbyState, now_ms: u64) -> Option<OpenPromotion> {
+        let (number, Order::Promote) = note.open_order(state)? else { return None };
+        if note.role != ClusterRole::Standby || note.is_promoting {
+            return None;
+        }
+        let mut found = self.found.lock();
+        let known = found.filter(|(found, ..)| *found == number);
+        let (_, found_at, found_ms) = *found.insert(known.unwrap_or((number, Instant::now(), now_ms)));
+        let terms = Terms::of(state).unwrap_or(Terms::starting_at(found_ms, false));
+        Some(OpenPromotion { number, terms, has_paused: note.paused_for == Some(number), found_at })
+    }
+
+    /// Returns whether the shell has sent a heartbeat since this server found the order. A new driver waits
+    /// for one, because the shell may have been killed while the cluster had no driver.
+    pub fn may_start(&self, open: &OpenPromotion) -> bool {
+        !open.terms.has_heartbeats || self.heard_at(open.number).is_some_and(|at| at >= open.found_at)
+    }
+
+    pub fn ending(&self, open: &OpenPromotion, now: Instant, now_ms: u64) -> Option<Ending> {
+        let silent_since = self.heard_at(open.number).map_or(open.found_at, |at| at.max(open.found_at));
+        if open.terms.is_cancelled {
+            Some(Ending::Cancelled)
+        } else if open.has_paused {
+            Some(Ending::PauseFailed)
+        } else if open.terms.has_heartbeats && now > silent_since + SILENCE_MAX {
+            Some(Ending::Abandoned)
+        } else {
+            (now_ms >= open.terms.deadline_ms).then_some(Ending::Overdue)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DEADLINE_MS: u64 = PROMOTION_MAX.as_millis() as u64;
+
+    fn standby() -> Note {
+        Note { role: ClusterRole::Standby, ..Note::default() }
+    }
+
+    fn stored(order: Bytes) -> StandbyState {
+        StandbyState { order, ..StandbyState::default() }
+    }
+
+    #[test]
+    fn a_new_driver_keeps_the_deadline_of_the_order() {
+        let (server, state) = (Promotions::default(), stored(Terms::starting_at(0, false).order(7)));
+        let open = server.open(&standby(), &state, DEADLINE_MS - 1).unwrap();
+        let later = open.found_at + 2 * SILENCE_MAX;
+        assert!(server.may_start(&open), "a shell of release 0.2.0 sends no heartbeats");
+        assert_eq!(server.ending(&open, later, DEADLINE_MS - 1), None);
+        assert_eq!(server.ending(&open, later, DEADLINE_MS), Some(Ending::Overdue));
+    }
+
+    #[test]
+    fn an_order_without_terms_gets_one_deadline_for_all_restarts_of_the_driver() {
+        let (server, state) = (Promotions::default(), stored(pack(&(7_u64, Order::Promote))));
+        let ending = |now_ms| {
+            let open = server.open(&standby(), &state, now_ms).unwrap();
+            server.ending(&open, open.found_at, now_ms)
+        };
+        assert_eq!([5, DEADLINE_MS, DEADLINE_MS + 5].map(ending), [None, None, Some(Ending::Overdue)]);
+    }
+
+    #[test]
+    fn an_order_starts_and_stays_open_only_with_its_own_heartbeats() {
+        let (server, state) = (Promotions::default(), stored(Terms::starting_at(0, true).order(7)));
+        let open = server.open(&standby(), &state, 0).unwrap();
+        let later = open.found_at + 2 * SILENCE_MAX;
+        server.hear(8, later);
+        assert!(!server.may_start(&open));
+        assert_eq!(server.ending(&open, open.found_at, 0), None);
+        assert_eq!(server.ending(&open, later, 0), Some(Ending::Abandoned));
+        server.hear(7, later);
+        assert!(server.may_start(&open));
+        assert_eq!(server.ending(&open, later, 0), None);
+    }
+
+    #[test]
+    fn a_restart_ends_a_promotion_during_its_pause_but_not_during_the_takeover() {
+        let (server, state) = (Promotions::default(), stored(Terms::starting_at(0, false).order(7)));
+        let paused = Note { paused_for: Some(7), ..standby() };
+        let open = server.open(&paused, &state, 0).unwrap();
+        assert_eq!(server.ending(&open, open.found_at, 0), Some(Ending::PauseFailed));
+        let cancelled = stored(Terms::CANCELLED.order(7));
+        assert!(server.open(&Note { is_promoting: true, ..paused.clone() }, &cancelled, 0).is_none());
+        assert!(server.open(&Note { role: ClusterRole::Primary, ..paused }, &cancelled, 0).is_none());
+    }
+}
