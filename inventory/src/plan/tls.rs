@@ -23,6 +23,7 @@ use super::{
     AuthorityStep, ClusterAction, Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target,
     UNREGISTERED,
 };
+use crate::edit::counted;
 use crate::enrolled::tokens;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
@@ -124,6 +125,9 @@ pub fn rotate(
     plan.ring_version = ring_version(observed, &nodes);
     plan.steps = turns.steps.numbered();
     plan.impact = impact(request, &nodes, &installed);
+    if request.ca {
+        plan.impact.extend(left_out(inventory, observed, name));
+    }
     let known = tokens(inventory, observed, name).into_iter().flat_map(|view| view.tokens);
     for token in known.filter(|token| request.ca && token.is_reusable() && token.end.is_none()) {
         plan.impact
@@ -146,14 +150,40 @@ fn cannot_read_key(place: &ObservedNode<'_>) -> Option<Refusal> {
 }
 
 fn impact(request: &RotateRequest, nodes: &[NodeName], installed: &[ObservedNode<'_>]) -> Vec<String> {
-    let mut lines = vec!["no connection is closed; new ones use the new certificates".to_owned()];
-    if request.ca {
-        lines.push("every node trusts both authorities until all have new certificates".into());
-    }
+    let mut lines: Vec<String> = if request.ca {
+        vec![
+            "every node trusts both authorities until all have new certificates".into(),
+            "nodes replace their connections, and then close those that use the old authority".into(),
+        ]
+    } else {
+        vec!["no connection is closed; new ones use the new certificates".into()]
+    };
     let is_left = |node: &&NodeName| !installed.iter().any(|place| place.node == **node);
     let left: Vec<String> = nodes.iter().filter(is_left).map(|node| node.to_string()).collect();
     if !left.is_empty() {
         lines.push(format!("not installed, gets its certificate from deploy: {}", left.join(", ")));
+    }
+    lines
+}
+
+/// Returns impact lines about the peers that get no certificate of the new authority, and are disconnected.
+fn left_out(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) -> Vec<String> {
+    let mut connected = tokens(inventory, observed, name).unwrap_or_default().connected;
+    for uuid in inventory.nodes_of(name).iter().filter_map(|node| inventory.uuid_of(node)) {
+        connected.remove(&uuid);
+    }
+    let mut lines = Vec::new();
+    if !connected.is_empty() {
+        lines.push(format!(
+            "cuts off {} outside this inventory; adopt each one first, or let it join again afterwards",
+            counted(connected.len() as u64, "connected slave")
+        ));
+    }
+    if let Some(partner) = RingFacts::of(inventory, observed, name).and_then(|facts| facts.partner(inventory))
+    {
+        lines.push(format!(
+            "the servers and slaves of {partner} cannot reach {name} until you run standby create again"
+        ));
     }
     lines
 }

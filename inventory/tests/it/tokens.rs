@@ -292,6 +292,18 @@ fn connect(stage: &mut Stage, until_s: Option<i64>) {
 }
 
 #[test]
+fn the_plan_of_a_new_authority_counts_the_connected_slaves_outside_the_inventory() {
+    let mut stage = joined();
+    connect(&mut stage, None);
+    for ca in [false, true] {
+        let (operation, authorities) = (operation("tls rotate"), lab::authorities());
+        let request = plan::RotateRequest { operation, cluster: cluster(), authorities, ca };
+        let impact = plan::rotate(&stage.inventory, &stage.observed, &request).unwrap().impact.join("\n");
+        assert_eq!(impact.contains("cuts off 1 connected slave outside this inventory"), ca, "{impact}");
+    }
+}
+
+#[test]
 fn the_certificate_of_a_slave_that_joined_and_is_not_adopted_is_shown_and_checked() {
     const NOW_S: i64 = 1_000_000_000;
     let mut stage = joined();

@@ -27,6 +27,7 @@ use crate::quality::{Quality, QualitySampler};
 use crate::script_sources::ScriptSources;
 use crate::target::Target;
 use crate::tls::{Alpn, Tls, TlsError};
+use crate::trust::TrustWatch;
 use crate::{NetError, connection, stream};
 
 /// The combined timeout for the TCP connect, the TLS handshake and the Hello exchange.
@@ -325,6 +326,11 @@ impl Client {
         self.shared.sender.closed().is_none()
     }
 
+    /// Returns the sending half, which does not keep the connection open as a clone of the client does.
+    pub(super) fn sender(&self) -> Sender {
+        self.shared.sender.clone()
+    }
+
     /// Keeps the connection open until no request is in flight, but for at most `REPLACED_MAX`.
     pub(super) async fn finish(self) {
         let until = Instant::now() + REPLACED_MAX;
@@ -387,6 +393,7 @@ async fn connect(
     (quality, is_taken): (&Arc<Quality>, &AtomicBool),
 ) -> Result<Client, NetError> {
     let at = |why: String| NetError::not_sent(format_args!("{}: {why}", target.address));
+    let trust = TrustWatch::begin(tls);
     let (stream, wire, peer, address) = stream::open(tls, alpn, target, is_taken).await.map_err(at)?;
     let packets = stream::packet_counts(&stream);
     let (mut frames, sender) = connection::open(stream, wire);
@@ -417,6 +424,8 @@ async fn connect(
         unrequested: OnceLock::new(),
     });
     dkc_platform::task::spawn(read_answers(frames, shared.clone(), packets));
+    // The delay lets a link open the next connection first.
+    dkc_platform::task::spawn(trust.close_when_distrusted(sender.clone(), CONNECT_MAX));
     Ok(Client { shared, _guard: Arc::new(CloseOnDrop(sender)) })
 }
 

@@ -23,6 +23,7 @@ use dkc_cluster::wire::{
 };
 use futures::task::AtomicWaker;
 use parking_lot::{Mutex, MutexGuard};
+use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -30,7 +31,7 @@ use tokio::time::Instant;
 use crate::NetError;
 use crate::identity::Peer;
 use crate::script_sources::ScriptSources;
-use crate::stream::Stream;
+use crate::stream::{Stream, peer_chain};
 use crate::tls::{Alpn, explain};
 
 /// [`Sender::ready`] waits while more bytes than this are queued. The value is large enough to keep a link
@@ -76,6 +77,8 @@ struct Shared {
     work: Notify,
     /// Wakes senders that wait for room.
     room: Notify,
+    /// Wakes the tasks that wait for the connection to be closed.
+    ended: Notify,
     /// The lock behind `BulkPermit`. Tasks with large replies take turns, so they do not overfill the queue.
     bulk: Arc<tokio::sync::Mutex<()>>,
     /// Wakes the reader when this side closes the connection.
@@ -84,6 +87,7 @@ struct Shared {
     /// The wire version that was negotiated in the handshake. Every frame carries it.
     wire: u8,
     script_sources: ScriptSources,
+    peer_chain: Vec<CertificateDer<'static>>,
 }
 
 impl Shared {
@@ -99,6 +103,7 @@ impl Shared {
         drop(queue);
         self.work.notify_one();
         self.room.notify_waiters();
+        self.ended.notify_waiters();
         self.reader.wake();
     }
 }
@@ -184,6 +189,18 @@ impl Sender {
     /// Returns the reason why the connection was closed, or `None` while it is open.
     pub fn closed(&self) -> Option<Arc<str>> {
         self.shared.queue().closed.clone()
+    }
+
+    pub(crate) async fn until_closed(&self) {
+        let ended = self.shared.ended.notified();
+        if self.closed().is_none() {
+            ended.await;
+        }
+    }
+
+    /// Returns the certificates that the peer has presented in the handshake.
+    pub(crate) fn peer_chain(&self) -> &[CertificateDer<'static>] {
+        &self.shared.peer_chain
     }
 
     /// Returns the negotiated wire version. Callers need it for bodies whose encoding depends on the version.
@@ -346,17 +363,20 @@ pub(crate) enum HelloError {
 /// Splits a stream that has completed its handshake into two halves, and starts the writer task.
 pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
     static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
+    let peer_chain = peer_chain(&stream);
     let (read, write) = tokio::io::split(stream);
     let shared = Arc::new(Shared {
         number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed),
         queue: Mutex::new(Queue { buffer: BytesMut::new(), writing_bytes: 0, closed: None }),
         work: Notify::new(),
         room: Notify::new(),
+        ended: Notify::new(),
         bulk: Arc::default(),
         reader: AtomicWaker::new(),
         received_count: AtomicU64::new(0),
         wire,
         script_sources: ScriptSources::new(wire),
+        peer_chain,
     });
     dkc_platform::task::spawn(write_all_queued(write, shared.clone()));
     let sender = Sender { shared };

@@ -28,6 +28,7 @@
 //!
 //! - No frame reaches a caller before the peer's certificate, cluster and ALPN protocol have been checked. A
 //!   peer without a certificate can only enrol (`newcomer.rs`) or download the program (`download.rs`).
+//! - A connection is closed when the authority of its peer's certificate is no longer trusted (`trust.rs`).
 //! - A slave's certificate is accepted only for the `dkc-slave` protocol ([`Alpn::Slave`]).
 //! - The frames of a connection arrive in the order in which they were sent.
 //! - The receiver of a request is called exactly once, with the reply or with a [`NetError`].
@@ -74,6 +75,7 @@ pub mod testing;
 #[cfg(all(test, not(feature = "simulation")))]
 mod tests;
 pub mod tls;
+mod trust;
 
 use std::sync::Arc;
 

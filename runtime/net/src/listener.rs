@@ -21,6 +21,7 @@ use crate::handshakes::{Handshakes, MemberSources};
 use crate::identity::{NodeRole, Peer};
 use crate::stream::{IncomingStream, Socket, Stream};
 use crate::tls::{Alpn, Caller, Tls, TlsError};
+use crate::trust::TrustWatch;
 use crate::{NetError, connection, download, newcomer, refusal_words, stream};
 
 /// The combined timeout for the TLS handshake and the Hello exchange.
@@ -98,8 +99,8 @@ impl Listener {
     }
 
     /// Accepts connections until the future is dropped. Calls `serve` for each admitted connection in a
-    /// separate task, and closes the connection when `serve` completes or the peer falls silent. Enrolments
-    /// and downloads go to `admit` instead.
+    /// separate task. Closes the connection when `serve` completes, the peer falls silent, or its authority
+    /// is no longer trusted. Enrolments and downloads go to `admit` instead.
     pub async fn run<A, S, F>(self, admit: Arc<A>, serve: S)
     where
         A: Admit,
@@ -196,6 +197,7 @@ impl Handshake {
         address: SocketAddr,
         admit: &impl Admit,
     ) -> Result<HandshakeOutcome, TlsError> {
+        let trust = TrustWatch::begin(&self.tls);
         let (mut stream, wire, checked) = stream::shake_hands(&self.tls, stream).await?;
         if let Ok(Caller::Downloader) = checked {
             let path = download::read_path(&mut stream).await?;
@@ -212,6 +214,7 @@ impl Handshake {
         }
         let place = self.hello(&mut frames, &sender, (&peer, alpn, address), admit).await?;
         frames.allow_large_frames();
+        dkc_platform::task::spawn(trust.close_when_distrusted(sender.clone(), Duration::ZERO));
         Ok(HandshakeOutcome::Node(Connection { peer, alpn, address, frames, sender }, place))
     }
 

@@ -20,6 +20,7 @@ use crate::client::{Client, PushReceiver};
 use crate::quality::{LinkMeasurements, Quality};
 use crate::target::Target;
 use crate::tls::{Alpn, Tls};
+use crate::trust::TrustWatch;
 use crate::{NetError, is_revocation, refusal_words};
 
 /// The backoff after the first failure. It doubles up to `BACKOFF_MAX`.
@@ -373,7 +374,8 @@ impl Link {
         Ok(ended)
     }
 
-    async fn attempt(&self) -> Result<Client, NetError> {
+    async fn attempt(self: &Arc<Self>) -> Result<Client, NetError> {
+        let trust = TrustWatch::begin(&self.shared.tls);
         let hello = (self.shared.hello)();
         let (tls, alpn) = (&self.shared.tls, self.shared.alpn);
         let moved = self.target.node.and_then(|node| self.shared.moved.lock().get(&node).cloned());
@@ -384,7 +386,20 @@ impl Link {
             |target| Box::pin(Client::connect_measured(tls, alpn, target, &hello, self.quality.clone()));
         let (client, _) = select_ok([&self.target].into_iter().chain(&moved).map(connect)).await?;
         self.shared.unrequested.iter().for_each(|unrequested| client.listen(unrequested.clone()));
+        self.replace_when_outdated(&client, trust);
         Ok(client)
+    }
+
+    /// Reconnects when an authority changes, before either side closes the connection for that reason.
+    fn replace_when_outdated(self: &Arc<Self>, client: &Client, trust: TrustWatch) {
+        let (link, sender) = (Arc::downgrade(self), client.sender());
+        dkc_platform::task::spawn(async move {
+            if trust.until_outdated(&sender).await
+                && let Some(link) = link.upgrade()
+            {
+                link.reconnect().await;
+            }
+        });
     }
 
     fn finish(&self, result: Result<Client, NetError>) {

@@ -18,6 +18,7 @@ use dkc_platform::simulation::network::ConnectOutcome;
 use dkc_platform::simulation::process::Process;
 use dkc_platform::simulation::world;
 use parking_lot::Mutex;
+use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Sleep};
@@ -267,6 +268,10 @@ impl PacketCounts {
 
 pub(super) fn packet_counts(_: &Stream) -> PacketCounts {
     PacketCounts
+}
+
+pub(super) fn peer_chain(_: &Stream) -> Vec<CertificateDer<'static>> {
+    Vec::new()
 }
 
 /// A simulated listening socket.

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use dkc_base::ids::NodeAddress;
 use dkc_platform::names;
+use rustls::pki_types::CertificateDer;
 use rustls::server::Acceptor;
 use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
@@ -47,6 +48,11 @@ pub(super) async fn open(
 
 pub(super) fn packet_counts(stream: &Stream) -> PacketCounts {
     PacketCounts::of(stream.get_ref().0.get_ref())
+}
+
+/// Returns the certificates that the peer has presented, starting with its own.
+pub(super) fn peer_chain(stream: &Stream) -> Vec<CertificateDer<'static>> {
+    stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec()
 }
 
 /// A listening socket.

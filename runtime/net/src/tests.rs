@@ -2,6 +2,7 @@
 
 use std::mem::ManuallyDrop;
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -201,6 +202,71 @@ async fn replaced_files_are_used_for_the_next_handshake() {
     new.write(&directory, identity, time::OffsetDateTime::now_utc() + LIMIT);
     assert!(tls.reload_if_changed().unwrap());
     assert_eq!(outcome(&client, Alpn::Peer, address).await, "welcome");
+}
+
+/// Gives a node a certificate of `signer`, and makes it trust `trusted`.
+fn rotate(tls: &Tls, directory: &Path, signer: &Authority, trusted: &[&Authority]) {
+    signer.write(directory, tls.identity(), time::OffsetDateTime::now_utc() + Duration::from_secs(86_400));
+    let anchors: String = trusted.iter().map(|authority| authority.ca_pem.as_str()).collect();
+    std::fs::write(directory.join("tls/ca.pem"), anchors).unwrap();
+    assert!(tls.reload_if_changed().unwrap());
+}
+
+fn node_of(authority: &Authority, role: NodeRole) -> (Arc<Tls>, PathBuf) {
+    let identity = authority.identity(role);
+    let directory = authority.node(identity);
+    (Tls::load(&directory, identity).unwrap(), directory)
+}
+
+#[tokio::test]
+async fn each_side_closes_a_connection_when_it_stops_trusting_the_authority_of_the_other() {
+    let old = Authority::new();
+    let new = Authority::of(old.cluster);
+    for changing in [0, 1] {
+        let nodes = [NodeRole::Server, NodeRole::Slave].map(|role| node_of(&old, role));
+        let client = open(&nodes[1].0, Alpn::Slave, echo(nodes[0].0.clone(), 9).await).await.unwrap();
+        let (tls, directory) = &nodes[changing];
+        for signer in [&old, &new] {
+            rotate(tls, directory, signer, &[&old, &new]);
+            assert_eq!(ask(&client, b"x").await.unwrap(), b"x"[..], "the old authority is still trusted");
+        }
+        rotate(tls, directory, &new, &[&new]);
+        let until = Instant::now() + 3 * LIMIT;
+        while ask(&client, b"x").await.is_ok() {
+            assert!(Instant::now() < until, "side {changing} keeps the connection");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_link_stays_connected_through_a_rotation_of_the_authority() {
+    let old = Authority::new();
+    let new = Authority::of(old.cluster);
+    let [(server, server_dir), (slave, slave_dir)] =
+        [NodeRole::Server, NodeRole::Slave].map(|role| node_of(&old, role));
+    let identity = slave.identity();
+    let peers = Peers::new(slave.clone(), Alpn::Slave, Arc::new(move || hello_of(identity)));
+    let link = peers.link(&target(echo(server.clone(), 9).await));
+    let connection = || link.current().expect("the link is connected").sender().number();
+    let wait_for_replacement = async |before: u64| {
+        let until = Instant::now() + 3 * LIMIT;
+        while connection() == before {
+            assert!(Instant::now() < until, "the connection is not replaced");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let first = link.client().await.unwrap().sender().number();
+    rotate(&server, &server_dir, &old, &[&old, &new]);
+    // The slave is ahead, so its second connection still has the server's old certificate.
+    rotate(&slave, &slave_dir, &new, &[&old, &new]);
+    wait_for_replacement(first).await;
+    let second = connection();
+    rotate(&server, &server_dir, &new, &[&new]);
+    assert_eq!(ask(&link.current().unwrap(), b"x").await.unwrap(), b"x"[..]);
+    rotate(&slave, &slave_dir, &new, &[&new]);
+    wait_for_replacement(second).await;
+    assert_eq!(ask(&link.current().unwrap(), b"x").await.unwrap(), b"x"[..]);
 }
 
 #[test]

@@ -18,9 +18,10 @@ use dkc_platform::clock;
 use parking_lot::RwLock;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor, UnixTime};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use sha2::{Digest, Sha256};
+use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::identity::{Identity, IdentityError, NodeRole, Peer};
@@ -141,10 +142,36 @@ struct Files {
     key: Option<Vec<u8>>,
 }
 
+/// The authorities that a node trusts. In a simulation there are none.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Trust {
+    anchors: Vec<TrustAnchor<'static>>,
+    /// The authority of this node's own certificate.
+    pub own: Option<TrustAnchor<'static>>,
+}
+
+impl Trust {
+    fn new(roots: &RootCertStore, own_chain: &[CertificateDer<'_>]) -> Trust {
+        let trust = Trust { anchors: roots.roots.clone(), own: None };
+        let own = trust.authority_of(own_chain).cloned();
+        Trust { own, ..trust }
+    }
+
+    /// Returns the trusted authority to which the chain leads. It ignores whether the chain has expired.
+    pub fn authority_of(&self, chain: &[CertificateDer<'_>]) -> Option<&TrustAnchor<'static>> {
+        let at_s = Peer::of_chain(chain).ok()?.validity.from_s;
+        self.anchors.iter().find(|anchor| {
+            let alone = Arc::new(RootCertStore { roots: vec![TrustAnchor::clone(anchor)] });
+            verify(&alone, chain, at_s).is_ok()
+        })
+    }
+}
+
 /// The TLS configurations that were built from one version of the files.
 struct LoadedTls {
     files: Files,
     roots: Arc<RootCertStore>,
+    trust: Trust,
     /// The identity, permissions and validity in this node's own certificate.
     own: Peer,
     server: Arc<ServerConfig>,
@@ -166,9 +193,22 @@ pub struct Tls {
     wire: VersionRange,
     /// The current configurations. It is `None` only in a simulation, where nothing is encrypted.
     loaded: RwLock<Option<Arc<LoadedTls>>>,
+    /// Announces the changes of [`LoadedTls::trust`] to the open connections.
+    trust: watch::Sender<Trust>,
 }
 
 impl Tls {
+    fn new(directory: &Path, identity: Identity, wire: VersionRange, loaded: Option<LoadedTls>) -> Arc<Tls> {
+        let trust = loaded.as_ref().map(|loaded| loaded.trust.clone()).unwrap_or_default();
+        Arc::new(Tls {
+            directory: directory.to_owned(),
+            identity,
+            wire,
+            loaded: RwLock::new(loaded.map(Arc::new)),
+            trust: watch::Sender::new(trust),
+        })
+    }
+
     /// Reads `tls/` in the node's directory, and checks that the certificate belongs to `identity`.
     pub fn load(directory: &Path, identity: Identity) -> Result<Arc<Tls>, TlsError> {
         Tls::load_speaking(spoken(), directory, identity)
@@ -181,12 +221,7 @@ impl Tls {
         identity: Identity,
     ) -> Result<Arc<Tls>, TlsError> {
         let loaded = load(wire, directory, identity, read_files(directory)?)?;
-        Ok(Arc::new(Tls {
-            directory: directory.to_owned(),
-            identity,
-            wire,
-            loaded: RwLock::new(Some(Arc::new(loaded))),
-        }))
+        Ok(Tls::new(directory, identity, wire, Some(loaded)))
     }
 
     /// Creates the value from certificates in memory, which are never reloaded. Both are in PEM, and `node`
@@ -194,7 +229,7 @@ impl Tls {
     pub fn of_pem(identity: Identity, anchors: Vec<u8>, node: Vec<u8>) -> Result<Arc<Tls>, TlsError> {
         let (directory, wire) = (PathBuf::new(), spoken());
         let loaded = load(wire, &directory, identity, Files { anchors, node, key: None })?;
-        Ok(Arc::new(Tls { directory, identity, wire, loaded: RwLock::new(Some(Arc::new(loaded))) }))
+        Ok(Tls::new(&directory, identity, wire, Some(loaded)))
     }
 
     /// Loads the files without checking the node's own chain, so that tests can present an invalid one.
@@ -202,18 +237,13 @@ impl Tls {
     pub(super) fn load_unchecked(directory: &Path, identity: Identity) -> Result<Arc<Tls>, TlsError> {
         let files = read_files(directory)?;
         let loaded = make(WIRE, directory, Peer::unproved(identity), files)?;
-        Ok(Arc::new(Tls {
-            directory: directory.to_owned(),
-            identity,
-            wire: WIRE,
-            loaded: RwLock::new(Some(Arc::new(loaded))),
-        }))
+        Ok(Tls::new(directory, identity, WIRE, Some(loaded)))
     }
 
     /// Creates the value for a simulated node, which claims its identity and encrypts nothing.
     #[cfg(feature = "simulation")]
     pub fn without_certificates(identity: Identity) -> Arc<Tls> {
-        Arc::new(Tls { directory: PathBuf::new(), identity, wire: WIRE, loaded: RwLock::default() })
+        Tls::new(Path::new(""), identity, WIRE, None)
     }
 
     pub fn identity(&self) -> Identity {
@@ -221,15 +251,37 @@ impl Tls {
     }
 
     /// Reloads the TLS files and returns true if they have changed. If the new files are invalid, it fails
-    /// and the old ones stay in use. Open connections are kept.
+    /// and the old ones stay in use. Open connections are kept unless an authority has changed (`trust.rs`).
     pub fn reload_if_changed(&self) -> Result<bool, TlsError> {
         let files = read_files(&self.directory)?;
         if files == self.current().files {
             return Ok(false);
         }
         let loaded = load(self.wire, &self.directory, self.identity, files)?;
-        *self.loaded.write() = Some(Arc::new(loaded));
+        let trust = loaded.trust.clone();
+        // Announce the change under the lock, so that concurrent reloads announce in the order of their
+        // writes, and a handshake that follows the announcement uses the new files.
+        let mut current = self.loaded.write();
+        *current = Some(Arc::new(loaded));
+        if *self.trust.borrow() != trust {
+            self.trust.send_replace(trust);
+        }
         Ok(true)
+    }
+
+    pub(crate) fn watch_trust(&self) -> watch::Receiver<Trust> {
+        self.trust.subscribe()
+    }
+
+    /// Returns true if both chains lead to the same trusted authority.
+    pub(crate) fn have_one_authority(
+        &self,
+        one: &[CertificateDer<'_>],
+        other: &[CertificateDer<'_>],
+    ) -> bool {
+        let current = self.current();
+        let authority = current.trust.authority_of(one);
+        authority.is_some() && authority == current.trust.authority_of(other)
     }
 
     /// Returns the identity, permissions and validity in this node's own certificate, or `None` in a
@@ -441,6 +493,7 @@ fn make(wire: VersionRange, directory: &Path, own: Peer, files: Files) -> Result
     let newcomers = Arc::new(anonymous(Some(ENROL_ALPN))?);
     let downloaders = Arc::new(anonymous(Some(DOWNLOAD_ALPN))?);
     let applications = Arc::new(anonymous(None)?);
+    let trust = Trust::new(&roots, &chain);
     let client = client_config(&roots, chain, key).map_err(bad_pair)?;
     let clients = Alpn::ALL.map(|alpn| {
         let mut client = client.clone();
@@ -448,7 +501,7 @@ fn make(wire: VersionRange, directory: &Path, own: Peer, files: Files) -> Result
         Arc::new(client)
     });
     let server = Arc::new(server);
-    Ok(LoadedTls { files, roots, own, server, newcomers, downloaders, applications, clients })
+    Ok(LoadedTls { files, roots, trust, own, server, newcomers, downloaders, applications, clients })
 }
 
 fn roots(pem: &[u8]) -> Result<RootCertStore, String> {

@@ -1,7 +1,8 @@
 //! Keeps the certificates of a running node valid.
 //!
 //! It reloads changed files and renews the node's own certificate before it expires. A server signs with its
-//! own issuer (an intermediate CA), and a slave asks any server to sign. Open connections are kept.
+//! own issuer (an intermediate CA), and a slave asks any server to sign. A renewal keeps the open
+//! connections.
 //!
 //! *Invariant:* a renewed certificate replaces the current one only if every node that trusts this node's CA
 //! would accept it.
@@ -33,7 +34,8 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::{Identity, NodeRole, Peer, Tls, TlsError};
+use crate::tls::certificates;
+use crate::{Connection, Identity, NodeRole, Peer, Tls, TlsError};
 
 /// The longest interval between two checks for changed files. Certificates with a normal lifetime use it.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -43,6 +45,8 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// The longest pause between two renewal attempts, in seconds. The pause is a hundredth of the certificate's
 /// lifetime, up to this value.
 const TRY_AGAIN_MAX_S: i64 = 600;
+const OTHER_AUTHORITY: &str = "the slave's certificate and this server's issuer belong to different \
+                               authorities; finish `tls rotate --ca`, or let the slave join again";
 
 /// A machine's request for its first certificate, together with this server's issuer (intermediate CA), which
 /// can sign it.
@@ -67,6 +71,19 @@ fn identity_of(key: &PublicKey) -> NodeUuid {
     let digest = Sha256::digest(key.der_bytes());
     let first = std::array::from_fn(|at| digest[at]);
     NodeUuid(uuid::Builder::from_custom_bytes(first).into_uuid())
+}
+
+fn logged_outcome(peer: &Peer, signed: Result<String, CertificateError>) -> CertifyOutcome {
+    match signed {
+        Ok(chain) => {
+            tracing::info!(%peer, "slave certificate renewed");
+            CertifyOutcome::Chain(chain)
+        }
+        Err(error) => {
+            tracing::warn!(%peer, %error, "slave certificate not renewed");
+            CertifyOutcome::Refused(error.to_string())
+        }
+    }
 }
 
 /// Returns when the first certificate of a PEM chain expires, in seconds since the Unix epoch.
@@ -119,16 +136,22 @@ impl Certificates {
     /// Signs a slave's renewal request. The new certificate copies the identity, namespaces and addresses
     /// from the slave's current certificate. Only the public key comes from the request.
     pub fn certify(&self, peer: &Peer, request: &[u8]) -> CertifyOutcome {
-        match self.sign_for_slave(peer, request) {
-            Ok(chain) => {
-                tracing::info!(%peer, "slave certificate renewed");
-                CertifyOutcome::Chain(chain)
+        logged_outcome(peer, self.sign_for_slave(peer, request))
+    }
+
+    /// Like [`Self::certify`], but refuses a certificate of another authority than that of this server's
+    /// issuer. Otherwise a stolen certificate could be exchanged during a rotation, and outlive it.
+    #[doc(hidden)]
+    pub fn certify_connected(&self, connection: &Connection, request: &[u8]) -> CertifyOutcome {
+        let signed = self.sign_for_slave(&connection.peer, request).and_then(|chain| {
+            let renewed = certificates(chain.as_bytes()).map_err(CertificateError::Refused)?;
+            if self.tls.have_one_authority(connection.sender.peer_chain(), &renewed) {
+                Ok(chain)
+            } else {
+                Err(CertificateError::Refused(OTHER_AUTHORITY.into()))
             }
-            Err(error) => {
-                tracing::warn!(%peer, %error, "slave certificate not renewed");
-                CertifyOutcome::Refused(error.to_string())
-            }
-        }
+        });
+        logged_outcome(&connection.peer, signed)
     }
 
     /// Parses the signing request of a machine without a certificate. Fails if the request is invalid or this

@@ -253,7 +253,7 @@ fn send(sender: &Sender, kind: Kind, frame_id: u64, group: GroupId, body: &[u8])
 fn certify(port: &NodePort, frame: Frame, connection: &Connection) {
     let meta = port.meta.state();
     let certified = if meta.node(port.meta.node()).is_some_and(|node| node.stays()) {
-        port.certificates.certify(&connection.peer, &frame.body)
+        port.certificates.certify_connected(connection, &frame.body)
     } else {
         CertifyOutcome::Refused("this server is not in service".into())
     };
