@@ -105,5 +105,12 @@ async fn execute(
         interrupt: &session.interrupt,
         authority_dir: &authority_dir,
     };
-    execution.run(journal, done).await
+    let report = execution.run(journal, done).await;
+    if report.is_complete(plan) {
+        let warnings = execution.revocation_warnings().await;
+        // The progress bars must end before anything else is printed.
+        drop(progress);
+        warnings.iter().for_each(|warning| session.ui.warn(warning));
+    }
+    report
 }

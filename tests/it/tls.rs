@@ -188,6 +188,17 @@ fn logs(dir: &Path) -> String {
     text
 }
 
+#[test]
+fn a_revocation_warns_about_a_server_that_is_down() {
+    let (here, _) = Here::founded();
+    let revoke = || here.ok(&format!("tls revoke -n c0 --slave {} --yes", uuid::Uuid::new_v4()));
+    let said = revoke();
+    assert!(!said.contains("not confirmed"), "{said}");
+    here.kill_node("c0-2");
+    let said = revoke();
+    assert!(said.contains(&format!("not confirmed by No.2 (127.0.0.1:{}). ", here.port(2))), "{said}");
+}
+
 /// A supervisor doubles its pause after each crash, unless the daemon has run for this long.
 const RAN_WELL: Duration = Duration::from_secs(3);
 

@@ -38,7 +38,8 @@ use crate::observed::{HostView, ObservedState};
 use crate::render;
 use crate::ring_facts::RingFacts;
 
-/// The maximum number of servers that a revocation step may contact. One reachable server is enough.
+/// The maximum number of servers that a revocation step may contact. One reachable server is enough. The
+/// first step lists all servers, so that the shell can ask each one whether it has applied the revocations.
 const REVOKE_ENDPOINTS_MAX: usize = 8;
 
 /// The arguments of `apply FILE`.
@@ -242,7 +243,6 @@ impl Stages<'_> {
         let silent = leave_out_silent(&mut refusals).len();
         PlanRefusals::unless_empty(refusals)?;
         let mut endpoints = endpoints(inventory, &self.observed, cluster);
-        endpoints.truncate(REVOKE_ENDPOINTS_MAX);
         let partner =
             RingFacts::of(inventory, &self.observed, cluster).and_then(|facts| facts.partner(inventory));
         for (id, node) in retired.iter().zip(&nodes) {
@@ -251,6 +251,7 @@ impl Stages<'_> {
             };
             let revoke = ClusterAction::RevokeSlave { uuid, id: *id, by: lock.holder.clone() };
             steps.ring(Phase::Finish, endpoints.clone(), revoke);
+            endpoints.truncate(REVOKE_ENDPOINTS_MAX);
             stage.impact.push(format!("removes slave {id} on {host}; its applications lose their listeners"));
             stage.impact.extend(partner.map(|partner| {
                 format!("to revoke it in the partner cluster too: tls revoke -n {partner} --slave {uuid}")

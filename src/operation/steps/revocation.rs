@@ -1,24 +1,119 @@
 //! Executes the steps that revoke an identity, an access id or a token.
 //!
 //! The meta group confirms a revocation when a quorum has stored it, but each server admits the slave until
-//! it has applied the revocation itself. These steps therefore also wait for the other servers.
+//! it has applied the revocation itself. These steps therefore also wait for the other servers, and the
+//! operation ends with a warning about those that are still behind.
 //!
 //! *Invariant:* the wait never fails a step. The revocation is already permanent, and a failure would keep
 //! the plan from revoking the slave's token or its access to the partner cluster.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dkc_base::ids::NodeUuid;
-use dkc_cluster::control::{ControlReply, ControlRequest};
-use dkc_inventory::plan::Endpoint;
+use dkc_base::ids::{MemberNo, NodeUuid};
+use dkc_cluster::control::{ControlReply, ControlRequest, MetaView};
+use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan};
 use tokio::time::Instant;
 
-use super::StepError;
 use super::servers::{ANSWER_LIMIT, Servers};
+use super::{Execution, StepError};
 
 /// How long to wait for a server that answers but lags behind the meta group. It allows for an election.
 const APPLIED_LIMIT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The most servers that a warning names.
+const NAMED_MAX: usize = 10;
+
+/// The revocations of a plan in one cluster.
+#[derive(Default)]
+struct Revocations {
+    endpoints: BTreeSet<Endpoint>,
+    /// The identities and access ids.
+    slaves: Vec<NodeUuid>,
+    tokens: Vec<NodeUuid>,
+}
+
+/// Returns the cluster and the number of a server, from its directory, such as `/var/lib/dkc/c0-2`.
+fn server_of(endpoint: &Endpoint) -> Option<(&str, MemberNo)> {
+    let (cluster, number) = endpoint.dir.rsplit('/').next()?.rsplit_once('-')?;
+    Some((cluster, MemberNo(number.parse().ok()?)))
+}
+
+fn revocations(plan: &Plan) -> BTreeMap<&str, Revocations> {
+    let mut by_cluster: BTreeMap<&str, Revocations> = BTreeMap::new();
+    for step in &plan.steps {
+        let Action::Cluster { endpoints, action } = &step.action else { continue };
+        let (slave, token) = match action {
+            ClusterAction::RevokeSlave { uuid, .. } => (Some(*uuid), None),
+            ClusterAction::TakeBack { access, .. } => (Some(*access), None),
+            ClusterAction::RevokeToken { id, .. } => (None, Some(NodeUuid(id.0))),
+            _ => continue,
+        };
+        let Some((cluster, _)) = endpoints.first().and_then(server_of) else { continue };
+        let all = by_cluster.entry(cluster).or_default();
+        all.endpoints.extend(endpoints.iter().cloned());
+        all.slaves.extend(slave);
+        all.tokens.extend(token);
+    }
+    by_cluster
+}
+
+impl Revocations {
+    /// Returns a warning that names the members whose view is missing or lacks one of the revocations.
+    fn warning(&self, cluster: &str, views: &BTreeMap<MemberNo, Box<MetaView>>) -> Option<String> {
+        // The servers list only a reusable token, because no other token's revocation disconnects a slave.
+        let is_listed = |id: &&NodeUuid| views.values().any(|view| view.revoked.contains_key(*id));
+        let wanted: Vec<&NodeUuid> = self.slaves.iter().chain(self.tokens.iter().filter(is_listed)).collect();
+        if wanted.is_empty() {
+            return None;
+        }
+        let has_applied = |number: MemberNo| {
+            views.get(&number).is_some_and(|view| wanted.iter().all(|id| view.revoked.contains_key(*id)))
+        };
+        let mut behind: Vec<String> = match views.values().max_by_key(|view| view.ring.version) {
+            Some(newest) => {
+                let members = newest.ring.nodes.iter().filter(|node| !has_applied(node.number));
+                members.map(|node| format!("No.{} ({})", node.number, node.address)).collect()
+            }
+            None => vec!["any server".into()],
+        };
+        if behind.len() > NAMED_MAX {
+            let more = behind.split_off(NAMED_MAX).len();
+            behind.push(format!("and {more} more"));
+        }
+        (!behind.is_empty()).then(|| {
+            format!(
+                "{cluster} has stored the revocation, but it is not confirmed by {}. A server keeps admitting \
+                 revoked slaves until it has caught up with the others. Check with: status cluster -n {cluster}",
+                behind.join(", ")
+            )
+        })
+    }
+}
+
+impl Execution<'_> {
+    /// Returns a warning for each cluster in which a server has not applied the plan's revocations.
+    pub async fn revocation_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (cluster, revoked) in revocations(self.plan) {
+            let servers = Servers {
+                operation: &self.plan.operation,
+                endpoints: &[],
+                inventory: self.inventory,
+                authority_dir: self.authority_dir,
+                world: self.world,
+                interrupt: self.interrupt,
+                on_words: &|_| {},
+            };
+            let views =
+                futures::future::join_all(revoked.endpoints.iter().map(|at| servers.view_of(at))).await;
+            let numbers = revoked.endpoints.iter().map(|endpoint| Some(server_of(endpoint)?.1));
+            let views = numbers.zip(views).filter_map(|(number, view)| number.zip(view)).collect();
+            warnings.extend(revoked.warning(cluster, &views));
+        }
+        warnings
+    }
+}
 
 impl Servers<'_> {
     /// Sends a request that revokes `uuid`, and waits until the servers have applied it.
@@ -51,10 +146,14 @@ impl Servers<'_> {
         }
     }
 
-    /// Returns `None` if the server does not answer or does not know the ring.
     async fn lists_as_revoked(&self, endpoint: &Endpoint, uuid: NodeUuid) -> Option<bool> {
+        Some(self.view_of(endpoint).await?.revoked.contains_key(&uuid))
+    }
+
+    /// Returns `None` if the server does not answer or does not know the ring.
+    async fn view_of(&self, endpoint: &Endpoint) -> Option<Box<MetaView>> {
         match self.ask(endpoint, &ControlRequest::Meta, ANSWER_LIMIT).await {
-            Ok(ControlReply::Meta(Some(view))) => Some(view.revoked.contains_key(&uuid)),
+            Ok(ControlReply::Meta(view)) => view,
             _ => None,
         }
     }
@@ -66,14 +165,12 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU32, Ordering};
 
-    use dkc_base::ids::{ClusterId, RingVersion, SlaveId};
+    use dkc_base::ids::{ClusterId, NodeId, RingVersion, SlaveId};
     use dkc_cluster::config::layout;
-    use dkc_cluster::control::MetaView;
     use dkc_cluster::meta::RevokedSlave;
-    use dkc_cluster::ring::RingMap;
+    use dkc_cluster::ring::{ActionProgress, MemberAction, Node, RingMap, ServiceState};
     use dkc_cluster::token::TokenId;
     use dkc_inventory::model::{Host, Inventory};
-    use dkc_inventory::plan::ClusterAction;
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
     use tokio::net::UnixListener;
     use uuid::Uuid;
@@ -166,6 +263,37 @@ mod tests {
             let step = async |servers: &Servers<'_>| servers.run(&action).await.unwrap();
             assert_eq!(views_sent(&[0, 2, 1], step).await, [1, 3, 2], "{action:?}");
         }
+    }
+
+    #[test]
+    fn the_warning_names_the_members_that_lag_or_do_not_answer() {
+        let member = |number: u32| Node {
+            node_id: NodeId(u64::from(number) + 1),
+            uuid: NodeUuid(Uuid::from_u128(number.into())),
+            number: MemberNo(number),
+            address: format!("10.0.0.{number}:8020").parse().unwrap(),
+            zone: None,
+            in_ring: ServiceState::ServiceIn,
+            action: MemberAction::None,
+            operate: ActionProgress::Nothing,
+        };
+        let warning = |revoked: &Revocations, applied: &[bool]| {
+            let views = (0..).zip(applied).map(|(number, is_revoked)| {
+                let mut view = Box::new(view(*is_revoked));
+                view.ring.nodes = (0..3).map(member).collect();
+                (MemberNo(number), view)
+            });
+            revoked.warning("c0", &views.collect())
+        };
+        let slave = Revocations { slaves: vec![REVOKED], ..Revocations::default() };
+        let token = Revocations { tokens: vec![REVOKED], ..Revocations::default() };
+        for revoked in [&slave, &token] {
+            assert_eq!(warning(revoked, &[true; 3]), None);
+            let text = warning(revoked, &[true, false]).unwrap();
+            assert!(text.contains("confirmed by No.1 (10.0.0.1:8020), No.2 (10.0.0.2:8020). "), "{text}");
+        }
+        assert!(warning(&slave, &[]).unwrap().contains("not confirmed by any server"));
+        assert_eq!(warning(&token, &[false; 2]), None, "the token is not reusable");
     }
 
     #[tokio::test]
