@@ -77,7 +77,7 @@ fn from_file_to_open(file: &Path) -> Result<Vec<Secret>, CommandError> {
 }
 
 fn cannot(file: &Path, cause: String) -> CommandError {
-    let what = format!("cannot read a passphrase from {}", file.display());
+    let what = format!("cannot read a passphrase from {}", dkc_platform::secrets::file_name(file));
     CommandError::new(&codes::FILE_UNREADABLE, what).cause(cause).now("nothing changed")
 }
 
@@ -116,5 +116,7 @@ mod tests {
         );
         std::fs::write(&file, "\n").unwrap();
         assert!(from_file(&file).is_err());
+        let misplaced = from_file(Path::new("correct horse battery")).expect_err("no such file");
+        assert!(!misplaced.to_string().contains("horse"), "{misplaced}");
     }
 }

@@ -4,12 +4,14 @@
 //! *Invariant:* the parser decides which word holds a value. A word is redacted if replacing it changes the
 //! parsed value, so this module never has to guess at the syntax.
 
-use dkc_cluster::token;
+use std::path::Path;
+
+use dkc_platform::secrets;
 
 use crate::cli::Command;
 
-/// Prefixes that mark a secret wherever it appears: tokens, and the private keys of backups.
-const SECRET_WORDS: [&str; 2] = [token::PREFIX, "AGE-SECRET-KEY-"];
+/// The endings of the options that name the file of a secret that has no recognisable form.
+const SECRET_FILE_OPTIONS: [&str; 2] = ["password-file", "passphrase-file"];
 /// Replaces a redacted word.
 const LEFT_OUT: &str = "…";
 
@@ -23,8 +25,11 @@ pub fn redacted(
     for place in secret_places(&words, command, parse) {
         words[place] = LEFT_OUT.into();
     }
+    for place in misplaced_secrets(&words) {
+        words[place] = LEFT_OUT.into();
+    }
     // Also redact any token or private key that was typed as an argument.
-    let is_secret = |word: &&mut String| SECRET_WORDS.iter().any(|secret| word.contains(secret));
+    let is_secret = |word: &&mut String| secrets::PREFIXES.iter().any(|secret| word.contains(secret));
     words.iter_mut().filter(is_secret).for_each(|word| *word = LEFT_OUT.into());
     joined(&words)
 }
@@ -40,6 +45,22 @@ pub fn line(words: &[String]) -> String {
 pub fn leaves_out(words: &[String]) -> Option<bool> {
     crate::cli::parse_line(words).ok()?;
     Some(line(words) != joined(words))
+}
+
+/// Returns the indexes of the words that should name the file of a password or passphrase, but may be that
+/// secret itself.
+fn misplaced_secrets(words: &[String]) -> Vec<usize> {
+    let misplaced = |(index, word): (usize, &String)| {
+        let (option, place, value) = match word.strip_prefix("--")?.split_once('=') {
+            Some((option, value)) => (option, index, value),
+            None => (&word[2..], index + 1, words.get(index + 1)?.as_str()),
+        };
+        // The files of an upstream are on the slave's host.
+        let is_remote_path = option.starts_with("upstream-") && value.starts_with('/');
+        let is_of_secret = SECRET_FILE_OPTIONS.iter().any(|ending| option.ends_with(ending));
+        (is_of_secret && !is_remote_path && !secrets::is_path(Path::new(value))).then_some(place)
+    };
+    words.iter().enumerate().filter_map(misplaced).collect()
 }
 
 fn joined(words: &[String]) -> String {
@@ -147,6 +168,21 @@ mod tests {
             "restore -n c1 --backup b --identity AGE-SECRET-KEY-1AAAA",
             "restore -n c1 --backup b --identity …",
         );
+    }
+
+    #[test]
+    fn a_password_in_place_of_its_file_is_left_out() {
+        check("data print k --passphrase-file 'correct horse'", "data print k --passphrase-file …");
+        check("data migrate --from redis://h --password-file=/S3CRET", "data migrate --from redis://h …");
+        check(
+            "modify pair --id 0 --upstream-password-file S3CRET",
+            "modify pair --id 0 --upstream-password-file …",
+        );
+        for line in
+            ["data print k --passphrase-file ./word", "modify pair --id 0 --upstream-password-file /p"]
+        {
+            check(line, line);
+        }
     }
 
     #[test]

@@ -232,6 +232,8 @@ impl Ui {
     }
 
     fn write_error(&self, text: &str) {
+        // A message may quote an argument, and the operator may have put a token or a key there by mistake.
+        let text = &dkc_platform::secrets::masked(text);
         if let Some(remote) = &self.inner.remote {
             return remote.say(text);
         }

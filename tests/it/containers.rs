@@ -131,6 +131,23 @@ fn sidecars_share_a_token_drain_and_leave_nothing_behind() {
 }
 
 #[test]
+fn a_token_in_place_of_its_file_is_not_printed() {
+    const TOKEN: &str = "dkc-token-1.S3CRET";
+    let here = Here::bare(0);
+    let sidecar = format!("sidecar --dir {}", here.stage.state().join("data").display());
+    let misplaced = format!("sidecar {TOKEN}");
+    for (line, status, want) in
+        [(&*sidecar, 74, "may be the secret"), ("sidecar --help", 0, "DKC_TOKEN_FILE"), (&*misplaced, 2, "…")]
+    {
+        let output =
+            here.stage.program().args(line.split(' ')).env("DKC_TOKEN_FILE", TOKEN).output().unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(status), "{line}: {said}");
+        assert!(said.contains(want) && !said.contains("S3CRET"), "{line}: {said}");
+    }
+}
+
+#[test]
 #[ignore = "needs the right to mount: tests/lab/lab can mount"]
 fn the_image_runs_in_both_roles_without_privileges_on_a_read_only_root() {
     let lab = Lab::up(1, &[]);

@@ -12,6 +12,7 @@ use std::path::Path;
 use age::secrecy::ExposeSecret as _;
 use age::x25519::{Identity, Recipient};
 use age::{DecryptError, Decryptor, Encryptor};
+use dkc_platform::secrets;
 use zeroize::Zeroizing;
 
 use super::ArchiveError;
@@ -40,7 +41,7 @@ pub fn parse_recipient(word: &str) -> Result<String, String> {
 /// Reads a file of recipients in the format of `age -R`: one key per line, ignoring empty lines and `#`
 /// comments.
 pub fn read_recipients(path: &Path) -> Result<Vec<String>, ArchiveError> {
-    let text = read_key_file(path)?;
+    let text = read_key_file(path, path)?;
     let bad = |why: String| ArchiveError::BadKeys { path: path.into(), why };
     let lines = meaningful(&text);
     let recipients: Vec<String> = lines
@@ -53,8 +54,9 @@ pub fn read_recipients(path: &Path) -> Result<Vec<String>, ArchiveError> {
     }
 }
 
-fn read_key_file(path: &Path) -> Result<Zeroizing<String>, ArchiveError> {
-    let bad = |why: &str| ArchiveError::BadKeys { path: path.into(), why: why.into() };
+/// Reads a file of keys. An error calls the file `shown`.
+fn read_key_file(path: &Path, shown: &Path) -> Result<Zeroizing<String>, ArchiveError> {
+    let bad = |why: &str| ArchiveError::BadKeys { path: shown.into(), why: why.into() };
     let mut bytes = Zeroizing::new(Vec::new());
     let opened = fs::File::open(path);
     let read = opened.and_then(|file| file.take(KEY_FILE_MAX_BYTES + 1).read_to_end(&mut bytes));
@@ -83,7 +85,7 @@ pub struct Identities {
 impl Identities {
     /// Reads an identity file, as written by `age-keygen` or `backup key`.
     pub fn read(path: &Path) -> Result<Identities, ArchiveError> {
-        let text = read_key_file(path)?;
+        let text = read_key_file(path, Path::new(&secrets::file_name(path)))?;
         let bad = |why: String| ArchiveError::BadKeys { path: path.into(), why };
         let parsed = meaningful(&text).map(|(number, line)| {
             // Never show the line, because it may be a secret key with a typo.
@@ -238,6 +240,9 @@ mod tests {
         assert_eq!(Identities::read(&path).unwrap().recipients(), [recipient.as_str()]);
         let secret = fs::read_to_string(&path).unwrap().lines().nth(1).unwrap().to_owned();
         assert!(parse_recipient(&secret).unwrap_err().contains("secret key"));
+
+        let misplaced = Identities::read(Path::new(&secret)).err().expect("no such file").to_string();
+        assert!(!misplaced.contains(&secret[20..30]), "{misplaced}");
 
         let check = |text: &str, want: &str| {
             fs::write(&path, text).unwrap();

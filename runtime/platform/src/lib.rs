@@ -17,7 +17,7 @@
 //! | long work     blocking                                                              |
 //! | failures      fatal, crash, contain                                                 |
 //! | Linux         durable_file, unix_socket, names, notify, confine, background,        |
-//! |               socket_table, resident, remote_file                                   |
+//! |               socket_table, resident, remote_file, secrets                          |
 //! | measurement   activity, histogram, recent                                           |
 //! +-------------------+--------------------------------------------+--------------------+
 //!                     | normal build                               | feature `simulation`
@@ -63,6 +63,8 @@ pub mod random;
 pub mod recent;
 pub mod remote_file;
 pub mod resident;
+#[doc(hidden)]
+pub mod secrets;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 #[cfg(any(test, feature = "testing"))]

@@ -43,7 +43,8 @@ pub struct SidecarArguments {
     common: CommonArguments,
     /// File with the token. A slave that is already in the directory stays, unless it has joined with another
     /// one
-    #[arg(long, value_name = "FILE", env = "DKC_TOKEN_FILE", default_value = "/run/secrets/dkc/token")]
+    #[arg(long, value_name = "FILE", env = "DKC_TOKEN_FILE", hide_env_values = true)]
+    #[arg(default_value = "/run/secrets/dkc/token")]
     token_file: PathBuf,
     /// Namespace for the application (default: the token's first)
     #[arg(long, value_name = "NS", env = "DKC_NAMESPACE")]

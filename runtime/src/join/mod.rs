@@ -27,7 +27,7 @@ use dkc_cluster::wire::Enrolment;
 use dkc_net::TlsError;
 use dkc_net::enrol::{EnrolError, EnrolmentGrant};
 use dkc_node::directory_lock::LockError;
-use dkc_platform::fatal;
+use dkc_platform::{fatal, secrets};
 use dkc_server::StartError;
 pub use enrolment::enrol_somewhere;
 pub use key::StagedKey;
@@ -154,7 +154,7 @@ fn config_of(token: &JoinToken, enrolment: Enrolment, wanted: &WantedPair) -> Re
 /// token.
 pub fn read_token(from: &Path) -> Result<JoinToken, JoinError> {
     let is_input = from.as_os_str() == "-";
-    let place = if is_input { "standard input".to_owned() } else { from.display().to_string() };
+    let place = if is_input { "standard input".to_owned() } else { secrets::file_name(from) };
     let mut text = Vec::new();
     let limit = TOKEN_TEXT_MAX_BYTES as u64 + 2;
     let read = if is_input {

@@ -386,7 +386,7 @@ fn password(path: &Path) -> Result<String, CommandError> {
     let mut bytes = Vec::new();
     let read =
         std::fs::File::open(path).and_then(|file| file.take(PASSWORD_FILE_MAX_BYTES).read_to_end(&mut bytes));
-    read.map_err(|error| cannot("read", path, &error))?;
+    read.map_err(|error| cannot("read", Path::new(&dkc_platform::secrets::file_name(path)), &error))?;
     let text = String::from_utf8_lossy(&crate::saved_text::plain(bytes)).into_owned();
     let line = text.lines().next().filter(|line| !line.is_empty());
     let empty = || CommandError::new(&codes::USAGE, format!("the first line of {} is empty", path.display()));

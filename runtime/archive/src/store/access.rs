@@ -176,20 +176,24 @@ struct Profile {
 
 impl Profile {
     fn load(variable: Variables<'_>, file: Files<'_>, has_keys: bool) -> Result<Profile, String> {
-        let path = |name: &str, default: &str| {
-            expand_home(variable, variable(name).unwrap_or_else(|| default.into()))
+        // Returns the file's name for messages, and its content. A variable that names no readable file may
+        // hold the keys themselves, so messages then name the variable instead of its value.
+        let read = |name: &str, default: &str| {
+            let path = expand_home(variable, variable(name).unwrap_or_else(|| default.into()));
+            let text = file(&path);
+            let is_shown = variable(name).is_none() || matches!(text, Ok(Some(_)));
+            let shown = if is_shown { path } else { format!("the file that {name} names") };
+            let parsed = text.map(|text| AwsFile::parse(&text.unwrap_or_default()));
+            let parsed = parsed.map_err(|error| format!("cannot read {shown}: {error}"));
+            (shown, parsed)
         };
-        let read = |path: &str| match file(path) {
-            Ok(text) => Ok(AwsFile::parse(&text.unwrap_or_default())),
-            Err(error) => Err(format!("cannot read {path}: {error}")),
-        };
-        let config_path = path("AWS_CONFIG_FILE", "~/.aws/config");
-        let config = read(&config_path)?;
+        let (config_path, config) = read("AWS_CONFIG_FILE", "~/.aws/config");
+        let config = config?;
         if let Some(line) = config.invalid_line {
             return Err(format!("{config_path}, line {line}: expected [SECTION], or NAME = VALUE below one"));
         }
-        let credentials_path = path("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials");
-        let credentials = match read(&credentials_path) {
+        let (credentials_path, credentials) = read("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials");
+        let credentials = match credentials {
             Err(_) if has_keys => AwsFile::default(),
             read => read?,
         };

@@ -50,6 +50,10 @@ fn keys_come_from_where_the_aws_tools_take_them() {
     assert!(of_profile("bare").unwrap_err().contains("profile bare has no keys"));
     assert!(of_profile("sso").unwrap_err().contains("uses sso_session, which dkc does not support"));
     assert!(of(&[("HOME", "/empty")]).is_err());
+    for name in ["AWS_SHARED_CREDENTIALS_FILE", "AWS_CONFIG_FILE"] {
+        let error = of(&[("AWS_PROFILE", "none"), (name, "aws_secret_access_key = S3CRET")]).unwrap_err();
+        assert!(error.contains(name) && !error.contains("S3CRET"), "{error}");
+    }
     let unused = [("AWS_PROFILE", "none"), ("AWS_SHARED_CREDENTIALS_FILE", "/closed")];
     assert!(of(&[key, ("AWS_SECRET_ACCESS_KEY", "s"), unused[0], unused[1]]).is_ok());
 }
@@ -105,7 +109,7 @@ fn a_faulty_configuration_is_refused_and_never_falls_back_to_amazon() {
         ("[default]\nregion = \"eu-west-1\"", &[], "is not an AWS region"),
         ("[default]\ns3 =\n addressing_style = dns", &[], "use path, virtual or auto"),
         ("[default]\nmax_attempts = 0", &[], "use 1 to 100"),
-        ("", &[("AWS_CONFIG_FILE", "/closed")], "cannot read /closed"),
+        ("", &[("AWS_CONFIG_FILE", "/closed")], "cannot read the file that AWS_CONFIG_FILE names"),
     ] {
         let error = url(config, set);
         assert!(error.contains(cause), "{config}: {error}");

@@ -1,0 +1,55 @@
+//! Keeps a secret out of messages when somebody has put it where the name of its file belongs.
+
+use std::path::Path;
+
+/// The prefixes of the secrets that can be recognised: tokens, and the private keys of backups.
+pub const PREFIXES: [&str; 2] = [dkc_cluster::token::PREFIX, "AGE-SECRET-KEY-"];
+const HIDDEN_NAME: &str = "the given file (its name is hidden, because it may be the secret itself)";
+
+/// Returns true if the value is evidently a path: the file exists, or one of the directories that it names.
+/// The root does not count, because a random password may begin with a slash.
+pub fn is_path(value: &Path) -> bool {
+    value.ancestors().any(|part| part.parent().is_some() && part.symlink_metadata().is_ok())
+}
+
+/// Returns how a message names the file of a secret.
+pub fn file_name(value: &Path) -> String {
+    if is_path(value) { masked(&value.display().to_string()) } else { HIDDEN_NAME.into() }
+}
+
+/// Replaces what follows each of the [`PREFIXES`] in a message with `…`.
+pub fn masked(text: &str) -> String {
+    let is_of_secret = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
+    PREFIXES.iter().fold(text.to_owned(), |text, prefix| {
+        let mut parts = text.split(*prefix);
+        let mut out = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let rest = part.trim_start_matches(is_of_secret);
+            out.extend([*prefix, if rest.len() < part.len() { "…" } else { "" }, rest]);
+        }
+        out
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_named_only_if_it_or_its_directory_exists() {
+        let directory = tempfile::tempdir().unwrap();
+        for path in [directory.path().join("missing/token"), "./missing".into()] {
+            assert_eq!(file_name(&path), path.display().to_string());
+        }
+        for secret in ["correct horse", "/3q2+7w==", "3q2/7w==", "dkc-token-1.AAAA", "", &"A".repeat(5000)] {
+            assert_eq!(file_name(Path::new(secret)), HIDDEN_NAME);
+        }
+    }
+
+    #[test]
+    fn tokens_and_keys_are_masked_and_a_bare_prefix_is_kept() {
+        let text = "'dkc-token-1.a-B_9', AGE-SECRET-KEY-1AB: dkc-token-1.x";
+        assert_eq!(masked(text), "'dkc-token-1.…', AGE-SECRET-KEY-…: dkc-token-1.…");
+        assert_eq!(masked("it does not begin with dkc-token-1.\n"), "it does not begin with dkc-token-1.\n");
+    }
+}
