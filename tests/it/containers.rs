@@ -130,6 +130,32 @@ fn sidecars_share_a_token_drain_and_leave_nothing_behind() {
     assert_eq!(ask(&Foreground::start(&here, &command, "second").redis, "get drained"), "2");
 }
 
+/// Process 1 gets only the signals that it handles. An exit status shows that the program has handled one.
+#[test]
+fn both_commands_handle_a_signal_while_their_start_is_blocked() {
+    let here = Here::bare(0);
+    for signal in ["-TERM", "-INT"] {
+        let directory = |command: &str| here.stage.state().join(format!("{command}{signal}"));
+        // `serve` waits for its configuration from a pipe, and `sidecar` for its token.
+        let server = directory("serve").join("server");
+        std::fs::create_dir_all(&server).unwrap();
+        runs("mkfifo", &[&server.join("node.yaml").display().to_string()]);
+        for (command, options, made) in
+            [("serve", &[][..], "run"), ("sidecar", &["--token-file", "-"][..], "")]
+        {
+            let mut program = here.stage.program();
+            program.args([command, "--dir"]).arg(directory(command)).args(options);
+            let child = program.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+            let mut blocked =
+                Foreground { here: &here, line: String::new(), child, redis: String::new(), memcached: 0 };
+            wait_for("the start", LIMIT, || directory(command).join(made).exists().then_some(()));
+            runs("kill", &[signal, &blocked.child.id().to_string()]);
+            let status = wait_for("the exit", LIMIT, || blocked.child.try_wait().unwrap());
+            assert_eq!(status.code(), Some(0), "{command} {signal}");
+        }
+    }
+}
+
 #[test]
 fn a_token_in_place_of_its_file_is_not_printed() {
     const TOKEN: &str = "dkc-token-1.S3CRET";

@@ -7,6 +7,7 @@ mod node;
 mod one_node;
 mod serve;
 mod sidecar;
+mod signals;
 
 pub use serve::{ServeArguments, serve};
 pub use sidecar::{SidecarArguments, sidecar};

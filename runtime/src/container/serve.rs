@@ -14,8 +14,8 @@ use dkc_server::StartError;
 
 use super::node::{self, CommonArguments, RunningNode, invalid, unwritable};
 use super::one_node;
+use super::signals::Signals;
 use crate::cli::{Failure, run_on_threads};
-use crate::start::next_signal;
 
 const SERVER_DIR: &str = "server";
 const SLAVE_DIR: &str = "slave";
@@ -102,6 +102,7 @@ fn pairs(arguments: &ServeArguments) -> Result<Vec<Pair>, Failure> {
 }
 
 fn run(arguments: &ServeArguments) -> Result<(), Failure> {
+    let signals = Signals::listen()?;
     let (root, pairs, parameters) =
         (&arguments.common.dir, pairs(arguments)?, parameters(&arguments.parameter)?);
     let (server_dir, slave_dir) = (root.join(SERVER_DIR), root.join(SLAVE_DIR));
@@ -112,15 +113,17 @@ fn run(arguments: &ServeArguments) -> Result<(), Failure> {
     one_node::write([(&server_dir, &server), (&slave_dir, &slave)])?;
     logging::begin(&server.parameters);
     let role = server.role.clone();
-    run_on_threads(&role, run_nodes(root, (server_dir, server), (slave_dir, slave)))?
+    signals.defer();
+    run_on_threads(&role, run_nodes(root, &signals, (server_dir, server), (slave_dir, slave)))?
 }
 
 async fn run_nodes(
     root: &Path,
+    signals: &Signals,
     server: (PathBuf, NodeConfig),
     slave: (PathBuf, NodeConfig),
 ) -> Result<(), Failure> {
-    let mut signal = std::pin::pin!(next_signal());
+    let mut signal = std::pin::pin!(signals.next());
     let mut server_node = RunningNode::start(&server.0, server.1);
     // The ports open only when the server can answer, so an open port means that the store is ready.
     let found = move || node::ask(&server.0, &ControlRequest::Found, BOOTSTRAP_TIMEOUT);

@@ -16,9 +16,9 @@ use dkc_platform::{confine, durable_file};
 use dkc_server::StartError;
 
 use super::node::{self, CommonArguments, DRAINING, RunningNode, invalid, unwritable};
+use super::signals::Signals;
 use crate::cli::{Failure, join_now, run_on_threads};
 use crate::join::{WantedPair, read_token};
-use crate::start::next_signal;
 
 /// It differs from the directories of `serve`, which may have run on the same volume.
 const SLAVE_DIR: &str = "sidecar";
@@ -66,6 +66,9 @@ pub fn sidecar(arguments: SidecarArguments) -> ExitCode {
 }
 
 fn run(arguments: &SidecarArguments) -> Result<(), Failure> {
+    // The filter must be installed before the first thread starts.
+    confine::begin();
+    let signals = Signals::listen()?;
     let (common, directory) = (&arguments.common, arguments.common.dir.join(SLAVE_DIR));
     let pairs = |namespace: &Namespace| {
         common.pairs(Ipv4Addr::LOCALHOST.into(), [namespace.clone(), namespace.clone()])
@@ -87,11 +90,13 @@ fn run(arguments: &SidecarArguments) -> Result<(), Failure> {
     // The file is left over if the previous process was stopped.
     let _ = fs::remove_file(directory.join(DRAINING));
     logging::begin(&config.parameters);
+    // If the first attempt has failed, this one logs the reason.
     confine::begin();
+    signals.defer();
     let (role, drain_max) = (config.role.clone(), Duration::from_secs(arguments.drain_seconds.into()));
     run_on_threads(&role, async {
         let mut slave = RunningNode::start(&directory, config);
-        slave.during(wait_and_drain(&directory, drain_max)).await?;
+        slave.during(wait_and_drain(&directory, &signals, drain_max)).await?;
         slave.stop().await
     })?
 }
@@ -106,25 +111,27 @@ fn join(directory: &Path, token_file: &Path, wanted: &WantedPair) -> Result<(), 
     let lifetime = Duration::from_secs(LEAF_DAYS as u64 * 24 * 3600);
     let renewed = fs::metadata(directory.join(layout::TLS_CERT)).and_then(|file| file.modified());
     let has_expired = renewed.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > lifetime));
-    let record = directory.join(JOINED_WITH);
+    let (record, old) = (directory.join(JOINED_WITH), directory.with_extension("old"));
     if has_expired || fs::read_to_string(&record).is_ok_and(|before| before != joined_with) {
         let _lock = DirectoryLock::take(&directory.join(layout::DAEMON_LOCK)).map_err(StartError::from)?;
         let new = directory.with_extension("new");
         // An interrupted start may have left it, with another token.
         let _ = fs::remove_dir_all(&new);
         join_now(&new, token_file, wanted)?;
-        fs::remove_dir_all(directory)
+        // Move the old slave aside in one step. A half-removed directory would block every later start.
+        let _ = fs::remove_dir_all(&old);
+        fs::rename(directory, &old)
             .and_then(|()| fs::rename(&new, directory))
             .map_err(unwritable(directory))?;
     }
+    let _ = fs::remove_dir_all(&old);
     join_now(directory, token_file, wanted)?;
     durable_file::replace(&record, joined_with.as_bytes(), RECORD_MODE).map_err(unwritable(&record))
 }
 
 /// Waits for a signal, and then for the applications to disconnect. A second signal ends the wait.
-async fn wait_and_drain(directory: &Path, drain_max: Duration) {
-    next_signal().await;
-    let second_signal = next_signal();
+async fn wait_and_drain(directory: &Path, signals: &Signals, drain_max: Duration) {
+    signals.next().await;
     tracing::info!(seconds_max = drain_max.as_secs(), "waiting for applications to disconnect");
     if let Err(error) = fs::write(directory.join(DRAINING), "") {
         tracing::warn!(%error, "the readiness check does not show that the slave is stopping");
@@ -144,6 +151,6 @@ async fn wait_and_drain(directory: &Path, drain_max: Duration) {
     };
     tokio::select! {
         _ = tokio::time::timeout(drain_max, drained) => {}
-        () = second_signal => {}
+        () = signals.next() => {}
     }
 }
