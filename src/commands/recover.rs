@@ -11,6 +11,7 @@ use dkc_inventory::observed::{HostView, ObservedState};
 use dkc_inventory::plan::{self, Endpoint, RecoverRequest, SalvageFindings, Survivors};
 use uuid::Uuid;
 
+use super::backup::create::{EncryptTo, HowArgs};
 use super::{backup, deploy, partner, status};
 use crate::archive::{self, BackupLocation};
 use crate::arguments::NamedCluster;
@@ -60,11 +61,23 @@ pub struct Args {
     /// inventory)
     #[arg(long, value_name = "PLACE", value_parser = BackupLocation::parse)]
     pub to: Option<BackupLocation>,
+    /// Encrypt the backup to this age recipient (age1…) or to those in a file; repeatable (default: those in
+    /// backup-recipients.txt beside the inventory)
+    #[arg(long, value_name = "RECIPIENT", value_parser = EncryptTo::parse, value_hint = clap::ValueHint::FilePath)]
+    pub encrypt_to: Vec<EncryptTo>,
+    /// Do not encrypt the backup, even if there is a backup-recipients.txt
+    #[arg(long, conflicts_with = "encrypt_to")]
+    pub unencrypted: bool,
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let name = args.of.name.clone();
     let hosts = operation::cluster_hosts("recover", &session.inventory()?, &name)?;
+    // Read the recipients first, so that a mistake in them stops no server.
+    let (to, encrypt_to) = (args.to.clone(), args.encrypt_to.clone());
+    let how = HowArgs { to, encrypt_to, unencrypted: args.unencrypted, incremental: false };
+    let recipients = backup::create::recipients(session, &how)?;
+    backup::create::warn_if_exposed(session, &how);
     if !args.only_backup {
         partner::warn_before_recovery(session, &name).await?;
     }
@@ -86,7 +99,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         observed.hosts.extend(operation::observe(session, answered).await?.1.hosts);
         survivors = left(&observed)?;
     }
-    let done = begin(session, &args, &inventory, observed, survivors).await;
+    let done = begin(session, &args, &recipients, &inventory, observed, survivors).await;
     done.map_err(|error| {
         if stopped.is_empty() || error.exit == Exit::PartlyApplied {
             error
@@ -145,6 +158,7 @@ async fn stop(
 async fn begin(
     session: &mut Session,
     args: &Args,
+    recipients: &[String],
     inventory: &Inventory,
     observed: ObservedState,
     survivors: Survivors,
@@ -158,16 +172,18 @@ async fn begin(
     let request = request(session, args, inventory, old, found)?;
     if args.only_backup {
         let mut plan = plan::salvage(inventory, &request).map_err(&refused)?;
+        plan.encrypt_salvage(recipients);
         plan.undo += &backup::from_words(session, args.to.as_ref())?;
         operation::carry_out(session, plan, InventoryChanges::default()).await
     } else {
-        recover(session, args, inventory, observed, request).await
+        recover(session, args, recipients, inventory, observed, request).await
     }
 }
 
 async fn recover(
     session: &mut Session,
     args: &Args,
+    recipients: &[String],
     before: &Inventory,
     first: ObservedState,
     mut request: RecoverRequest,
@@ -185,8 +201,13 @@ async fn recover(
     let (edited, mut observed) = operation::observe_planned(session, "recover", edited, scope).await?;
     observed.hosts.extend(silent);
     request.base = edited.before.generation;
-    let plan =
+    let mut plan =
         plan::recover(&edited.inventory, &observed, &request).map_err(operation::refused("recover"))?;
+    plan.encrypt_salvage(recipients);
+    if !recipients.is_empty() && !session.settings.dry_run {
+        // The temporary key goes there, and the directory may have been lost with the old authority.
+        session.store.keep_out_of_git("authority")?;
+    }
     let left = plan::left_to_do(&edited.inventory, &observed, &name, &request.old);
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await?;

@@ -107,7 +107,8 @@ async fn execute(
     };
     let report = execution.run(journal, done).await;
     if report.is_complete(plan) {
-        let warnings = execution.revocation_warnings().await;
+        let mut warnings = Vec::from_iter(execution.remove_temporary_key());
+        warnings.extend(execution.revocation_warnings().await);
         // The progress bars must end before anything else is printed.
         drop(progress);
         warnings.iter().for_each(|warning| session.ui.warn(warning));

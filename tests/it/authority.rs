@@ -8,7 +8,7 @@ use crate::here::Here;
 use crate::support::shared::free_port;
 
 /// A new key: its file, and the public key.
-fn key(here: &Here, name: &str) -> (String, String) {
+pub fn key(here: &Here, name: &str) -> (String, String) {
     let file = here.stage.state().join(name).display().to_string();
     let said = here.ok(&format!("backup key {file} -o json"));
     let at = said.find("age1").expect("the public key");

@@ -144,7 +144,10 @@ fn one_of_three_servers_is_recovered_with_a_shell_that_is_killed_after_each_step
     let word = word(&plan);
     assert!(here.exits("recover -n c0 --yes", 5).contains(&word));
     here.exits("recover -n c0 --confirm c1@g1", 5);
-    let only = here.ok("recover -n c0 --only-backup --backup left --yes");
+    assert!(plan.contains("the backup is not encrypted"), "{plan}");
+    let (key, recipient) = crate::authority::key(here, "key");
+    fs::write(here.stage.inventory().join("backup-recipients.txt"), &recipient).unwrap();
+    let only = here.ok("recover -n c0 --only-backup --backup left --unencrypted --yes");
     assert!(only.contains("back it up"), "{only}");
     assert!(here.ok("backup verify left").contains("of a recovery"));
     assert!(here.exits("recover -n c0 --backup left", 4).contains("DKC-E0733"));
@@ -154,6 +157,9 @@ fn one_of_three_servers_is_recovered_with_a_shell_that_is_killed_after_each_step
     assert!(steps > 10, "only {steps} steps");
     assert_eq!(content(&ring.exported()), before);
     assert!(here.ok("backup show all -o json").contains("MAY BE LOST"));
+    assert!(!here.ok("backup show left -o json").contains(&recipient));
+    assert!(here.ok("backup show all -o json").contains(&recipient));
+    here.ok(&format!("backup verify all --identity {key}"));
     let (status, said) = ring.started_again(0);
     assert_eq!(status, Some(78), "{said}");
     assert!(ring.dir(0).join("data/state").exists(), "the old directory stays");
@@ -179,7 +185,15 @@ fn of_two_survivors_that_disagree_the_one_that_knows_more_is_read_and_nothing_ac
     let plan = here.exits("recover -n c0 --dry-run --exit-code", 10);
     assert!(plan.contains("no acknowledged write is lost"), "{plan}");
     assert!(plan.contains("from No.2: tablet") && !plan.contains("from No.3: tablet"), "{plan}");
-    here.ok(&format!("recover -n c0 --confirm {}", word(&plan)));
+    let (key, recipient) = crate::authority::key(here, "key");
+    let said =
+        here.ok(&format!("recover -n c0 --backup all --encrypt-to {recipient} --confirm {}", word(&plan)));
+    assert!(said.contains("readable only with") && !said.contains("not encrypted"), "{said}");
+    assert!(here.ok(&format!("backup verify all --identity {key}")).contains("encrypted"));
+    for entry in fs::read_dir(here.stage.inventory().join("authority")).unwrap() {
+        let path = entry.unwrap().path();
+        assert!(path.extension().is_none_or(|extension| extension != "key"), "{path:?} is left");
+    }
     assert_eq!(before.len(), 100);
     assert_eq!(content(&ring.exported()), before);
     assert!(here.ok("status cluster --short").contains("c0: running"));

@@ -22,14 +22,16 @@ use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals,
 use super::start::{founding_words, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, facts, places};
 use super::{
-    ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, Plan, PlanRefusals, Program,
-    Refusal, SalvageSource, Selection,
+    Action, ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, Plan, PlanRefusals,
+    Program, Refusal, SalvageSource, Selection,
 };
 use crate::edit::{counted, plural};
 use crate::error_ids;
 use crate::generation::Generation;
 use crate::model::{Cluster, Inventory, NodeName, node_dir};
 use crate::observed::ObservedState;
+
+const NOT_ENCRYPTED: &str = "the backup is not encrypted: anyone who can read its files can read the records";
 
 /// The arguments of `recover`.
 #[derive(Debug, Clone)]
@@ -115,8 +117,7 @@ pub fn salvage(inventory: &Inventory, request: &RecoverRequest) -> Result<Plan, 
     let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
     plan.steps = steps.numbered();
     plan.impact = read_words(request, &salvage);
-    plan.impact
-        .push("the backup is not encrypted: anyone who can read its files can read the records".into());
+    plan.impact.push(NOT_ENCRYPTED.into());
     plan.undo = format!("backup delete {}", request.backup);
     Ok(plan)
 }
@@ -161,8 +162,37 @@ pub fn recover(
     plan.impact = read_words(request, &salvage);
     plan.impact.push(founding_words(inventory, name));
     plan.impact.extend(left_words(inventory, observed, request));
+    plan.impact.push(NOT_ENCRYPTED.into());
     plan.undo = format!("none; the records that were found stay in the backup {}", request.backup);
     Ok(plan)
+}
+
+impl Plan {
+    /// Makes a plan of [`salvage`] or [`recover()`] encrypt its backup to these public keys, if any.
+    #[doc(hidden)]
+    pub fn encrypt_salvage(&mut self, recipients: &[String]) {
+        if recipients.is_empty() {
+            return;
+        }
+        let is_restored = self.steps.iter().any(|step| {
+            matches!(step.action, Action::Cluster { action: ClusterAction::RestoreSalvaged { .. }, .. })
+        });
+        for step in &mut self.steps {
+            if let Action::Cluster { action, .. } = &mut step.action
+                && matches!(action, ClusterAction::Salvage { .. })
+            {
+                let (salvage, encrypt_to) = (Box::new(action.clone()), recipients.to_vec());
+                *action = ClusterAction::SalvageEncrypted { salvage, encrypt_to, is_restored };
+            }
+        }
+        self.impact.retain(|line| line != NOT_ENCRYPTED);
+        self.impact
+            .push(format!("the backup is readable only with one of these keys: {}", recipients.join(", ")));
+        if is_restored {
+            self.impact
+                .push("a temporary key on this machine reads it until the recovery is complete".into());
+        }
+    }
 }
 
 fn deploy_request(request: &RecoverRequest) -> DeployRequest {

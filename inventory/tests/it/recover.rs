@@ -265,6 +265,7 @@ fn the_plan_says_what_may_be_lost_and_reads_before_it_changes_anything() {
         assert!(said.contains(words), "{said}");
     }
     assert!(!said.contains("LOST: all"), "{said}");
+    assert!(said.contains("the backup is not encrypted"), "{said}");
 }
 
 #[test]

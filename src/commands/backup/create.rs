@@ -200,6 +200,20 @@ pub fn recipients(session: &Session, how: &HowArgs) -> Result<Vec<String>, Comma
     }
 }
 
+/// Warns if a backup would leave this machine unencrypted, unless the operator has asked for that.
+pub fn warn_if_exposed(session: &Session, how: &HowArgs) {
+    let has_chosen = how.unencrypted || !how.encrypt_to.is_empty();
+    if let Some(place) = how.to.as_ref().filter(|place| !matches!(place, BackupLocation::Directory(_)))
+        && !has_chosen
+        && session.store.dir().join(RECIPIENTS_FILE).symlink_metadata().is_err()
+    {
+        session.ui.warn(&format!(
+            "the records go to {} unencrypted; add --encrypt-to RECIPIENT, or --unencrypted to accept that",
+            place.shown().display()
+        ));
+    }
+}
+
 /// Returns the recipients of a backup that another command makes.
 pub fn default_recipients(session: &Session) -> Result<Vec<String>, CommandError> {
     recipients(session, &HowArgs { to: None, encrypt_to: Vec::new(), unencrypted: false, incremental: false })

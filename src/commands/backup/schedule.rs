@@ -11,7 +11,7 @@ use dkc_base::ids::ClusterName;
 use serde::Serialize;
 
 use self::units::{Schedule, UnitFiles};
-use super::create::HowArgs;
+use super::create::{HowArgs, warn_if_exposed};
 use super::prune::{self, KeepArgs};
 use super::systemd::{Units, UnitsArg, failed};
 use super::{absolute_text, location, place_text, text_of};
@@ -138,6 +138,7 @@ fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
     for (name, text) in [(&timer, schedule.timer()), (&service, schedule.service())] {
         session.ui.say(&format!("{}:\n{text}", units.path(name).display()));
     }
+    warn_if_exposed(session, &args.how);
     if session.settings.dry_run {
         return Ok(());
     }

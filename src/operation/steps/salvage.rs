@@ -2,6 +2,11 @@
 //!
 //! *Invariant:* the step reads the same data from which the plan was made. It fails if a replica's log now
 //! ends at another position.
+//!
+//! A recovery must read its own backup, and the operator's private keys may be far away. So an encrypted
+//! backup gets one more recipient, whose key exists only until the operation is complete.
+
+use std::path::{Path, PathBuf};
 
 use dkc_base::ids::{ClusterId, ClusterName, RingVersion};
 use dkc_cluster::control::{ControlReply, ControlRequest, SnapshotPart};
@@ -9,9 +14,10 @@ use dkc_cluster::salvage::SalvagePart;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{ClusterAction, Endpoint, SalvageSource};
 
-use super::StepError;
 use super::backup::{PAGE_LIMIT, place, unexpected};
 use super::servers::Servers;
+use super::{Execution, StepError};
+use crate::archive::seal::{self, Identities};
 use crate::archive::{
     Backup, BackupProgress, ChunkOptions, Manifest, Selection, TabletWriter, UnfinishedBackup,
 };
@@ -27,11 +33,18 @@ pub struct SalvageStep<'a> {
     pub operation: &'a str,
     pub sources: &'a [SalvageSource],
     pub missing: &'a [String],
+    /// The public keys of the recipients. If the list is empty, the backup is not encrypted.
+    pub encrypt_to: &'a [String],
+    pub needs_temporary_key: bool,
 }
 
 impl<'a> SalvageStep<'a> {
-    /// Borrows the parameters of a [`ClusterAction::Salvage`]. Panics for any other action.
+    /// Borrows the parameters of a [`ClusterAction::Salvage`] or [`ClusterAction::SalvageEncrypted`]. Panics
+    /// for any other action.
     pub fn of(action: &'a ClusterAction) -> SalvageStep<'a> {
+        if let ClusterAction::SalvageEncrypted { salvage, encrypt_to, is_restored } = action {
+            return SalvageStep { encrypt_to, needs_temporary_key: *is_restored, ..SalvageStep::of(salvage) };
+        }
         let ClusterAction::Salvage {
             cluster,
             cluster_id,
@@ -46,7 +59,46 @@ impl<'a> SalvageStep<'a> {
             unreachable!("the caller has matched a salvage action");
         };
         let cluster_id = *cluster_id;
-        SalvageStep { cluster, cluster_id, name, description, directory, operation, sources, missing }
+        SalvageStep {
+            cluster,
+            cluster_id,
+            name,
+            description,
+            directory,
+            operation,
+            sources,
+            missing,
+            encrypt_to: &[],
+            needs_temporary_key: false,
+        }
+    }
+
+    /// Returns all recipients of the backup. Creates the temporary key if it is needed and missing.
+    fn recipients(&self, authority_dir: &Path) -> Result<Vec<String>, StepError> {
+        let mut recipients = self.encrypt_to.to_vec();
+        if self.needs_temporary_key {
+            let file = temporary_key(authority_dir, self.operation);
+            if !file.exists() {
+                seal::make_identity(&file)?;
+            }
+            recipients.extend(Identities::read(&file)?.recipients());
+        }
+        Ok(recipients)
+    }
+}
+
+/// Returns the file of an operation's temporary key. It is beside the authorities, which are kept private and
+/// out of Git.
+fn temporary_key(authority_dir: &Path, operation: &str) -> PathBuf {
+    authority_dir.join(format!("recovery-{operation}.key"))
+}
+
+impl Execution<'_> {
+    /// Removes the temporary key of a complete operation, if it has one. Returns a warning if that fails.
+    pub fn remove_temporary_key(&self) -> Option<String> {
+        let file = temporary_key(self.authority_dir, &self.plan.operation);
+        let error = std::fs::remove_file(&file).err().filter(|_| file.exists())?;
+        Some(format!("cannot remove {}: {error}; delete it, because it can read the backup", file.display()))
     }
 }
 
@@ -58,7 +110,8 @@ impl Servers<'_> {
             let mut progress = match unfinished.progress()? {
                 Some(begun) => begun,
                 None => {
-                    let progress = begin(&salvage, self.endpoints.len(), self.inventory);
+                    let recipients = salvage.recipients(self.authority_dir)?;
+                    let progress = begin(&salvage, recipients, self.endpoints.len(), self.inventory);
                     unfinished.save(&progress)?;
                     progress
                 }
@@ -113,9 +166,10 @@ impl Servers<'_> {
                 part.tablet
             )));
         }
-        let cluster = progress.manifest.cluster.clone();
+        let (cluster, recipients) =
+            (progress.manifest.cluster.clone(), progress.manifest.encrypted_to.clone());
         // The old cluster is gone, so no incremental backup will use this one as its parent.
-        let form = ChunkOptions { cluster: &cluster, recipients: &[], key: None, parent: None };
+        let form = ChunkOptions { cluster: &cluster, recipients: &recipients, key: None, parent: None };
         let mut copy = TabletWriter::begin(unfinished.store(), part.tablet, form)?;
         let (mut cursor, mut records) = (None, progress.manifest.records());
         loop {
@@ -147,11 +201,14 @@ impl Servers<'_> {
 
     /// Restores the salvaged backup. Refuses a backup that another operation wrote.
     pub async fn restore_salvaged(&self, directory: &str, operation: &str) -> Result<(), StepError> {
-        let backup = Backup::open(&place(directory)?)?;
+        let mut backup = Backup::open(&place(directory)?)?;
         if backup.manifest.operation != operation {
             return Err(StepError::Illegal(
                 "another backup is in the place of the one of this recovery".into(),
             ));
+        }
+        if backup.is_encrypted() {
+            backup.unlock(&temporary_key(self.authority_dir, operation))?;
         }
         self.restore_selected(&backup, Selection::default()).await
     }
@@ -159,10 +216,15 @@ impl Servers<'_> {
 
 /// Returns the initial progress of a salvage. The tablets were last written at different times, and the
 /// manifest records the latest.
-fn begin(salvage: &SalvageStep<'_>, servers: usize, inventory: &Inventory) -> BackupProgress {
+fn begin(
+    salvage: &SalvageStep<'_>,
+    recipients: Vec<String>,
+    servers: usize,
+    inventory: &Inventory,
+) -> BackupProgress {
     let parts = salvage.sources.iter().map(|source| &source.part);
     let manifest = Manifest {
-        format: Manifest::format_of(&[], None),
+        format: Manifest::format_of(&recipients, None),
         name: salvage.name.into(),
         description: salvage.description.into(),
         cluster: salvage.cluster.clone(),
@@ -173,7 +235,7 @@ fn begin(salvage: &SalvageStep<'_>, servers: usize, inventory: &Inventory) -> Ba
         ring_version: RingVersion(0),
         taken_at_ms: parts.clone().map(|part| part.clock_ms).max().unwrap_or(0),
         recovered: salvage.missing.to_vec(),
-        encrypted_to: Vec::new(),
+        encrypted_to: recipients,
         parent: None,
         parameters: Manifest::parameters_of(inventory, salvage.cluster),
         position: None,
