@@ -442,6 +442,16 @@ pub enum ClusterAction {
         /// Descriptions of the data that may be missing, for the backup's manifest.
         missing: Vec<String>,
     },
+    /// Like `Salvage`, but encrypts the backup. It is an action of its own, so that a shell of an earlier
+    /// release cannot resume it without encryption.
+    SalvageEncrypted {
+        /// The `Salvage` action.
+        salvage: Box<ClusterAction>,
+        /// The public keys of the recipients.
+        encrypt_to: Vec<String>,
+        /// Whether a `RestoreSalvaged` step follows, for which the shell adds a temporary key.
+        is_restored: bool,
+    },
     /// Restores the backup that the `Salvage` step of this operation wrote, then verifies the record count.
     RestoreSalvaged {
         /// The directory of the backup.
@@ -715,6 +725,9 @@ impl ClusterAction {
                     "read what is left of {cluster} in {}, and back it up to {directory}",
                     dirs.join(", ")
                 )
+            }
+            ClusterAction::SalvageEncrypted { salvage, .. } => {
+                format!("{}, encrypted", salvage.words(endpoints))
             }
             ClusterAction::RestoreSalvaged { directory, .. } => {
                 format!("store and count the records of {directory}")

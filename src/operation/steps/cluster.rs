@@ -75,7 +75,9 @@ impl Servers<'_> {
             ClusterAction::WaitSplit { tablets } => self.wait_split(tablets).await,
             ClusterAction::BackUp { .. } => self.back_up(BackupStep::of(action)).await,
             ClusterAction::Restore(records) => self.restore(records).await,
-            ClusterAction::Salvage { .. } => self.salvage(SalvageStep::of(action)).await,
+            ClusterAction::Salvage { .. } | ClusterAction::SalvageEncrypted { .. } => {
+                self.salvage(SalvageStep::of(action)).await
+            }
             ClusterAction::RestoreSalvaged { directory, operation } => {
                 self.restore_salvaged(directory, operation).await
             }
