@@ -1,6 +1,7 @@
 //! `backup` and `restore`: every record of one moment comes back in a cluster of another size, whatever is
 //! interrupted; and what is damaged, foreign or taken is refused before anything changes.
 
+mod churn;
 mod client;
 pub mod moments;
 mod round_trip;

@@ -43,7 +43,7 @@ pub fn two_clusters(here: &Here) -> [(String, String); 2] {
 pub struct Follower(Child);
 
 impl Follower {
-    fn start(here: &Here, options: &str) -> Follower {
+    pub fn start(here: &Here, options: &str) -> Follower {
         let words = shlex::split(&format!("backup follow -n c0 {options}")).unwrap();
         Follower::of(here.stage.program().args(words))
     }
@@ -81,7 +81,7 @@ fn list(here: &Here) -> String {
     String::from_utf8(here.run("backup list -o json").stdout).unwrap()
 }
 
-fn windows(here: &Here) -> Vec<(String, String)> {
+pub fn windows(here: &Here) -> Vec<(String, String)> {
     windows_in(&list(here))
 }
 
@@ -95,7 +95,7 @@ pub fn stored_moment_in(list: impl Fn() -> String) -> String {
     })
 }
 
-fn stored_moment(here: &Here) -> String {
+pub fn stored_moment(here: &Here) -> String {
     stored_moment_in(|| list(here))
 }
 
