@@ -84,7 +84,7 @@ pub enum Edit {
         is_new: bool,
         /// The key's expiry time, in milliseconds since the Unix epoch.
         expires_at_ms: Option<u64>,
-        /// The changes, in order. Additions come before removals, so the collection never becomes empty.
+        /// The changes, in an order in which the collection never becomes empty.
         elements: Vec<Element>,
     },
 }

@@ -15,9 +15,9 @@ use crate::head::marks::FIELD_ORDER;
 use crate::view::View;
 
 /// A hash with more fields does not keep their order.
-const FIELDS_MAX: u64 = 128;
+pub(super) const FIELDS_MAX: u64 = 128;
 
-fn digest(field: &[u8]) -> [u8; 4] {
+pub(super) fn digest(field: &[u8]) -> [u8; 4] {
     (xxh3_64(field) as u32).to_be_bytes()
 }
 

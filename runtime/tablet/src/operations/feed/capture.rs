@@ -13,6 +13,7 @@ use dkc_kv::standby::STAGING;
 use dkc_kv::{Key, Record};
 
 use super::captured::{Captured, CapturedChanges, CapturedWriter};
+use super::hash_order::{has_order, sorted_changes};
 use super::tree_difference::TreeVersions;
 use super::{attributes_of, feed_kind, unbudgeted};
 use crate::budget::Meter;
@@ -165,7 +166,7 @@ impl Tablet {
     }
 
     /// Describes the changed parts of a key that has several rows. Returns `None` if the key held another
-    /// value before, so that it must be sent whole.
+    /// value before or its fields have moved, so that it must be sent whole.
     fn edits<R: Rows>(
         &self,
         before: &R,
@@ -191,6 +192,7 @@ impl Tablet {
         let written = changes.range(prefix.clone()..prefix_end(&prefix)).map(|(row, value)| {
             (row.last_chunk().map_or(0, |number| u64::from_be_bytes(*number)), value.as_ref())
         });
+        let keeps_order = has_order(&old) && has_order(head);
         let (Some(kind), Some(old), Some(new)) = (feed_kind(head.kind), old.contents, &head.contents) else {
             return Ok(Some(string_parts(record, head.bytes, written)));
         };
@@ -210,7 +212,11 @@ impl Tablet {
             let elements = entries.filter_map(|(key, value)| view.feed_element(kind, key, value).transpose());
             unbudgeted(elements.collect())?
         };
-        Ok(Some(Edit::of_elements(kind, false, record.expires_at_ms, elements)))
+        let elements = match keeps_order.then(|| versions.changed_values(&[marks::FIELD_ORDER])).flatten() {
+            Some([old, new]) => sorted_changes(elements, old, new),
+            None => Some(elements),
+        };
+        Ok(elements.map(|elements| Edit::of_elements(kind, false, record.expires_at_ms, elements)))
     }
 }
 

@@ -6,6 +6,7 @@ use dkc_kv::change::{Change, EDIT_BYTES, Edit, Element, Kind, packed_bytes};
 use dkc_kv::standby::STAGING;
 use dkc_kv::{Key, fingerprint};
 
+use super::hash_order::{has_order, listed_fields};
 use super::{attributes_of, feed_kind, unbudgeted};
 use crate::budget::Meter;
 use crate::erased_rows::{AnyRows, RowError, erased};
@@ -118,11 +119,14 @@ impl<R: Rows> View<'_, R> {
         from: Option<&[u8]>,
     ) -> ActResult<Part, R> {
         let Some(kind) = feed_kind(open.head.kind) else { return Ok((Edit::Delete, None)) };
-        let (mut elements, next) = match kind {
-            Kind::List => self.copy_list(open, from)?,
+        let (mut elements, mut next) = match (kind, from.and_then(listed_fields)) {
+            (Kind::List, _) => self.copy_list(open, from)?,
+            (_, Some(names)) => self.copy_fields(open, &names)?,
             _ => self.copy_entries(open, kind, from.unwrap_or(&[ELEMENT]))?,
         };
-        if kind == Kind::Hash && from.is_none() && next.is_none() {
+        if has_order(&open.head) && from.is_none() && next.is_some() {
+            (elements, next) = self.copy_fields(open, &self.ordered_fields(open)?)?;
+        } else if has_order(&open.head) && from.is_none() {
             // The fields precede their expiry times, and a small hash remembers the order of its fields.
             let count = elements.partition_point(|element| matches!(element, Element::Field(..)));
             let fields = elements.drain(..count).filter_map(|element| match element {

@@ -4,6 +4,7 @@
 //!   new command appears in the feed without further work.
 //! - `captured` is the compact form in which a replica keeps these changes.
 //! - `copy` reads whole keys as changes, for the first copy of a standby.
+//! - `hash_order` keeps the order of a small hash's fields in changes and copies.
 //! - `replay` applies changes on a standby.
 //!
 //! *Invariant:* applying the captured changes of an entry to the keys before it gives the keys after it.
@@ -11,6 +12,7 @@
 mod capture;
 mod captured;
 mod copy;
+mod hash_order;
 mod replay;
 #[cfg(test)]
 mod tests;

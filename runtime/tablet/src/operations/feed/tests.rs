@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::feed::CopyScope;
 use dkc_cluster::ring::{ALL_SLOTS, SLOTS, slot_of};
-use dkc_kv::change::{Change, Edit, KeyValue, Slots, packed_bytes};
+use dkc_kv::change::{Change, Edit, Element, KeyValue, Slots, packed_bytes};
 use dkc_kv::standby::{Mode, Settings, StandbyAction, StandbyWrite};
 use dkc_kv::{Operations, Reply, Write};
 use dkc_resp::{Request, request};
@@ -222,4 +222,57 @@ fn a_flush_of_some_slots_leaves_the_other_keys_of_a_standby() {
     let mut wanted = primary.keys();
     wanted.retain(|key, _| !flushed.contains(slot_of(&Namespace::default(), key).0));
     assert!(!wanted.is_empty() && standby.keys() == wanted);
+}
+
+/// A primary whose changes go to a standby and to a model.
+struct Followed {
+    primary: Replica,
+    standby: Replica,
+    model: Model,
+}
+
+impl Followed {
+    fn new() -> Followed {
+        Followed { primary: Replica::new(), standby: Replica::standby(), model: Model::default() }
+    }
+
+    /// Applies the commands, which `|` separates, in one entry. Checks that all three then have the same
+    /// keys, and returns the entry's changes.
+    fn run(&mut self, lines: &str) -> Vec<Change> {
+        let changes = self.primary.apply(1, lines.split('|').map(write).collect()).1;
+        self.standby.replay(changes.clone());
+        self.model.apply(changes.clone());
+        let (wanted, start) = (self.primary.keys(), &lines[..lines.len().min(80)]);
+        assert!(self.model.keys() == wanted, "in memory, after {start}");
+        assert!(self.standby.keys() == wanted, "on the standby, after {start}");
+        changes
+    }
+}
+
+#[test]
+fn a_hash_of_several_pages_keeps_the_insertion_order_of_its_fields() {
+    // With the larger values, a copy of the hash takes several edits.
+    for value_bytes in [100, 5_000] {
+        let value = "v".repeat(value_bytes);
+        let set = |numbers: std::ops::Range<u32>| {
+            numbers.rev().fold("hset k".to_owned(), |line, number| format!("{line} {number} {value}"))
+        };
+        let mut followed = Followed::new();
+        followed.run(&format!("{}|hpexpire k 9000 fields 1 150", set(100..200)));
+        followed.run(&set(200..228));
+        followed.run(&format!("hdel k 100 101|{}", set(300..302)));
+        followed.run(&format!("hdel k 160|{}", set(160..161)));
+        let first = (102..200).rev().filter(|number| *number != 160);
+        let wanted: Vec<_> = first.chain((200..228).rev()).chain([301, 300, 160]).collect();
+        let edits = followed.standby.keys().into_values().flatten();
+        let elements = edits.flat_map(|edit| match edit {
+            Edit::Collection { elements, .. } => elements,
+            other => panic!("{other:?}"),
+        });
+        let numbers = elements.filter_map(|element| match element {
+            Element::Field(name, _) => std::str::from_utf8(&name).ok()?.parse::<u32>().ok(),
+            _ => None,
+        });
+        assert_eq!(numbers.collect::<Vec<_>>(), wanted);
+    }
 }

@@ -56,6 +56,15 @@ impl TreeVersions {
         written
     }
 
+    /// Returns the old and the new value of an entry, if the entry has changed. An absent entry is empty.
+    pub fn changed_values(&self, key: &[u8]) -> Option<[&[u8]; 2]> {
+        let [old, new] = [BEFORE, AFTER].map(|side| {
+            let found = self.changed_leaf_items(side).into_iter().find(|(known, _)| *known == key);
+            found.map_or(&[][..], |(_, value)| value)
+        });
+        (old != new).then_some([old, new])
+    }
+
     /// Returns the insertions and removals that turn the old list into the new one. `read` reads the pages
     /// that have not changed.
     pub fn list_changes<E: From<BadBytes>>(&self, read: ReadPage<'_, E>) -> Result<Vec<Element>, E> {
