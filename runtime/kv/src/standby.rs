@@ -40,7 +40,7 @@ pub enum Mode {
     Loading,
     /// A standby serves reads and refuses writes.
     Following,
-    /// A standby is between two consistent states, so reads wait.
+    /// A standby is between two consistent states, so reads wait or use a snapshot of the earlier one.
     Applying,
     /// The cluster is about to become the primary, so writes wait.
     Promoting,
@@ -120,6 +120,9 @@ pub enum StandbyAction {
     /// Applies the changes of a segment that concern the tablet, each with its number in the segment, unless
     /// they are applied already. The reply is [`NotStored`](crate::Reply::NotStored) if the write must be
     /// repeated to finish a flush, and [`WrongType`](crate::Reply::WrongType) if a change did not fit.
+    ///
+    /// Without any change, it makes the replicas answer reads from a snapshot of the present state until the
+    /// next `Set`. A replica of release 0.2.0 takes no snapshot, and its reads wait.
     Apply(u64, Vec<(u32, Change)>),
 }
 

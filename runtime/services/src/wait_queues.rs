@@ -113,6 +113,12 @@ impl WaitQueues {
         }
     }
 
+    /// Wakes the next waiter in every queue.
+    pub fn changed_all(&self) {
+        let keys: Vec<u64> = self.0.lock().lines.keys().map(|(key, _)| *key).collect();
+        self.changed(keys.into_iter());
+    }
+
     /// Wakes the next waiter in each queue of the changed keys, which are given by fingerprint. Waiters at
     /// the front that have expired or were already told to pop are removed first.
     pub fn changed(&self, keys: impl Iterator<Item = u64>) {

@@ -227,6 +227,8 @@ pub struct Tablet {
     published: Vec<PublishedMessage>,
     /// `None` until the cluster gets a standby or becomes one.
     standby: Option<StandbyState>,
+    /// See [`Tablet::read_snapshot`]. No row depends on it, so replicas may differ in it.
+    read_snapshot: Option<u64>,
 }
 
 impl Tablet {
@@ -264,6 +266,7 @@ impl Tablet {
             absent_watches: Default::default(),
             published: Vec::new(),
             standby: None,
+            read_snapshot: None,
         };
         rows::try_scan_range(rows, &[KIND_SYSTEM], &[KIND_SESSION + 1], |row, value| match row.first() {
             Some(&KIND_SYSTEM) => tablet.load_system(row, &Bytes::copy_from_slice(value)).map(|()| true),
@@ -495,6 +498,14 @@ impl Tablet {
     /// Returns the state that concerns a standby, if the cluster has ever had one or been one.
     pub fn standby(&self) -> Option<&StandbyState> {
         self.standby.as_ref()
+    }
+
+    /// Returns a number while the standby's driver wants reads to be answered from a snapshot. The snapshot
+    /// is the state after the entry at which this number first appeared. A tablet that is opened again has
+    /// none.
+    #[doc(hidden)]
+    pub fn read_snapshot(&self) -> Option<u64> {
+        self.read_snapshot
     }
 
     /// Returns the namespaces for which the tablet has a state row, in sorted order.

@@ -208,6 +208,22 @@ impl Edit {
         pieces.into_iter().enumerate().map(edit).collect()
     }
 
+    /// Returns edits that create a string from parts of at most `part_bytes`. They share its memory. Only
+    /// the last has the attributes, so that the string cannot expire before it is complete.
+    #[doc(hidden)]
+    pub fn of_string_parts(attributes: Attributes, value: &Bytes, part_bytes: usize) -> Vec<Edit> {
+        let length = value.len() as u64;
+        let part = |(number, part): (usize, &[u8])| Edit::StringParts {
+            attributes: Attributes::default(),
+            length,
+            parts: vec![((number * part_bytes) as u64, value.slice_ref(part))],
+        };
+        let mut edits = vec![Edit::String(Attributes::default(), Bytes::new())];
+        edits.extend(value.chunks(part_bytes).enumerate().map(part));
+        edits.push(Edit::StringParts { attributes, length, parts: Vec::new() });
+        edits
+    }
+
     /// Returns a digest of an edit that copies a key or a part of it. The wrapping sum over all edits of a
     /// key does not depend on how its elements were divided among them.
     pub fn digest(&self, key: &Key) -> u64 {

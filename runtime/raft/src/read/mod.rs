@@ -83,14 +83,10 @@ impl QueuedRead {
         (&self.read, self.epoch)
     }
 
-    /// Returns the standby mode by which this read is allowed or refused. The task that feeds a standby must
-    /// read the standby's state and its staged changes in every mode, so those reads are treated as on a
-    /// primary.
+    /// Returns the standby mode by which this read is allowed or refused. The reads of a standby's driver are
+    /// treated as on a primary.
     fn effective(&self, mode: Mode) -> Mode {
-        let is_drivers = || {
-            self.read == Read::Standby || self.read.key().is_some_and(|key| key.namespace.as_str() == STAGING)
-        };
-        if mode != Mode::Primary && is_drivers() { Mode::Primary } else { mode }
+        if mode != Mode::Primary && is_drivers(&self.read) { Mode::Primary } else { mode }
     }
 
     /// Returns whether the read may count as a use of its keys for LRU eviction. A slave's first `Get` of a
@@ -99,6 +95,12 @@ impl QueuedRead {
     fn may_be_use(&self) -> bool {
         self.reply_is_bounded || !matches!(self.read, Read::Get { .. })
     }
+}
+
+/// Returns whether the read comes from the task that feeds a standby. That task must read the standby's
+/// latest state and its staged changes in every mode.
+pub(crate) fn is_drivers(read: &Read) -> bool {
+    *read == Read::Standby || read.key().is_some_and(|key| key.namespace.as_str() == STAGING)
 }
 
 /// Why a read cannot be answered.

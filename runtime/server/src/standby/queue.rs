@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use dkc_base::ids::Namespace;
 use dkc_cluster::feed::Marker;
 use dkc_kv::Key;
-use dkc_kv::change::{Change, Slots, group_by_size, packed_bytes};
+use dkc_kv::change::{Change, Edit, Element, Slots, group_by_size, packed_bytes};
 use dkc_kv::codec::pack;
 use dkc_kv::standby::staging;
+use futures::{StreamExt, TryStreamExt, stream};
 
 use super::note::Regions;
 use super::tablets::{Tablets, slots_of};
@@ -19,6 +20,14 @@ use super::tablets::{Tablets, slots_of};
 /// The size limit of a segment (a list of changes that is staged under one key). A single larger change gets
 /// a segment of its own. Applying a segment normally takes one write in each tablet that it affects.
 const SEGMENT_BYTES: usize = if cfg!(feature = "simulation") { 2 * 1024 } else { 1024 * 1024 };
+/// The number of segments that are staged at once.
+const SEGMENTS_AT_ONCE: usize = 8;
+/// A longer string is staged and applied in parts of this size, so that no write holds all of it.
+const STRING_PART_BYTES: usize = 1024 * 1024;
+/// A batch with more [`work`] is long. Applying this much takes some tens of milliseconds.
+const SHORT_WORK_MAX: u64 = 2_000;
+/// This many bytes count as much work as one key or element.
+const WORK_BYTES: usize = 1024;
 
 /// A sequence of staged segments (lists of changes). Their keys consist of `id` and a number below
 /// `segments`.
@@ -26,6 +35,8 @@ pub struct Queue {
     pub id: u64,
     pub segments: u32,
     pub regions: Regions,
+    /// The sum of the [`work`] of the changes.
+    work: u64,
 }
 
 /// Changes that are stored on the standby but not yet scheduled to be applied, and the marker of the primary
@@ -47,7 +58,43 @@ pub fn segment_key(queue: u64, number: u32) -> Key {
 
 /// Divides changes into lists of about `SEGMENT_BYTES`, and keeps their order.
 pub fn segments(changes: Vec<Change>) -> Vec<Vec<Change>> {
-    if changes.is_empty() { Vec::new() } else { group_by_size(changes, SEGMENT_BYTES, packed_bytes) }
+    if changes.is_empty() {
+        return Vec::new();
+    }
+    let mut parts = Vec::with_capacity(changes.len());
+    for change in changes {
+        match change {
+            Change::Key(key, Edit::String(attributes, value)) if value.len() > STRING_PART_BYTES => {
+                let edits = Edit::of_string_parts(attributes, &value, STRING_PART_BYTES);
+                parts.extend(edits.into_iter().map(|edit| Change::Key(key.clone(), edit)));
+            }
+            other => parts.push(other),
+        }
+    }
+    group_by_size(parts, SEGMENT_BYTES, packed_bytes)
+}
+
+/// Estimates the work of applying a change, as a number of keys or elements.
+fn work(change: &Change) -> u64 {
+    let of_element =
+        |element: &Element| if let Element::RemoveRange(_, count) = element { *count } else { 1 };
+    let count = match change {
+        // A tablet that has further slots deletes the keys one by one.
+        Change::Flush(..) => SHORT_WORK_MAX + 1,
+        Change::Key(_, Edit::Collection { elements, .. }) => elements.iter().map(of_element).sum(),
+        Change::Key(..) => 1,
+    };
+    count + (packed_bytes(change) / WORK_BYTES) as u64
+}
+
+/// Returns whether applying these queues takes so long that reads should not wait for it. Snapshots for the
+/// reads cost two more writes to each tablet and empty the caches of the slaves, so a short batch has none.
+/// A simulation chooses at random, so that it covers both ways.
+pub fn is_long(queues: &[Queue]) -> bool {
+    if cfg!(feature = "simulation") {
+        return queues.iter().any(|queue| queue.id.is_multiple_of(2));
+    }
+    queues.iter().map(|queue| queue.work).sum::<u64>() > SHORT_WORK_MAX
 }
 
 /// Moves the flushes to the front, and joins flushes of one namespace whose slot ranges touch or overlap.
@@ -82,25 +129,43 @@ fn flushes_first(changes: Vec<Change>) -> Vec<Change> {
 
 impl Queue {
     pub fn new() -> Queue {
-        Queue { id: dkc_platform::random::unique_u64(), segments: 0, regions: Regions::default() }
+        Queue { id: dkc_platform::random::unique_u64(), segments: 0, regions: Regions::default(), work: 0 }
     }
 
     pub async fn push(&mut self, tablets: &Tablets, changes: Vec<Change>) -> Result<(), String> {
         changes.iter().for_each(|change| self.regions.add(slots_of(change)));
+        self.work += changes.iter().map(work).sum::<u64>();
         let mut staging = Vec::new();
         for segment in segments(flushes_first(changes)) {
-            staging.push(tablets.stage(segment_key(self.id, self.segments), Some(pack(&segment))));
+            let key = segment_key(self.id, self.segments);
+            staging.push(async move { tablets.stage(key, Some(pack(&segment))).await });
             self.segments += 1;
         }
-        futures::future::try_join_all(staging).await.map(drop)
+        stream::iter(staging).buffer_unordered(SEGMENTS_AT_ONCE).try_collect().await
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use dkc_kv::change::Edit;
+    use dkc_kv::change::{Attributes, KeyValue};
 
     use super::*;
+
+    #[test]
+    fn a_large_string_is_staged_in_small_segments() {
+        let key = Key { namespace: Namespace::default(), bytes: "k".into() };
+        let value: Vec<u8> = (0..3 * STRING_PART_BYTES + 5).map(|place| (place % 251) as u8).collect();
+        let attributes = Attributes { flags: 7, expires_at_ms: Some(9), ..Attributes::default() };
+        let (whole, mut rebuilt) = (Edit::String(attributes, value.into()), KeyValue::default());
+        for segment in segments(vec![Change::Key(key, whole.clone())]) {
+            assert!(packed_bytes(&segment) < STRING_PART_BYTES + 100);
+            for change in segment {
+                let Change::Key(_, edit) = change else { panic!("no flush was given") };
+                rebuilt.apply(edit).unwrap();
+            }
+        }
+        assert!(rebuilt.into_edits() == [whole]);
+    }
 
     #[test]
     fn the_flushes_of_all_tablets_become_one_and_void_only_earlier_changes() {

@@ -6,6 +6,8 @@
 //!
 //! *Invariant (C3):* every tablet that a batch affects pauses its reads before any tablet serves a change of
 //! that batch. A reader therefore never sees the state before the batch after it has seen a part of it.
+//! While a long batch is applied, these tablets answer from snapshots of the earlier state. They pause again
+//! when it is done.
 
 use std::sync::Arc;
 
@@ -21,7 +23,7 @@ use tokio::time::Instant;
 
 use super::link::Link;
 use super::note::{Note, Pending, Regions};
-use super::queue::{Queue, Staged, segment_key};
+use super::queue::{Queue, Staged, is_long, segment_key};
 use super::tablets::Tablets;
 use crate::feed::Feed;
 
@@ -92,7 +94,7 @@ impl<'c> Session<'c> {
     pub async fn take_over(&mut self) -> Result<(), String> {
         if self.note.pending.is_some() {
             self.set_mode(Mode::Applying).await?;
-            self.apply_pending(&|_| true).await?;
+            self.apply_pending(&|_| true, false).await?;
         } else {
             self.set_mode(self.note.resting_mode()).await?;
         }
@@ -134,6 +136,7 @@ impl<'c> Session<'c> {
     pub async fn commit(&mut self, queues: &[Queue], marker: Marker) -> Result<(), String> {
         let mut regions = Regions::default();
         queues.iter().for_each(|queue| regions.extend(&queue.regions));
+        let (is_long, snapshot_segment) = (is_long(queues), self.number_segments(1));
         let first_segment = self.number_segments(queues.iter().map(|queue| u64::from(queue.segments)).sum());
         let queues = queues.iter().map(|queue| (queue.id, queue.segments)).collect();
         self.note.pending = Some(Pending { queues, first_segment });
@@ -148,12 +151,24 @@ impl<'c> Session<'c> {
         let close = |slots| is_concerned(slots).then(|| closed.lock().push(slots)).is_some();
         self.tablets.set(&self.note.settings(Mode::Applying), &close).await?;
         let closed = closed.into_inner();
-        self.apply_pending(&|slots| closed.iter().any(|closed| closed.common(slots).is_some())).await
+        let is_closed = |slots: Slots| closed.iter().any(|closed| closed.common(slots).is_some());
+        let has_snapshots = is_long && !was_loading;
+        if has_snapshots {
+            let snapshot =
+                |slots| is_closed(slots).then(|| StandbyAction::Apply(snapshot_segment, Vec::new()));
+            self.tablets.write_each(&snapshot).await?;
+        }
+        self.apply_pending(&is_closed, has_snapshots).await
     }
 
     /// Applies the batch that the note lists as pending, and deletes its staged segments. Once it is applied,
-    /// reads resume in the tablets for whose slot range `is_closed` returns true.
-    async fn apply_pending(&mut self, is_closed: &(dyn Fn(Slots) -> bool + Sync)) -> Result<(), String> {
+    /// reads resume in the tablets for whose slot range `is_closed` returns true. `has_snapshots` says whether
+    /// these tablets answer reads from snapshots until then.
+    async fn apply_pending(
+        &mut self,
+        is_closed: &(dyn Fn(Slots) -> bool + Sync),
+        has_snapshots: bool,
+    ) -> Result<(), String> {
         let Some(pending) = self.note.pending.take() else { return Ok(()) };
         let keys =
             pending.queues.iter().flat_map(|(id, count)| (0..*count).map(|number| segment_key(*id, number)));
@@ -163,6 +178,10 @@ impl<'c> Session<'c> {
             let mut fits = true;
             for (number, key) in (pending.first_segment..).zip(&keys) {
                 fits &= self.tablets.apply(number, &self.tablets.staged(key.clone()).await?).await?;
+            }
+            if has_snapshots {
+                // Setting the mode again drops the snapshots. All must be gone before any tablet opens (C3).
+                self.tablets.set(&self.note.settings(Mode::Applying), is_closed).await?;
             }
             self.tablets.set(&self.note.settings(Mode::Following), is_closed).await?;
             is_done.notify_one();

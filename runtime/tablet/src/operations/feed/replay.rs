@@ -80,6 +80,9 @@ impl<R: Rows> ApplyContext<'_, R> {
             // A delayed write must not reach a tablet that applications write to by now.
             StandbyAction::Apply(..) if !matches!(state.settings.mode, Mode::Loading | Mode::Applying) => {}
             StandbyAction::Apply(segment, changes) => {
+                if changes.is_empty() && *segment > state.progress.segment {
+                    self.tablet.read_snapshot = Some(*segment);
+                }
                 return self.apply_segment(&mut state.progress, *segment, changes);
             }
         }
@@ -96,6 +99,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
         }
         state.settings = settings.clone();
+        self.tablet.read_snapshot = None;
     }
 
     fn apply_segment(
