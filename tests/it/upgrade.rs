@@ -126,9 +126,9 @@ fn what_cannot_be_right_is_refused_before_anything_changes() {
     // Another program for this machine.
     check(std::path::Path::new("/bin/sh"), &["DKC-E0496", "does not say which versions"]);
     let said = |name, change| variant(&here, name, change);
-    check(&said("format", (r#""state":[1,9]"#, r#""state":[9,9]"#)), &["DKC-E0492", "reads 9"]);
+    check(&said("format", (r#""state":[1,10]"#, r#""state":[9, 9]"#)), &["DKC-E0492", "reads 9"]);
     check(
-        &said("wire", (r#""wire":[1,15]"#, r#""wire":[0, 0]"#)),
+        &said("wire", (r#""wire":[1,16]"#, r#""wire":[0, 0]"#)),
         &["DKC-E0493", "speaks wire version 0, and"],
     );
     let said = here.exits("upgrade -n c0 --to 0123456789abcdef --yes", 4);
@@ -140,11 +140,11 @@ fn what_cannot_be_right_is_refused_before_anything_changes() {
     here.ok("stop cluster -n c0 --yes --confirm c0");
     let catalog = PathBuf::from(format!("{}/c0-0/data/state/catalog", here.data()));
     let text = std::fs::read_to_string(&catalog).expect("a catalog");
-    std::fs::write(&catalog, text.replace("dkcd state 2", "dkcd state 10")).expect("written");
+    std::fs::write(&catalog, text.replace("dkcd state 2", "dkcd state 11")).expect("written");
     let (from, to) = newer();
     let newer = variant(&here, "newer", (from, &to));
     let said = here.exits(&format!("upgrade -n c0 --to {} --yes", newer.display()), 8);
-    assert!(said.contains("has state format 10, this program knows 9"), "{said}");
+    assert!(said.contains("has state format 11, this program knows 10"), "{said}");
     std::fs::write(&catalog, text).expect("written");
     here.ok("start cluster -n c0 --yes");
     assert_eq!(runs(&here, 0).1, env!("CARGO_PKG_VERSION"), "its link was not touched");

@@ -26,8 +26,10 @@ pub const STATE_FORMAT_TREES: u32 = 7;
 pub const STATE_FORMAT_PAGED_STRINGS: u32 = 8;
 /// The state format of a cluster that has or had a standby, or is or was one.
 pub const STATE_FORMAT_STANDBY: u32 = 9;
+/// The state format of a standby that has followed the rename of a large key.
+pub const STATE_FORMAT_SWAPS: u32 = 10;
 /// The newest format of the state store.
-pub const STATE_FORMAT_NEWEST: u32 = 9;
+pub const STATE_FORMAT_NEWEST: u32 = 10;
 
 /// The text that precedes the JSON of [`ProgramVersions`] in an executable, reversed. If it were not
 /// reversed, a search in the executable would find this constant too.
@@ -197,7 +199,7 @@ mod tests {
         assert_eq!(ProgramVersions::told_by(&told(&json)), Some(own));
         assert_eq!(
             json,
-            r#"{"release":"0.9.0","wire":[1,15],"state":[1,9],"log":[1,1],"meta":[1,8],"vocabulary":8}"#
+            r#"{"release":"0.9.0","wire":[1,16],"state":[1,10],"log":[1,1],"meta":[1,8],"vocabulary":8}"#
         );
         for silent in [&b""[..], b"#!/bin/sh\n", MARK_BACKWARDS, &told("{}"), &told("{\"release\":\"1\"")] {
             assert_eq!(ProgramVersions::told_by(silent), None);
@@ -226,8 +228,8 @@ mod tests {
         };
         check(1, 1, 1, None);
         check(4, 1, 4, None);
-        check(10, 1, 1, Some("the state on disk has format 10, and 0.9.0 reads 1 to 9"));
-        check(0, 1, 1, Some("the state on disk has format 0, and 0.9.0 reads 1 to 9"));
+        check(11, 1, 1, Some("the state on disk has format 11, and 0.9.0 reads 1 to 10"));
+        check(0, 1, 1, Some("the state on disk has format 0, and 0.9.0 reads 1 to 10"));
         check(2, 2, 1, Some("the Raft log on disk has format 2, and 0.9.0 reads 1"));
         check(2, 1, 9, Some("the meta state on disk has format 9, and 0.9.0 reads 1 to 8"));
     }

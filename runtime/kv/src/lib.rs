@@ -498,7 +498,7 @@ impl Write {
     /// Returns the feature that a server must support to decode and apply this write.
     pub fn feature(&self) -> Feature {
         match self {
-            Write::Standby(_) => Feature::Standby,
+            Write::Standby(write) => write.feature(),
             Write::Notify { .. } => Feature::Settings,
             write if write.namespace().is_settings() => Feature::Settings,
             Write::Effects(effects) => effects.operations.feature().max(Feature::Scripts),
@@ -577,6 +577,9 @@ pub enum Feature {
     PagedStrings,
     /// A cluster that has a standby or is one.
     Standby,
+    /// A standby that renames a large key with a [swap](change::Edit::Swap). Only the log and the staged
+    /// changes show this feature, so a tablet has no row for it.
+    Swaps,
 }
 
 /// The error for a command whose [`Feature`] some server does not support.

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use serde::{Deserialize, Serialize};
 
-use crate::Key;
 use crate::change::{Change, Slots};
+use crate::{Feature, Key};
 
 /// The name of the namespace in which a standby stages changes before it applies them.
 pub const STAGING: &str = "dkc-standby";
@@ -130,6 +130,13 @@ impl StandbyWrite {
     /// Returns the key by which the write is routed, if it has one.
     pub fn key(&self) -> Option<&Key> {
         if let StandbyAction::Stage(key, _) = &self.action { Some(key) } else { None }
+    }
+
+    pub(crate) fn feature(&self) -> Feature {
+        match &self.action {
+            StandbyAction::Apply(_, all) if all.iter().any(|(_, change)| change.is_swap()) => Feature::Swaps,
+            _ => Feature::Standby,
+        }
     }
 
     /// Returns whether the write may need much space. The others are accepted on a full disk, so that a

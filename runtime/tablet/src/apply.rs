@@ -122,7 +122,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         }
         let feature = item.write.feature();
         // A standby write records its feature itself, after it has started the layouts that it implies.
-        if feature > self.tablet.feature.max(Feature::Recache) && feature != Feature::Standby {
+        if feature > self.tablet.feature.max(Feature::Recache) && feature < Feature::Standby {
             self.tablet.feature = feature;
             self.changes.extend(feature_row(feature));
         }

@@ -99,7 +99,9 @@ pub fn feature_row(feature: Feature) -> Option<(Vec<u8>, Option<Bytes>)> {
     let value: &[u8] = match feature {
         Feature::Basic | Feature::Recache => return None,
         Feature::Scripts => &[],
-        Feature::Settings | Feature::Trees | Feature::PagedStrings | Feature::Standby => &[1],
+        Feature::Settings | Feature::Trees | Feature::PagedStrings | Feature::Standby | Feature::Swaps => {
+            &[1]
+        }
     };
     Some((FEATURE_ROW.to_vec(), Some(Bytes::from_static(value))))
 }

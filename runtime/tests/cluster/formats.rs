@@ -284,9 +284,9 @@ fn what_a_later_program_has_written_is_refused_and_stays_as_it_is() {
     let catalog = data.join("state/catalog");
     let later = |bytes: &mut Vec<u8>| {
         let text = String::from_utf8(bytes.clone()).expect("text");
-        *bytes = text.replace("dkcd state 3", "dkcd state 10").into_bytes();
+        *bytes = text.replace("dkcd state 3", "dkcd state 11").into_bytes();
     };
-    check(&catalog, &later, "has state format 10, this program knows 9");
+    check(&catalog, &later, "has state format 11, this program knows 10");
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|end| end == "seg");
     let log = data.join("log");
     let segment = files(&log, Path::new("")).into_iter().find(is_segment).expect("a segment");

@@ -178,6 +178,8 @@ pub fn change_large_keys(redis: &mut Client) {
         words!["XDEL", "large stream", "3-0"],
         words!["SETRANGE", [b"s", &[b'k'; KEY_MAX_BYTES - 1][..]].concat(), "70000", "changed"],
         words!["DEL", "far"],
+        words!["RENAME", "large list", "{large list} renamed"],
+        words!["LPUSH", "{large list} renamed", "first"],
     ] {
         redis.ok(words);
     }

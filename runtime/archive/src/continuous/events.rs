@@ -21,6 +21,8 @@ pub fn event(change: Change) -> Value {
     };
     match edit {
         Edit::Delete => json!({"event": "delete", "key": blob(&key)}),
+        // These lack the key's value, so `data watch` fails instead of printing them.
+        Edit::Swap(_) | Edit::TooLarge(_) => json!({"event": "gap", "key": blob(&key)}),
         Edit::String(..) | Edit::Collection { is_new: true, .. } => {
             let mut event =
                 records_of(&key, vec![edit]).pop().map_or(json!({"key": blob(&key)}), |record| json!(record));

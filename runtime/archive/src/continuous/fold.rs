@@ -3,6 +3,9 @@
 //! The changes are spread over temporary files by the hash of their key, and so are the base's records of
 //! those keys. Each file is then folded in memory. The other records of the base are copied. Memory therefore
 //! holds eight bytes for each changed key, and the values of one file.
+//!
+//! A swap moves no data. The edits of a value are filed under its origin ([`Swaps`]), and the value gets its
+//! key when it is written. Only that key decides whether the value is selected.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File};
@@ -14,7 +17,7 @@ use dkc_cluster::control::SnapshotPage;
 use dkc_cluster::feed::FeedPosition;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::Key;
-use dkc_kv::change::{Change, Edit, KeyValue, Slots};
+use dkc_kv::change::{Change, Edit, KeyValue, Slots, Swaps};
 use dkc_kv::codec::{pack, unpack};
 use dkc_platform::durable_file;
 
@@ -116,6 +119,7 @@ struct Later {
     spool: Spool,
     /// The fingerprints of the changed keys.
     keys: HashSet<u64>,
+    swaps: Swaps,
     flushes: Flushes,
     count: u64,
 }
@@ -135,6 +139,7 @@ impl Fold<'_> {
         let mut later = Later {
             spool: Spool::new(scratch)?,
             keys: HashSet::new(),
+            swaps: Swaps::default(),
             flushes: Flushes::default(),
             count: 0,
         };
@@ -144,8 +149,9 @@ impl Fold<'_> {
         for _ in 0..SPOOL_FILES {
             // `None` stands for a value that is unknown until a change replaces it.
             let mut values: BTreeMap<(Namespace, bytes::Bytes), Option<KeyValue>> = BTreeMap::new();
-            let mut apply = |number, key: Key, edit: Edit| {
-                if later.flushes.removes(&key, number) {
+            let mut apply = |number, origin: Key, edit: Edit| {
+                let key = later.swaps.holder(&origin).clone();
+                if !self.selection.has_key(&key.bytes) || later.flushes.removes(&key, number) {
                     return;
                 }
                 let value =
@@ -223,13 +229,17 @@ impl Fold<'_> {
             Change::Flush(namespace, slots) => {
                 later.flushes.0.entry(namespace).or_default().insert(slots, later.count);
             }
-            Change::Key(key, edit)
-                if self.selection.has_namespace(&key.namespace) && self.selection.has_key(&key.bytes) =>
-            {
-                later.keys.insert(key.fingerprint());
-                later.spool.push(later.count, &key, &edit)?;
+            Change::Key(key, _) if !self.selection.has_namespace(&key.namespace) => {}
+            Change::Key(key, Edit::Swap(bytes)) => {
+                let other = Key { namespace: key.namespace.clone(), bytes };
+                later.keys.extend([key.fingerprint(), other.fingerprint()]);
+                later.swaps.swap(&key, &other);
             }
-            Change::Key(..) => {}
+            // Even a key that is not selected is needed, because a later swap may give its value to one that is.
+            Change::Key(key, edit) => {
+                later.keys.insert(key.fingerprint());
+                later.spool.push(later.count, later.swaps.origin(&key), &edit)?;
+            }
         }
         Ok(())
     }
@@ -258,7 +268,8 @@ impl Fold<'_> {
             while let Some((record, _)) = reader.next_record()? {
                 let bytes = record.key.to_bytes().map_err(|_| malformed())?.into();
                 let key = Key { namespace: chunk.namespace.clone(), bytes };
-                if !self.selection.has_key(&key.bytes) || later.flushes.removes(&key, 0) {
+                if !self.selection.has_key(&later.swaps.holder(&key).bytes) || later.flushes.removes(&key, 0)
+                {
                     continue;
                 }
                 if later.keys.contains(&key.fingerprint()) {

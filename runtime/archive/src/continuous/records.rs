@@ -64,7 +64,7 @@ pub fn records_of(key: &[u8], edits: Vec<Edit>) -> Vec<ExportedRecord> {
                 }
                 (content_of(kind, elements), Attributes { expires_at_ms, ..Attributes::default() }, !is_new)
             }
-            Edit::Delete | Edit::StringParts { .. } => continue,
+            Edit::Delete | Edit::StringParts { .. } | Edit::Swap(_) | Edit::TooLarge(_) => continue,
         };
         let Attributes { flags, expires_at_ms, recache } = attributes;
         if !content.is_empty() {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dkc_base::ids::ClusterId;
 use dkc_cluster::feed::{EntryChanges, FeedPosition, Marker};
-use dkc_kv::change::packed_bytes;
+use dkc_kv::change::{Change, packed_bytes};
 use dkc_kv::codec::{pack, unpack};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -20,6 +20,8 @@ use crate::seal::{self, EncryptingWriter, Identities};
 use crate::store::Store;
 
 const FORMAT: u32 = 1;
+/// The format of a segment that contains a swap, which release 0.2.0 cannot decode.
+const FORMAT_WITH_SWAPS: u32 = 2;
 const LEVEL: i32 = 3;
 const HEADER_MAX_BYTES: u64 = 4 * 1024 * 1024;
 const CHANGES_SUFFIX: &str = "changes";
@@ -130,12 +132,18 @@ impl Segment {
     /// Writes the segment durably.
     pub fn write(&self, store: &dyn Store, recipients: &[String]) -> Result<(), ArchiveError> {
         let name = self.name();
+        let has_swaps = self
+            .steps
+            .iter()
+            .flat_map(|step| &step.entries)
+            .flat_map(|entry| &entry.changes)
+            .any(Change::is_swap);
         let encode = || -> io::Result<Vec<u8>> {
             let mut body = EncryptingWriter::to(recipients, Vec::new())?;
             zstd::stream::copy_encode(&pack(&self.steps)[..], &mut body, LEVEL)?;
             let body = body.finish()?;
             let mut header = Header {
-                format: FORMAT,
+                format: if has_swaps { FORMAT_WITH_SWAPS } else { FORMAT },
                 cluster_id: self.cluster_id,
                 start: self.start.position.to_word(),
                 end: self.end().position.to_word(),
@@ -183,7 +191,7 @@ impl SegmentName {
         let read = (&mut body).take(HEADER_MAX_BYTES).read_until(b'\n', &mut line);
         read.map_err(ArchiveError::file("read", &path))?;
         let header: Header = serde_json::from_slice(&line).map_err(|error| self.damaged(store, error))?;
-        if header.format != FORMAT {
+        if !(FORMAT..=FORMAT_WITH_SWAPS).contains(&header.format) {
             let why = format!("it has format {}, which needs a later release of dkc", header.format);
             return Err(ArchiveError::NoAccess { path, why });
         }

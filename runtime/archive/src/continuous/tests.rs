@@ -60,6 +60,76 @@ fn backup(place: &BackupLocation, index: u64, fill: impl FnOnce(&mut crate::Tabl
     Backup::open(place).unwrap()
 }
 
+/// Lists the keys of a backup with their values.
+fn contents(state: &Backup) -> String {
+    let mut found = Vec::new();
+    for chunk in &state.manifest.chunks {
+        let mut reader = state.chunk(chunk, None).unwrap();
+        while let Some((record, _)) = reader.next_record().unwrap() {
+            let record = serde_json::json!(record);
+            let value = record["value"].to_string().replace(r#"{"text":"#, "").replace('}', "");
+            found.push(format!("{} {value}", record["key"]["text"].as_str().unwrap()));
+        }
+    }
+    found.sort();
+    found.join(", ")
+}
+
+#[test]
+fn a_renamed_key_is_restored_from_changes_and_records_that_are_not_selected() {
+    let directory = tempfile::tempdir().unwrap();
+    let place = BackupLocation::Directory(directory.path().into());
+    let store = place.join("c0.changes").open().unwrap();
+    let insert = |name: &'static str, is_new: bool, value: &'static str| {
+        let elements = vec![Element::Insert(0, value.into())];
+        Change::Key(key(name), Edit::Collection { kind: Kind::List, is_new, expires_at_ms: None, elements })
+    };
+    let rename = || {
+        [Change::Key(key("{t}top"), Edit::Swap("{t}new".into())), Change::Key(key("{t}new"), Edit::Delete)]
+    };
+    let mut changes = vec![insert("{t}new", false, "b")];
+    changes.extend(rename());
+    changes.extend([insert("{t}top", false, "c"), insert("{t}new", true, "d")]);
+    changes.extend(rename());
+    let written = segment(1, changes);
+    written.write(&*store, &[]).unwrap();
+    let file = std::fs::read(store.path(&written.name().to_string())).unwrap();
+    assert!(file.starts_with(br#"{"format":2,"#), "release 0.2.0 must refuse the segment");
+    let base = backup(&place.join("base"), 1, |writer| {
+        for change in [insert("{t}new", true, "a"), insert("{t}top", true, "old")] {
+            let Change::Key(Key { namespace, bytes }, edit) = change else { unreachable!() };
+            writer
+                .take(&SnapshotPage { namespace, records: records_of(&bytes, vec![edit]), next: None })
+                .unwrap();
+        }
+    });
+    let [run] = &runs(&*store, &crate::list(&place).unwrap()).unwrap()[..] else { panic!("one run") };
+    let cases = [
+        (2_000, "{t}top", r#"{t}top ["old"]"#),
+        (4_000, "{t}top", r#"{t}top ["b","a"]"#),
+        (4_000, "{t}new", ""),
+        (6_000, "", r#"{t}new ["d"], {t}top ["c","b","a"]"#),
+        (8_000, "", r#"{t}top ["d"]"#),
+    ];
+    for (number, (at_ms, prefix, want)) in cases.into_iter().enumerate() {
+        let prefixes = [prefix.to_owned()];
+        let selection = Selection { namespace: None, prefixes: &prefixes };
+        let fold = Fold {
+            base: &base,
+            run,
+            store: &*store,
+            identities: None,
+            selection,
+            at_ms,
+            on_progress: &|_, _| true,
+        };
+        let state = backup(&place.join(&number.to_string()), 0, |writer| {
+            assert!(fold.write(directory.path(), writer).unwrap().misfits.is_empty());
+        });
+        assert_eq!(contents(&state), want, "{prefix} at {at_ms}");
+    }
+}
+
 #[test]
 fn a_moment_has_the_changes_after_its_base_exactly_once() {
     let directory = tempfile::tempdir().unwrap();
@@ -103,17 +173,7 @@ fn a_moment_has_the_changes_after_its_base_exactly_once() {
             let folded = fold.write(directory.path(), writer).unwrap();
             assert_eq!((folded.moment_ms, folded.misfits.len()), (moment_ms, misfits));
         });
-        let mut found = Vec::new();
-        for chunk in &state.manifest.chunks {
-            let mut reader = state.chunk(chunk, None).unwrap();
-            while let Some((record, _)) = reader.next_record().unwrap() {
-                let record = serde_json::json!(record);
-                let value = record["value"].to_string().replace(r#"{"text":"#, "").replace('}', "");
-                found.push(format!("{} {value}", record["key"]["text"].as_str().unwrap()));
-            }
-        }
-        found.sort();
-        assert_eq!(found.join(", "), want, "at {at_ms}");
+        assert_eq!(contents(&state), want, "at {at_ms}");
     }
 }
 

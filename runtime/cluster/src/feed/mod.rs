@@ -19,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 pub use copy::{BUCKETS_MAX, CopyCursor, CopyId, CopyPage, CopyRequest, CopyScope, CopySource, bucket_of};
 use dkc_base::ids::{Namespace, NodeUuid, TabletId};
+use dkc_kv::change::ChangeForm;
 pub use pairing::{
     ClusterRole, Order, Pairing, PartnerCertificate, PartnerLink, RoleView, StandbyStatus, is_link,
     link_token_id,
@@ -148,6 +149,18 @@ pub enum FeedRequest {
     /// The partner passes such a request on, with the slave's identity. The slave has the same identity in
     /// both clusters, so that `tls revoke` can revoke it in both.
     Certify(NodeUuid, Bytes, Vec<Namespace>),
+    /// Like `Changes`, in this form. Since wire version 16.
+    #[doc(hidden)]
+    ChangesIn(ChangeForm, ChangesRequest),
+}
+
+impl FeedRequest {
+    /// Returns the request that a server of release 0.2.0 must get in place of this one, if it differs.
+    #[doc(hidden)]
+    pub fn for_earlier_release(&self) -> Option<FeedRequest> {
+        let FeedRequest::ChangesIn(_, request) = self else { return None };
+        Some(FeedRequest::Changes(request.clone()))
+    }
 }
 
 /// The reply to a [`FeedRequest`].

@@ -37,6 +37,10 @@ fn the_requests_of_a_partner_keep_their_bytes() {
     check(FeedRequest::Mark(Some(report)), "00 01 0173 01 0102");
     let (from, to) = (FeedPosition::default(), FeedPosition(vec![TABLET]));
     let request = ChangesRequest { from, to, cursor: Some(CURSOR), namespace: Some(namespace()) };
+    check(
+        FeedRequest::ChangesIn(ChangeForm::Compact, request.clone()),
+        "0a 02 00 0103010204 01030506 01016e",
+    );
     check(FeedRequest::Changes(request), "01 00 0103010204 01030506 01016e");
     check(FeedRequest::OpenCopy(1), "04 01");
     let scope = CopyScope { slots: SLOTS, buckets: vec![true, false], is_for_deletion: false };

@@ -275,7 +275,7 @@ fn a_bad_frame_is_refused_before_it_has_come_whole() {
     check(&[0xff, 0xff, 0xff, 0xff], "a frame of 4294967299 bytes; at most 4096 are allowed here");
     check(&[0, 0, 0x0f, 0xfd], "a frame of 4097 bytes; at most 4096 are allowed here");
     check(&[0, 0, 0, 11], "a frame of 11 bytes is shorter than a frame's header");
-    check(&[0, 0, 0, 12, 16], "a frame of wire version 16 on a connection of version 15");
+    check(&[0, 0, 0, 12, 17], "a frame of wire version 17 on a connection of version 16");
     check(&[0, 0, 0, 12, WIRE_VERSION, 99], "frame kind 99 is unknown");
     check(b"GET / HTTP/1.1\r\n\r\n", "a frame of 1195725860 bytes; at most 4096 are allowed here");
 }

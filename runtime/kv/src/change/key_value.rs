@@ -47,9 +47,10 @@ impl KeyValue {
         matches!(self.content, Content::Absent)
     }
 
-    /// Applies the next edit. After an error, the value is unspecified.
+    /// Applies the next edit. After an error, the value is unspecified. The caller must handle swaps itself.
     pub fn apply(&mut self, edit: Edit) -> Result<(), Mismatch> {
         match edit {
+            Edit::Swap(_) | Edit::TooLarge(_) => return Err(Mismatch),
             Edit::Delete => *self = KeyValue::default(),
             Edit::String(attributes, value) => {
                 (self.attributes, self.content) = (attributes, Content::String(value.into()));

@@ -7,11 +7,14 @@
 //! *Invariant:* backups and logs store these types with postcard, so they only gain variants at the end.
 
 mod key_value;
+mod swaps;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 pub use key_value::{KeyValue, Mismatch};
 use serde::{Deserialize, Serialize};
+#[doc(hidden)]
+pub use swaps::Swaps;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::codec::pack;
@@ -23,6 +26,22 @@ pub const EDIT_BYTES: usize = 256 * 1024;
 
 /// The index with which [`KeyValue`] appends to a list of unknown length. The feed never contains it.
 pub const LIST_END: u64 = u64::MAX;
+
+/// A message shows at most this many bytes of a key.
+const KEY_SHOWN_BYTES: usize = 200;
+
+/// The way in which a consumer wants the changes of large keys.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ChangeForm {
+    /// Like `Full`, for a consumer of release 0.2.0. It gets a gap in place of an edit that it cannot decode.
+    Released,
+    /// A renamed key arrives as a copy, because the consumer may not have its value. If the server has no
+    /// such copy, it sends the compact form.
+    Full,
+    /// The consumer has all keys, so a renamed key arrives as an [`Edit::Swap`].
+    Compact,
+}
 
 /// An inclusive range of hash slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -87,6 +106,13 @@ pub enum Edit {
         /// The changes, in an order in which the collection never becomes empty.
         elements: Vec<Element>,
     },
+    /// The key and this other key of its namespace and slot have exchanged their values, of which one may be
+    /// absent. A rename of a large key is a swap, followed by an edit of the new key and a deletion of the
+    /// old one. Unlike a move, a swap can also describe renames that form a cycle.
+    Swap(Bytes),
+    /// The key has changed by about this many bytes, which the feed had no room for. This is a gap for every
+    /// consumer that needs the key.
+    TooLarge(u64),
 }
 
 /// The properties of a key besides its value. A collection has only an expiry time.
@@ -245,6 +271,30 @@ impl Change {
             Change::Flush(namespace, _) => namespace,
         }
     }
+
+    /// Returns whether this is an [`Edit::Swap`], which release 0.2.0 cannot decode.
+    #[doc(hidden)]
+    pub fn is_swap(&self) -> bool {
+        matches!(self, Change::Key(_, Edit::Swap(_)))
+    }
+
+    /// Returns why this change is a gap for a consumer of this form, if it is one.
+    #[doc(hidden)]
+    pub fn gap_cause(&self, form: ChangeForm) -> Option<String> {
+        let (key, what) = match self {
+            Change::Key(key, Edit::TooLarge(bytes)) => (key, format!("got {bytes} bytes at once")),
+            Change::Key(key, Edit::Swap(_)) if form != ChangeForm::Compact => {
+                (key, "got a large value by a rename".to_owned())
+            }
+            _ => return None,
+        };
+        let shown = String::from_utf8_lossy(&key.bytes[..key.bytes.len().min(KEY_SHOWN_BYTES)]);
+        Some(format!(
+            "key {shown:?} in namespace {} {what}, and the change feed had no room for that; raise \
+             feed_buffer_bytes to more than twice the key's size",
+            key.namespace
+        ))
+    }
 }
 
 #[cfg(test)]
@@ -271,6 +321,8 @@ mod tests {
         let check =
             |edit: Edit, want: &str| check(Change::Key(key.clone(), edit), &format!("00 016e 016b {want}"));
         check(Edit::Delete, "00");
+        check(Edit::Swap(name()), "04 0166");
+        check(Edit::TooLarge(9), "05 09");
         check(Edit::String(attributes, "v".into()), "01 02 0103 0000 0176");
         check(
             Edit::StringParts { attributes, length: 9, parts: vec![(4, name())] },

@@ -19,7 +19,7 @@ use dkc_kv::change::{Change, Slots};
 use dkc_kv::standby::StandbyAction;
 use tokio::time::Instant;
 
-use super::follow::{ATTEMPT_PAUSE, ATTEMPTS_MAX, patiently};
+use super::follow::{ATTEMPT_PAUSE, ATTEMPTS_MAX, Fetched, patiently};
 use super::queue::{Queue, segments};
 use super::session::Session;
 
@@ -111,12 +111,9 @@ impl Comparison<'_, '_> {
             }
         }
         let (marker, interval) = marked?;
-        if !self
-            .session
-            .fetch((&self.reached.position, &marker.position), &self.floor, &mut self.changed)
-            .await?
-        {
-            return Err(GAP.into());
+        let range = (&self.reached.position, &marker.position);
+        if let Fetched::Gap(cause) = self.session.fetch(range, &self.floor, &mut self.changed).await? {
+            return Err(cause.unwrap_or_else(|| GAP.into()));
         }
         (self.reached, self.next_marker_at) = (marker, Instant::now() + interval);
         Ok(())

@@ -7,7 +7,8 @@ use dkc_cluster::feed::{
     ChangesRequest, ConsumerKind, ConsumerReport, FeedPosition, FeedReply, FeedRequest, Marker,
     marker_interval,
 };
-
+use dkc_cluster::wire::WIRE_VERSION_SWAPS;
+use dkc_kv::change::{Change, ChangeForm};
 use tokio::sync::Notify;
 
 use super::queue::{Queue, Staged};
@@ -20,6 +21,14 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 /// election. The last failure is returned to the caller.
 pub const ATTEMPTS_MAX: u32 = 10;
 pub const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
+
+/// The outcome of fetching the changes between two positions.
+#[derive(PartialEq, Eq)]
+pub enum Fetched {
+    All,
+    /// The primary lacks some of them. If a large key is the cause, the text names it.
+    Gap(Option<String>),
+}
 
 /// Returns the name under which a primary reports the lag of this standby.
 pub fn consumer_name(standby: &dkc_base::ids::ClusterName) -> String {
@@ -62,41 +71,49 @@ impl Session<'_> {
     }
 
     /// Fetches the primary's changes between `from` and `to`, and stages them in `queue`. Drops the changes
-    /// that `floor` already includes, and changes in slots that `floor` does not cover. Returns false if the
-    /// primary no longer has all changes (a gap).
+    /// that `floor` already includes, and changes in slots that `floor` does not cover.
     pub async fn fetch(
         &self,
         (from, to): (&FeedPosition, &FeedPosition),
         floor: &FeedPosition,
         queue: &mut Queue,
-    ) -> Result<bool, String> {
+    ) -> Result<Fetched, String> {
         let mut request =
             ChangesRequest { from: from.clone(), to: to.clone(), cursor: None, namespace: None };
         if from == to {
-            return Ok(true);
+            return Ok(Fetched::All);
         }
         loop {
             let entries;
-            let page = FeedRequest::Changes(request.clone());
+            // Every server of this cluster must be able to apply a swap.
+            let page = if self.context.feed.transport.all_speak(WIRE_VERSION_SWAPS) {
+                FeedRequest::ChangesIn(ChangeForm::Compact, request.clone())
+            } else {
+                FeedRequest::Changes(request.clone())
+            };
             (entries, request.cursor) = match patiently(|| self.ask_partner(&page)).await? {
                 FeedReply::Changes(entries, next) => (entries, next),
-                FeedReply::Gap => return Ok(false),
+                FeedReply::Gap => return Ok(Fetched::Gap(None)),
                 other => return Err(other.into_error()),
             };
-            let changes = entries.into_iter().flat_map(|entry| floor.later_changes(entry)).collect();
+            let changes: Vec<Change> =
+                entries.into_iter().flat_map(|entry| floor.later_changes(entry)).collect();
+            if let Some(cause) = changes.iter().find_map(|change| change.gap_cause(ChangeForm::Compact)) {
+                return Ok(Fetched::Gap(Some(cause)));
+            }
             queue.push(&self.tablets, changes).await?;
             if request.cursor.is_none() {
-                return Ok(true);
+                return Ok(Fetched::All);
             }
         }
     }
 
-    /// Stages the primary's changes up to `marker`, and advances `staged` to it. Returns false if the primary
-    /// no longer has all of them. After false or an error, `staged` keeps its previous marker and segments.
-    async fn stage_to(&self, marker: Marker, staged: &mut Staged) -> Result<bool, String> {
+    /// Stages the primary's changes up to `marker`, and advances `staged` to it. After a gap or an error,
+    /// `staged` keeps its previous marker and segments.
+    async fn stage_to(&self, marker: Marker, staged: &mut Staged) -> Result<Fetched, String> {
         let (from, segments) = (&staged.marker.position, staged.queue.segments);
         let fetched = self.fetch((from, &marker.position), from, &mut staged.queue).await;
-        if fetched == Ok(true) {
+        if fetched == Ok(Fetched::All) {
             staged.marker = marker;
         } else {
             staged.queue.segments = segments;
@@ -117,7 +134,7 @@ impl Session<'_> {
             };
             let Ok((marker, interval)) = marked else { continue };
             pause = interval;
-            if self.stage_to(marker, &mut staged).await == Ok(false) {
+            if let Ok(Fetched::Gap(_)) = self.stage_to(marker, &mut staged).await {
                 break;
             }
         }
@@ -140,10 +157,13 @@ impl Session<'_> {
             }
         };
         self.is_clean = false;
-        if !self.stage_to(marker, &mut staged).await? {
+        if let Fetched::Gap(cause) = self.stage_to(marker, &mut staged).await? {
             tracing::warn!(
                 "the primary no longer has the changes that this standby needs; comparing all keys"
             );
+            if cause.is_some() {
+                self.context.report_trouble(cause);
+            }
             self.note.must_compare = true;
             self.save().await?;
         } else if staged.queue.segments > 0 {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dkc_base::ids::{GroupId, NodeAddress, NodeId, RingVersion};
 use dkc_cluster::feed::{FeedReply, FeedRequest};
 use dkc_cluster::token::JoinToken;
-use dkc_cluster::wire::{Hello, Kind, WIRE_VERSION_FEED};
+use dkc_cluster::wire::{Hello, Kind, WIRE_VERSION_FEED, WIRE_VERSION_SWAPS};
 use dkc_kv::codec::{pack, unpack};
 use dkc_net::{Alpn, Client, Identity, NodeRole, Target, Tls};
 use parking_lot::Mutex;
@@ -44,7 +44,9 @@ impl Link {
     /// connection, and the next request connects to the partner's next server.
     pub async fn ask(&self, token: &JoinToken, request: &FeedRequest) -> Result<FeedReply, String> {
         let client = self.client(token).await?;
-        let answer = client.request(Kind::Feed, GroupId::META, &pack(request), REQUEST_MAX).await;
+        let earlier = request.for_earlier_release().filter(|_| client.wire_version() < WIRE_VERSION_SWAPS);
+        let body = pack(earlier.as_ref().unwrap_or(request));
+        let answer = client.request(Kind::Feed, GroupId::META, &body, REQUEST_MAX).await;
         let answer = answer.map_err(|error| format!("{}: {error}", client.address()));
         let reply = answer.and_then(|answer| unpack(&answer.body, "reply").map_err(|bad| bad.to_string()));
         if matches!(reply, Err(_) | Ok(FeedReply::Unavailable(_))) {

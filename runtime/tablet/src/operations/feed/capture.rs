@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dkc_cluster::feed::feed_slots;
-use dkc_kv::change::{Change, EDIT_BYTES, Edit, Kind};
+use dkc_kv::change::{Change, EDIT_BYTES, Edit, Kind, packed_bytes};
 use dkc_kv::codec::{BadBytes, unpack};
 use dkc_kv::standby::STAGING;
 use dkc_kv::{Key, Record};
 
 use super::captured::{Captured, CapturedChanges, CapturedWriter};
 use super::hash_order::{has_order, sorted_changes};
+use super::shortcuts::{Shortcuts, is_large};
 use super::tree_difference::TreeVersions;
 use super::{attributes_of, feed_kind, unbudgeted};
 use crate::budget::Meter;
@@ -30,12 +31,29 @@ use crate::rows::{
 use crate::view::{KeyRow, View};
 use crate::{Changes, Rows, Tablet};
 
+/// The limit on the changes in a compact form, because one reply must carry all of them.
+const COMPACT_MAX_BYTES: u64 = 32 * 1024 * 1024;
+
 /// The changes of an entry whose rows are not committed yet. [`Tablet::finish_capture`] completes them.
 #[derive(Debug, Default)]
 pub struct Capture {
     changes: CapturedWriter,
     /// The large keys that must be read whole because they are new, each with its size.
     whole: Vec<(Key, u64)>,
+    shortcuts: Shortcuts,
+    /// Whether the changes may be numbered otherwise than in release 0.2.0, so that no page must end among
+    /// them.
+    is_indivisible: bool,
+    skips_copies: bool,
+}
+
+impl Capture {
+    /// Says whether a consumer needs copies of the keys that have a shorter description, such as a rename.
+    /// By default they are recorded.
+    #[doc(hidden)]
+    pub fn with_copies(self, is_wanted: bool) -> Capture {
+        Capture { skips_copies: !is_wanted, ..self }
+    }
 }
 
 /// Returns whether these rows may change a key. A flush always starts a sweep.
@@ -43,17 +61,27 @@ pub fn has_feed_changes(changes: &Changes) -> bool {
     changes.range(vec![KIND_DATA]..vec![KIND_ELEMENT]).next().is_some() || changes.contains_key(SWEEP_ROW)
 }
 
-fn key_of(row: &[u8]) -> Result<Key, BadBytes> {
+pub(super) fn key_of(row: &[u8]) -> Result<Key, BadBytes> {
     let (name, key) = split_data_row(row)?;
     let namespace = name.parse().map_err(|_| BadBytes { what: "data row", at: 3, rule: "a namespace" })?;
     Ok(Key { namespace, bytes: Bytes::copy_from_slice(key) })
 }
 
 impl Captured {
-    /// Decodes the change.
+    /// Decodes the change, or all changes of a compact form.
+    #[doc(hidden)]
+    pub fn decode_all(&self) -> Result<Vec<Change>, BadBytes> {
+        match self {
+            Captured::Compact(packed) => unpack(packed, "changes"),
+            _ => Ok(vec![self.decode()?]),
+        }
+    }
+
+    /// Decodes the change. Fails for a compact form, which has several.
     pub fn decode(&self) -> Result<Change, BadBytes> {
         let (row, value) = match self {
             Captured::Packed(packed) => return unpack(packed, "change"),
+            Captured::Compact(_) => return Err(BadBytes { what: "change", at: 0, rule: "only one" }),
             Captured::Row(row, None) => return Ok(Change::Key(key_of(row)?, Edit::Delete)),
             Captured::Row(row, Some(value)) => (row, value),
         };
@@ -79,6 +107,7 @@ impl Tablet {
 
     fn derive_changes(&self, before: &AnyRows<'_>, changes: &Changes) -> Result<Capture, RowError> {
         let (before, mut capture) = (self.own(before), Capture::default());
+        let mut large = Vec::new();
         let is_sweeping = changes.contains_key(SWEEP_ROW);
         if is_sweeping {
             self.flushes(&before, changes)?.iter().for_each(|flush| capture.changes.push_change(flush));
@@ -97,55 +126,134 @@ impl Tablet {
                 continue;
             }
             let head = value.as_ref().map(Head::of_row).transpose()?.flatten();
+            let large_row =
+                value.as_ref().filter(|value| is_large(value, head.as_ref())).map(|it| (&row[..], it));
             let Some((value, head)) = value.as_ref().zip(head.filter(|head| !is_in_one_edit(head))) else {
                 capture.changes.push_row(row, value.as_deref());
+                large.extend(large_row);
                 continue;
             };
             let key = key_of(row)?;
-            match self.edits(&before, changes, row, &decode_record(value)?, &head)? {
+            let edits = self.edits(&before, changes, row, before.get(row)?, &decode_record(value)?, &head)?;
+            // Release 0.2.0 divides the fields of such a hash among several edits in another order.
+            capture.is_indivisible |= has_order(&head)
+                && edits.as_ref().map_or(head.bytes > EDIT_BYTES as u64 / 2, |edits| edits.len() > 1);
+            match edits {
                 Some(edits) => edits
                     .into_iter()
                     .for_each(|edit| capture.changes.push_change(&Change::Key(key.clone(), edit))),
-                None => capture.whole.push((key, head.bytes)),
+                None => {
+                    capture.whole.push((key, head.bytes));
+                    large.extend(large_row);
+                }
             }
+        }
+        if !large.is_empty() {
+            capture.shortcuts = self.shortcuts(&before, changes, &large)?;
         }
         Ok(capture)
     }
 
     /// Adds the large keys that the batch has created, renamed or copied. `after` must have the batch's rows.
-    /// Returns `None`, without reading them, if they have more than `bytes_max`.
+    /// Keys that exceed `bytes_max` together are not read, and appear as [`Edit::TooLarge`]. The result is
+    /// never `None`.
     pub fn finish_capture<R: Rows>(
         &self,
         after: &R,
         capture: Capture,
         bytes_max: u64,
     ) -> Result<Option<CapturedChanges>, R::Error> {
-        erased(after, |after| self.add_whole_keys(after, capture, bytes_max))
+        erased(after, |after| self.record_forms(after, capture, bytes_max).map(Some))
     }
 
-    fn add_whole_keys(
+    /// Chooses the forms of the entry (see `captured`). Most entries need only the full one.
+    fn record_forms(
         &self,
         after: &AnyRows<'_>,
-        Capture { changes: mut captured, whole }: Capture,
+        capture: Capture,
         bytes_max: u64,
-    ) -> Result<Option<CapturedChanges>, RowError> {
-        if whole.iter().map(|(_, bytes)| bytes).sum::<u64>() > bytes_max {
-            return Ok(None);
-        }
-        let (rows, changes, meter) = (self.own(after), Overlay::default(), Meter::unenforced());
-        let view = View { tablet: self, rows: &rows, changes: &changes, meter: &meter, cursors: None };
-        for (key, _) in whole {
-            let mut from: Option<Bytes> = None;
-            loop {
-                let edit;
-                (edit, from) = unbudgeted(view.copy_key(&key, from.as_deref()))?;
-                captured.push_change(&Change::Key(key.clone(), edit));
-                if from.is_none() {
-                    break;
+    ) -> Result<CapturedChanges, RowError> {
+        let Capture { changes, whole, shortcuts, is_indivisible, skips_copies } = capture;
+        let listed = changes.finish();
+        let (listed_bytes, whole_bytes) =
+            (listed.size_bytes() as u64, whole.iter().map(|(_, bytes)| bytes).sum::<u64>());
+        // `bytes_max` is half of the buffer. Changes that need no further reading may take all of it.
+        let full_fits = whole_bytes <= bytes_max && listed_bytes / 2 < bytes_max;
+        let mut writer = CapturedWriter::default();
+        if !full_fits || is_indivisible || !shortcuts.edits.is_empty() {
+            let compact = self.compact_form(after, &listed, &whole, shortcuts, bytes_max)?;
+            if !full_fits || !compact.iter().any(|change| matches!(change, Change::Key(_, Edit::TooLarge(_))))
+            {
+                writer.push_compact(&compact);
+                if skips_copies || is_indivisible || listed_bytes + whole_bytes > bytes_max {
+                    return Ok(writer.finish());
                 }
             }
+        } else if whole.is_empty() {
+            return Ok(listed);
         }
-        Ok(Some(captured.finish()))
+        writer.append(&listed);
+        for (key, _) in &whole {
+            self.read_whole(after, key, &mut |change| writer.push_change(&change))?;
+        }
+        Ok(writer.finish())
+    }
+
+    /// Returns the entry's changes with their shortcuts. If they exceed `bytes_max`, the largest keys appear
+    /// as [`Edit::TooLarge`].
+    fn compact_form(
+        &self,
+        after: &AnyRows<'_>,
+        listed: &CapturedChanges,
+        whole: &[(Key, u64)],
+        Shortcuts { swaps: mut compact, mut edits }: Shortcuts,
+        bytes_max: u64,
+    ) -> Result<Vec<Change>, RowError> {
+        let mut others = BTreeMap::<Key, Vec<Edit>>::new();
+        for captured in listed.iter() {
+            match captured.decode()? {
+                Change::Key(key, _) if edits.contains_key(&key) => {}
+                Change::Key(key, edit) => others.entry(key).or_default().push(edit),
+                flush @ Change::Flush(..) => compact.push(flush),
+            }
+        }
+        edits.append(&mut others);
+        let unread = whole.iter().filter(|(key, _)| !edits.contains_key(key));
+        let mut keys: Vec<_> = unread.map(|(key, bytes)| (*bytes, key.clone(), None)).collect();
+        keys.extend(edits.into_iter().map(|(key, edits)| (packed_bytes(&edits) as u64, key, Some(edits))));
+        keys.sort_by_key(|(bytes, ..)| *bytes);
+        let mut total_bytes = 0;
+        for (bytes, key, edits) in keys {
+            total_bytes += bytes;
+            match edits {
+                _ if total_bytes > bytes_max.min(COMPACT_MAX_BYTES) => {
+                    compact.push(Change::Key(key, Edit::TooLarge(bytes)));
+                }
+                Some(edits) => compact.extend(edits.into_iter().map(|edit| Change::Key(key.clone(), edit))),
+                None => self.read_whole(after, &key, &mut |change| compact.push(change))?,
+            }
+        }
+        Ok(compact)
+    }
+
+    /// Passes on the changes that create a key.
+    fn read_whole(
+        &self,
+        after: &AnyRows<'_>,
+        key: &Key,
+        take: &mut dyn FnMut(Change),
+    ) -> Result<(), RowError> {
+        let (rows, changes, meter) = (self.own(after), Overlay::default(), Meter::unenforced());
+        let view = View { tablet: self, rows: &rows, changes: &changes, meter: &meter, cursors: None };
+        let mut from: Option<Bytes> = None;
+        loop {
+            let edit;
+            (edit, from) = unbudgeted(view.copy_key(key, from.as_deref()))?;
+            take(Change::Key(key.clone(), edit));
+            if from.is_none() {
+                return Ok(());
+            }
+        }
     }
 
     fn flushes<R: Rows>(&self, before: &R, changes: &Changes) -> Result<Vec<Change>, R::Error> {
@@ -165,17 +273,17 @@ impl Tablet {
         Ok(flushes)
     }
 
-    /// Describes the changed parts of a key that has several rows. Returns `None` if the key held another
-    /// value before or its fields have moved, so that it must be sent whole.
-    fn edits<R: Rows>(
+    /// Describes how a key that has several rows differs from the data row `old_row`. Returns `None` if that
+    /// row held another value or the fields have moved, so that the key must be sent whole.
+    pub(super) fn edits<R: Rows>(
         &self,
         before: &R,
         changes: &Changes,
         row: &[u8],
+        old_row: Option<Bytes>,
         record: &Record,
         head: &Head,
     ) -> Result<Option<Vec<Edit>>, R::Error> {
-        let old_row = before.get(row)?;
         let old = old_row.as_ref().map(Head::of_row).transpose()?.flatten();
         // A step of the conversion from the layout of release 0.2.0 changes no element.
         if let Some((old_row, old)) =
@@ -188,13 +296,14 @@ impl Tablet {
         }
         let is_same = |old: &Head| old.incarnation == head.incarnation && !old.has_entry_rows();
         let Some(old) = old.filter(is_same) else { return Ok(None) };
-        let prefix = [&element_prefix(slot_of_row(row), head.incarnation)[..], &[marks::PAGE]].concat();
+        let prefix = page_prefix(row, head);
         let written = changes.range(prefix.clone()..prefix_end(&prefix)).map(|(row, value)| {
             (row.last_chunk().map_or(0, |number| u64::from_be_bytes(*number)), value.as_ref())
         });
         let keeps_order = has_order(&old) && has_order(head);
         let (Some(kind), Some(old), Some(new)) = (feed_kind(head.kind), old.contents, &head.contents) else {
-            return Ok(Some(string_parts(record, head.bytes, written)));
+            let pages = written.map(|(number, page)| (number, page.map_or(&[][..], |page| &page[..])));
+            return Ok(Some(string_parts(record, head.bytes, pages)));
         };
         let read = |number: u64| before.get(&[&prefix[..], &number.to_be_bytes()].concat());
         let mut versions =
@@ -228,15 +337,19 @@ fn is_in_one_edit(head: &Head) -> bool {
     head.is_single_row() && head.contents.as_ref().is_some_and(is_small)
 }
 
-/// Describes the written pages of a paged string. Their rows lack the trailing zeros.
-fn string_parts<'p>(
+/// Returns the prefix of the page rows of the key with this data row and head.
+pub(super) fn page_prefix(row: &[u8], head: &Head) -> Vec<u8> {
+    [&element_prefix(slot_of_row(row), head.incarnation)[..], &[marks::PAGE]].concat()
+}
+
+/// Describes the written pages of a string. They may lack their trailing zeros.
+pub(super) fn string_parts<'p>(
     record: &Record,
     length: u64,
-    pages: impl Iterator<Item = (u64, Option<&'p Bytes>)>,
+    pages: impl Iterator<Item = (u64, &'p [u8])>,
 ) -> Vec<Edit> {
-    let part = |(number, page): (u64, Option<&Bytes>)| {
-        let (offset, mut bytes) =
-            (number * PAGE_BYTES as u64, page.map_or_else(Vec::new, |page| page.to_vec()));
+    let part = |(number, page): (u64, &[u8])| {
+        let (offset, mut bytes) = (number * PAGE_BYTES as u64, page.to_vec());
         bytes.resize(length.saturating_sub(offset).min(PAGE_BYTES as u64) as usize, 0);
         (offset, Bytes::from(bytes))
     };

@@ -2,15 +2,23 @@
 //!
 //! The rows are copied. Sharing them with the storage engine would cost an allocation for each row, and would
 //! keep the engine's memory from being reused for as long as the feed's buffer has the entry.
+//!
+//! An entry has a *full form*, a *compact form* or both ([`ChangeForm`]). The full form is the list of changes
+//! that release 0.2.0 records. The compact form counts as a single change, so no page ends inside it.
+//!
+//! *Invariant:* a cursor inside an entry always refers to the full form. A consumer can therefore continue at
+//! any replica, whichever release it runs and whichever forms it has.
 
 use bytes::{Buf as _, Bytes};
-use dkc_kv::change::Change;
+use dkc_kv::change::{Change, ChangeForm};
 use dkc_kv::codec::pack;
 
 /// The byte with which each change starts. One or two parts follow, each with its length in four bytes.
 const PACKED: u8 = 0;
 const REMOVED_ROW: u8 = 1;
 const ROW_AND_VALUE: u8 = 2;
+/// The compact form, which precedes the full form.
+const COMPACT: u8 = 3;
 
 /// The approximate memory of one decoded change apart from its bytes.
 const OVERHEAD_BYTES: usize = 64;
@@ -22,6 +30,8 @@ pub enum Captured {
     Row(Bytes, Option<Bytes>),
     /// Any other change, packed.
     Packed(Bytes),
+    /// All changes of an entry in the compact form, as a packed list.
+    Compact(Bytes),
 }
 
 impl Captured {
@@ -30,7 +40,7 @@ impl Captured {
         OVERHEAD_BYTES
             + match self {
                 Captured::Row(row, value) => row.len() + value.as_ref().map_or(0, Bytes::len),
-                Captured::Packed(packed) => packed.len(),
+                Captured::Packed(packed) | Captured::Compact(packed) => packed.len(),
             }
     }
 }
@@ -51,6 +61,17 @@ impl CapturedWriter {
     /// Adds any other change.
     pub fn push_change(&mut self, change: &Change) {
         self.push(PACKED, &[&pack(change)]);
+    }
+
+    /// Adds the compact form of the entry. It must come first.
+    #[doc(hidden)]
+    pub fn push_compact(&mut self, changes: &[Change]) {
+        self.push(COMPACT, &[&pack(&changes)]);
+    }
+
+    /// Adds changes of the full form.
+    pub(super) fn append(&mut self, changes: &CapturedChanges) {
+        self.0.extend_from_slice(&changes.0);
     }
 
     fn push(&mut self, tag: u8, parts: &[&[u8]]) {
@@ -79,7 +100,20 @@ impl CapturedChanges {
         self.0.len()
     }
 
-    /// Returns the changes in order.
+    /// Returns only the form that suits a consumer best. If the consumer continues inside the entry, that is
+    /// the full form, and the result is `None` if the entry lacks it.
+    #[doc(hidden)]
+    pub fn in_form(&self, form: ChangeForm, is_continued: bool) -> Option<CapturedChanges> {
+        let Some(&[COMPACT, a, b, c, d]) = self.0.first_chunk::<5>() else { return Some(self.clone()) };
+        let mut compact = self.0.clone();
+        let full = compact.split_off(1 + size_of::<u32>() + u32::from_le_bytes([a, b, c, d]) as usize);
+        if !full.is_empty() && (is_continued || form != ChangeForm::Compact) {
+            return Some(CapturedChanges(full));
+        }
+        (!is_continued).then_some(CapturedChanges(compact))
+    }
+
+    /// Returns the changes in order. If the entry may have two forms, choose one with `in_form` first.
     pub fn iter(&self) -> impl Iterator<Item = Captured> + use<> {
         let mut rest = self.0.clone();
         std::iter::from_fn(move || {
@@ -90,6 +124,7 @@ impl CapturedChanges {
             };
             Some(match tag {
                 PACKED => Captured::Packed(part()),
+                COMPACT => Captured::Compact(part()),
                 REMOVED_ROW => Captured::Row(part(), None),
                 _ => Captured::Row(part(), Some(part())),
             })

@@ -2,7 +2,8 @@
 //!
 //! - `capture` derives the changes of a log entry from the rows that it writes. It knows no commands, so a
 //!   new command appears in the feed without further work.
-//! - `captured` is the compact form in which a replica keeps these changes.
+//! - `shortcuts` describes a large key by a value that the consumer already has, such as after a rename.
+//! - `captured` is the encoding in which a replica keeps these changes.
 //! - `copy` reads whole keys as changes, for the first copy of a standby.
 //! - `hash_order` keeps the order of a small hash's fields in changes and copies.
 //! - `replay` applies changes on a standby.
@@ -14,6 +15,7 @@ mod captured;
 mod copy;
 mod hash_order;
 mod replay;
+mod shortcuts;
 #[cfg(test)]
 mod tests;
 mod tree_difference;

@@ -13,7 +13,7 @@ use dkc_kv::codec::pack;
 use dkc_kv::standby::{Mode, Progress, Settings, StandbyAction, StandbyState, StandbyWrite, staging};
 use dkc_kv::{Feature, Key, Reply, VALUE_MAX_BYTES_LIMIT, Value};
 
-use super::{stored_kind, unbudgeted};
+use super::{attributes_of, stored_kind, unbudgeted};
 use crate::apply::ApplyContext;
 use crate::budget::Meter;
 use crate::head::marks::ELEMENT;
@@ -188,6 +188,10 @@ impl<R: Rows> ApplyContext<'_, R> {
     fn replay(&mut self, key: &Key, edit: &Edit) -> ActResult<bool, R> {
         match edit {
             Edit::Delete => self.remove(self.find_row(key)?),
+            Edit::Swap(other) => {
+                return self.swap_keys(key, &Key { namespace: key.namespace.clone(), bytes: other.clone() });
+            }
+            Edit::TooLarge(_) => return Ok(false),
             Edit::String(attributes, value) => {
                 let (key_row, header) = (self.find_row(key)?, self.header_with(*attributes));
                 self.put(key_row, &header, encode_record(&header, [value, &[]]), value.len());
@@ -223,6 +227,37 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let header = self.new_header(0, *expires_at_ms);
                 self.put_head(open.key_row, &header, &open.head);
                 return Ok(fits);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Exchanges the values of two keys. Like a rename, it moves only their data rows. Returns false if the
+    /// keys are in different slots.
+    fn swap_keys(&mut self, one: &Key, other: &Key) -> ActResult<bool, R> {
+        if slot_of(&one.namespace, &one.bytes) != slot_of(&other.namespace, &other.bytes) {
+            return Ok(false);
+        }
+        let mut moved = Vec::new();
+        for (from, to) in [(one, other), (other, one)] {
+            let key_row = self.find_row(from)?;
+            if let Some(present) = key_row.present() {
+                moved.push((to, present.record.clone(), present.head.clone()));
+                self.remove_row(key_row);
+            } else {
+                self.remove(key_row);
+            }
+        }
+        for (to, record, head) in moved {
+            let (key_row, header) = (self.find_row(to)?, self.header_with(attributes_of(&record)));
+            match head {
+                Some(head) => self.put_head(key_row, &header, &head),
+                None => self.put(
+                    key_row,
+                    &header,
+                    encode_record(&header, [&record.value, &[]]),
+                    record.value.len(),
+                ),
             }
         }
         Ok(true)

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::feed::CopyScope;
 use dkc_cluster::ring::{ALL_SLOTS, SLOTS, slot_of};
-use dkc_kv::change::{Change, Edit, Element, KeyValue, Slots, packed_bytes};
+use dkc_kv::change::{Change, ChangeForm, Edit, Element, KeyValue, Slots, packed_bytes};
 use dkc_kv::standby::{Mode, Settings, StandbyAction, StandbyWrite};
 use dkc_kv::{Operations, Reply, Write};
 use dkc_resp::{Request, request};
 use proptest::prelude::*;
 
 use crate::rows::write_changes;
-use crate::{Batch, EntryTerms, Item, Layout, Outcome, Tablet};
+use crate::{Batch, CapturedChanges, EntryTerms, Item, Layout, Outcome, Tablet};
 
 const VALUE_MAX_BYTES: usize = 1 << 20;
 const EVERY_SLOT: Slots = Slots { first: 0, last: (SLOTS - 1) as u16 };
@@ -53,13 +53,17 @@ impl Replica {
     }
 
     fn apply(&mut self, now_ms: u64, writes: Vec<Write>) -> (Vec<Outcome>, Vec<Change>) {
+        let (outcomes, captured) = self.record(now_ms, writes, u64::MAX);
+        (outcomes, decode(&captured, ChangeForm::Compact))
+    }
+
+    fn record(&mut self, now_ms: u64, writes: Vec<Write>, bytes_max: u64) -> (Vec<Outcome>, CapturedChanges) {
         let item = |write| Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write };
         let batch = Batch { now_ms, epoch: 1, items: writes.into_iter().map(item).collect() };
         let (outcomes, rows) = self.tablet.apply(&self.rows, &batch).unwrap();
         let capture = self.tablet.capture(&self.rows, &rows).unwrap();
         write_changes(&mut self.rows, rows);
-        let captured = self.tablet.finish_capture(&self.rows, capture, u64::MAX).unwrap().unwrap();
-        (outcomes, captured.iter().map(|change| change.decode().unwrap()).collect())
+        (outcomes, self.tablet.finish_capture(&self.rows, capture, bytes_max).unwrap().unwrap())
     }
 
     fn drive(&mut self, action: StandbyAction) {
@@ -95,6 +99,10 @@ impl Replica {
     }
 }
 
+fn decode(captured: &CapturedChanges, form: ChangeForm) -> Vec<Change> {
+    captured.in_form(form, false).unwrap().iter().flat_map(|change| change.decode_all().unwrap()).collect()
+}
+
 #[derive(Default)]
 struct Model(BTreeMap<Bytes, KeyValue>);
 
@@ -102,6 +110,11 @@ impl Model {
     fn apply(&mut self, changes: Vec<Change>) {
         for change in changes {
             match change {
+                Change::Key(key, Edit::Swap(other)) => {
+                    let values =
+                        [(other.clone(), self.0.remove(&key.bytes)), (key.bytes, self.0.remove(&other))];
+                    self.0.extend(values.into_iter().filter_map(|(name, value)| Some((name, value?))));
+                }
                 Change::Key(key, edit) => self.0.entry(key.bytes).or_default().apply(edit).unwrap(),
                 Change::Flush(..) => self.0.clear(),
             }
@@ -224,7 +237,7 @@ fn a_flush_of_some_slots_leaves_the_other_keys_of_a_standby() {
     assert!(!wanted.is_empty() && standby.keys() == wanted);
 }
 
-/// A primary whose changes go to a standby and to a model.
+/// A primary whose changes go to a standby in the compact form, and to a model in the full form.
 struct Followed {
     primary: Replica,
     standby: Replica,
@@ -237,11 +250,13 @@ impl Followed {
     }
 
     /// Applies the commands, which `|` separates, in one entry. Checks that all three then have the same
-    /// keys, and returns the entry's changes.
+    /// keys, and returns the compact form.
     fn run(&mut self, lines: &str) -> Vec<Change> {
-        let changes = self.primary.apply(1, lines.split('|').map(write).collect()).1;
+        let captured = self.primary.record(1, lines.split('|').map(write).collect(), u64::MAX).1;
+        let (changes, full) = (decode(&captured, ChangeForm::Compact), decode(&captured, ChangeForm::Full));
+        assert!(full.iter().all(|change| change.gap_cause(ChangeForm::Released).is_none()));
         self.standby.replay(changes.clone());
-        self.model.apply(changes.clone());
+        self.model.apply(full);
         let (wanted, start) = (self.primary.keys(), &lines[..lines.len().min(80)]);
         assert!(self.model.keys() == wanted, "in memory, after {start}");
         assert!(self.standby.keys() == wanted, "on the standby, after {start}");
@@ -274,5 +289,75 @@ fn a_hash_of_several_pages_keeps_the_insertion_order_of_its_fields() {
             _ => None,
         });
         assert_eq!(numbers.collect::<Vec<_>>(), wanted);
+    }
+}
+
+#[test]
+fn a_rename_of_a_large_key_is_small_in_the_feed() {
+    let many =
+        |pattern: &str| (0..500).map(|it| pattern.replace('N', &format!("{it:0>200}"))).collect::<String>();
+    for (create, edit) in [
+        (format!("rpush K{}", many(" N")), "lset K 250 v"),
+        (format!("hset K{}", many(" N v")), "hset K f v"),
+        (format!("zadd K{}", many(" 1 N")), "zpopmin K"),
+        (format!("sadd K{}", many(" N")), "sadd K v"),
+        (format!("set K {}", many("N")), "pexpire K 9000"),
+        (format!("set K {}|append K v", many("N")), "setbit K 77 1"),
+    ] {
+        let mut followed = Followed::new();
+        let on = |lines: &str, key: &str| lines.replace('K', &format!("{{t}}{key}"));
+        followed.run(&format!("{}|{}|{}", on(&create, "a"), on(&create, "b"), on(edit, "b")));
+        let mut entries =
+            vec!["rename {t}a {t}c".to_owned(), format!("rename {{t}}c {{t}}a|{}", on(edit, "a"))];
+        // A string of one row has no identity, so only a removed key is found as its source.
+        if !edit.starts_with("pexpire") {
+            entries.push("rename {t}a {t}c|rename {t}b {t}a|rename {t}c {t}b".into());
+            entries.push("rename {t}b {t}c|rename {t}a {t}b|set {t}a v".into());
+        }
+        entries.push("rename {t}b {t}a".into());
+        for lines in entries {
+            let changes = followed.run(&lines);
+            assert!(changes[0].is_swap() && packed_bytes(&changes) < 10_000, "{lines}, with {edit}");
+        }
+        while followed.standby.tablet.next_expiry_ms().is_some() {
+            followed.standby.apply(0, Vec::new());
+        }
+        assert!(followed.standby.keys() == followed.primary.keys(), "after the garbage is removed");
+        assert_eq!(followed.standby.tablet.counted(), followed.primary.tablet.counted());
+    }
+}
+
+#[test]
+fn a_small_change_of_a_string_of_one_row_is_small_in_the_feed() {
+    let mut followed = Followed::new();
+    for line in
+        ["setrange k 70000 w", "append k w", "setbit k 900000 1", "bitfield k set u8 8 0", "pexpire k 9000"]
+    {
+        followed.run(&format!("del k|set k {}", "v".repeat(100_000)));
+        assert!(packed_bytes(&followed.run(line)) < 10_000, "{line}");
+    }
+    assert!(packed_bytes(&followed.run("setrange sparse 900000 w")) < 10_000);
+}
+
+#[test]
+fn only_a_key_that_cannot_be_recorded_is_a_gap_and_is_named() {
+    let mut primary = Replica::new();
+    primary.apply(1, vec![write(&format!("rpush {{t}}a{}", " element".repeat(20_000)))]);
+    let mut record = |lines: &str| primary.record(1, lines.split('|').map(write).collect(), 50_000).1;
+    let causes = |captured: &CapturedChanges, form: ChangeForm| -> Vec<String> {
+        decode(captured, form).iter().filter_map(|change| change.gap_cause(form)).collect()
+    };
+    let renamed = record("rename {t}a {t}b");
+    assert!(causes(&renamed, ChangeForm::Compact).is_empty());
+    assert!(matches!(&causes(&renamed, ChangeForm::Full)[..], [cause] if cause.starts_with(r#"key "{t}b""#)));
+    assert!(renamed.in_form(ChangeForm::Compact, true).is_none(), "a cursor refers to the full form");
+    for lines in
+        ["copy {t}b {t}c|set small v".to_owned(), format!("set {{t}}c {}|del small", "v".repeat(200_000))]
+    {
+        let captured = record(&lines);
+        assert!(
+            matches!(&causes(&captured, ChangeForm::Compact)[..], [cause] if cause.starts_with(r#"key "{t}c""#))
+        );
+        assert_eq!(decode(&captured, ChangeForm::Compact).len(), 2, "the other key's change is kept");
     }
 }
