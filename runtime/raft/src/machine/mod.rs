@@ -12,6 +12,7 @@ mod applier;
 pub(crate) mod checksum;
 mod feed;
 pub(crate) mod marker;
+mod read_snapshot;
 pub(crate) mod skipped;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -194,6 +195,7 @@ pub struct Machine {
     /// A copy of the tablet's state in standby replication, such as its mode. Readers of the copy need not
     /// wait for the state's lock while a slow entry is applied.
     standby: watch::Sender<Option<StandbyState>>,
+    read_snapshot: read_snapshot::ReadSnapshot,
 }
 
 /// The reason why a state could not be loaded or an entry could not be applied.
@@ -239,6 +241,7 @@ impl Machine {
             checksum: Checksum::default(),
             recorder: OnceLock::new(),
             standby,
+            read_snapshot: Default::default(),
         })
     }
 
@@ -267,6 +270,7 @@ impl Machine {
     fn report(&self, state: &State, capture: Option<Capture>) {
         let (Some(tablet), Some(recorder)) = (state.tablet(), self.recorder.get()) else { return };
         recorder.finish(tablet, &self.store, state.applied, capture);
+        self.update_read_snapshot(tablet, state.applied);
         if tablet.standby().is_some() && tablet.standby() != self.standby.borrow().as_ref() {
             // Slaves must not answer from their caches once another cluster takes the writes.
             if tablet.mode() == Mode::Fenced {
@@ -373,6 +377,9 @@ impl Machine {
         bytes_max: usize,
         now_ms: u64,
     ) -> ReadState {
+        if let Some(found) = self.read_from_snapshot(reads.clone(), bytes_max).await {
+            return found;
+        }
         let at_once = self
             .state
             .try_read()
