@@ -8,6 +8,8 @@ use dkc_cluster::feed::{
     ChangeCursor, ChangesRequest, ConsumerReport, EntryChanges, FeedPosition, FeedReply, FeedRequest, Marker,
     marker_interval,
 };
+use dkc_kv::NOT_EVERYWHERE;
+use dkc_kv::change::ChangeForm;
 
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -104,13 +106,14 @@ impl<'s> FeedClient<'s> {
         }
     }
 
-    pub async fn next_page(&mut self, pages: &mut Pages) -> Result<Page, CommandError> {
+    /// Returns the next page. The caller must check the changes that it needs for a `gap_cause`.
+    pub async fn next_page(&mut self, pages: &mut Pages, form: ChangeForm) -> Result<Page, CommandError> {
         let Some(request) = pages.0.clone() else { return Ok(Page::End) };
         let from = request.from.clone();
         if !request.to.is_at_least(&from) {
             return Ok(Page::Gap);
         }
-        match self.ask(&FeedRequest::Changes(request), pages.1).await?.0 {
+        match self.ask(&FeedRequest::ChangesIn(form, request), pages.1).await?.0 {
             FeedReply::Changes(entries, next) => {
                 pages.advance(next);
                 let later = |entry: EntryChanges| EntryChanges {
@@ -132,7 +135,9 @@ impl<'s> FeedClient<'s> {
         request: &FeedRequest,
         history: Option<FeedHistoryId>,
     ) -> Result<(FeedReply, Option<FeedHistoryId>), CommandError> {
-        let request = history.map_or_else(|| request.to_control(), |id| request.to_control_with_history(id));
+        let wrap =
+            |it: &FeedRequest| history.map_or_else(|| it.to_control(), |id| it.to_control_with_history(id));
+        let (mut request, mut earlier) = (wrap(request), request.for_earlier_release());
         let (session, mut failures) = (self.session, 0);
         loop {
             let reply = tokio::select! {
@@ -148,6 +153,10 @@ impl<'s> FeedClient<'s> {
                     return Ok(reply);
                 }
             };
+            if let Some(earlier) = earlier.take_if(|_| why.contains(NOT_EVERYWHERE)) {
+                request = wrap(&earlier);
+                continue;
+            }
             (self.client, failures) = (None, failures + 1);
             if failures == QUIET_FAILURES {
                 session.ui.warn(&format!(

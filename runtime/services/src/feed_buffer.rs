@@ -17,7 +17,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dkc_base::mutant::{self, Mutant};
-use dkc_kv::change::Slots;
+use dkc_kv::change::{ChangeForm, Slots};
 use dkc_tablet::{Captured, CapturedChanges};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -86,6 +86,17 @@ impl FeedBuffer {
         let mut queue = self.queue.lock();
         queue.wanted_until.insert(consumer.into(), Instant::now() + IDLE_MAX);
         self.is_recording.store(true, Ordering::SeqCst);
+    }
+
+    /// Starts or prolongs the recording of copies ([`ChangeForm::Full`]). `data watch` needs them, and is the
+    /// only consumer without a name.
+    pub fn want_copies(&self) {
+        self.want("");
+    }
+
+    /// Returns whether a consumer has recently wanted copies.
+    pub fn wants_copies(&self) -> bool {
+        self.queue.lock().wanted_until.contains_key("")
     }
 
     /// Ends the recording for a removed consumer after `REMOVED_IDLE_MAX` at the latest. Recording continues
@@ -209,9 +220,14 @@ impl ReplicaFeed {
         queue.shrink_to(self.buffer.limit_bytes());
     }
 
+    /// Returns [`ReplicaFeed::page_in`] for the full form.
+    pub fn page(&self, start: (u64, u32), last: u64) -> Result<Page, Missing> {
+        self.page_in(ChangeForm::Full, start, last)
+    }
+
     /// Returns one page of the changes in the entries `first..=last`, skipping the first `offset` changes of
     /// entry `first`. A change is left out if a later one in the page replaces its key.
-    pub fn page(&self, (first, offset): (u64, u32), last: u64) -> Result<Page, Missing> {
+    pub fn page_in(&self, form: ChangeForm, (first, offset): (u64, u32), last: u64) -> Result<Page, Missing> {
         let state = self.state.lock();
         if first <= state.complete_after {
             return Err(Missing::Lost);
@@ -225,6 +241,9 @@ impl ReplicaFeed {
         drop(state);
         let mut next = entries.get(PAGE_ENTRIES_MAX).map(|(index, _)| (*index, 0));
         entries.truncate(PAGE_ENTRIES_MAX);
+        for (index, changes) in &mut entries {
+            *changes = changes.in_form(form, *index == first && offset > 0).ok_or(Missing::Lost)?;
+        }
 
         let numbered = entries.iter().flat_map(|(index, changes)| {
             let all = (0..).zip(changes.iter()).map(move |(number, change)| (*index, number, change));
@@ -244,7 +263,7 @@ impl ReplicaFeed {
                 }
                 // This change may be a partial edit that builds on an earlier change in the page, so no
                 // earlier change may be left out from here on.
-                Captured::Packed(_) => places.clear(),
+                Captured::Packed(_) | Captured::Compact(_) => places.clear(),
             }
             bytes += change.size_bytes();
             kept.push(Some((index, change)));
@@ -293,6 +312,22 @@ mod tests {
         assert_eq!(indexes(&replica, 1, 5), Ok(vec![2, 3, 4, 5]));
         assert_eq!(indexes(&replica, 1, 2), Ok(vec![1, 2]));
         assert_eq!(indexes(&replica, 1, 6), Err(Missing::NotYet));
+    }
+
+    #[test]
+    fn a_cursor_inside_an_entry_refers_to_its_full_form() {
+        let [replica, _] = replicas(u64::MAX);
+        for (index, keys) in [(1, &["a", "b", "c"][..]), (2, &[])] {
+            let mut writer = CapturedWriter::default();
+            writer.push_compact(&[Change::Flush(Default::default(), at(0).slots)]);
+            keys.iter().for_each(|key| writer.push_row(key.as_bytes(), None));
+            replica.advance(at(index), Some(writer.finish()));
+        }
+        let count =
+            |form, index, offset| replica.page_in(form, (index, offset), index).map(|it| it.changes.len());
+        assert_eq!((count(ChangeForm::Compact, 1, 0), count(ChangeForm::Full, 1, 0)), (Ok(1), Ok(3)));
+        assert_eq!((count(ChangeForm::Compact, 1, 1), count(ChangeForm::Full, 2, 0)), (Ok(2), Ok(1)));
+        assert_eq!(count(ChangeForm::Full, 2, 1), Err(Missing::Lost));
     }
 
     #[test]

@@ -38,6 +38,8 @@ pub const FORMAT_WITH_TREES: u32 = dkc_cluster::versions::STATE_FORMAT_TREES;
 pub const FORMAT_WITH_PAGED_STRINGS: u32 = dkc_cluster::versions::STATE_FORMAT_PAGED_STRINGS;
 /// The format after the first write of [`Feature::Standby`].
 pub const FORMAT_WITH_STANDBY: u32 = dkc_cluster::versions::STATE_FORMAT_STANDBY;
+/// The format after the first write of [`Feature::Swaps`].
+pub const FORMAT_WITH_SWAPS: u32 = dkc_cluster::versions::STATE_FORMAT_SWAPS;
 /// The most characters of an unknown format version that an error message shows.
 const FORMAT_SHOWN_MAX: usize = 20;
 const FIRST_WORDS: &str = "dkcd state";
@@ -88,6 +90,7 @@ impl Catalog {
     pub fn format_version(&self) -> u32 {
         let is_shared = self.groups.values().any(|entry| entry.rows.is_some());
         match (self.feature, is_shared) {
+            (Feature::Swaps, _) => FORMAT_WITH_SWAPS,
             (Feature::Standby, _) => FORMAT_WITH_STANDBY,
             (Feature::PagedStrings, _) => FORMAT_WITH_PAGED_STRINGS,
             (Feature::Trees, _) => FORMAT_WITH_TREES,
@@ -122,6 +125,7 @@ impl Catalog {
             Feature::Trees => "trees\n",
             Feature::PagedStrings => "paged-strings\n",
             Feature::Standby => "standby\n",
+            Feature::Swaps => "swaps\n",
         });
         let checksum = crc32fast::hash(text.as_bytes());
         format!("{text}checksum {checksum:08x}\n")
@@ -187,6 +191,7 @@ fn parse_lines(body: &str) -> Option<Catalog> {
             ["trees"] => catalog.feature = Feature::Trees,
             ["paged-strings"] => catalog.feature = Feature::PagedStrings,
             ["standby"] => catalog.feature = Feature::Standby,
+            ["swaps"] => catalog.feature = Feature::Swaps,
             ["scripts"] => catalog.feature = Feature::Scripts,
             _ => return None,
         }
@@ -270,8 +275,8 @@ mod tests {
         let good = catalog().render();
         check("", "does not begin as one of ours does");
         check("garbage\n", "does not begin as one of ours does");
-        check(&good.replace("state 2", "state 10"), "has state format 10, this program knows 9");
-        check(&good.replace("state 2", "state 1"), "has state format 1, this program knows 9");
+        check(&good.replace("state 2", "state 11"), "has state format 11, this program knows 10");
+        check(&good.replace("state 2", "state 1"), "has state format 1, this program knows 10");
         check(&good.replace("commits 9", "commits 8"), "checksum of the catalog does not agree");
         check(&good[..good.len() - 3], "checksum of the catalog does not agree");
         check(&good[..good.len() - 20], "has no end");

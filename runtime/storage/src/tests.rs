@@ -340,7 +340,7 @@ fn a_directory_that_is_not_whole_or_of_another_version_is_refused() {
         let message = Storage::open(directory.path(), StorageOptions::default()).err().unwrap().to_string();
         assert!(message.contains(want), "{message}");
     };
-    check(Some("dkcd state 10\n"), "has state format 10, this program knows 9");
+    check(Some("dkcd state 11\n"), "has state format 11, this program knows 10");
     check(Some("\u{1}\u{2}"), "does not begin as one of ours does");
     check(None, "there are rows but no catalog");
 }

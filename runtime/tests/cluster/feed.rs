@@ -2,9 +2,10 @@
 
 use dkc_cluster::control::FeedHistoryId;
 use dkc_cluster::feed::{ChangesRequest, FeedPosition, FeedReply, FeedRequest};
-use dkc_kv::change::Change;
+use dkc_kv::change::{Change, ChangeForm};
 
 use crate::lab::{Lab, Server, set_at, wait_for};
+use crate::redis_client::Client;
 
 /// Repeats a request until the server has a final reply.
 fn ask(
@@ -68,4 +69,21 @@ fn the_feed_survives_a_rolling_restart_and_one_crash_and_refuses_another_history
     lab.servers[0].wait_until_it_answers();
     assert_eq!(keys_since(&lab.servers[0], &start), Some(written), "the other servers remember the history");
     assert_eq!(keys_since(&lab.servers[0], &(start.0, FeedHistoryId(!start.1.0))), None);
+}
+
+#[test]
+fn a_rename_beyond_half_the_buffer_is_a_swap_and_a_gap_only_for_release_0_2_0() {
+    let lab = Lab::founded(1, 1, |parameters| parameters.feed_buffer_bytes = 1 << 20);
+    lab.wait_for_leaders();
+    let (server, mut client) = (&lab.servers[0], Client::of(&lab));
+    for _ in 0..20 {
+        client.run(&format!("rpush {{t}}new {}", "v".repeat(30_000)));
+    }
+    let from = mark(server).0;
+    client.run("rename {t}new {t}top");
+    let request = ChangesRequest { from, to: mark(server).0, cursor: None, namespace: None };
+    let reply = ask(server, &FeedRequest::ChangesIn(ChangeForm::Compact, request.clone()), None).0;
+    let FeedReply::Changes(entries, None) = reply else { panic!("{reply:?}") };
+    assert!(entries[0].changes[0].is_swap(), "{entries:?}");
+    assert_eq!(ask(server, &FeedRequest::Changes(request), None).0, FeedReply::Gap);
 }

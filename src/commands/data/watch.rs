@@ -2,7 +2,7 @@
 
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::feed::Marker;
-use dkc_kv::change::Change;
+use dkc_kv::change::{Change, ChangeForm};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -68,15 +68,23 @@ async fn watch(
         let next = Checkpoint { position, history };
         let mut pages = Pages::between(reached.as_ref().unwrap_or(&next), &next, Some(namespace));
         loop {
-            match feed.next_page(&mut pages).await? {
+            match feed.next_page(&mut pages, ChangeForm::Full).await? {
                 Page::Changes(entries) => {
                     let changes = entries.into_iter().flat_map(|entry| entry.changes).filter(is_selected);
-                    session
-                        .ui
-                        .data(&changes.map(|change| event(change).to_string() + "\n").collect::<String>());
+                    let changes: Vec<Change> = changes.collect();
+                    if let Some(cause) = changes.iter().find_map(|change| change.gap_cause(ChangeForm::Full))
+                    {
+                        return Err(gap(cluster, &cause));
+                    }
+                    session.ui.data(
+                        &changes
+                            .into_iter()
+                            .map(|change| event(change).to_string() + "\n")
+                            .collect::<String>(),
+                    );
                 }
                 Page::End => break,
-                Page::Gap => return Err(gap(cluster)),
+                Page::Gap => return Err(gap(cluster, GAP_CAUSES)),
             }
         }
         if std::mem::take(&mut is_first) || reached.as_ref().is_none_or(|it| it.position != next.position) {
@@ -93,8 +101,14 @@ async fn watch(
     Ok(())
 }
 
-fn gap(cluster: &ClusterName) -> CommandError {
-    CommandError::new(&codes::DATA_REFUSED, format!("{cluster} no longer has all changes after the last marker"))
-        .cause("the reader was too slow or away for too long, servers crashed, or the position is from another cluster or from before this one was created again")
-        .next("watch again without --from, and read the keys with: data export")
+const GAP_CAUSES: &str = "the reader was too slow or away for too long, servers crashed, or the position is from \
+                          another cluster or from before this one was created again";
+
+fn gap(cluster: &ClusterName, cause: &str) -> CommandError {
+    CommandError::new(
+        &codes::DATA_REFUSED,
+        format!("{cluster} no longer has all changes after the last marker"),
+    )
+    .cause(cause)
+    .next("watch again without --from, and read the keys with: data export")
 }

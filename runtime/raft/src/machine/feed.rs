@@ -13,9 +13,9 @@ use dkc_tablet::{Capture, Changes, Tablet, has_feed_changes};
 
 use crate::types::LogId;
 
-/// The feed carries a full copy of each large key that an entry creates, renames or copies. All such keys of
-/// one entry together may take at most 1/n of the feed's buffer. Above that, none of the entry's changes are
-/// recorded, and consumers get a gap.
+/// The feed carries a full copy of each large key that an entry creates in one step. All such keys of one
+/// entry together may take at most 1/n of the feed's buffer. Above that, only their names are recorded, and
+/// the consumers that need them get a gap.
 const WHOLE_KEY_DIVISOR: u64 = 2;
 
 /// A replica's connection to the change feed.
@@ -46,7 +46,8 @@ impl FeedRecorder {
             return Some(Capture::default());
         }
         let rows = || TimedRows::new(store, LongWorkPolicy::LeaveRuntime);
-        self.feed.buffer.is_recording().then(|| contained(|| tablet.capture(&rows(), changes))).flatten()
+        let capture = self.feed.buffer.is_recording().then(|| contained(|| tablet.capture(&rows(), changes)));
+        Some(capture??.with_copies(self.feed.buffer.wants_copies()))
     }
 
     /// Records the replica's new position and the changes that led to it, once the entry's rows are in the
@@ -62,11 +63,7 @@ impl FeedRecorder {
         let changes = capture.and_then(|capture| {
             let rows = TimedRows::new(store, LongWorkPolicy::LeaveRuntime);
             let bytes_max = self.feed.buffer.limit_bytes() / WHOLE_KEY_DIVISOR;
-            let changes = contained(|| tablet.finish_capture(&rows, capture, bytes_max))?;
-            if changes.is_none() {
-                tracing::warn!("a new key exceeds half of feed_buffer_bytes; the change feed has a gap");
-            }
-            changes
+            contained(|| tablet.finish_capture(&rows, capture, bytes_max))?
         });
         self.feed.advance(position_of(tablet, applied), changes);
     }

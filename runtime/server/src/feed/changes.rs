@@ -5,17 +5,17 @@
 
 use std::time::Duration;
 
-use dkc_base::ids::{Namespace, TabletId};
+use dkc_base::ids::{Namespace, NodeId, TabletId};
 use dkc_base::mutant::{self, Mutant};
 use dkc_cluster::feed::{ChangeCursor, ChangesRequest, EntryChanges, FeedReply};
-use dkc_kv::change::packed_bytes;
+use dkc_kv::change::{ChangeForm, packed_bytes};
 use dkc_platform::task::spawn_blocking;
 use dkc_services::feed_buffer::{Missing, Page};
 use futures::{StreamExt, stream};
 use tokio::time::Instant;
 
-use super::Feed;
 use super::messages::{PeerReply, PeerRequest};
+use super::{AskError, Feed};
 
 /// Once a page of changes has reached this size, no further tablet's changes are added to it.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
@@ -33,6 +33,7 @@ const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 impl Feed {
     pub(super) async fn changes(
         &self,
+        form: ChangeForm,
         ChangesRequest { from, to, cursor, namespace }: ChangesRequest,
     ) -> FeedReply {
         let reached: std::collections::BTreeMap<TabletId, u64> =
@@ -49,8 +50,8 @@ impl Feed {
         wanted.retain(|(start, last)| start.index <= *last);
         wanted.sort_unstable_by_key(|(start, _)| start.tablet);
 
-        let reading =
-            stream::iter(wanted.clone()).map(|(start, last)| self.tablet_changes(start, last, &namespace));
+        let reading = stream::iter(wanted.clone())
+            .map(|(start, last)| self.tablet_changes(form, start, last, &namespace));
         let mut replies = reading.buffered(if cursor.is_some() { LATER_AT_ONCE } else { FIRST_AT_ONCE });
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for (start, _) in wanted {
@@ -77,6 +78,7 @@ impl Feed {
     /// forces the consumer to make a new copy. Other failures return `Unavailable`.
     async fn tablet_changes(
         &self,
+        form: ChangeForm,
         start: ChangeCursor,
         last: u64,
         namespace: &Option<Namespace>,
@@ -86,10 +88,9 @@ impl Feed {
         };
         let mut nodes: Vec<_> = place.replicas().collect();
         nodes.sort_by_key(|node| (*node != self.replicas.node(), !self.liveness.is_up(*node)));
-        let request = PeerRequest::Changes(start, last, namespace.clone());
         let (mut lacking, mut is_awaited, mut why) = (0, false, "no replica has them yet".to_owned());
         for node in nodes {
-            match self.ask(node, &request, READ_MAX).await {
+            match self.replica_changes(node, form, start, last, namespace).await {
                 Ok(PeerReply::Feed(changes @ FeedReply::Changes(..))) => return changes,
                 Ok(PeerReply::Feed(FeedReply::Gap)) => lacking += usize::from(place.voters.contains(&node)),
                 Ok(PeerReply::Feed(other)) => (is_awaited, why) = (true, other.into_error()),
@@ -103,9 +104,30 @@ impl Feed {
         FeedReply::Unavailable(format!("the changes of tablet {}: {why}", start.tablet))
     }
 
+    /// Asks one server for a tablet's changes. A server of release 0.2.0 is asked again for its own form,
+    /// which every consumer can use.
+    async fn replica_changes(
+        &self,
+        node: NodeId,
+        form: ChangeForm,
+        start: ChangeCursor,
+        last: u64,
+        namespace: &Option<Namespace>,
+    ) -> Result<PeerReply, AskError> {
+        if form != ChangeForm::Released {
+            let request = PeerRequest::ChangesIn(form, start, last, namespace.clone());
+            match self.ask(node, &request, READ_MAX).await {
+                Err(AskError::OldRelease) => {}
+                reply => return reply,
+            }
+        }
+        self.ask(node, &PeerRequest::Changes(start, last, namespace.clone()), READ_MAX).await
+    }
+
     /// Reads one page of a tablet's recorded changes from this server's replica, up to the log index `last`.
     pub(super) async fn local_changes(
         &self,
+        form: ChangeForm,
         start: ChangeCursor,
         last: u64,
         namespace: Option<Namespace>,
@@ -120,8 +142,8 @@ impl Feed {
         }
         let reading = spawn_blocking(move || {
             let Some(feed) = group.machine.feed() else { return PeerReply::NoReplica };
-            PeerReply::Feed(match feed.page((start.index, start.offset), last) {
-                Ok(page) => decode(start.tablet, page, namespace.as_ref()),
+            PeerReply::Feed(match feed.page_in(form, (start.index, start.offset), last) {
+                Ok(page) => decode(start.tablet, form, page, namespace.as_ref()),
                 // A running replica that is behind can still record the changes. A replica that has stopped
                 // or waits for its first Raft snapshot never will, so it reports a gap below.
                 Err(Missing::NotYet) if !group.machine.is_stopped() && feed.progress().1.term > 0 => {
@@ -140,16 +162,20 @@ impl Feed {
     }
 }
 
-fn decode(tablet: TabletId, page: Page, namespace: Option<&Namespace>) -> FeedReply {
+fn decode(tablet: TabletId, form: ChangeForm, page: Page, namespace: Option<&Namespace>) -> FeedReply {
     let mut entries: Vec<EntryChanges> = Vec::new();
     for (index, captured) in page.changes {
-        let Ok(change) = captured.decode() else { return FeedReply::Gap };
-        if namespace.is_some_and(|only| only != change.namespace()) {
+        let Ok(mut changes) = captured.decode_all() else { return FeedReply::Gap };
+        changes.retain(|change| namespace.is_none_or(|only| only == change.namespace()));
+        if changes.is_empty() {
             continue;
         }
+        if form == ChangeForm::Released && changes.iter().any(|change| change.gap_cause(form).is_some()) {
+            return FeedReply::Gap;
+        }
         match entries.last_mut().filter(|entry| entry.index == index) {
-            Some(entry) => entry.changes.push(change),
-            None => entries.push(EntryChanges { tablet, index, changes: vec![change] }),
+            Some(entry) => entry.changes.extend(changes),
+            None => entries.push(EntryChanges { tablet, index, changes }),
         }
     }
     if mutant::is_active(Mutant::FeedReordered) {

@@ -3,7 +3,7 @@
 use dkc_base::ids::{Namespace, NodeId, TabletId};
 use dkc_cluster::control::FeedHistoryId;
 use dkc_cluster::feed::{ChangeCursor, ConsumerReport, CopyRequest, FeedReply};
-use dkc_kv::change::Slots;
+use dkc_kv::change::{ChangeForm, Slots};
 use serde::{Deserialize, Serialize};
 
 /// The first bytes of a `PeerControl` request or reply that concerns the feed. A [`PeerRequest`] or
@@ -31,6 +31,8 @@ pub enum PeerRequest {
     RememberHistory(FeedHistoryId),
     /// Asks whether the server remembers this id. The reply is `Done` or `Gap`.
     FindHistory(FeedHistoryId),
+    /// Like `Changes`, in this form.
+    ChangesIn(ChangeForm, ChangeCursor, u64, Option<Namespace>),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

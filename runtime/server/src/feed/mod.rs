@@ -19,6 +19,7 @@ use dkc_base::ids::{GroupId, NodeId};
 use dkc_base::mutant::{self, Mutant};
 use dkc_cluster::feed::{ConsumerStatus, FeedReply, FeedRequest};
 use dkc_cluster::wire::Kind;
+use dkc_kv::change::ChangeForm;
 use dkc_kv::codec::{pack, unpack};
 use dkc_kv::standby::Mode;
 use dkc_platform::clock::agreed::AgreedClock;
@@ -70,7 +71,8 @@ impl Feed {
     pub async fn serve(&self, request: FeedRequest) -> FeedReply {
         match request {
             FeedRequest::Mark(consumer) => self.mark(consumer).await,
-            FeedRequest::Changes(request) => self.changes(request).await,
+            FeedRequest::Changes(request) => self.changes(ChangeForm::Released, request).await,
+            FeedRequest::ChangesIn(form, request) => self.changes(form, request).await,
             FeedRequest::Forget(name) => {
                 self.ask_all(&PeerRequest::Forget(name), FORGET_MAX).await;
                 FeedReply::Done
@@ -143,7 +145,11 @@ impl Feed {
                 FeedReply::Done
             }
             PeerRequest::Changes(start, last, namespace) => {
-                return self.local_changes(start, last, namespace).await;
+                self.buffer.want_copies();
+                return self.local_changes(ChangeForm::Released, start, last, namespace).await;
+            }
+            PeerRequest::ChangesIn(form, start, last, namespace) => {
+                return self.local_changes(form, start, last, namespace).await;
             }
             PeerRequest::Copy(number, request) => self.local_copy(number, request).await,
             PeerRequest::RememberHistory(id) => {

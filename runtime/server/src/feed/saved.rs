@@ -44,6 +44,7 @@ struct SavedFeed {
 enum SavedChange {
     Row(Bytes, Option<Bytes>),
     Packed(Bytes),
+    Compact(Bytes),
 }
 
 impl SavedFeed {
@@ -65,6 +66,7 @@ fn to_saved(changes: &CapturedChanges) -> Vec<SavedChange> {
     let saved = |change: Captured| match change {
         Captured::Row(row, value) => SavedChange::Row(row, value),
         Captured::Packed(packed) => SavedChange::Packed(packed),
+        Captured::Compact(packed) => SavedChange::Compact(packed),
     };
     changes.iter().map(saved).collect()
 }
@@ -76,6 +78,9 @@ fn to_captured(changes: Vec<SavedChange>) -> Option<CapturedChanges> {
         match change {
             SavedChange::Row(row, value) => writer.push_row(&row, value.as_deref()),
             SavedChange::Packed(packed) => writer.push_change(&unpack::<Change>(&packed, "change").ok()?),
+            SavedChange::Compact(packed) => {
+                writer.push_compact(&unpack::<Vec<Change>>(&packed, "changes").ok()?)
+            }
         }
     }
     Some(writer.finish())
@@ -133,6 +138,7 @@ mod tests {
     #[test]
     fn saved_changes_are_read_back_unless_a_byte_differs() {
         let mut writer = CapturedWriter::default();
+        writer.push_compact(&[Change::Flush(Default::default(), Slots { first: 3, last: 4 })]);
         writer.push_row(b"stored", Some(b"value"));
         writer.push_row(b"removed", None);
         writer.push_change(&Change::Flush(Default::default(), Slots { first: 1, last: 2 }));

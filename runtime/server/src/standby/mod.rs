@@ -187,6 +187,7 @@ impl Standby {
                 .map_or_else(FeedReply::Refused, FeedReply::Certificate),
             FeedRequest::Mark(_) if is_partner => self.context.feed.serve(request).await,
             FeedRequest::Changes(_)
+            | FeedRequest::ChangesIn(..)
             | FeedRequest::OpenCopy(_)
             | FeedRequest::Copy(..)
             | FeedRequest::Order(_, Order::Pause(_) | Order::Fence(_))

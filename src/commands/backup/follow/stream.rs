@@ -8,6 +8,7 @@ use std::time::Duration;
 use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_cluster::control::FeedHistoryId;
 use dkc_cluster::feed::{ConsumerKind, ConsumerReport};
+use dkc_kv::change::ChangeForm;
 use tokio::time::Instant;
 
 use super::base::Base;
@@ -164,22 +165,28 @@ impl Stream<'_> {
         let to = Checkpoint { position: marker.position.clone(), history };
         let (mut pages, mut entries) = (Pages::between(&from, &to, None), Vec::new());
         loop {
-            match feed.next_page(&mut pages).await? {
-                Page::Changes(more) => entries.extend(more),
-                Page::End => break,
-                Page::Gap => {
-                    self.session.ui.warn(&format!(
-                        "{} no longer has the changes after {}; the moments until the next base backup cannot be restored",
-                        self.cluster,
-                        moment::text(reached.time_ms)
-                    ));
-                    progress.end_segment();
-                    (progress.open.chain, progress.open.start) = (new_chain(), marker);
-                    progress.history = history;
-                    progress.base.want();
-                    return Ok(());
+            let cause = match feed.next_page(&mut pages, ChangeForm::Compact).await? {
+                Page::Changes(more) => {
+                    let mut changes = more.iter().flat_map(|entry| &entry.changes);
+                    let Some(cause) = changes.find_map(|change| change.gap_cause(ChangeForm::Compact)) else {
+                        entries.extend(more);
+                        continue;
+                    };
+                    format!("; {cause}")
                 }
-            }
+                Page::End => break,
+                Page::Gap => String::new(),
+            };
+            self.session.ui.warn(&format!(
+                "{} no longer has the changes after {}; the moments until the next base backup cannot be restored{cause}",
+                self.cluster,
+                moment::text(reached.time_ms)
+            ));
+            progress.end_segment();
+            (progress.open.chain, progress.open.start) = (new_chain(), marker);
+            progress.history = history;
+            progress.base.want();
+            return Ok(());
         }
         let step = Step { marker, entries };
         progress.open_bytes += step.size_bytes();
