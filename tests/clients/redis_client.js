@@ -1,8 +1,36 @@
 // What node-redis does, against a slave: exits with 0 if every answer is what an application expects.
+// The arguments are the ports of a spread namespace and of a one-slot namespace.
 const assert = require("assert");
 const redis = require("redis");
 
 const url = `redis://127.0.0.1:${process.argv[2]}`;
+
+// node-redis 4 keeps a cursor in a Number, so a scan whose cursors have more than 53 bits never ends.
+async function checkIterators(client) {
+  const names = [...Array(1500).keys()].map((n) => `{scan}${n}`);
+  await client.mSet(names.flatMap((name) => [name, "v"]));
+  await client.hSet("{scan}-hash", new Map(names.map((name) => [name, "v"])));
+  await client.sAdd("{scan}-set", names);
+  await client.zAdd("{scan}-sorted", names.map((value, score) => ({ score, value })));
+  // Count the calls, because a scan that does not end may return no names.
+  const callsMax = 500 + (await client.dbSize()) / 100;
+  for (const command of ["scan", "hScan", "sScan", "zScan"]) {
+    const send = client[command].bind(client);
+    let calls = 0;
+    client[command] = (...all) => { assert.ok(++calls < callsMax, `${command} does not end`); return send(...all); };
+  }
+  for (const [iterator, nameOf] of [
+    [client.scanIterator({ MATCH: "{scan}[0-9]*", COUNT: 100 }), (key) => key],
+    [client.hScanIterator("{scan}-hash"), (pair) => pair.field],
+    [client.sScanIterator("{scan}-set"), (member) => member],
+    [client.zScanIterator("{scan}-sorted"), (member) => member.value],
+  ]) {
+    const found = [];
+    for await (const item of iterator) found.push(nameOf(item));
+    assert.deepStrictEqual(found.sort(), [...names].sort());
+  }
+  await client.del([...names, "{scan}-hash", "{scan}-set", "{scan}-sorted"]);
+}
 
 (async () => {
   const client = redis.createClient({ url });
@@ -41,6 +69,11 @@ const url = `redis://127.0.0.1:${process.argv[2]}`;
   await client.set("{j}bytes", bytes);
   assert.deepStrictEqual(await client.get(redis.commandOptions({ returnBuffers: true }), "{j}bytes"), bytes);
   await assert.rejects(client.lPush("{j}k", "x"), /WRONGTYPE/);
+  await checkIterators(client);
+  const oneSlot = redis.createClient({ url: `redis://127.0.0.1:${process.argv[3]}` });
+  await oneSlot.connect();
+  await checkIterators(oneSlot);
+  await oneSlot.quit();
   await waiter.quit();
   await client.quit();
 })().catch((error) => { console.error(error); process.exit(1); });

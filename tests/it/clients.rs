@@ -110,7 +110,7 @@ fn clients_of_both_protocols_get_from_a_slave_what_they_expect() {
     runs(PYTHON, &["tests/clients/redis_client.py", &redis]);
     runs(PYTHON, &["tests/clients/memcached_client.py", &memcached]);
     runs(PYTHON, &["tests/clients/together.py", &together]);
-    runs("node", &["tests/clients/redis_client.js", &redis]);
+    runs("node", &["tests/clients/redis_client.js", &redis, &together]);
     runs("node", &["tests/clients/memcached_client.js", &memcached]);
     runs("node", &["tests/clients/binary_client.js", &memcached]);
     let authority = here.stage.state().join("c0.pem").display().to_string();

@@ -1,12 +1,28 @@
 //! Encodes the position of a `SCAN` as the single number that clients expect. The number consists of the slot
-//! in which the scan continues and the hash of the last key returned.
+//! in which the scan continues and the hash of the last key returned:
+//!
+//! ```text
+//! 14 bits slot | 38 bits hash, or 1 at the start of the slot | 1 bit that is 0
+//! ```
+//!
+//! *Invariant:* the number is below 2^53, because clients such as node-redis 4 hold it in a double.
+//!
+//! *Invariant:* a scan skips no key when it moves between this release and 0.2.0. The numbers of 0.2.0 have
+//! the slot plus 1 above a 48-bit hash that is odd or 0, so they differ from all numbers of this release. A
+//! slave of 0.2.0 finds a slot in this release's numbers that is no later than the real one.
 
 use bytes::Bytes;
 use dkc_cluster::ring::{SLOTS, SlotId};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The number of low bits of a cursor that hold the hash.
-const HASH_BITS: u32 = 48;
+const HASH_BITS: u32 = 38;
+/// The value of the hash's bits at the start of a slot. No key has this hash.
+const SLOT_START: u64 = 1;
+/// The number of further hash bits in the cursors of a one-slot namespace. With more, a slave of 0.2.0 could
+/// continue after the namespace's slot.
+const ONE_SLOT_EXTRA_BITS: u32 = 10;
+/// The number of bits below the slot in the cursors of release 0.2.0.
+const OLD_HASH_BITS: u32 = 48;
 
 /// The position at which a `SCAN` continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,15 +34,16 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// Decodes the number that a client sent. Every number is a valid position.
+    /// Decodes the number that a client sent. Every number is a valid position. A cursor of release 0.2.0
+    /// continues at the start of its slot.
     pub fn of(number: u64) -> Cursor {
-        match number {
-            0 => Cursor { slot: 0, hash: 0 },
-            number => {
-                let slot = (number >> HASH_BITS).saturating_sub(1).min(u64::from(SLOTS)) as u32;
-                Cursor { slot, hash: number & ((1 << HASH_BITS) - 1) }
-            }
-        }
+        let is_old = number % 2 == 1 || number.trailing_zeros() >= OLD_HASH_BITS;
+        let (slot, hash) = if is_old {
+            ((number >> OLD_HASH_BITS).saturating_sub(1), 0)
+        } else {
+            (number >> (HASH_BITS + 1), (number >> 1) % (1 << HASH_BITS))
+        };
+        Cursor { slot: slot.min(u64::from(SLOTS)) as u32, hash: if hash == SLOT_START { 0 } else { hash } }
     }
 
     /// Returns the cursor that continues after this key.
@@ -34,23 +51,23 @@ impl Cursor {
         Cursor { slot: u32::from(slot.0), hash: hash(key) }
     }
 
+    /// Like [`Cursor::behind`], for a one-slot namespace. The caller knows that slot, so `slot` holds more
+    /// bits of the hash instead. They tell the keys of a very large slot apart.
+    #[doc(hidden)]
+    pub fn behind_in_one_slot(key: &[u8]) -> Cursor {
+        Cursor { slot: (xxh3_64(key) % (1 << ONE_SLOT_EXTRA_BITS)) as u32, hash: hash(key) }
+    }
+
     /// Returns whether this key is the last key returned, judging by its slot and hash.
     pub fn is_of(self, slot: SlotId, key: &[u8]) -> bool {
-        u32::from(slot.0) == self.slot && hash(key) == self.hash
+        self == Cursor::behind(slot, key)
     }
 
     /// Encodes the cursor for the client. The result is never 0, because 0 means that the scan is complete.
     pub fn number(self) -> u64 {
-        (u64::from(self.slot) + 1) << HASH_BITS | self.hash
+        (u64::from(self.slot) << HASH_BITS | self.hash.max(SLOT_START)) << 1
     }
-}
 
-/// Returns the hash of a key, which is never 0.
-fn hash(key: &[u8]) -> u64 {
-    (xxh3_64(key) >> (u64::BITS - HASH_BITS)) | 1
-}
-
-impl Cursor {
     /// Returns the cursor for a tablet's scan that starts at the beginning of this slot.
     pub fn row(self) -> Bytes {
         match self.slot {
@@ -60,17 +77,43 @@ impl Cursor {
     }
 }
 
+/// Returns the hash of a key, which is neither 0 nor `SLOT_START`.
+fn hash(key: &[u8]) -> u64 {
+    (xxh3_64(key) >> (u64::BITS - HASH_BITS)).max(SLOT_START + 1)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn slot_in_old_release(cursor: Cursor) -> u64 {
+        (cursor.number() >> OLD_HASH_BITS).saturating_sub(1)
+    }
+
     #[test]
     fn a_cursor_is_a_number_that_any_client_can_hold() {
-        for cursor in [Cursor { slot: 0, hash: 0 }, Cursor::behind(SlotId(16383), b"key")] {
-            assert_eq!(Cursor::of(cursor.number()), cursor);
-            assert!(cursor.number() <= i64::MAX as u64 && cursor.number() > 0);
+        for slot in 0..SLOTS {
+            let key = slot.to_be_bytes();
+            let behind = Cursor::behind(SlotId(slot as u16), &key);
+            for cursor in [Cursor { slot, hash: 0 }, behind, Cursor::behind_in_one_slot(&key)] {
+                assert_eq!(Cursor::of(cursor.number()), cursor);
+                assert!((1..1 << f64::MANTISSA_DIGITS).contains(&cursor.number()), "{cursor:?}");
+            }
         }
         assert_eq!(Cursor::of(0), Cursor { slot: 0, hash: 0 });
         assert_eq!(Cursor::of(u64::MAX).slot, SLOTS);
+    }
+
+    #[test]
+    fn a_cursor_that_moves_between_releases_skips_no_slot() {
+        for slot in 0..SLOTS {
+            let key = slot.to_be_bytes();
+            for old_hash in [0, xxh3_64(&key) >> (u64::BITS - OLD_HASH_BITS) | 1] {
+                let old = (u64::from(slot) + 1) << OLD_HASH_BITS | old_hash;
+                assert_eq!(Cursor::of(old), Cursor { slot, hash: 0 });
+            }
+            assert!(slot_in_old_release(Cursor::behind(SlotId(slot as u16), &key)) <= u64::from(slot));
+            assert_eq!(slot_in_old_release(Cursor::behind_in_one_slot(&key)), 0);
+        }
     }
 }

@@ -36,11 +36,11 @@ pub use channels::Subscription;
 pub use connection::{ConnectionCommand, Replies};
 pub use describe::{ALWAYS_ALLOWED, command_docs, command_info, command_list};
 use dkc_kv::channels::LeaderQueryKind;
-use dkc_kv::glob::matches;
 use dkc_kv::operation::{Act, NamespaceAct, Operation, Script};
 use dkc_kv::{Score, Value};
 pub use key_uses::key_uses;
 pub use row::{Access, CATEGORIES, CommandInfo, Complexity, Subcommand};
+pub use scans::matching;
 pub use server::{REDIS_VERSION, info_for_script, time};
 pub use table::{COMMANDS, find, find_whole, rows};
 use words::Words;
@@ -65,7 +65,7 @@ pub enum Request {
     Operation(Operation),
     /// An operation that is retried until it finds data or times out.
     Blocking(BlockingCommand),
-    /// A scan of a collection, whose reply is then filtered with [`matching`].
+    /// A scan of a collection, whose reply must then go through [`matching`].
     Matching {
         /// The scan of a hash, set or sorted set.
         operation: Operation,
@@ -228,18 +228,6 @@ pub fn named(name: &Bytes) -> Option<&'static CommandInfo> {
 pub fn whole_name(words: &[Bytes]) -> &'static str {
     let Some(command) = words.first().and_then(named) else { return "" };
     words.get(1).and_then(|word| command.subcommand(word)).unwrap_or(command).name
-}
-
-/// Filters the reply to the operation of a [`Request::Matching`] by its pattern.
-pub fn matching(mut page: Value, pattern: &[u8], in_pairs: bool) -> Value {
-    if let Value::Array(parts) = &mut page
-        && let Some(Value::Array(elements)) = parts.get_mut(1)
-    {
-        let is_wanted =
-            |element: &&[Value]| matches!(&element[0], Value::Text(name) if matches(pattern, name));
-        *elements = elements.chunks(1 + usize::from(in_pairs)).filter(is_wanted).flatten().cloned().collect();
-    }
-    page
 }
 
 /// Checks the number of words against [`CommandInfo::arity`].

@@ -1,11 +1,24 @@
-//! Parses the cursors and options of `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`.
+//! Parses the cursors and options of `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`, and prepares the replies of the
+//! last three for the client.
+//!
+//! A tablet's cursor for a collection has 62 bits, but clients such as node-redis 4 hold a cursor in a
+//! double, which has 53. The client therefore gets only the upper bits. They hold the hash that identifies
+//! the element, and a rougher position. Tablets cannot change their own cursors, because scans also appear in
+//! log entries, which all releases must apply alike (R1).
 
 use bytes::Bytes;
+use dkc_kv::Value;
+use dkc_kv::glob::matches;
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, CompoundAct, HashAct};
 
 use super::words::Words;
 use super::{NOT_AN_INTEGER, Parse, Refused, Request, SCAN_COUNT_DEFAULT, SYNTAX, Scan, operation};
+
+/// The number of low bits of a tablet's cursor that the client does not get.
+const DROPPED_BITS: u32 = 9;
+/// The pattern of a scan without `MATCH`.
+const ANY_NAME: &[u8] = b"*";
 
 /// Parses `SCAN`.
 pub fn of_keys(words: &mut Words<'_>) -> Parse {
@@ -17,7 +30,7 @@ pub fn of_keys(words: &mut Words<'_>) -> Parse {
 pub fn of_collection<A: Into<Act>>(words: &mut Words<'_>, in_pairs: bool, act: fn(u64, u32) -> A) -> Parse {
     let key = words.next()?;
     let Scan { cursor, pattern, count, .. } = arguments(words, false, &mut |_| false)?;
-    Ok(filtered(key, act(cursor, count).into(), pattern, in_pairs))
+    Ok(filtered(key, act(tablet_cursor(cursor), count).into(), pattern, in_pairs))
 }
 
 /// Parses `HSCAN`.
@@ -28,7 +41,8 @@ pub fn of_hash(words: &mut Words<'_>) -> Parse {
         has_values &= !is_taken;
         is_taken
     };
-    let Scan { cursor: after, pattern, count, .. } = arguments(words, false, &mut takes_no_values)?;
+    let Scan { cursor, pattern, count, .. } = arguments(words, false, &mut takes_no_values)?;
+    let after = tablet_cursor(cursor);
     let act = if has_values {
         HashAct::Scan { after, count }.into()
     } else {
@@ -38,11 +52,30 @@ pub fn of_hash(words: &mut Words<'_>) -> Parse {
 }
 
 fn filtered(key: Bytes, act: Act, pattern: Option<Bytes>, in_pairs: bool) -> Request {
-    let operation = operation(key, act);
-    match pattern {
-        Some(pattern) => Request::Matching { operation, pattern, in_pairs },
-        None => Request::Operation(operation),
+    let pattern = pattern.unwrap_or(Bytes::from_static(ANY_NAME));
+    Request::Matching { operation: operation(key, act), pattern, in_pairs }
+}
+
+/// Converts a client's cursor into a tablet's. A longer cursor comes from release 0.2.0, which gave clients
+/// the tablet's cursor.
+fn tablet_cursor(cursor: u64) -> u64 {
+    if cursor >> f64::MANTISSA_DIGITS == 0 { cursor << DROPPED_BITS } else { cursor }
+}
+
+/// Turns the reply to the operation of a [`Request::Matching`] into the client's reply. It filters the names
+/// by the pattern, and shortens the cursor.
+pub fn matching(mut page: Value, pattern: &[u8], in_pairs: bool) -> Value {
+    let Value::Array(parts) = &mut page else { return page };
+    let [Value::Text(next), Value::Array(elements)] = &mut parts[..] else { return page };
+    if let Ok(long @ 1..) = cursor(next) {
+        *next = (long >> DROPPED_BITS).max(1).to_string().into();
     }
+    if pattern != ANY_NAME {
+        let is_wanted =
+            |element: &&[Value]| matches!(&element[0], Value::Text(name) if matches(pattern, name));
+        *elements = elements.chunks(1 + usize::from(in_pairs)).filter(is_wanted).flatten().cloned().collect();
+    }
+    page
 }
 
 /// Parses a cursor, which is a decimal number.

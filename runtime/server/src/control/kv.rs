@@ -6,7 +6,7 @@ use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::control::{Blob, ControlReply, DataRequest, VERSION_WORD};
 use dkc_kv::codec::{decode_command, encode_reply};
 use dkc_kv::operation::{Act, KeyAct};
-use dkc_kv::{Command, KEY_MAX_BYTES, Key, Operation, Operations, Read, Reply, Write};
+use dkc_kv::{Command, KEY_MAX_BYTES, Key, Operation, Operations, Read, Reply, Value, Write};
 use dkc_platform::random;
 use dkc_router::RouteError;
 use futures::future::join_all;
@@ -95,8 +95,15 @@ impl ServerControl {
             }
             DataRequest::Count { namespace } => self.count(namespace).await,
             DataRequest::Run { namespace, commands, watched } => {
+                let is_transaction = watched.is_some();
                 let command = as_command(namespace, &commands, watched)?;
-                Ok(self.router.execute(command).await?)
+                let mut reply = self.router.execute(command).await?;
+                match &mut reply {
+                    Reply::Value(Value::Array(answers)) if is_transaction => finish_scans(&commands, answers),
+                    Reply::Value(answer) => finish_scans(&commands, std::slice::from_mut(answer)),
+                    _ => {}
+                }
+                Ok(reply)
             }
         }
     }
@@ -202,7 +209,9 @@ fn as_command(
             continue;
         }
         match dkc_resp::request(words, random::unique_u64()) {
-            Ok(dkc_resp::Request::Operation(operation)) => all.push(operation),
+            Ok(dkc_resp::Request::Operation(operation) | dkc_resp::Request::Matching { operation, .. }) => {
+                all.push(operation)
+            }
             Ok(_) => {
                 return Err(DataRequestError::Bad(format!("{} is not a command on keys", shown(&words[0]))));
             }
@@ -220,6 +229,18 @@ fn as_command(
     } else {
         Command::Read(Read::Operations(operations))
     })
+}
+
+/// Applies [`dkc_resp::matching`] to the answers of the commands that scan a collection.
+fn finish_scans(commands: &[Vec<Bytes>], answers: &mut [Value]) {
+    let is_scan = |words: &[Bytes]| matches!(dkc_resp::whole_name(words), "hscan" | "sscan" | "zscan");
+    for (words, answer) in commands.iter().zip(answers) {
+        if is_scan(words)
+            && let Ok(dkc_resp::Request::Matching { pattern, in_pairs, .. }) = dkc_resp::request(words, 0)
+        {
+            *answer = dkc_resp::matching(std::mem::replace(answer, Value::Nil), &pattern, in_pairs);
+        }
+    }
 }
 
 fn check_key(command: &Command) -> Result<(), DataRequestError> {
@@ -287,6 +308,7 @@ mod tests {
             assert!(got.contains(want), "{lines:?}: {got}");
         };
         check(&["LLEN q"], None, "read");
+        check(&["HSCAN h 0"], None, "read");
         check(&["LLEN q", "LPOP q"], Some(vec![]), "write");
         check(&["LLEN q", "LPOP q"], None, "several only with");
         check(&[], Some(vec![]), "1 to 1000 commands");

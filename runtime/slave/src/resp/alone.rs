@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_kv::{Command, Operation, Operations, Value, Write};
-use dkc_resp::{Request, matching, write_error};
+use dkc_resp::{Request, write_error};
 use dkc_router::RouteError;
 
 use super::answer::{partly_done, value_of};
@@ -20,9 +20,6 @@ impl Resp {
     pub(super) async fn carry_out(&mut self, request: Alone, share: &Arc<MemoryShare>, output: &mut Output) {
         let told = match request {
             Alone::Operation(operation) => self.run(operation, share).await,
-            Alone::Matching { operation, pattern, in_pairs } => {
-                self.run(operation, share).await.map(|page| matching(page, &pattern, in_pairs))
-            }
             Alone::Script(operation) => self.run_script(operation, share).await,
             Alone::Subscription(change) => return self.change_subscription(change, output).await,
             Alone::Server(request) => self.serve(request, share).await,

@@ -5,7 +5,7 @@ use dkc_kv::quota::NO_SPACE;
 use dkc_kv::standby::{LOADING, READ_ONLY};
 use dkc_kv::{Fault, Record, Reply, Value};
 use dkc_platform::clock;
-use dkc_resp::{write_array_head, write_bulk_head, write_error, write_value};
+use dkc_resp::{matching, write_array_head, write_bulk_head, write_error, write_value};
 use dkc_router::RouteError;
 
 use super::{Answer, NO_ROOM, Resp};
@@ -48,6 +48,13 @@ impl Resp {
                     self.service.statistics.count_read(is_hit);
                 }
                 self.tell_outcome(outcome, output);
+            }
+            Answer::Page { pattern, in_pairs } => {
+                self.service.statistics.count_read(true);
+                match value_of(take(&mut part.outcomes[0])) {
+                    Ok(page) => self.write(&matching(page, pattern, *in_pairs), output),
+                    Err(error) => self.fail(&error, output),
+                }
             }
             Answer::Gathered(ReplyAggregation::Array, count) => return self.each(*count, part, output),
             Answer::Gathered(gather, count) => return self.gather(*gather, *count, part, output),

@@ -23,7 +23,7 @@ pub(crate) enum Form {
     Plain,
     /// The answer holds a script's result and the messages that it could not publish (see `Script::answer`).
     Script,
-    /// The answer is a page of a scan, which the slave still has to filter by `pattern`.
+    /// The answer is a page of a scan, which must go through [`matching`].
     Matching { pattern: Bytes, in_pairs: bool },
     /// The slave knows the reply to this command of a transaction, and the tablet has no answer for it.
     Known(Value),
@@ -141,9 +141,6 @@ impl Resp {
         let (command, form) = match request {
             Alone::Operation(operation) => (one(operation), Form::Plain),
             Alone::Script(operation) => (one(operation), Form::Script),
-            Alone::Matching { operation, pattern, in_pairs } => {
-                (one(operation), Form::Matching { pattern, in_pairs })
-            }
             Alone::Exec => match self.transaction.take_as_command(&self.namespace) {
                 Some(transaction) => transaction,
                 None => return ParseOutcome::Alone(Alone::Exec),

@@ -150,6 +150,11 @@ pub(super) enum Answer {
         /// True for `DEL` or `UNLINK` of one key, whose reply for a missing key is 0 instead of nil.
         is_count: bool,
     },
+    /// The reply is one page of a collection's scan, which must go through [`dkc_resp::matching`].
+    Page {
+        pattern: Bytes,
+        in_pairs: bool,
+    },
     /// The request, such as an `MGET` across slots, was split into one command per key. The fields say how to
     /// combine the outcomes into one reply, and how many commands there are.
     Gathered(ReplyAggregation, usize),
@@ -172,11 +177,6 @@ pub(super) enum Answer {
 pub(super) enum Alone {
     Operation(Operation),
     Blocking(BlockingCommand),
-    Matching {
-        operation: Operation,
-        pattern: Bytes,
-        in_pairs: bool,
-    },
     Server(dkc_resp::Request),
     /// Prepares the command in `Resp::held`: waits for the end of `CLIENT PAUSE`, reloads outdated ACL users
     /// and function libraries, and registers the given keys for `CLIENT TRACKING`.
@@ -355,7 +355,7 @@ impl Protocol for Resp {
 
     fn only_reads(request: &Alone) -> bool {
         match request {
-            Alone::Operation(operation) | Alone::Matching { operation, .. } => !operation.act.is_write(),
+            Alone::Operation(operation) => !operation.act.is_write(),
             Alone::Server(request) => {
                 matches!(request, dkc_resp::Request::Scan(_) | dkc_resp::Request::Keys { .. })
             }
@@ -530,7 +530,8 @@ impl Resp {
             dkc_resp::Request::Operation(operation) => self.operation(operation),
             dkc_resp::Request::Blocking(blocking) => ParseOutcome::Alone(Alone::Blocking(blocking)),
             dkc_resp::Request::Matching { operation, pattern, in_pairs } => {
-                ParseOutcome::Alone(Alone::Matching { operation, pattern, in_pairs })
+                let commands = Commands::One(command(&self.namespace, operation));
+                ParseOutcome::Request(Request { commands, answer: Answer::Page { pattern, in_pairs } })
             }
             dkc_resp::Request::Known(value) => known(value),
             dkc_resp::Request::Script { script, is_by_digest } => {

@@ -130,34 +130,47 @@ impl Resp {
         // The cursor holds a hash of the last returned key, by which another slave finds the position. If
         // this call returned no key, the hash matches none, and the other slave scans the slot from its
         // start.
-        let cursor =
-            last.map_or_else(|| Cursor::behind(slot, &after), |key| Cursor::behind(self.slot(key), key));
+        let cursor = last.map_or_else(|| self.behind(slot, &after), |key| self.behind(self.slot(key), key));
         self.service.common.places.note(&self.namespace, cursor, ScanPosition::Behind(after));
         cursor
+    }
+
+    fn behind(&self, slot: SlotId, key: &[u8]) -> Cursor {
+        if self.namespace.tag().is_some() {
+            Cursor::behind_in_one_slot(key)
+        } else {
+            Cursor::behind(slot, key)
+        }
+    }
+
+    /// Returns the start of the slot that holds the key after which a cursor continues.
+    fn slot_start(&self, cursor: Cursor) -> Cursor {
+        let is_one_slot = self.namespace.tag().is_some();
+        Cursor { slot: if is_one_slot { self.slot(&Bytes::new()).0.into() } else { cursor.slot }, hash: 0 }
     }
 
     /// Returns the row after which a cursor continues. If this slave does not remember it, it searches the
     /// cursor's slot and counts the tablet reads in `looks`. `None` means that the search is unfinished, and
     /// the next `SCAN` with the same cursor resumes it.
     async fn place_of(&self, cursor: Cursor, looks: &mut usize) -> Result<Option<Bytes>, RouteError> {
-        let places = &self.service.common.places;
+        let (places, start) = (&self.service.common.places, self.slot_start(cursor));
         let mut after = match places.of(&self.namespace, cursor) {
             _ if cursor.hash == 0 => return Ok(Some(cursor.row())),
             Some(ScanPosition::Behind(row)) => return Ok(Some(row)),
             Some(ScanPosition::Sought(row)) => row,
-            None => cursor.row(),
+            None => start.row(),
         };
         while *looks < REPLIES_MAX {
             *looks += 1;
             let (keys, next) = self.service.keys_behind(&self.namespace, after, COUNT_MAX).await?;
-            if let Some(key) = keys.into_iter().find(|key| cursor.is_of(self.slot(key), key)) {
+            if let Some(key) = keys.into_iter().find(|key| self.behind(self.slot(key), key) == cursor) {
                 let key = Key { namespace: self.namespace.clone(), bytes: key };
                 return Ok(Some(data_row(&key).split_off(1).into()));
             }
-            match next.filter(|row| u32::from(slot_of_row(row).0) == cursor.slot) {
+            match next.filter(|row| u32::from(slot_of_row(row).0) == start.slot) {
                 Some(row) => after = row,
                 // The cursor's key was deleted, so the scan repeats the slot.
-                None => return Ok(Some(cursor.row())),
+                None => return Ok(Some(start.row())),
             }
         }
         places.note(&self.namespace, cursor, ScanPosition::Sought(after));

@@ -1,4 +1,4 @@
-//! Tests `SCAN` and `KEYS` in a one-slot namespace.
+//! Tests `KEYS`, `SCAN` and the scans of collections in a one-slot namespace.
 
 use std::collections::BTreeSet;
 
@@ -32,9 +32,14 @@ fn text(told: &Told) -> String {
 
 /// The next cursor, and what was returned.
 async fn step(answers: &mut Answers, words: &[&str]) -> (String, Vec<String>) {
-    let told = ask(answers, words).await;
-    let Told::All(_, parts) = &told else { panic!("{told:?}") };
+    page(&ask(answers, words).await)
+}
+
+fn page(told: &Told) -> (String, Vec<String>) {
+    let Told::All(_, parts) = told else { panic!("{told:?}") };
     let [cursor, Told::All(_, found)] = &parts[..] else { panic!("{told:?}") };
+    // Keep the cursor in a double, as node-redis 4 does.
+    assert_eq!(text(cursor).parse::<f64>().unwrap().to_string(), text(cursor));
     (text(cursor), found.iter().map(text).collect())
 }
 
@@ -89,6 +94,41 @@ async fn a_scan_of_a_large_hash_ends_and_returns_each_field() {
         assert!(steps <= KEYS / 5000 + 1, "it does not end");
     }
     assert_eq!(found, KEYS);
+}
+
+/// Scripts and transactions that write do not use the tablet's cache of cursors, so they search the element.
+#[tokio::test]
+async fn collection_cursors_fit_a_double_in_commands_scripts_and_transactions() {
+    const ELEMENTS: usize = 4500;
+    let (_slaves, mut all) = two().await;
+    let client = &mut all[0];
+    for (add, scan, width) in [("HSET", "HSCAN", 2), ("SADD", "SSCAN", 1), ("ZADD", "ZSCAN", 2)] {
+        let elements = (0..ELEMENTS).flat_map(|n| vec![n.to_string(); width]);
+        let words: Vec<String> = [add, add].map(str::to_owned).into_iter().chain(elements).collect();
+        assert_eq!(ask(client, &words).await, Told::Line(format!(":{ELEMENTS}")));
+        let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
+        for way in 0..5 {
+            let words = [scan, add, cursor.as_str()];
+            let (next, names) = match way % 3 {
+                0 => step(client, &words).await,
+                1 => {
+                    step(client, &[&["EVAL", "return redis.call(unpack(ARGV))", "0"][..], &words].concat())
+                        .await
+                }
+                _ => {
+                    for queued in [&["MULTI"][..], &words, &["INCR", "n"]] {
+                        ask(client, queued).await;
+                    }
+                    let Told::All(_, replies) = ask(client, &["EXEC"]).await else { panic!("{scan}") };
+                    page(&replies[0])
+                }
+            };
+            found.extend(names.into_iter().step_by(width));
+            cursor = next;
+        }
+        assert_eq!((cursor.as_str(), found.len()), ("0", ELEMENTS), "{scan}");
+        assert_eq!(BTreeSet::from_iter(found).len(), ELEMENTS, "{scan}");
+    }
 }
 
 /// Another slave finds the place of a cursor also where that takes more than one step.

@@ -4,6 +4,9 @@
 //! element in `Cursors`. Scripts, transactions and a new leader have to search for it, and start over if it
 //! was deleted. The cursor of a tree also holds the element's approximate position, which keeps that search
 //! short.
+//!
+//! Clients get a cursor without its 9 lowest bits (see `scans.rs` in `dkc-resp`). The cursor that comes back
+//! is therefore even, and names only one of 64 parts.
 
 use bytes::Bytes;
 
@@ -34,8 +37,13 @@ fn hash(name: &[u8]) -> u64 {
     (xxhash_rust::xxh3::xxh3_64(name) >> 2) | 1
 }
 
+/// Returns the bits of a cursor that identify its element, without those of the position.
+fn identity(cursor: u64) -> u64 {
+    cursor / (2 * PARTS)
+}
+
 fn is_cursor_of(cursor: u64, name: &[u8]) -> bool {
-    if cursor % 2 == 1 { hash(name) == cursor } else { hash(name) / (2 * PARTS) == cursor / (2 * PARTS) }
+    if cursor % 2 == 1 { hash(name) == cursor } else { identity(hash(name)) == identity(cursor) }
 }
 
 impl<R: Rows> View<'_, R> {
@@ -71,14 +79,15 @@ impl<R: Rows> View<'_, R> {
             cursor = (cursor - cursor % (2 * PARTS) + 2 * part).max(2);
         }
         if let Some(cursors) = self.cursors {
-            cursors.note(cursor, name.clone());
+            cursors.note(identity(cursor), name.clone());
         }
         Ok(cursor)
     }
 
     /// Returns the element that a cursor refers to, or `None` if the scan starts from the beginning.
     fn element_of(&self, open: &OpenCollection, cursor: u64) -> ActResult<Option<Bytes>, R> {
-        let mut found = self.cursors.and_then(|cursors| cursors.element(cursor));
+        let mut found =
+            self.cursors.filter(|_| cursor != 0).and_then(|cursors| cursors.element(identity(cursor)));
         let part = if cursor % 2 == 1 { 0 } else { cursor / 2 % PARTS };
         let near = (part * open.head.elements / PARTS).saturating_sub(SEARCH_MARGIN);
         for (first, mut left) in [(near, open.head.elements - near), (0, near)] {
