@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dkc_kv::{Command, Operation, Operations, Value, Write};
+use dkc_kv::{Command, Operation, Operations, Value};
 use dkc_resp::{Request, write_error};
 use dkc_router::RouteError;
 
-use super::answer::{partly_done, value_of};
+use super::answer::value_of;
 use super::hub::inquire;
 use super::{Alone, Resp, as_command};
 use crate::connection::large_replies::read_bounded;
@@ -23,6 +23,7 @@ impl Resp {
             Alone::Script(operation) => self.run_script(operation, share).await,
             Alone::Subscription(change) => return self.change_subscription(change, output).await,
             Alone::Server(request) => self.serve(request, share).await,
+            Alone::FlushAll => Box::pin(self.flush_all()).await,
             Alone::Prepare(keys) => return self.prepare(keys, output).await,
             Alone::Watch { keys } => return self.watch(keys, output).await,
             Alone::DeferredWatch(preamble) => return self.run_deferred_watch(preamble, output).await,
@@ -50,7 +51,7 @@ impl Resp {
                 let counted = self.service.count(&self.namespace).await;
                 counted.map(|(records, _)| Value::Integer(records as i64))
             }
-            Request::Flush => self.flush().await,
+            Request::Flush => self.flush(&self.namespace).await,
             // Boxed, so that these rare commands do not enlarge the future of every connection.
             Request::Connection(command) => {
                 Ok(Box::pin(self.connection(command, share)).await.unwrap_or_else(Value::error))
@@ -116,17 +117,5 @@ impl Resp {
             upstream.tell_written(std::iter::once((&command, &outcome))).await;
         }
         outcome
-    }
-
-    async fn flush(&self) -> Result<Value, RouteError> {
-        if let Some(upstream) = &self.service.upstream {
-            upstream.flush(&self.namespace).await?;
-        }
-        let flush = Command::Write(Write::Flush { namespace: self.namespace.clone(), after_ms: 0 });
-        let outcomes = self.service.router.execute_everywhere(flush.clone()).await.map_err(partly_done);
-        self.service.note_write(&flush);
-        let outcomes = outcomes?;
-        outcomes.into_iter().try_for_each(|outcome| outcome.map(drop)).map_err(partly_done)?;
-        Ok(Value::OKAY)
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_kv::number::parse_exact;
 use dkc_kv::operation::{Act, KeyAct};
-use dkc_kv::{Operation, Operations, Value};
+use dkc_kv::{Command, Operation, Operations, Value};
 use dkc_platform::clock;
 use dkc_resp::{COMMANDS, ConnectionCommand, Version, time};
 use dkc_router::RouteError;
@@ -189,12 +189,10 @@ impl Resp {
         Ok(Value::OKAY)
     }
 
-    /// Checks that the slave's certificate allows the namespace, with a read that a server can refuse only
-    /// for that reason. If no server answers, the check passes, and the next command reports the outage.
+    /// Checks that the slave's certificate allows the namespace. If no server answers, the check passes, and
+    /// the next command reports the outage.
     async fn check_allowed(&mut self, namespace: &Namespace, number: u32) -> Result<(), String> {
-        let look = Operation { key: Bytes::new(), act: Act::Key(KeyAct::Exists { others: Vec::new() }) };
-        let look = as_command(Operations::one(namespace.clone(), look));
-        match soon(self.service.router.execute(look)).await {
+        match soon(self.service.router.execute(permission_probe(namespace))).await {
             Some(Ok(_)) => self.databases_allowed |= 1 << number,
             Some(Err(RouteError::Refused(_))) => {
                 return Err(format!(
@@ -234,6 +232,12 @@ impl Resp {
         let followers = Value::count(self.durable_followers());
         Ok(if words.len() == 2 { followers } else { Value::Array(vec![Value::Integer(1), followers]) })
     }
+}
+
+/// Returns a read that a server refuses only if the slave's certificate does not allow the namespace.
+pub(super) fn permission_probe(namespace: &Namespace) -> Command {
+    let exists = Operation { key: Bytes::new(), act: Act::Key(KeyAct::Exists { others: Vec::new() }) };
+    as_command(Operations::one(namespace.clone(), exists))
 }
 
 fn client_name(name: &Bytes) -> Result<Bytes, String> {

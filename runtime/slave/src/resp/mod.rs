@@ -13,6 +13,7 @@ mod clients;
 mod config;
 mod connection;
 mod discovery;
+mod flush;
 mod functions;
 mod hub;
 mod inbox;
@@ -47,6 +48,7 @@ pub(super) use dkc_resp::REDIS_VERSION;
 use dkc_resp::acl::{ALWAYS_ALLOWED, User};
 use dkc_resp::settings::Library;
 use dkc_resp::{BlockingCommand, Parser, Subscription, Version};
+use flush::FLUSH_ALL;
 use hub::Hubs;
 use replies::ReplySuppression;
 use scan_positions::ScanPositions;
@@ -178,6 +180,7 @@ pub(super) enum Alone {
     Operation(Operation),
     Blocking(BlockingCommand),
     Server(dkc_resp::Request),
+    FlushAll,
     /// Prepares the command in `Resp::held`: waits for the end of `CLIENT PAUSE`, reloads outdated ACL users
     /// and function libraries, and registers the given keys for `CLIENT TRACKING`.
     Prepare(Vec<Bytes>),
@@ -544,6 +547,7 @@ impl Resp {
                 }
             }
             dkc_resp::Request::Subscription(change) => ParseOutcome::Alone(Alone::Subscription(change)),
+            dkc_resp::Request::Flush if self.command == FLUSH_ALL => ParseOutcome::Alone(Alone::FlushAll),
             dkc_resp::Request::Channels(_)
             | dkc_resp::Request::Scan(_)
             | dkc_resp::Request::Keys { .. }

@@ -4,7 +4,8 @@
 //!
 //! The slave executes some commands itself, such as `SELECT`. They run before that entry if no key is watched
 //! and no command on keys precedes them, and otherwise after it. If a namespace keeps all keys in one slot
-//! and the pair has no upstream, commands on all keys, such as `FLUSHDB`, are part of the entry.
+//! and the pair has no upstream, commands on all keys, such as `FLUSHDB`, are part of the entry. A
+//! `FLUSHALL` then empties the selected database in the entry, and the other databases after it.
 //!
 //! *Invariant:* no queued command changes a key before `EXEC`. The entry is then applied completely or not at
 //! all.
@@ -24,6 +25,7 @@ use dkc_tablet::ANSWER_MAX_BYTES;
 
 use super::answer::{partly_done, words_of};
 use super::barriers::Form;
+use super::flush::FLUSH_ALL;
 use super::{Alone, Resp, as_command, known};
 use crate::memory::MemoryShare;
 use crate::output::Output;
@@ -67,6 +69,8 @@ enum QueuedCommand {
     /// their own. A one-slot namespace queues it as an operation instead.
     Message(Message),
     Server(dkc_resp::Request),
+    /// `FLUSHALL`, with the operation that empties the selected database if that is part of the log entry.
+    FlushAll(Option<Operation>),
 }
 
 impl Transaction {
@@ -106,10 +110,9 @@ impl Transaction {
     /// publishing pub/sub messages afterwards. Such an `EXEC` can join a batch.
     pub fn is_one_command(&self) -> bool {
         let is_for_tablet = |queued: &QueuedCommand| !matches!(queued, QueuedCommand::Known(_));
-        let is_for_slave = |queued: &QueuedCommand| matches!(queued, QueuedCommand::Server(_));
         !self.is_spoiled
             && self.queue.iter().any(is_for_tablet)
-            && !self.queue.iter().any(is_for_slave)
+            && !self.queue.iter().any(QueuedCommand::is_for_slave)
             && !self.has_only_large_messages()
     }
 
@@ -148,7 +151,9 @@ impl Transaction {
                     (Some(Operation { key: channels::KEY, act: Act::Publish(message) }), Form::Plain)
                 }
                 QueuedCommand::Message(message) => (None, Form::Message(message)),
-                QueuedCommand::Server(_) => unreachable!("`is_one_command` excludes commands of the server"),
+                QueuedCommand::Server(_) | QueuedCommand::FlushAll(_) => {
+                    unreachable!("`is_one_command` excludes commands of the server")
+                }
             };
             all.extend(operation);
             forms.push(form);
@@ -206,6 +211,9 @@ impl Resp {
             dkc_resp::Request::Connection(command) if command.name == "script|load" => QueuedCommand::Known(
                 self.service.common.scripts.answer(&command).unwrap_or_else(Value::error),
             ),
+            dkc_resp::Request::Operation(operation) if self.command == FLUSH_ALL => {
+                QueuedCommand::FlushAll(Some(operation))
+            }
             dkc_resp::Request::Operation(operation) => QueuedCommand::Operation(operation),
             dkc_resp::Request::Blocking(blocking) => QueuedCommand::Operation(blocking.operation),
             dkc_resp::Request::Known(value) => {
@@ -230,7 +238,11 @@ impl Resp {
                 transaction.is_sealed |= is_on_keys
                     && (!transaction.watched.is_empty() || transaction.operations().next().is_some());
                 transaction.queued_bytes += bytes;
-                QueuedCommand::Server(other)
+                if self.command == FLUSH_ALL {
+                    QueuedCommand::FlushAll(None)
+                } else {
+                    QueuedCommand::Server(other)
+                }
             }
         };
         self.queue(queued)
@@ -301,16 +313,12 @@ impl Resp {
             .queue
             .iter()
             .take_while(|queued| transaction.watched.is_empty() && queued.operation().is_none());
-        let leading = before
-            .zip(1..)
-            .filter(|(queued, _)| matches!(queued, QueuedCommand::Server(_)))
-            .last()
-            .map_or(0, |(_, count)| count);
+        let leading =
+            before.zip(1..).filter(|(queued, _)| queued.is_for_slave()).last().map_or(0, |(_, count)| count);
         let rest = transaction.queue.split_off(leading);
-        let has_flushed = transaction
-            .queue
-            .iter()
-            .any(|queued| matches!(queued, QueuedCommand::Server(dkc_resp::Request::Flush)));
+        let has_flushed = transaction.queue.iter().any(|queued| {
+            matches!(queued, QueuedCommand::Server(dkc_resp::Request::Flush) | QueuedCommand::FlushAll(None))
+        });
         let mut answers = self.answers(transaction.queue, Vec::new(), share).await;
         // A transaction without commands still checks the watched keys.
         let key = operations.first().map(|operation| &operation.key);
@@ -359,6 +367,14 @@ impl Resp {
                     answers_bytes += answer.size_bytes();
                     answer
                 }
+                QueuedCommand::FlushAll(in_entry) => {
+                    let flushed = match in_entry.map(|_| received()) {
+                        None => Box::pin(self.flush_all()).await,
+                        Some(answer) if answer == Value::OKAY => Box::pin(self.flush_other_databases()).await,
+                        Some(error) => Ok(error),
+                    };
+                    flushed.unwrap_or_else(|error| Value::error(words_of(&error)))
+                }
                 QueuedCommand::Message(message) => self.publish_afterwards(message, share).await,
                 QueuedCommand::Matching { pattern, in_pairs, .. } => {
                     dkc_resp::matching(received(), &pattern, in_pairs)
@@ -389,7 +405,13 @@ impl QueuedCommand {
             QueuedCommand::Operation(operation) | QueuedCommand::Matching { operation, .. } => {
                 Some(operation)
             }
+            QueuedCommand::FlushAll(operation) => operation.as_ref(),
             _ => None,
         }
+    }
+
+    /// Returns whether the slave executes all or part of the command itself.
+    fn is_for_slave(&self) -> bool {
+        matches!(self, QueuedCommand::Server(_) | QueuedCommand::FlushAll(_))
     }
 }

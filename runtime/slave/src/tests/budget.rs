@@ -9,10 +9,10 @@ use super::*;
 const TOO_LARGE: &str = "the answer is too large";
 const TOO_MUCH: &str = "would load or change more than 256 MiB and has changed nothing";
 
-struct Client(Answers);
+pub(super) struct Client(Answers);
 
 impl Client {
-    async fn of(slave: &Running) -> Client {
+    pub async fn of(slave: &Running) -> Client {
         Client(Answers::new(TcpStream::connect(&slave.redis).await.unwrap()))
     }
 
@@ -22,7 +22,7 @@ impl Client {
     }
 
     /// Sends the commands of a line, which are separated by semicolons, and returns the last answer.
-    async fn ask(&mut self, line: &str) -> String {
+    pub async fn ask(&mut self, line: &str) -> String {
         let mut answer = String::new();
         for command in line.split("; ") {
             answer = flat(self.send(&command.split(' ').collect::<Vec<_>>()).await);

@@ -8,6 +8,7 @@ mod cost;
 mod counted;
 mod differential;
 mod extremes;
+mod flush;
 mod full;
 mod geo;
 mod near;

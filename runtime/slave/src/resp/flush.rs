@@ -1,0 +1,54 @@
+//! Implements `FLUSHDB` and `FLUSHALL`.
+//!
+//! *Invariant:* `FLUSHALL` empties exactly the databases that the client may select.
+
+use dkc_base::ids::Namespace;
+use dkc_kv::{Command, Value, Write};
+use dkc_router::RouteError;
+use futures::future::join_all;
+
+use super::Resp;
+use super::answer::partly_done;
+use super::connection::permission_probe;
+use crate::databases::{DATABASES, namespace_of};
+
+pub(super) const FLUSH_ALL: &str = "flushall";
+
+impl Resp {
+    pub(super) async fn flush(&self, namespace: &Namespace) -> Result<Value, RouteError> {
+        if let Some(upstream) = &self.service.upstream {
+            upstream.flush(namespace).await?;
+        }
+        let flush = Command::Write(Write::Flush { namespace: namespace.clone(), after_ms: 0 });
+        let outcomes = self.service.router.execute_everywhere(flush.clone()).await.map_err(partly_done);
+        self.service.note_write(&flush);
+        let outcomes = outcomes?;
+        outcomes.into_iter().try_for_each(|outcome| outcome.map(drop)).map_err(partly_done)?;
+        Ok(Value::OKAY)
+    }
+
+    /// Empties the selected database first. If a standby or an upstream refuses that, nothing has changed.
+    pub(super) async fn flush_all(&self) -> Result<Value, RouteError> {
+        self.flush(&self.namespace).await?;
+        self.flush_other_databases().await
+    }
+
+    /// Completes a `FLUSHALL` that has already emptied the selected database.
+    pub(super) async fn flush_other_databases(&self) -> Result<Value, RouteError> {
+        let others: Vec<Namespace> = (0..DATABASES)
+            .filter_map(|number| namespace_of(&self.service.namespace, number).ok())
+            .filter(|namespace| *namespace != self.namespace && self.admission.may_open(namespace))
+            .collect();
+        let flushed = join_all(others.into_iter().map(|namespace| self.flush_if_allowed(namespace))).await;
+        flushed.into_iter().collect::<Result<(), RouteError>>().map_err(partly_done)?;
+        Ok(Value::OKAY)
+    }
+
+    async fn flush_if_allowed(&self, namespace: Namespace) -> Result<(), RouteError> {
+        match self.service.router.execute(permission_probe(&namespace)).await {
+            Ok(_) => self.flush(&namespace).await.map(drop),
+            Err(RouteError::Refused(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
