@@ -44,6 +44,7 @@ mod json;
 mod library;
 mod msgpack;
 mod packing;
+mod publishing;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -60,6 +61,8 @@ use dkc_tablet::evaluation::{Host, ScriptAbort};
 pub use library::library;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, VmState};
+#[doc(hidden)]
+pub use publishing::may_publish;
 pub use watch::too_slow;
 use watch::{Watch, check_time, end};
 

@@ -282,3 +282,12 @@ fn every_byte_of_a_string_counts_for_its_hash() {
     let collisions = (0..record.len()).filter(collides).count();
     assert!(collisions <= 3, "{collisions} collisions");
 }
+
+/// `may_publish` relies on this.
+#[test]
+fn the_sandbox_has_no_further_way_to_redis_call() {
+    for name in ["server", "getfenv", "setfenv", "load", "loadstring", "debug", "require", "package"] {
+        let found = run(&format!("return (pcall(function() return {name} end))"), vec![], LONG);
+        assert_eq!(found, Ok(Value::Nil), "{name}");
+    }
+}

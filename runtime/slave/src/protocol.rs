@@ -101,9 +101,8 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Returns whether [`Self::afterwards`] may return messages for this request, as for a script whose
-    /// source contains `PUBLISH`. The batch then accepts no command whose message could overtake them. The
-    /// batch itself searches a script's arguments for that word.
+    /// Returns whether [`Self::afterwards`] may return messages for this request, as for a script that may
+    /// call `PUBLISH`. The batch then accepts no command whose message could overtake them.
     fn leaves_messages(_answer: &Self::Answer) -> bool {
         false
     }

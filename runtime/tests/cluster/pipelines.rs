@@ -187,7 +187,14 @@ fn the_messages_of_scripts_keep_their_order() {
     bench.check(4, 1..=6, |n| {
         if n % 2 == 1 { script(n) } else { (format!("PUBLISH c {n}\r\n"), ":1\r\n".into()) }
     });
-    for n in (1..=100).chain(1..=4) {
+    bench.check(4, 1..=6, |n| {
+        if n % 2 == 1 {
+            (format!("EVAL \"redis.call('pub' .. 'lish', 'c', ARGV[1])\" 1 k {n}\r\n"), "$-1\r\n".into())
+        } else {
+            (format!("PUBLISH c {n}\r\n"), ":1\r\n".to_owned())
+        }
+    });
+    for n in (1..=100).chain(1..=4).chain(1..=4) {
         subscriber.check("", &command(&["message", "c", &n.to_string()]));
     }
 }

@@ -75,7 +75,6 @@ impl<P: Protocol> PipelineBatch<P> {
             roles: self.roles.split_off(first),
             answers,
             lanes: self.lanes.clone(),
-            searched_calls: 0,
             ..*self
         })
     }

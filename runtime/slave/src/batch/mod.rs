@@ -17,8 +17,8 @@ use std::ops::Range;
 use dkc_base::ids::TabletId;
 use dkc_kv::{Adjustment, Command, Read, Write};
 use dkc_router::{Call, Placement, Router};
+pub(super) use order::SMALL_MAX_BYTES;
 use order::{Forecast, Role};
-pub(super) use order::{SMALL_MAX_BYTES, names_publish};
 
 use crate::protocol::{CommandTarget, Commands, Fetch, Outcome, Part, Protocol, Request};
 
@@ -49,9 +49,6 @@ pub(super) struct PipelineBatch<P: Protocol> {
     /// A script or transaction of the batch may produce pub/sub messages that the slave publishes only after
     /// the batch. A command that publishes directly would overtake them, so it must wait for the next batch.
     leaves_messages: bool,
-    /// The number of leading commands whose script arguments have been searched for `PUBLISH`, to set
-    /// `leaves_messages`.
-    searched_calls: usize,
     /// The keys that the commands need have already been fetched from the pair's upstream.
     pub is_prepared: bool,
 }
@@ -113,7 +110,6 @@ impl<P: Protocol> PipelineBatch<P> {
             written_bytes: 0,
             lanes: None,
             leaves_messages: false,
-            searched_calls: 0,
             is_prepared: false,
         }
     }
@@ -222,7 +218,7 @@ impl<P: Protocol> PipelineBatch<P> {
         if self.has_reads_only && role.is_plain_read() {
             return true;
         }
-        if order::may_publish_at_once(command) && self.may_leave_messages() {
+        if self.leaves_messages && order::may_publish_at_once(command) {
             return false;
         }
         let is_before =
@@ -249,16 +245,6 @@ impl<P: Protocol> PipelineBatch<P> {
         });
         needed.push(tablet);
         can_follow && (lanes.open.contains(&tablet) || lanes.placement.takes_runs(key))
-    }
-
-    /// Returns whether a command of the batch may leave pub/sub messages for the slave to publish. It
-    /// searches each script's arguments for `PUBLISH` at most once, and only if a command that may publish
-    /// follows the script.
-    fn may_leave_messages(&mut self) -> bool {
-        let searched = std::mem::replace(&mut self.searched_calls, self.calls.len());
-        self.leaves_messages = self.leaves_messages
-            || self.calls[searched..].iter().any(|call| order::may_publish_by_argument(&call.command));
-        self.leaves_messages
     }
 
     /// Returns whether the batch has a lane, that is, dependent commands that it plans to send as a run.

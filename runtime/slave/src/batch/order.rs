@@ -103,22 +103,6 @@ pub(super) fn may_publish_at_once(command: &Command) -> bool {
     })
 }
 
-/// Returns whether an argument of one of the command's scripts contains `PUBLISH`, and the script runs
-/// outside the slot of the pub/sub channels. The script could then leave a message for the slave to publish.
-pub(super) fn may_publish_by_argument(command: &Command) -> bool {
-    let may_publish = |act: &Act| {
-        let Act::Script(script) = act else { return false };
-        script.arguments.iter().any(|text| names_publish(text))
-    };
-    operations_of(command).is_some_and(|all| !is_beside_channels(all) && all.has(may_publish))
-}
-
-/// Returns whether the text contains `PUBLISH`, ignoring case.
-pub(crate) fn names_publish(text: &[u8]) -> bool {
-    const NAME: &[u8] = b"publish";
-    text.windows(NAME.len()).any(|word| word.eq_ignore_ascii_case(NAME))
-}
-
 fn operations_of(command: &Command) -> Option<&Operations> {
     if let Command::Write(Write::Operations(all)) = command { Some(all) } else { None }
 }

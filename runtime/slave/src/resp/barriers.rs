@@ -156,12 +156,12 @@ impl Resp {
         ParseOutcome::Request(Request { commands: Commands::One(command), answer })
     }
 
-    /// Returns whether the source of one of the command's scripts contains `PUBLISH`, and the script runs
-    /// outside the slot of the pub/sub channels. The slave may then have to publish its messages.
+    /// Returns whether one of the command's scripts may call `PUBLISH`, and runs outside the slot of the
+    /// pub/sub channels. The slave may then have to publish its messages.
     fn scripts_leave_messages(&self, command: &Command) -> bool {
         let Command::Write(Write::Operations(all)) = command else { return false };
         let scripts = &self.service.common.scripts;
         !self.is_in_one_slot([&all.key.bytes, &channels::KEY].into_iter())
-            && all.has(|act| matches!(act, Act::Script(script) if scripts.names_publish(script)))
+            && all.has(|act| matches!(act, Act::Script(script) if scripts.may_publish(script)))
     }
 }

@@ -15,7 +15,6 @@ use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 
 use super::Resp;
-use crate::batch::names_publish;
 use crate::memory::MemoryShare;
 
 /// The size limit for the script cache of one pair. Beyond it, the cache evicts scripts. It prefers rarely
@@ -28,7 +27,7 @@ const ENTRY_BYTES: u64 = 200;
 /// connections.
 const SOURCE_MAX_BYTES: usize = 1024 * 1024;
 
-/// The most scripts and libraries for which a pair caches whether their source contains `PUBLISH`. After an
+/// The most scripts and libraries for which a pair caches whether they may call `PUBLISH`. After an
 /// eviction, the slave searches the source again.
 const SEARCHED_MAX: usize = 1024;
 
@@ -40,17 +39,17 @@ impl Weighter<Bytes, Bytes> for BySize {
     }
 }
 
-/// The script sources of one pair, and whether each contains `PUBLISH`. Both caches are keyed by digest.
+/// The script sources of one pair, and whether each may call `PUBLISH`. Both caches are keyed by digest.
 pub struct Scripts {
     sources: Mutex<Cache<Bytes, Bytes, BySize>>,
-    names_publish: Mutex<Cache<Bytes, bool>>,
+    may_publish: Mutex<Cache<Bytes, bool>>,
 }
 
 impl Default for Scripts {
     fn default() -> Scripts {
         Scripts {
             sources: Mutex::new(Cache::with_weighter(KEPT_USUALLY, KEPT_MAX_BYTES, BySize)),
-            names_publish: Mutex::new(Cache::new(SEARCHED_MAX)),
+            may_publish: Mutex::new(Cache::new(SEARCHED_MAX)),
         }
     }
 }
@@ -60,19 +59,19 @@ impl Scripts {
         self.sources.lock().get(digest).cloned()
     }
 
-    /// Returns whether the source contains `PUBLISH`. The result is cached.
-    pub fn names_publish(&self, script: &Script) -> bool {
+    /// Returns whether the script may call `PUBLISH`. The result is cached.
+    pub fn may_publish(&self, script: &Script) -> bool {
         // If a transaction calls a script several times, only the first call carries the source. The result
         // for that call covers the later ones.
         if script.source.is_empty() {
             return false;
         }
-        let known = self.names_publish.lock().get(&script.digest).copied();
+        let known = self.may_publish.lock().get(&script.digest).copied();
         known.unwrap_or_else(|| {
-            let is_named = names_publish(&script.source);
+            let may_publish = dkc_script::may_publish(&script.source);
             // Copy the digest, because a slice would keep the connection's input buffer alive.
-            self.names_publish.lock().insert(Bytes::copy_from_slice(&script.digest), is_named);
-            is_named
+            self.may_publish.lock().insert(Bytes::copy_from_slice(&script.digest), may_publish);
+            may_publish
         })
     }
 
