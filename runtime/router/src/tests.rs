@@ -453,3 +453,16 @@ async fn gets_of_one_tablet_share_a_frame_and_what_it_does_not_answer_goes_alone
         |_, request: &Request| if request.ring_version.0 == 0 { Act::Hang } else { number_of(request) };
     assert_eq!(many_gets(Cluster::tls, hang).await.1, 100);
 }
+
+#[tokio::test]
+async fn a_command_that_an_older_server_cannot_decode_gets_the_advice_to_upgrade() {
+    let why = dkc_kv::codec::decode_command(&vec![u8::MAX].into()).unwrap_err().to_string();
+    let cluster = Cluster::start(3, 1, move |_, _, _| Act::Answer(Answer::Refused(why.clone()))).await;
+    let router = cluster.router(LONG);
+    let advice: Outcome = Err(RouteError::Refused(dkc_kv::NOT_EVERYWHERE.into()));
+    assert_eq!(router.execute(set("k")).await, advice);
+    let batched = Call { reply_is_bounded: true, ..Call::from(get("k")) };
+    let from_follower = Call { staleness_max_ms: Some(1000), ..Call::from(get("k")) };
+    let outcomes = router.execute_all(vec![get("k").into(), batched.clone(), batched, from_follower]).await;
+    assert_eq!(outcomes, vec![advice; 4]);
+}

@@ -12,7 +12,7 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, ReadAny, Relay, Request, WIRE_VERSION_TRACKING};
 use dkc_kv::standby::FENCED;
-use dkc_kv::{Command, Read, Reply};
+use dkc_kv::{Command, NOT_EVERYWHERE, Read, Reply};
 use dkc_net::{Client, ExtensionLimits, Link, NetError, Receive};
 use dkc_platform::activity::refused;
 use run::{Followers, LoggedRead};
@@ -48,6 +48,15 @@ const WRITE_OVERTIME_MAX: Duration = Duration::from_secs(120);
 /// The number of failed attempts (30 ms of backoff in total) during which a command waits for a connection to
 /// the presumed leader that is still opening. After that it tries another replica.
 const CONNECTING_FAILURES_MAX: u32 = 4;
+
+/// The start of a server's refusal of a command that it cannot decode. Released servers send this text.
+const UNDECODABLE: &str = "bad bytes in command ";
+
+/// Returns the error for a server's refusal. A router sends only valid commands, so a server that cannot
+/// decode one runs an older release.
+fn refusal(why: String) -> RouteError {
+    RouteError::Refused(if why.starts_with(UNDECODABLE) { NOT_EVERYWHERE.into() } else { why })
+}
 
 /// One command and the state of its attempts.
 pub(super) struct InFlightCommand {
@@ -396,7 +405,7 @@ impl InFlightCommand {
             Ok(Answer::Refused(why)) if self.may_have_happened() => {
                 return NextStep::Done(Err(self.unknown(why)));
             }
-            Ok(Answer::Refused(why)) => return NextStep::Done(Err(RouteError::Refused(why))),
+            Ok(Answer::Refused(why)) => return NextStep::Done(Err(refusal(why))),
             Ok(Answer::NotLeader { leader, ring_version }) => return self.redirect(leader, ring_version),
             Ok(Answer::NotHere { ring_version }) => {
                 self.shared.notice_ring(ring_version);
@@ -477,7 +486,7 @@ impl InFlightCommand {
         match answer.ok().and_then(|frame| Answer::decode(frame.body).ok()) {
             Some(Answer::Reply(reply)) => NextStep::Done(Ok(reply)),
             Some(Answer::TooLarge { bytes }) => NextStep::Done(Err(RouteError::NoRoom { bytes })),
-            Some(Answer::Refused(why)) => NextStep::Done(Err(RouteError::Refused(why))),
+            Some(Answer::Refused(why)) => NextStep::Done(Err(refusal(why))),
             Some(Answer::NotLeader { ring_version, .. } | Answer::NotHere { ring_version }) => {
                 self.shared.notice_ring(ring_version);
                 NextStep::AtOnce
