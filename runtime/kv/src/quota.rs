@@ -169,7 +169,7 @@ pub fn may_grow(act: &Act) -> bool {
             match **act {
                 SetIfEqual { .. } | SetMany { .. } | SetFields { .. } => true,
                 TakeFields(_) | GetFieldsAndExpire(..) => false,
-                RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } => false,
+                RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } => false,
             }
         }
         Act::Script(script) => !script.is_read_only,

@@ -1,7 +1,10 @@
 //! Describes a command that a batch has already sent. The protocols use this description to build replies,
 //! and the activity statistics use it to find hot keys and big keys.
 
-use dkc_kv::{Command, Expiry, Key, Operations};
+use dkc_kv::operation::stream::GroupAct;
+use dkc_kv::operation::{Act, CompoundAct, StreamAct};
+use dkc_kv::{Adjustment, Command, Expiry, Key, Operations, Read, Write};
+use dkc_platform::clock;
 
 /// The facts about a command that the batch keeps after the command has been sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -11,9 +14,8 @@ pub(crate) struct CommandTarget {
     /// How to fetch the reply if only its size has arrived. `None` if it cannot be fetched again, in which
     /// case the server is asked for the whole reply at once.
     pub fetch: Option<Fetch>,
-    /// For an increment that creates a missing counter: the same increment without the initial value. It is
-    /// the fallback in a namespace that is over its quota, where existing counters can still change.
-    pub update_only: Option<Box<Command>>,
+    /// A weaker form of the command, which may succeed where the command is refused (see [`substitute`]).
+    pub substitute: Option<Box<Command>>,
 }
 
 /// The command that gets a large reply once memory is reserved for it.
@@ -38,4 +40,40 @@ impl CommandTarget {
     pub fn name(&self) -> &[u8] {
         self.key.as_ref().map_or(&[], |key| &key.bytes)
     }
+}
+
+/// Returns the weaker form of a write, if it has one:
+///
+/// - An increment that creates a missing counter becomes one without the initial value. Existing counters can
+///   still change in a namespace that is over its quota.
+/// - Operations that use the log only to get its clock become a read, which a standby answers.
+pub(crate) fn substitute(write: &Write) -> Option<Command> {
+    match write {
+        Write::Adjust { key, adjustment } if adjustment.initial.is_some() => {
+            let adjustment = Box::new(Adjustment { initial: None, ..**adjustment });
+            Some(Command::Write(Write::Adjust { key: key.clone(), adjustment }))
+        }
+        Write::Operations(operations) if only_needs_clock(operations) => {
+            let (mut operations, now_ms) = (operations.clone(), clock::now_ms());
+            for operation in &mut operations.all {
+                if let Act::Stream(StreamAct::Group { group, act }) = operation.act.clone() {
+                    operation.act = CompoundAct::InspectGroup { group, act, now_ms }.into();
+                }
+            }
+            Some(Command::Read(Read::Operations(operations)))
+        }
+        _ => None,
+    }
+}
+
+fn only_needs_clock(operations: &Operations) -> bool {
+    let reports_idle_times = |act: &Act| {
+        matches!(
+            act,
+            Act::Stream(StreamAct::Group { act: GroupAct::Pending { .. } | GroupAct::Consumers, .. })
+        )
+    };
+    operations.has(reports_idle_times)
+        && !operations.has(|act| act.is_write() && !reports_idle_times(act))
+        && operations.watched.as_ref().is_none_or(Vec::is_empty)
 }

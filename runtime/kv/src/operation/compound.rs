@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::stream::StreamId;
+use super::stream::{GroupAct, StreamId};
 use super::usage::{OtherKeys, Usage};
 use super::{Condition, SetAnswer};
 use crate::{Expiry, Feature};
@@ -75,6 +75,17 @@ pub enum CompoundAct {
         /// The maximum number of entries from each stream.
         count: u64,
     },
+    /// `XPENDING` with a range or `XINFO CONSUMERS` as a read, for a standby. On a primary, these commands go
+    /// through the log to get the replicated clock. A standby refuses that, and its clock stands still.
+    #[doc(hidden)]
+    InspectGroup {
+        /// The name of the consumer group.
+        group: Bytes,
+        /// [`GroupAct::Pending`] or [`GroupAct::Consumers`].
+        act: GroupAct,
+        /// The time until which idle times are measured.
+        now_ms: u64,
+    },
 }
 
 /// The position at which `XREAD` starts to read a stream.
@@ -102,7 +113,9 @@ impl CompoundAct {
         match self {
             SetIfEqual { .. } | SetMany { .. } | TakeFields(_) => Usage::write(Feature::Scripts),
             GetFieldsAndExpire(..) | SetFields { .. } => Usage::write(Feature::Settings),
-            RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } => Usage::read(Feature::Scripts),
+            RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } => {
+                Usage::read(Feature::Scripts)
+            }
         }
     }
 
@@ -116,7 +129,8 @@ impl CompoundAct {
             | GetFieldsAndExpire(..)
             | SetFields { .. }
             | RankWithScore { .. }
-            | ScanFields { .. } => OtherKeys::NONE,
+            | ScanFields { .. }
+            | InspectGroup { .. } => OtherKeys::NONE,
         }
     }
 }

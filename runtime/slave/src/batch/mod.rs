@@ -15,11 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use dkc_base::ids::TabletId;
-use dkc_kv::{Adjustment, Command, Read, Write};
+use dkc_kv::{Command, Read, Write};
 use dkc_router::{Call, Placement, Router};
 pub(super) use order::SMALL_MAX_BYTES;
 use order::{Forecast, Role};
 
+use crate::command_target::substitute;
 use crate::protocol::{CommandTarget, Commands, Fetch, Outcome, Part, Protocol, Request};
 
 /// The most commands in a batch. A longer pipeline is executed in several batches.
@@ -350,13 +351,9 @@ fn touched(command: &Command) -> CommandTarget {
         Command::Write(Write::GetAndTouch { expiry, .. }) => Some(Fetch::Touch(*expiry)),
         _ => None,
     };
-    let update_only = match command {
-        Command::Write(Write::Adjust { key, adjustment }) if adjustment.initial.is_some() => {
-            let adjustment = Box::new(Adjustment { initial: None, ..**adjustment });
-            Some(Box::new(Command::Write(Write::Adjust { key: key.clone(), adjustment })))
-        }
-        _ => None,
+    let (is_write, substitute) = match command {
+        Command::Write(write) => (true, substitute(write).map(Box::new)),
+        Command::Read(_) => (false, None),
     };
-    let is_write = matches!(command, Command::Write(_));
-    CommandTarget { key: command.key().cloned(), is_write, fetch, update_only }
+    CommandTarget { key: command.key().cloned(), is_write, fetch, substitute }
 }

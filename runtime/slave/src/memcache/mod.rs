@@ -262,7 +262,7 @@ impl Protocol for Memcache {
         if !is_over_quota(error) {
             return None;
         }
-        if let Some(update) = &touched.update_only {
+        if let Some(update) = &touched.substitute {
             return Some(Fallback::Retry(Command::clone(update)));
         }
         let is_set = match answer {

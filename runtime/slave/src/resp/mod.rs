@@ -42,12 +42,14 @@ use clients::{Client, ClientDetails, Clients};
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::operation::{Act, KeyAct, ReplyAggregation, SetAnswer, StringAct};
+use dkc_kv::standby::READ_ONLY;
 use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, StoreMode, Value, Write};
 use dkc_platform::random;
 pub(super) use dkc_resp::REDIS_VERSION;
 use dkc_resp::acl::{ALWAYS_ALLOWED, User};
 use dkc_resp::settings::Library;
 use dkc_resp::{BlockingCommand, Parser, Subscription, Version};
+use dkc_router::RouteError;
 use flush::FLUSH_ALL;
 use hub::Hubs;
 use replies::ReplySuppression;
@@ -66,7 +68,7 @@ use crate::admission::Admission;
 use crate::memory::MemoryShare;
 use crate::output::Output;
 use crate::protocol::{
-    CommandTarget, Commands, Flow, Outcome, ParseOutcome, Part, Protocol, Request, Service,
+    CommandTarget, Commands, Fallback, Flow, Outcome, ParseOutcome, Part, Protocol, Request, Service,
 };
 use crate::upstream::Dialect;
 
@@ -308,6 +310,13 @@ impl Protocol for Resp {
         if let Answer::Barrier { form, .. } = answer {
             form.note_publication(reply, part, outcome);
         }
+    }
+
+    /// Repeats a command that changes nothing, such as `XPENDING`, as a read if a standby has refused it.
+    fn fallback(answer: &Answer, touched: &CommandTarget, error: &RouteError) -> Option<Fallback> {
+        let is_standby = matches!(error, RouteError::Refused(why) if why == READ_ONLY);
+        let read = touched.substitute.as_deref().filter(|_| is_standby && !Self::leaves_messages(answer))?;
+        Some(Fallback::Retry(read.clone()))
     }
 
     fn answer(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {

@@ -23,6 +23,7 @@ mod redis_newer;
 mod restore;
 mod runs;
 mod scan;
+mod standby;
 mod store;
 mod upstream;
 

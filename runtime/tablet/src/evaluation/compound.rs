@@ -75,7 +75,8 @@ pub fn carry_out(acts: &mut impl SimpleActs, operation: &Operation, act: &Compou
         }
         CompoundAct::RankWithScore { .. }
         | CompoundAct::ScanFields { .. }
-        | CompoundAct::ReadStreams { .. } => acts.run(operation.clone()),
+        | CompoundAct::ReadStreams { .. }
+        | CompoundAct::InspectGroup { .. } => acts.run(operation.clone()),
     }
 }
 

@@ -39,6 +39,7 @@ impl<R: Rows> View<'_, R> {
                 let after = names.zip(starts).map(after).collect::<ActResult<_, R>>()?;
                 self.stream(key, &StreamAct::Read { others: others.clone(), after, count: *count })
             }
+            CompoundAct::InspectGroup { group, act, now_ms } => self.inspect_group(key, group, act, *now_ms),
             _ => misrouted(),
         }
     }

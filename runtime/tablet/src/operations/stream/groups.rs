@@ -5,6 +5,7 @@ use bytes::Bytes;
 use dkc_kv::operation::stream::{Claim, GroupAct, IdRange, Progress, StreamId};
 use dkc_kv::{Fault, Key, Value};
 
+use super::info::no_such_group;
 use super::rows::{
     Group, PendingEntry, Stream, answer_bytes, check_name, entry_value, entry_values, id_value, key_in,
     keyed, name_of,
@@ -13,7 +14,7 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{BY_CONSUMER, CONSUMER, GROUP, PENDING};
 use crate::operations::layout::entry_key;
-use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
+use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, misrouted, refuse};
 
 const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \
                       option to create an empty stream automatically.";
@@ -33,15 +34,15 @@ fn group_at(stream: &Stream, Progress { id, entries_read }: Progress) -> Group {
 
 impl<R: Rows> ApplyContext<'_, R> {
     pub(super) fn on_group(&mut self, key: &Key, name: &Bytes, act: &GroupAct) -> ActResult<Value, R> {
+        if matches!(act, GroupAct::Pending { .. } | GroupAct::Consumers) {
+            return self.view().inspect_group(key, name, act, self.tablet.clock_ms());
+        }
         let Some((mut stream, mut group)) = self.view().open_group(key, name)? else {
             return self.without_group(key, name, act);
         };
         let answer = match act {
             GroupAct::Create { .. } => return refuse("BUSYGROUP Consumer Group name already exists"),
-            GroupAct::Consumers => return self.view().consumers_info(&stream, name),
-            GroupAct::Pending { range, idle_min_ms, consumer } => {
-                return self.view().pending_info(&stream, name, **range, *idle_min_ms, consumer.as_ref());
-            }
+            GroupAct::Pending { .. } | GroupAct::Consumers => return misrouted(),
             GroupAct::SetId(progress) => {
                 let group = group_at(&stream, *progress);
                 self.put_group(&mut stream, name, group)?;
@@ -113,16 +114,12 @@ impl<R: Rows> ApplyContext<'_, R> {
                 Ok(Value::OKAY)
             }
             GroupAct::Acknowledge(_) => Ok(Value::Integer(0)),
-            GroupAct::Claim { .. } | GroupAct::AutoClaim { .. } | GroupAct::Pending { .. } => {
+            GroupAct::Claim { .. } | GroupAct::AutoClaim { .. } => {
                 self.view().existing_group(key, name, "").map(|_| Value::Nil)
             }
-            GroupAct::Consumers if !has_stream => fault(Fault::NoSuchKey),
             _ if !has_stream => refuse(NO_KEY),
             GroupAct::Destroy => Ok(Value::Integer(0)),
-            _ => {
-                let (key, name) = (String::from_utf8_lossy(&key.bytes), String::from_utf8_lossy(name));
-                refuse(format!("NOGROUP No such consumer group '{name}' for key name '{key}'"))
-            }
+            _ => refuse(no_such_group(key, name)),
         }
     }
 

@@ -1,13 +1,13 @@
 //! Builds the answers of `XINFO` and `XPENDING`.
 
 use bytes::Bytes;
-use dkc_kv::operation::stream::IdRange;
+use dkc_kv::operation::stream::{GroupAct, IdRange};
 use dkc_kv::{Key, Value};
 
 use super::rows::{Consumer, Group, PendingEntry, Stream, entry_value, entry_values, id_value, key_in};
 use crate::Rows;
 use crate::head::marks::{GROUP, PENDING};
-use crate::operations::ActResult;
+use crate::operations::{ActResult, misrouted, refuse};
 use crate::view::View;
 
 fn number(number: u64) -> Value {
@@ -33,13 +33,38 @@ fn progress(stream: &Stream, group: Group) -> [(&'static str, Value); 3] {
     ]
 }
 
+pub(super) fn no_such_group(key: &Key, group: &[u8]) -> String {
+    let (key, group) = (String::from_utf8_lossy(&key.bytes), String::from_utf8_lossy(group));
+    format!("NOGROUP No such consumer group '{group}' for key name '{key}'")
+}
+
 impl<R: Rows> View<'_, R> {
     fn groups(&self, stream: &Stream) -> ActResult<Vec<(Bytes, Group)>, R> {
         self.named(&stream.open, &[GROUP])
     }
 
-    fn idle_ms(&self, since_ms: u64) -> u64 {
-        self.tablet.clock_ms().saturating_sub(since_ms)
+    /// Answers `XPENDING` with a range and `XINFO CONSUMERS`, with the idle times at `now_ms`.
+    pub(in crate::operations) fn inspect_group(
+        &self,
+        key: &Key,
+        group: &[u8],
+        act: &GroupAct,
+        now_ms: u64,
+    ) -> ActResult<Value, R> {
+        match act {
+            GroupAct::Pending { range, idle_min_ms, consumer } => {
+                let (stream, _) = self.existing_group(key, group, "")?;
+                self.pending_info(&stream, group, **range, *idle_min_ms, consumer.as_ref(), now_ms)
+            }
+            GroupAct::Consumers => match self.open_group(key, group)? {
+                Some((stream, _)) => self.consumers_info(&stream, group, now_ms),
+                None => {
+                    self.existing_stream(key)?;
+                    refuse(no_such_group(key, group))
+                }
+            },
+            _ => misrouted(),
+        }
     }
 
     pub(super) fn stream_info(&self, key: &Key, full: Option<u64>) -> ActResult<Value, R> {
@@ -120,12 +145,12 @@ impl<R: Rows> View<'_, R> {
         each.collect::<ActResult<_, R>>().map(Value::Array)
     }
 
-    pub(super) fn consumers_info(&self, stream: &Stream, group: &[u8]) -> ActResult<Value, R> {
+    fn consumers_info(&self, stream: &Stream, group: &[u8], now_ms: u64) -> ActResult<Value, R> {
         Ok(array(self.consumers(stream, group)?, |(name, Consumer { seen_ms, pending })| {
             Value::fields([
                 ("name", Value::Text(name)),
                 ("pending", number(pending)),
-                ("idle", number(self.idle_ms(seen_ms))),
+                ("idle", number(now_ms.saturating_sub(seen_ms))),
             ])
         }))
     }
@@ -145,17 +170,19 @@ impl<R: Rows> View<'_, R> {
         Ok(Value::Array(vec![number(total), id_value(first), id_value(last), each]))
     }
 
-    pub(super) fn pending_info(
+    fn pending_info(
         &self,
         stream: &Stream,
         group: &[u8],
         range: IdRange,
         idle_min_ms: u64,
         of: Option<&Bytes>,
+        now_ms: u64,
     ) -> ActResult<Value, R> {
-        let is_idle = |pending: &PendingEntry| self.idle_ms(pending.delivered_ms) >= idle_min_ms;
+        let idle_ms = |pending: &PendingEntry| now_ms.saturating_sub(pending.delivered_ms);
+        let is_idle = |pending: &PendingEntry| idle_ms(pending) >= idle_min_ms;
         Ok(array(self.pending(stream, group, of.map(|of| &of[..]), range, &is_idle)?, |(id, pending)| {
-            let idle = number(self.idle_ms(pending.delivered_ms));
+            let idle = number(idle_ms(&pending));
             Value::Array(vec![id_value(id), Value::Text(pending.consumer), idle, number(pending.deliveries)])
         }))
     }
