@@ -75,7 +75,7 @@ mod watch;
 
 use std::collections::HashSet;
 use std::future::Future;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -218,6 +218,8 @@ pub(crate) struct Shared {
     successor: RwLock<Weak<Shared>>,
     /// Notified when a server answers that the cluster is fenced.
     fenced: tokio::sync::Notify,
+    /// The last server that was asked for the cluster's role answered that it is a standby.
+    is_standby: AtomicBool,
 }
 
 /// Routes commands to the servers of one cluster. It is cheap to clone, and its background tasks end when the
@@ -273,6 +275,7 @@ impl Router {
             cache: options.cache,
             successor: RwLock::default(),
             fenced: tokio::sync::Notify::new(),
+            is_standby: AtomicBool::new(false),
         });
         if let Some(ring) = options.ring {
             shared.set_ring(ring);

@@ -3,11 +3,12 @@
 //! A command that a fenced cluster refuses waits for the hand-over, within its deadline. The slave decides
 //! which cluster is the primary (`partner/` in `dkc-slave`).
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dkc_base::ids::GroupId;
-use dkc_cluster::feed::{FeedReply, FeedRequest};
+use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, RoleView};
 use dkc_cluster::wire::{Kind, WIRE_VERSION_FEED};
 use dkc_kv::codec::{pack, unpack};
 
@@ -16,6 +17,20 @@ use crate::{Router, Shared};
 impl Shared {
     pub(crate) fn successor(&self) -> Option<Arc<Shared>> {
         self.successor.read().upgrade()
+    }
+
+    async fn ask_feed(&self, request: &FeedRequest, timeout: Duration) -> Option<FeedReply> {
+        let connected = self.peers.links().into_iter().filter_map(|link| link.answering());
+        let able: Vec<_> = connected.filter(|client| client.wire_version() >= WIRE_VERSION_FEED).collect();
+        let client = able.get(dkc_platform::random::unique_u64() as usize % able.len().max(1))?;
+        let answer = client.request(Kind::Feed, GroupId::META, &pack(request), timeout).await.ok()?;
+        unpack(&answer.body, "reply of the change feed").ok()
+    }
+
+    async fn ask_role(&self, timeout: Duration) -> Option<RoleView> {
+        let FeedReply::Role(view) = self.ask_feed(&FeedRequest::Role, timeout).await? else { return None };
+        self.is_standby.store(view.role == ClusterRole::Standby, Ordering::Relaxed);
+        Some(view)
     }
 }
 
@@ -38,10 +53,24 @@ impl Router {
     /// Sends a request to a random connected server of this router's own cluster. Returns `None` if there is
     /// none that knows the change feed, or if it does not answer in time.
     pub async fn ask_feed(&self, request: &FeedRequest, timeout: Duration) -> Option<FeedReply> {
-        let connected = self.shared.peers.links().into_iter().filter_map(|link| link.answering());
-        let able: Vec<_> = connected.filter(|client| client.wire_version() >= WIRE_VERSION_FEED).collect();
-        let client = able.get(dkc_platform::random::unique_u64() as usize % able.len().max(1))?;
-        let answer = client.request(Kind::Feed, GroupId::META, &pack(request), timeout).await.ok()?;
-        unpack(&answer.body, "reply of the change feed").ok()
+        self.shared.ask_feed(request, timeout).await
+    }
+
+    /// Asks a server of this router's own cluster for the cluster's role, as [`Router::ask_feed`] does.
+    #[doc(hidden)]
+    pub async fn ask_role(&self, timeout: Duration) -> Option<RoleView> {
+        self.shared.ask_role(timeout).await
+    }
+
+    /// Returns whether the cluster that takes the commands was a standby when it last reported its role.
+    #[doc(hidden)]
+    pub fn is_standby(&self) -> bool {
+        self.current().is_standby.load(Ordering::Relaxed)
+    }
+
+    /// Updates [`Router::is_standby`], if a server answers in time.
+    #[doc(hidden)]
+    pub async fn refresh_role(&self, timeout: Duration) {
+        self.current().ask_role(timeout).await;
     }
 }

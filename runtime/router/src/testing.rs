@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dkc_base::ids::{GroupId, MemberNo, NodeAddress, NodeId, NodeUuid, RingVersion, TabletId};
 use dkc_cluster::config::ServerEntry;
+use dkc_cluster::feed::{ClusterRole, FeedReply, RoleView};
 use dkc_cluster::ring::{
     ActionProgress, MemberAction, Node, RingMap, ServiceState, TabletPlace, tablet_ranges,
 };
@@ -57,6 +58,7 @@ struct Stop {
     watches: Watches,
     /// The answer to queries for progress. Without one, they are ignored.
     progress: Mutex<Option<Progress>>,
+    role: Mutex<RoleView>,
 }
 
 /// The frame kinds with which ring watches were answered.
@@ -134,6 +136,11 @@ impl Cluster {
     /// Sets the node's answer to progress queries, for all tablets.
     pub fn set_progress(&self, node: NodeId, progress: Progress) {
         *self.stops[node.0 as usize - 1].progress.lock() = Some(progress);
+    }
+
+    /// Sets the role that all nodes report for their cluster.
+    pub fn set_role(&self, role: ClusterRole) {
+        self.stops.iter().for_each(|stop| stop.role.lock().role = role);
     }
 
     /// Makes the node push an invalidation of these keys on all its connections.
@@ -223,8 +230,8 @@ async fn serve(
                     let _ = connection.sender.send(Kind::CertifyAnswer, frame.id, frame.group, &refused);
                 }
                 Kind::Feed => {
-                    let alone = dkc_kv::codec::pack(&dkc_cluster::feed::FeedReply::Role(Default::default()));
-                    let _ = connection.sender.send(Kind::PeerAnswer, frame.id, frame.group, &alone);
+                    let role = dkc_kv::codec::pack(&FeedReply::Role(*stop.role.lock()));
+                    let _ = connection.sender.send(Kind::PeerAnswer, frame.id, frame.group, &role);
                 }
                 Kind::ProgressQuery => {
                     if let Some(progress) = *stop.progress.lock() {

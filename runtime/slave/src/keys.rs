@@ -19,7 +19,7 @@ use crate::upstream::Upstream;
 
 /// The timeout of cluster queries for statistics. Many clients request statistics when they connect and wait
 /// for the reply, so a tablet without a leader must not block them.
-const SOON: Duration = Duration::from_millis(500);
+pub(super) const SOON: Duration = Duration::from_millis(500);
 
 /// Awaits a query for at most [`SOON`]. Returns `None` on timeout.
 pub(super) async fn soon<T>(answer: impl Future<Output = T>) -> Option<T> {

@@ -65,13 +65,6 @@ pub(crate) struct Follower {
     last_error: String,
 }
 
-async fn role_of(router: &Router) -> Option<RoleView> {
-    match router.ask_feed(&FeedRequest::Role, ROLE_TIMEOUT).await? {
-        FeedReply::Role(view) => Some(view),
-        _ => None,
-    }
-}
-
 impl Follower {
     /// Continues with the partner that the slave had before its restart, if any.
     pub fn load(slave: Arc<Slave>, cache: Arc<dyn CachedReads>) -> Follower {
@@ -149,8 +142,8 @@ impl Follower {
     }
 
     async fn look(&mut self) -> Result<(), String> {
-        let asking_partner = async { role_of(&self.partner.as_ref()?.router).await };
-        let (home, other) = tokio::join!(role_of(&self.slave.router), asking_partner);
+        let asking_partner = async { self.partner.as_ref()?.router.ask_role(ROLE_TIMEOUT).await };
+        let (home, other) = tokio::join!(self.slave.router.ask_role(ROLE_TIMEOUT), asking_partner);
         let deadline = self.deadline();
         if let Some(partner) = &mut self.partner {
             partner.router.set_deadline(deadline);

@@ -13,6 +13,7 @@ use dkc_resp::{COMMANDS, ConnectionCommand, Version, time};
 use dkc_router::RouteError;
 
 use super::answer::words_of;
+use super::role::ROLE;
 use super::{CommandResult, REDIS_VERSION, Resp, as_command, discovery, text};
 use crate::admission::USER;
 use crate::databases::{DATABASES, namespace_of};
@@ -33,6 +34,7 @@ impl Resp {
             "hello" => self.hello(words).await,
             "auth" => self.auth(words).await.map(|()| Value::OKAY),
             "select" => self.select(&words[0]).await,
+            ROLE => Ok(self.role().await),
             "monitor" => self.monitor(),
             "wait" | "waitaof" => self.wait(words).await,
             "lastsave" => Ok(Value::Integer((clock::now_ms() / 1000) as i64)),
@@ -136,7 +138,7 @@ impl Resp {
             text("mode"),
             text(self.service.emulation.mode()),
             text("role"),
-            text("master"),
+            text(if self.is_replica() { "replica" } else { "master" }),
             text("modules"),
             Value::Array(Vec::new()),
         ]))

@@ -64,10 +64,16 @@ impl Resp {
         };
         let (service, namespace) = (&self.service, &self.namespace);
         let (memory, stats, keys) = (is_wanted("memory"), is_wanted("stats"), is_wanted("keyspace"));
-        let (quota, counted, expiry) = futures::join!(
+        let is_role_wanted = is_wanted("replication");
+        let (quota, counted, expiry, ()) = futures::join!(
             async { (memory || stats).then(|| service.quota_soon(namespace))?.await },
             async { (memory || keys).then(|| service.count_soon(namespace))?.await },
             async { (stats || keys).then(|| service.expiry_counts_soon(namespace))?.await },
+            async {
+                if is_role_wanted {
+                    self.refresh_role().await;
+                }
+            },
         );
         let section = |name| {
             self.section(name, DatabaseFigures { quota, counted, expiry })
@@ -99,9 +105,7 @@ impl Resp {
             ),
             ("Stats", _) => self.stats_fields(figures),
             (COMMANDS, _) => self.command_fields(),
-            ("Replication", _) => {
-                format!("role:master connected_slaves:{} master_repl_offset:0", self.durable_followers())
-            }
+            ("Replication", _) => self.replication_fields(),
             ("CPU", _) => getrusage(UsageWho::RUSAGE_SELF)
                 .map(|usage| {
                     let [system, user] = [usage.system_time(), usage.user_time()]

@@ -20,6 +20,7 @@ mod inbox;
 mod info;
 mod latency;
 mod replies;
+mod role;
 mod scan;
 mod scan_positions;
 mod scripts;
@@ -48,11 +49,12 @@ use dkc_platform::random;
 pub(super) use dkc_resp::REDIS_VERSION;
 use dkc_resp::acl::{ALWAYS_ALLOWED, User};
 use dkc_resp::settings::Library;
-use dkc_resp::{BlockingCommand, Parser, Subscription, Version};
+use dkc_resp::{BlockingCommand, ConnectionCommand, Parser, Subscription, Version};
 use dkc_router::RouteError;
 use flush::FLUSH_ALL;
 use hub::Hubs;
 use replies::ReplySuppression;
+use role::ROLE;
 use scan_positions::ScanPositions;
 use scripts::Scripts;
 use settings::Settings;
@@ -533,6 +535,11 @@ impl Resp {
         if let Some(answer) = self.answer_to_subscriber(words, &request) {
             return known(answer);
         }
+        // The parser's constant reply to `ROLE` serves scripts, which run only on a primary.
+        let request = match self.command {
+            ROLE => dkc_resp::Request::Connection(ConnectionCommand { name: ROLE, words: Vec::new() }),
+            _ => request,
+        };
         if self.transaction.is_open()
             && !matches!(request, dkc_resp::Request::Quit | dkc_resp::Request::Reset)
         {

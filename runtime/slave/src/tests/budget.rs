@@ -16,7 +16,7 @@ impl Client {
         Client(Answers::new(TcpStream::connect(&slave.redis).await.unwrap()))
     }
 
-    async fn send(&mut self, words: &[&str]) -> Told {
+    pub async fn send(&mut self, words: &[&str]) -> Told {
         self.0.stream.write_all(&encode(words)).await.unwrap();
         self.0.next().await
     }

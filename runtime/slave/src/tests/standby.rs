@@ -2,6 +2,8 @@
 
 use std::sync::atomic::AtomicBool;
 
+use dkc_cluster::config::Emulation;
+use dkc_cluster::feed::ClusterRole;
 use dkc_kv::standby::READ_ONLY;
 
 use super::budget::Client;
@@ -49,5 +51,35 @@ async fn a_standby_answers_the_stream_reads_that_a_primary_logs() {
     for _ in 0..3 {
         let reply = pipeline.next().await;
         assert!(matches!(&reply, redis::Told::All(_, entries) if entries.len() == 1), "{reply:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_role_is_replica_on_a_standby_unless_the_pair_emulates_sentinel() {
+    const MASTER: &str = "[master :0 []]";
+    for (emulate, on_standby) in
+        [(None, "[slave ? :0 connected :0]"), (Some(Emulation::Sentinel("shop".into())), MASTER)]
+    {
+        let store = Store::default();
+        let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
+        let change = |pairs: &mut Vec<Pair>| pairs[2].emulate = emulate;
+        let slave =
+            Running::start_pairs(Cluster::start(1, 1, script).await, Parameters::default(), change).await;
+        let mut client = Client::of(&slave).await;
+        for (role, want) in [(ClusterRole::Standby, on_standby), (ClusterRole::Primary, MASTER)] {
+            slave.cluster.set_role(role);
+            // The slave reports the last known role if a server answers too late.
+            let until = Instant::now() + LIMIT;
+            while client.ask("role").await != want {
+                assert!(Instant::now() < until, "ROLE does not become {want}");
+            }
+            let (in_info, in_hello) =
+                if want == MASTER { ("master", "master") } else { ("slave", "replica") };
+            assert!(client.ask("hello").await.contains(&format!("role {in_hello}")));
+            let redis::Told::Text(info) = client.send(&["info", "replication"]).await else {
+                panic!("no text")
+            };
+            assert!(String::from_utf8(info).unwrap().contains(&format!("role:{in_info}\r\n")));
+        }
     }
 }

@@ -1,0 +1,56 @@
+//! Reports the replication role in `ROLE`, `INFO` and `HELLO`. A slave of a standby cluster is a replica.
+//!
+//! A pair that emulates Sentinel or Redis Cluster is always a master, because it names itself as one (see
+//! `discovery.rs`). Sentinel clients such as ioredis and redis-rb verify that role, and could not even read
+//! if it differed.
+
+use dkc_kv::Value;
+
+use super::{Resp, text};
+use crate::keys::{SOON, soon};
+
+pub(super) const ROLE: &str = "role";
+/// The host that a replica reports for its master, with the port 0. A slave does not know the addresses at
+/// which the slaves of the primary cluster listen.
+const UNKNOWN_HOST: &str = "?";
+
+impl Resp {
+    /// Returns the last known role, without asking a server.
+    pub(super) fn is_replica(&self) -> bool {
+        self.service.emulation.kind.is_none() && self.service.router.is_standby()
+    }
+
+    /// Asks a server for the role, so that a client sees a promotion at once.
+    pub(super) async fn refresh_role(&self) {
+        let router = &self.service.router;
+        let asking = async {
+            // A slave that has just started may have no connection until its first ring map arrives.
+            if self.service.emulation.kind.is_none() && router.tablets().await.is_ok() {
+                router.refresh_role(SOON).await;
+            }
+        };
+        soon(asking).await;
+    }
+
+    pub(super) async fn role(&self) -> Value {
+        self.refresh_role().await;
+        Value::Array(if self.is_replica() {
+            vec![text("slave"), text(UNKNOWN_HOST), Value::Integer(0), text("connected"), Value::Integer(0)]
+        } else {
+            vec![text("master"), Value::Integer(0), Value::Array(Vec::new())]
+        })
+    }
+
+    /// Returns the fields of `INFO replication`, separated by spaces.
+    pub(super) fn replication_fields(&self) -> String {
+        let role = if self.is_replica() {
+            format!(
+                "role:slave master_host:{UNKNOWN_HOST} master_port:0 master_link_status:up \
+                 master_sync_in_progress:0 slave_repl_offset:0 slave_read_only:1"
+            )
+        } else {
+            "role:master".to_owned()
+        };
+        format!("{role} connected_slaves:{} master_repl_offset:0", self.durable_followers())
+    }
+}
