@@ -13,6 +13,7 @@ use std::time::Duration;
 use dkc_router::AdmitValue;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::Instant;
 
 /// The granularity of reservations.
 const UNIT_BYTES: usize = 1024;
@@ -247,6 +248,14 @@ impl MemoryShare {
         true
     }
 
+    /// Waits for the turn of large values of this total size, and then reserves their memory. In this order,
+    /// the connections in the queue hold no memory. Returns `None` if either wait fails.
+    pub async fn take_in_turn(&self, bytes: usize, timeout: Duration) -> Option<InFlightPermit<'_>> {
+        let until = Instant::now() + timeout;
+        let turn = self.memory.turn(bytes, timeout).await?;
+        self.take(bytes, until.saturating_duration_since(Instant::now())).await.then_some(turn)
+    }
+
     /// Sets the connection's usage to `used_bytes`, and returns any memory reserved beyond that to the
     /// budget. It never reserves more, and the base reservation stays.
     pub fn settle(&self, used_bytes: usize) {
@@ -348,6 +357,20 @@ mod tests {
         assert!(memory.try_turn(SMALL_MAX_BYTES).is_some(), "small");
         drop((first, second));
         assert!(memory.turn(10 * LARGE_IN_FLIGHT_MAX_BYTES, LATE).await.is_some(), "alone");
+    }
+
+    #[tokio::test]
+    async fn a_read_that_waits_for_its_turn_holds_no_memory() {
+        let memory = Memory::new(256 * MIB);
+        let (first, second) = (memory.connection().unwrap(), memory.connection().unwrap());
+        let turn = first.take_in_turn(25 * MIB, LATE).await.expect("nobody else");
+        let free_bytes = memory.free_bytes();
+        let mut waiting = std::pin::pin!(second.take_in_turn(25 * MIB, LATE));
+        assert!(futures::FutureExt::now_or_never(waiting.as_mut()).is_none());
+        assert_eq!(memory.free_bytes(), free_bytes);
+        drop(turn);
+        assert!(waiting.await.is_some());
+        assert_eq!(second.used_bytes(), 25 * MIB);
     }
 
     #[tokio::test]

@@ -11,12 +11,13 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use dkc_kv::{Command, Reply};
 use dkc_router::{AdmitValue, Call, RouteError};
 
 use super::window::{IN_FLIGHT_MAX_BYTES, value_bytes};
-use super::{Connection, ROOM_TIMEOUT, recache};
+use super::{Connection, recache};
 use crate::batch::PipelineBatch;
 use crate::memory::{MemoryShare, UNCOUNTED_MAX_BYTES};
 use crate::protocol::{Flow, Outcome, Protocol, Service};
@@ -24,6 +25,9 @@ use crate::protocol::{Flow, Outcome, Protocol, Service};
 /// The most times that a missing value is read again. A read can fail again if the value has grown beyond the
 /// reserved memory. After the last attempt, the client gets an out-of-memory error.
 const READS_MAX: usize = 3;
+/// How long a large read waits for its turn and its memory. The largest replies are fetched one at a time, so
+/// this must cover a queue with one read from every connection of an application.
+const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Memory that was reserved for values before they were requested. Arriving values use it up, and a value
 /// that no longer fits must get free memory at once or is dropped.
@@ -115,10 +119,7 @@ pub(crate) async fn read_bounded<P: Protocol>(
     for _ in 0..READS_MAX {
         let Err(RouteError::NoRoom { bytes }) = outcome else { break };
         share.settle(0);
-        if !share.take(bytes, ROOM_TIMEOUT).await {
-            break;
-        }
-        let Some(_turn) = service.memory.turn(bytes, ROOM_TIMEOUT).await else { break };
+        let Some(_turn) = share.take_in_turn(bytes, TURN_TIMEOUT).await else { break };
         let call = Call { reply_is_bounded: false, ..call.clone() };
         outcome = one(service, call, ValueReservation::new(share.clone(), bytes)).await;
     }
@@ -157,13 +158,10 @@ async fn read_from<P: Protocol>(
 ) -> ControlFlow<()> {
     let (places, bytes) = group(batch, outcomes, place);
     let share = &connection.share;
-    if places.is_empty() || !share.take(bytes, ROOM_TIMEOUT).await {
+    if places.is_empty() {
         return ControlFlow::Break(());
     }
-    let Some(_turn) = connection.service.memory.turn(bytes, ROOM_TIMEOUT).await else {
-        share.settle(0);
-        return ControlFlow::Break(());
-    };
+    let Some(_turn) = share.take_in_turn(bytes, TURN_TIMEOUT).await else { return ControlFlow::Break(()) };
     let call = |place: &usize| Call::from(batch.fetch(*place).expect("only such are grouped"));
     let calls = places.iter().map(call).collect();
     let taken = ValueReservation::new(share.clone(), bytes);

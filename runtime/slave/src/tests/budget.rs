@@ -166,3 +166,20 @@ async fn scripts_can_drain_a_full_namespace_or_disk() {
     }
     assert_eq!(client.ask("lrange wait 0 -1").await, "[4]");
 }
+
+/// The replies are fetched one at a time, and together take longer than a request may wait for memory.
+#[tokio::test]
+async fn large_reads_wait_for_their_turn_without_errors() {
+    const READERS: usize = 10;
+    let script = |_: NodeId, request: &Request, _: TabletId| {
+        if request.reply_is_bounded {
+            return Act::Answer(Answer::TooLarge { bytes: 25_000_000 });
+        }
+        let reply = dkc_kv::Reply::Value(dkc_kv::Value::texts([bytes::Bytes::from("element")]));
+        Act::Slow(Duration::from_millis(700), Answer::Reply(reply))
+    };
+    let parameters = Parameters { request_deadline_ms: 60_000, ..Parameters::default() };
+    let slave = Running::start_with(Cluster::start(1, 1, script).await, parameters).await;
+    let reads = (0..READERS).map(|_| async { Client::of(&slave).await.ask("lrange l 0 -1").await });
+    assert_eq!(futures::future::join_all(reads).await, ["[element]"; READERS]);
+}
