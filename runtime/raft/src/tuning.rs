@@ -10,12 +10,18 @@ use dkc_services::feed_buffer::FeedBuffer;
 use dkc_services::key_events::Outbox;
 use dkc_services::quotas::Quotas;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use crate::write_budget::WriteBudget;
 
 /// The capacity of a tablet's write channel, which is the largest valid value of `tablet_queue_max`. Unused
 /// capacity takes no memory.
 pub const QUEUE_ROOM_MAX: usize = 1_000_000;
+/// A server runs one large read at a time for each this many bytes of `memory_bytes`. The largest reply takes
+/// half of that while it is encoded.
+const MEMORY_PER_LARGE_READ_BYTES: u64 = 128 * 1024 * 1024;
+/// With a single turn, one slow read would stop all other large reads.
+const LARGE_READS_MIN: u64 = 2;
 
 /// The reloadable parameters of all groups on a node. It also holds the state that the groups share: the
 /// memory budget for writes, the quotas, the key events that wait to be published, and the change feed's
@@ -26,6 +32,8 @@ pub struct Tuning {
     script_timeout_ms: AtomicU64,
     /// The memory budget for the pending writes of all tablets.
     pub(super) write_budget: Arc<WriteBudget>,
+    /// The turns of the large reads of all tablets (see `read/large.rs`).
+    pub(super) large_reads: Semaphore,
     pub quotas: Quotas,
     /// The zone in which leaders should be, if one is configured.
     pub leader_zone: Mutex<Option<String>>,
@@ -40,11 +48,13 @@ pub struct Tuning {
 
 impl Tuning {
     pub fn of(parameters: &Parameters, queue_bytes_max: u64) -> Arc<Tuning> {
+        let large_reads = (parameters.memory_bytes / MEMORY_PER_LARGE_READ_BYTES).max(LARGE_READS_MIN);
         let tuning = Tuning {
             asks_majority: AtomicBool::default(),
             queue_max: AtomicUsize::default(),
             script_timeout_ms: AtomicU64::default(),
             write_budget: WriteBudget::new(queue_bytes_max),
+            large_reads: Semaphore::new(large_reads as usize),
             quotas: Quotas::default(),
             leader_zone: Mutex::default(),
             outbox: Arc::default(),

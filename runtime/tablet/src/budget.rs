@@ -38,6 +38,7 @@ pub struct Meter {
     /// effects of scripts, which the leader has already measured. Removing expired data has no budget either.
     pub is_enforced: bool,
     pub answer_max_bytes: usize,
+    loaded_max_bytes: usize,
     loaded_bytes: Cell<usize>,
     answer_bytes: Cell<usize>,
 }
@@ -50,10 +51,22 @@ impl Meter {
         Meter { is_enforced: true, answer_max_bytes, ..Meter::unenforced() }
     }
 
+    /// Creates a meter with a lower limit for both the answer and the loaded data. Its errors name the usual
+    /// limits, so they must not reach a client.
+    pub fn limited_to(bytes_max: usize) -> Meter {
+        Meter {
+            is_enforced: true,
+            answer_max_bytes: bytes_max,
+            loaded_max_bytes: bytes_max,
+            ..Meter::unenforced()
+        }
+    }
+
     pub fn unenforced() -> Meter {
         Meter {
             is_enforced: false,
             answer_max_bytes: ANSWER_MAX_BYTES,
+            loaded_max_bytes: WORK_MAX_BYTES,
             loaded_bytes: Cell::new(0),
             answer_bytes: Cell::new(0),
         }
@@ -89,7 +102,8 @@ impl Meter {
 
     pub fn is_exceeded(&self) -> bool {
         self.is_enforced
-            && (self.answer_bytes.get() > self.answer_max_bytes || self.loaded_bytes.get() > WORK_MAX_BYTES)
+            && (self.answer_bytes.get() > self.answer_max_bytes
+                || self.loaded_bytes.get() > self.loaded_max_bytes)
     }
 
     pub fn check<E>(&self) -> Result<(), EarlyExit<E>> {

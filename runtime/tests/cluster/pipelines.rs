@@ -224,6 +224,25 @@ fn transactions_with_messages_take_at_most_two_entries_in_a_namespace_without_a_
     }
 }
 
+#[test]
+fn parallel_large_reads_are_all_answered() {
+    const READERS: usize = 12;
+    let bench = Bench::new(without_time_limits(1, 1), Protocol::Redis);
+    let element = "x".repeat(500_000);
+    let mut writer = Application::connect(&bench.listen);
+    for length in 1..=8 {
+        writer.check(&command(&["RPUSH", "list", &element]), &format!(":{length}\r\n"));
+    }
+    let want = format!("*8\r\n{}:8\r\n", bulk(&element).repeat(8));
+    std::thread::scope(|scope| {
+        for _ in 0..READERS {
+            scope.spawn(|| {
+                Application::connect(&bench.listen).check("LRANGE list 0 -1\r\nLLEN list\r\n", &want)
+            });
+        }
+    });
+}
+
 /// A packet of memcached's binary protocol, without a CAS value.
 fn packet(magic: u8, opcode: u8, [extras, key, value]: [&[u8]; 3]) -> Vec<u8> {
     let body = [extras, key, value].concat();

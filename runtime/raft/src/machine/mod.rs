@@ -416,7 +416,7 @@ impl Machine {
             let reading = catch(|| {
                 #[cfg(debug_assertions)]
                 crate::injected::panic_at("panic-read", read);
-                let reply = tablet.read(&rows, read, epoch)?;
+                let reply = tablet.read_within(&rows, read, epoch, bytes_max)?;
                 if let Some(reply) = &reply {
                     is_overdue |= tablet.is_overdue(&rows, read, reply, now_ms)?;
                 }

@@ -15,11 +15,12 @@ use std::time::Duration;
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::wire::Answer;
+use dkc_kv::Reply;
 use dkc_kv::standby::Mode;
 use openraft::raft::ReadPolicy as Policy;
 use tokio::time::Instant;
 
-use super::{AGAIN_PAUSE, QueuedRead};
+use super::{AGAIN_PAUSE, QueuedRead, REPLIES_AT_ONCE_MAX_BYTES};
 use crate::group::Group;
 use crate::machine::ReadState;
 use crate::respond::bounded;
@@ -32,7 +33,7 @@ const ASK_MAX: Duration = Duration::from_millis(250);
 impl Group {
     /// Answers a read on the leader or on a follower. A follower answers `NotLeader` if it cannot meet
     /// `staleness_max`, finds expired data, does not have the key's slot, or is in a standby mode that allows
-    /// no follower reads.
+    /// no follower reads. It also leaves large reads to the leader (see `large.rs`).
     pub async fn read_any(&self, read: QueuedRead, staleness_max: Duration) {
         if self.is_leader() {
             return self.read(vec![read]).await;
@@ -52,13 +53,16 @@ impl Group {
                 self.freshness.set(before);
             }
         }
-        let ReadState { mut replies, is_overdue, mode, .. } =
-            self.machine.read_aside(std::iter::once(read.routed()), usize::MAX, self.clock.now_ms()).await;
+        let ReadState { mut replies, is_overdue, mode, .. } = self
+            .machine
+            .read_aside(std::iter::once(read.routed()), REPLIES_AT_ONCE_MAX_BYTES, self.clock.now_ms())
+            .await;
         // Freshness is checked again after the read, because the process may have been paused in between.
         if is_overdue || !matches!(mode, Mode::Primary | Mode::Following) || !self.is_fresh(staleness_max) {
             return None;
         }
-        replies.pop().flatten().map(|reply| bounded(Answer::Reply(reply), read.reply_is_bounded))
+        let reply = replies.pop().flatten().filter(|reply| *reply != Reply::TooLarge)?;
+        Some(bounded(Answer::Reply(reply), read.reply_is_bounded))
     }
 
     fn is_fresh(&self, staleness_max: Duration) -> bool {

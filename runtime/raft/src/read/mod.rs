@@ -24,6 +24,7 @@
 
 pub mod consistent_snapshot;
 mod follower;
+mod large;
 mod leader_query;
 
 use std::time::Duration;
@@ -116,23 +117,32 @@ enum ReadRefusal {
 impl Group {
     /// Answers reads that arrived together on one connection.
     pub async fn read(&self, mut reads: Vec<QueuedRead>) {
-        let mut turn = None;
+        let (mut turn, mut deferred) = (None, Vec::new());
         while !reads.is_empty() {
             let answers = self.answers(&reads).await;
             let rest = reads.split_off(answers.len());
             for (read, answer) in reads.into_iter().zip(answers) {
-                read.respond.send(answer);
+                deferred.extend(large::answer_or_defer(read, answer));
             }
             drop(turn.take());
-            let Some(next) = rest.first() else { return };
+            let Some(next) = rest.first() else { break };
             turn = next.respond.turn_of_bulk().await;
             reads = still_waited_for(rest);
+        }
+        drop(turn);
+        for read in deferred {
+            Box::pin(self.read_large(read)).await;
         }
     }
 
     /// Answers the reads in order, and stops when the values in the replies reach
     /// `REPLIES_AT_ONCE_MAX_BYTES`. The first read is always answered. The caller passes the rest again.
     pub(super) async fn answers(&self, reads: &[QueuedRead]) -> Vec<Answer> {
+        self.answers_within(reads, REPLIES_AT_ONCE_MAX_BYTES).await
+    }
+
+    /// A single read that needs more than `bytes_max` gets `Reply::TooLarge` (see `large.rs`).
+    async fn answers_within(&self, reads: &[QueuedRead], bytes_max: usize) -> Vec<Answer> {
         let Some(mut until) = reads.iter().map(|read| read.until).max() else { return Vec::new() };
         let mut has_read = false;
         let mut now_ms = u64::MAX;
@@ -145,7 +155,7 @@ impl Group {
             let awaits_lease = has_read && self.tuning.read_policy() != ReadPolicy::Index;
             let leads = if awaits_lease { self.check_leadership().await.map(drop) } else { Ok(()) };
             let answers = match leads {
-                Ok(()) => self.try_read(reads, now_ms).await,
+                Ok(()) => self.try_read(reads, bytes_max, now_ms).await,
                 Err(why) => Err(why),
             };
             let took = if answers.is_ok() { Duration::ZERO } else { began.elapsed() };
@@ -167,7 +177,12 @@ impl Group {
         }
     }
 
-    async fn try_read(&self, reads: &[QueuedRead], now_ms: u64) -> Result<Vec<Answer>, ReadRefusal> {
+    async fn try_read(
+        &self,
+        reads: &[QueuedRead],
+        bytes_max: usize,
+        now_ms: u64,
+    ) -> Result<Vec<Answer>, ReadRefusal> {
         self.check_is_leader()?;
         self.hibernation.touch();
         for read in reads.iter().filter(|read| read.may_be_use()) {
@@ -175,7 +190,7 @@ impl Group {
         }
         let routed = reads.iter().map(QueuedRead::routed);
         let ReadState { replies, applied, last_slot, is_overdue, mode } =
-            self.machine.read_aside(routed, REPLIES_AT_ONCE_MAX_BYTES, now_ms).await;
+            self.machine.read_aside(routed, bytes_max, now_ms).await;
         let leading_term = if mutant::is_active(Mutant::ReadWithoutLease) {
             applied.map_or(0, |applied| applied.leader_id.term)
         } else {

@@ -44,11 +44,12 @@ use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::channels::PublishedMessage;
 use dkc_kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, Operation, Operations};
-use dkc_kv::{Fault, Feature, Key, Reply, Value};
+use dkc_kv::{Fault, Feature, Key, Read, Reply, Value};
 pub use transaction::{Step, abort_text};
 
 use crate::apply::ApplyContext;
 use crate::budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, Meter};
+use crate::erased_rows::{AnyRows, RowError, erased};
 use crate::overlay::Overlay;
 use crate::stop::{ActResult, EarlyExit};
 use crate::view::View;
@@ -70,8 +71,19 @@ fn misrouted<T, E>() -> Result<T, EarlyExit<E>> {
 /// Answers operations that change nothing. Once their answers exceed the memory budget, the rest get an
 /// error. A `WATCH` of an absent key also makes this replica remember the key (see `watches.rs`).
 pub fn read<R: Rows>(tablet: &Tablet, rows: &R, operations: &Operations) -> Result<Reply, R::Error> {
-    let (changes, meter) = (Overlay::default(), Meter::enforced(tablet.value_max_bytes));
-    let view = View { tablet, rows, changes: &changes, meter: &meter, cursors: Some(&tablet.cursors) };
+    read_metered(tablet, rows, operations, &Meter::enforced(tablet.value_max_bytes), false)
+}
+
+/// With `gives_up`, the whole reply is [`Reply::TooLarge`] as soon as the operations exceed the meter.
+fn read_metered<R: Rows>(
+    tablet: &Tablet,
+    rows: &R,
+    operations: &Operations,
+    meter: &Meter,
+    gives_up: bool,
+) -> Result<Reply, R::Error> {
+    let changes = Overlay::default();
+    let view = View { tablet, rows, changes: &changes, meter, cursors: Some(&tablet.cursors) };
     if !is_in_one_slot(operations) {
         return Ok(Reply::Value(Value::Fault(Fault::CrossSlot)));
     }
@@ -95,9 +107,39 @@ pub fn read<R: Rows>(tablet: &Tablet, rows: &R, operations: &Operations) -> Resu
                 answer = value;
             }
         }
+        if gives_up && (meter.is_exceeded() || answer == Value::Fault(Fault::AnswerTooLarge)) {
+            return Ok(Reply::TooLarge);
+        }
         answers.push(answer);
     }
     Ok(Reply::Value(joined(operations, answers)))
+}
+
+impl Tablet {
+    /// Like [`Tablet::read`], but replies [`Reply::TooLarge`] as soon as Redis operations have loaded or
+    /// answered more than `bytes_max`. A limit above the usual budget of an answer has no effect.
+    #[doc(hidden)]
+    pub fn read_within<R: Rows>(
+        &self,
+        rows: &R,
+        read: &Read,
+        epoch: u32,
+        bytes_max: usize,
+    ) -> Result<Option<Reply>, R::Error> {
+        let is_here = |key: &Key| self.slots().contains(&slot_of(&key.namespace, &key.bytes));
+        match read {
+            Read::Operations(operations) if bytes_max <= ANSWER_MAX_BYTES && is_here(&operations.key) => {
+                let meter = Meter::limited_to(bytes_max);
+                erased(rows, |rows| self.answer_within(rows, operations, &meter)).map(Some)
+            }
+            _ => self.read(rows, read, epoch),
+        }
+    }
+
+    /// This is not generic, so that the operations are compiled only once.
+    fn answer_within(&self, rows: &AnyRows<'_>, all: &Operations, meter: &Meter) -> Result<Reply, RowError> {
+        read_metered(self, &self.own(rows), all, meter, true)
+    }
 }
 
 /// Returns an array of the answers for a transaction, or the only answer for a single command.

@@ -162,3 +162,22 @@ fn a_watch_of_an_absent_key_sees_its_own_entry_and_survives_a_new_leader_after_o
         [reply(Value::Array(vec![Value::Integer(1)]))]
     );
 }
+
+#[test]
+fn a_read_with_a_lower_limit_is_answered_in_full_or_given_up() {
+    let replica = Replica::with_list(5);
+    for (lines, is_large) in [
+        (&["lrange l 0 0"][..], false),
+        (&["llen l", "hlen l"], false),
+        (&["lrange l 0 -1"], true),
+        (&["sort l alpha limit 0 1"], true),
+        (&["lindex l 0", "lindex l 1", "lindex l 2"], true),
+    ] {
+        let Write::Operations(operations) = transaction(lines, Vec::new()).write else { panic!("{lines:?}") };
+        let read = Read::Operations(operations);
+        let whole = replica.tablet.read(&replica.rows, &read, 1).unwrap();
+        let within = |bytes_max| replica.tablet.read_within(&replica.rows, &read, 1, bytes_max).unwrap();
+        assert!(within(usize::MAX) == whole, "{lines:?}");
+        assert!(within(5 * MB / 2) == if is_large { Some(Reply::TooLarge) } else { whole }, "{lines:?}");
+    }
+}
