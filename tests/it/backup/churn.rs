@@ -55,7 +55,11 @@ fn create(here: &Here, released: Option<&str>) -> [String; 2] {
         ok(&format!("register pair --id {id} --protocol redis --listen 127.0.0.1:{port}"));
         port
     });
-    if released.is_some() { ok("deploy --yes") } else { here.deploy() }
+    if released.is_some() {
+        ok("deploy --yes")
+    } else {
+        here.deploy()
+    }
     for id in [0, 1] {
         ok(&format!("start cluster -n c{id} --yes"));
         ok(&format!("start slave --id {id} --yes"));
@@ -117,7 +121,9 @@ fn churn(here: &Here, members: &mut [u32; 3]) {
                 "restart" => drop(here.ok("restart cluster -n c0 --yes")),
                 _ => here.crash(&format!("c0-{}", members[place])),
             }
-            wait_for("a healthy cluster", LIMIT, || here.run("status cluster -n c0 -q").status.success().then_some(()));
+            wait_for("a healthy cluster", LIMIT, || {
+                here.run("status cluster -n c0 -q").status.success().then_some(())
+            });
         }
     }
 }
@@ -134,7 +140,8 @@ fn maintenance_under_load_loses_no_value_and_makes_no_gap() {
     let (here, released) = (Here::bare(3), std::env::var("RELEASED_DKC").ok());
     let [primary, standby] = create(&here, released.as_deref());
     let mut versions: BTreeMap<usize, u64> = (0..KEYS).zip(0..).collect();
-    let writes: Vec<_> = versions.iter().map(|(key, it)| words!["SET", format!("k{key}"), value(*it)]).collect();
+    let writes: Vec<_> =
+        versions.iter().map(|(key, it)| words!["SET", format!("k{key}"), value(*it)]).collect();
     assert!(Client::to(&primary).run_all(&writes).iter().all(|answer| answer.text() == b"OK"));
     let follower = Follower::start(&here, "");
     stored_moment(&here);

@@ -103,11 +103,13 @@ fn a_standby_has_every_type_and_takes_over_and_hands_back() {
     assert!(metrics.contains("dkc_standby_lag_seconds "), "{metrics}");
     assert!(here.ok("status cluster -n c1").contains("read-only standby of c0"));
 
-    // A restart of the primary loses its recent changes, so the standby compares.
+    // A crash of the primary loses its recent changes, so the standby compares.
     here.ok("stop slave --id 1 --yes");
     here.ok("stop cluster -n c1 --yes");
     ask(&first, "del followed");
-    here.ok("restart cluster -n c0 --yes");
+    here.crash("c0-0");
+    here.crash("c0-1");
+    here.wait_until_running();
     here.ok("start cluster -n c1 --yes");
     here.ok("start slave --id 1 --yes");
     pass(&first, &second, "compared");
