@@ -53,7 +53,7 @@ impl Snapshot {
         };
         let (mut replies, mut bytes) = (Vec::new(), 0);
         for (read, epoch) in reads {
-            let reading = catch(|| tablet.read(&self.rows, read, *epoch));
+            let reading = catch(|| tablet.read_within(&self.rows, read, *epoch, bytes_max));
             let reply = reading.unwrap_or_else(|_| Ok(Some(failed_read())))?;
             bytes += reply.as_ref().map_or(0, Reply::value_bytes);
             replies.push(reply);
