@@ -35,10 +35,10 @@ fn namespace() -> Namespace {
 }
 
 /// A token that the cluster knows.
-fn issue(lab: &Lab, change: impl Fn(&mut NewToken)) -> JoinToken {
+pub fn issue(lab: &Lab, change: impl Fn(&mut NewToken)) -> JoinToken {
     let pem = fs::read(lab.servers[0].directory.join(layout::TLS_CA)).expect("a CA");
     let anchors = certificates(&pem).expect("certificates");
-    let token = JoinToken {
+    let mut token = JoinToken {
         cluster: lab.servers[0].meta().ring.cluster,
         id: TokenId(Uuid::new_v4()),
         secret: Secret([7; 32]),
@@ -55,6 +55,7 @@ fn issue(lab: &Lab, change: impl Fn(&mut NewToken)) -> JoinToken {
         by: "ann@admin1".into(),
     };
     change(&mut new);
+    token.id = new.id;
     for server in &lab.servers {
         // Idempotent: whoever is asked next knows it.
         assert_eq!(server.ask(&ControlRequest::IssueToken { token: new.clone() }), ControlReply::Ok);

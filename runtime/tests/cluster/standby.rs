@@ -1,17 +1,20 @@
-//! The role of a cluster (state format 9) on real servers: a kept directory opens whole, and the change feed
-//! starts only after the last server is upgraded. To keep another directory:
+//! The role of a cluster (state formats 9 and 10) on real servers: a kept directory opens whole, and the change
+//! feed starts only after the last server is upgraded. To keep another directory:
 //!
 //! ```text
-//! KEEP=fenced-10 cargo test -p dkcd --test cluster -- --ignored keeps_a_fenced
+//! KEEP=fenced-11 cargo test -p dkcd --test cluster -- --ignored keeps_a_fenced
+//! KEEP=standby-11 cargo test -p dkcd --test cluster -- --ignored keeps_a_standby
 //! ```
 
 use dkc_base::ids::{ClusterId, NodeUuid};
 use dkc_cluster::control::{ControlReply, ControlRequest};
-use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, Pairing, RoleView};
+use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, Pairing, RoleView, link_token_id};
+use dkc_cluster::meta::TOKEN_USES_UNLIMITED;
 use dkc_cluster::promotion::OrderStage;
 use dkc_cluster::token::{JoinToken, Secret, TokenId};
 use uuid::Uuid;
 
+use crate::enrolment::issue;
 use crate::formats::{ADDRESS, formats_of, keep, kept, reserve_address, server_of};
 use crate::lab::{Lab, Server, set_at, wait_for};
 use crate::redis_client::Client;
@@ -68,6 +71,89 @@ fn a_fenced_directory_stays_fenced_and_keeps_its_data() {
     wait_for("the role", || ask(&lab.servers[0], &FeedRequest::Role) == fenced);
     assert_eq!(ask(&lab.servers[0], &FeedRequest::Order(3, Order::Unpair)), FeedReply::Done);
     assert_eq!(Client::of(&lab).run("get k"), b"$1\r\nv\r\n");
+}
+
+/// Returns a primary, and makes `standby` follow it.
+fn primary_of(standby: &Lab) -> Lab {
+    let primary = Lab::founded(1, 2, |_| {});
+    primary.wait_for_leaders();
+    let [to_primary, to_standby] = [&primary, standby].map(|lab| {
+        issue(lab, |token| {
+            (token.id, token.uses) = (link_token_id(token.id.0), TOKEN_USES_UNLIMITED);
+            token.namespaces = vec![dkc_kv::standby::staging().clone()];
+        })
+    });
+    let pairing = |name: &str, token: &JoinToken, accepts: &JoinToken| Pairing {
+        name: name.parse().unwrap(),
+        token: token.clone(),
+        accepts: accepts.id,
+    };
+    let pair = FeedRequest::Order(1, Order::Pair(pairing("c1", &to_standby, &to_primary)));
+    wait_for("the pairing", || ask(&primary.servers[0], &pair) == FeedReply::Done);
+    let follow = FeedRequest::Order(1, Order::Follow(pairing("c0", &to_primary, &to_standby), 0));
+    wait_for("the order to follow", || ask(&standby.servers[0], &follow) == FeedReply::Done);
+    wait_for("the first copy", || {
+        standby.servers[0].status().feed.standby.is_some_and(|status| status.moment_ms.is_some())
+    });
+    primary
+}
+
+/// Makes a standby follow the rename of a large list, and kills it. Its log then has the swap. Returns a
+/// client of the standby.
+fn follow_a_large_rename(standby: &mut Lab) -> Client {
+    standby.start_all();
+    standby.found();
+    standby.wait_for_leaders();
+    let primary = primary_of(standby);
+    let (mut writer, mut reader) = (Client::of(&primary), Client::of(standby));
+    for letter in ["a", "b", "c"] {
+        writer.run(&format!("rpush {{t}}old {}", letter.repeat(25_000)));
+    }
+    wait_for("the list", || reader.run("llen {t}old") == b":3\r\n");
+    assert_eq!(formats_of(&standby.servers[0]).state, 9, "a copy allows a rollback to 0.2.0");
+    writer.run("rename {t}old {t}new");
+    wait_for("the rename", || reader.run("llen {t}new") == b":3\r\n");
+    assert_eq!([&primary, &*standby].map(|lab| formats_of(&lab.servers[0]).state), [9, 10]);
+    standby.kill_all();
+    reader
+}
+
+fn check_renamed_list(standby: &Lab, mut client: Client) {
+    assert_eq!(formats_of(&standby.servers[0]).state, 10);
+    wait_for("the promotion", || {
+        ask(&standby.servers[0], &FeedRequest::Order(2, Order::ForcePromote)) == FeedReply::Done
+    });
+    let element = |letter: &str| format!("$25000\r\n{}\r\n", letter.repeat(25_000));
+    let want = format!("*3\r\n{}", ["a", "b", "c"].map(element).concat());
+    assert!(client.run("lrange {t}new 0 -1") == want.as_bytes());
+    assert_eq!(client.run("exists {t}old"), b":0\r\n");
+}
+
+#[test]
+#[ignore = "writes into the project; see the head of the file"]
+fn keeps_a_standby_of_the_present_format() {
+    let to = kept(&std::env::var("KEEP").expect("KEEP=NAME names it"));
+    assert!(!to.exists(), "{} exists, and a kept directory never changes", to.display());
+    let ids = (ClusterId(Uuid::new_v4()), NodeUuid(Uuid::new_v4()));
+    let mut lab = Lab::of_one(ids, ADDRESS, |_| {});
+    follow_a_large_rename(&mut lab);
+    keep(&lab.servers[0], &ids.0.to_string(), &to);
+}
+
+#[test]
+fn only_the_rename_of_a_large_key_raises_the_format_of_a_standby() {
+    let mut standby = Lab::new(1, 2, |_| {});
+    let client = follow_a_large_rename(&mut standby);
+    restart(&mut standby);
+    check_renamed_list(&standby, client);
+}
+
+#[test]
+fn a_kept_standby_has_its_renamed_key() {
+    let _address = reserve_address();
+    let mut standby = server_of(&kept("standby-10"));
+    restart(&mut standby);
+    check_renamed_list(&standby, Client::of(&standby));
 }
 
 #[test]
