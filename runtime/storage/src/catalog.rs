@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use dkc_base::ids::GroupId;
 use dkc_cluster::ring::SlotId;
+use dkc_cluster::versions::STATE_FORMAT_NEWEST;
 use dkc_kv::Feature;
 
 use crate::StorageError;
@@ -137,7 +138,7 @@ impl Catalog {
             version
                 if version
                     .parse()
-                    .is_ok_and(|version| (FORMAT_VERSION..=FORMAT_WITH_STANDBY).contains(&version)) =>
+                    .is_ok_and(|version| (FORMAT_VERSION..=STATE_FORMAT_NEWEST).contains(&version)) =>
             {
                 Catalog::parse_any(text, path)
             }
@@ -161,7 +162,7 @@ impl Catalog {
 
 pub(super) fn unknown_version(found: &str, path: &Path) -> StorageError {
     let found = found.chars().take(FORMAT_SHOWN_MAX).collect();
-    StorageError::Version { path: path.into(), found, known: FORMAT_WITH_STANDBY }
+    StorageError::Version { path: path.into(), found, known: STATE_FORMAT_NEWEST }
 }
 
 /// Returns the format version from the catalog's first line.
@@ -264,6 +265,13 @@ mod tests {
         let text = catalog.render();
         assert!(text.starts_with("dkcd state 4\n") && text.contains("\nrecache\n"), "{text}");
         assert_eq!(Catalog::parse(&text, Path::new("catalog")).unwrap(), catalog);
+    }
+
+    #[test]
+    fn the_newest_format_is_read_back() {
+        let catalog = Catalog { feature: Feature::Swaps, ..catalog() };
+        assert_eq!(catalog.format_version(), STATE_FORMAT_NEWEST, "name the newest feature above");
+        assert_eq!(Catalog::parse(&catalog.render(), Path::new("catalog")).unwrap(), catalog);
     }
 
     #[test]

@@ -46,10 +46,12 @@ fn decode(bytes: &[u8], max: usize) -> Result<Option<Frame>, BadFrame> {
 fn these_bytes_of_a_frame_never_change() {
     let frame = Frame::new(Kind::Request, 0x0102_0304_0506_0708, GroupId(9), Bytes::from_static(b"ab"));
     let bytes = encoded(|out| frame.encode(out));
-    assert_eq!(hex(&bytes), "0000000e0f0a010203040506070800096162");
-    let released =
-        encoded(|out| encode_with(4, frame.kind, frame.id, frame.group, out, |body| body.put_slice(b"ab")));
-    assert_eq!(hex(&released), "0000000e040a010203040506070800096162");
+    assert_eq!(hex(&bytes), "0000000e100a010203040506070800096162");
+    let released = |wire| {
+        encoded(|out| encode_with(wire, frame.kind, frame.id, frame.group, out, |body| body.put_slice(b"ab")))
+    };
+    assert_eq!(hex(&released(4)), "0000000e040a010203040506070800096162");
+    assert_eq!(hex(&released(15)), "0000000e0f0a010203040506070800096162");
     assert_eq!(decode(&bytes, 100), Ok(Some(frame.clone())));
     let written_in_place = encoded(|out| {
         encode_with(WIRE_VERSION, frame.kind, frame.id, frame.group, out, |body| body.put_slice(b"ab"))
