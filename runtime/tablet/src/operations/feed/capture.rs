@@ -181,6 +181,11 @@ impl Tablet {
         let full_fits = whole_bytes <= bytes_max && listed_bytes / 2 < bytes_max;
         let mut writer = CapturedWriter::default();
         if !full_fits || is_indivisible || !shortcuts.edits.is_empty() {
+            // An indivisible entry has only this form, so it must have the copies that a consumer wants.
+            let has_copies = is_indivisible
+                && !skips_copies
+                && listed_bytes + whole_bytes <= bytes_max.min(COMPACT_MAX_BYTES);
+            let shortcuts = if has_copies { Shortcuts::default() } else { shortcuts };
             let compact = self.compact_form(after, &listed, &whole, shortcuts, bytes_max)?;
             if !full_fits || !compact.iter().any(|change| matches!(change, Change::Key(_, Edit::TooLarge(_))))
             {

@@ -328,6 +328,17 @@ fn a_rename_of_a_large_key_is_small_in_the_feed() {
 }
 
 #[test]
+fn a_renamed_hash_with_few_large_fields_is_no_gap_for_a_consumer_of_copies() {
+    let mut primary = Replica::new();
+    let fields: String = (0..100).map(|field| format!(" f{field} {}", "v".repeat(2_000))).collect();
+    primary.apply(1, vec![write(&format!("hset {{t}}a{fields}"))]);
+    let captured = primary.record(1, vec![write("rename {t}a {t}b")], u64::MAX).1;
+    let mut model = Model::default();
+    model.apply(decode(&captured, ChangeForm::Full));
+    assert!(model.keys() == primary.keys());
+}
+
+#[test]
 fn a_small_change_of_a_string_of_one_row_is_small_in_the_feed() {
     let mut followed = Followed::new();
     for line in
