@@ -94,6 +94,12 @@ impl FeedBuffer {
         self.want("");
     }
 
+    /// Returns whether a consumer has wanted copies within this time.
+    #[doc(hidden)]
+    pub fn wanted_copies_within(&self, age: Duration) -> bool {
+        self.queue.lock().wanted_until.get("").is_some_and(|until| *until + age > Instant::now() + IDLE_MAX)
+    }
+
     /// Returns whether a consumer has recently wanted copies.
     pub fn wants_copies(&self) -> bool {
         self.queue.lock().wanted_until.contains_key("")

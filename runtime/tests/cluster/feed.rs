@@ -1,7 +1,7 @@
 //! The change feed of real servers across restarts and crashes.
 
 use dkc_cluster::control::FeedHistoryId;
-use dkc_cluster::feed::{ChangesRequest, FeedPosition, FeedReply, FeedRequest};
+use dkc_cluster::feed::{ChangesRequest, ConsumerKind, ConsumerReport, FeedPosition, FeedReply, FeedRequest};
 use dkc_kv::change::{Change, ChangeForm};
 
 use crate::lab::{Lab, Server, set_at, wait_for};
@@ -69,6 +69,30 @@ fn the_feed_survives_a_rolling_restart_and_one_crash_and_refuses_another_history
     lab.servers[0].wait_until_it_answers();
     assert_eq!(keys_since(&lab.servers[0], &start), Some(written), "the other servers remember the history");
     assert_eq!(keys_since(&lab.servers[0], &(start.0, FeedHistoryId(!start.1.0))), None);
+}
+
+#[test]
+fn every_server_records_the_copies_that_a_consumer_of_release_0_2_0_needs() {
+    let mut lab = Lab::founded(3, 1, |_| {});
+    lab.wait_for_leaders();
+    let report = ConsumerReport { name: "old".into(), kind: ConsumerKind::Backup, stored_ms: None };
+    let mark = |server: &Server| match ask(server, &FeedRequest::Mark(Some(report.clone())), None).0 {
+        FeedReply::Marker(marker, _) => marker.position,
+        other => panic!("{other:?}"),
+    };
+    let changes = |server: &Server, from| {
+        let request = ChangesRequest { from, to: mark(server), cursor: None, namespace: None };
+        ask(server, &FeedRequest::Changes(request), None).0
+    };
+    let (from, mut client) = (mark(&lab.servers[0]), Client::of(&lab));
+    for _ in 0..3 {
+        client.run(&format!("rpush {{t}}new {}", "v".repeat(30_000)));
+    }
+    assert!(matches!(changes(&lab.servers[0], from), FeedReply::Changes(..)));
+    let from = mark(&lab.servers[0]);
+    lab.servers[0].stop();
+    client.run("rename {t}new {t}top");
+    assert!(matches!(changes(&lab.servers[1], from), FeedReply::Changes(..)));
 }
 
 #[test]

@@ -18,7 +18,7 @@ use consumers::safe;
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_base::mutant::{self, Mutant};
 use dkc_cluster::feed::{ConsumerStatus, FeedReply, FeedRequest};
-use dkc_cluster::wire::Kind;
+use dkc_cluster::wire::{Kind, WIRE_VERSION_SWAPS};
 use dkc_kv::change::ChangeForm;
 use dkc_kv::codec::{pack, unpack};
 use dkc_kv::standby::Mode;
@@ -35,6 +35,8 @@ use crate::state::replicas::Replicas;
 
 /// How long a server waits for another one to forget a consumer. A server that does not answer is skipped.
 const FORGET_MAX: Duration = Duration::from_secs(2);
+/// While a consumer of release 0.2.0 reads from this server, it asks all servers this often to record copies.
+const COPIES_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The reason why another server gave no usable reply.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +73,13 @@ impl Feed {
     pub async fn serve(&self, request: FeedRequest) -> FeedReply {
         match request {
             FeedRequest::Mark(consumer) => self.mark(consumer).await,
-            FeedRequest::Changes(request) => self.changes(ChangeForm::Released, request).await,
+            FeedRequest::Changes(request) => {
+                // A consumer of release 0.2.0 needs copies, also from the server that it asks next.
+                if !self.buffer.wanted_copies_within(COPIES_RENEWAL_INTERVAL) {
+                    self.ask_all(&PeerRequest::Prepare(None), FORGET_MAX).await;
+                }
+                self.changes(ChangeForm::Released, request).await
+            }
             FeedRequest::ChangesIn(form, request) => self.changes(form, request).await,
             FeedRequest::Forget(name) => {
                 self.ask_all(&PeerRequest::Forget(name), FORGET_MAX).await;
@@ -123,6 +131,10 @@ impl Feed {
             ),
             PeerRequest::Prepare(consumer) => {
                 self.buffer.want(&consumer.as_ref().map(|report| safe(&report.name)).unwrap_or_default());
+                // A server of release 0.2.0 asks the others for copies, whoever its consumer is.
+                if !self.transport.all_speak(WIRE_VERSION_SWAPS) {
+                    self.buffer.want_copies();
+                }
                 consumer.inspect(|report| self.consumers.hear(report, self.now_ms()));
                 FeedReply::Done
             }
@@ -145,7 +157,6 @@ impl Feed {
                 FeedReply::Done
             }
             PeerRequest::Changes(start, last, namespace) => {
-                self.buffer.want_copies();
                 return self.local_changes(ChangeForm::Released, start, last, namespace).await;
             }
             PeerRequest::ChangesIn(form, start, last, namespace) => {
