@@ -14,6 +14,8 @@ use crate::state::meta_group::MetaGroup;
 /// A learner of the meta group can become a voter only while its log lags the leader's by at most this many
 /// entries.
 const LAG_MAX_ENTRIES: u64 = 64;
+/// The first wire version whose servers keep more than three voters.
+const WIRE_VERSION_MORE_VOTERS: u8 = 16;
 
 /// Makes at most one membership change, if this server leads the meta group. Later calls retry a failed
 /// change.
@@ -53,7 +55,9 @@ async fn try_keep_meta_members(
     let near = group.caught_up(LAG_MAX_ENTRIES);
     let is_ready = |node: &NodeId| *node == meta.node() || (near.contains(node) && leadership.is_up(*node));
     let ready = members.nodes.iter().copied().filter(is_ready).collect();
-    if let Some(wanted) = wanted_voters(ring, &members.voters, &ready)
+    // A leader of release 0.2.0 would return to three voters, and may choose servers that are down.
+    let replicas = if meta.all_speak(WIRE_VERSION_MORE_VOTERS) { ring.replicas } else { 3 };
+    if let Some(wanted) = wanted_voters(ring, replicas, &members.voters, &ready)
         && (members.is_joint || members.voters != wanted.iter().copied().collect())
     {
         group.change_voters(&wanted, &members).await?;
@@ -73,15 +77,16 @@ async fn try_keep_meta_members(
 /// becomes a voter only if it is `ready`, which means that it is up and has caught up.
 fn wanted_voters(
     ring: &RingMap,
+    replicas: u32,
     present: &BTreeSet<NodeId>,
     ready: &BTreeSet<NodeId>,
 ) -> Option<Vec<NodeId>> {
     let eligible: Vec<&Node> = ring.nodes.iter().filter(|node| may_vote(node)).collect();
     let is_available = |node: &&Node| present.contains(&node.node_id) || ready.contains(&node.node_id);
     let available: Vec<&Node> = eligible.iter().copied().filter(is_available).collect();
-    let wanted = spread_voters_of_meta(&available, ring.replicas, present, ready);
+    let wanted = spread_voters_of_meta(&available, replicas, present, ready);
     // The group does not shrink only because the successor of a voter is not ready yet.
-    let ideal = spread_voters_of_meta(&eligible, ring.replicas, present, ready).len();
+    let ideal = spread_voters_of_meta(&eligible, replicas, present, ready).len();
     let has_quorum = wanted.iter().filter(|node| ready.contains(node)).count() > wanted.len() / 2;
     (has_quorum && wanted.len() >= ideal.min(present.len())).then_some(wanted)
 }
