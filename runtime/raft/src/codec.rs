@@ -316,8 +316,14 @@ impl AppendedRange {
     }
 }
 
+/// Decodes a follower's reply without its request. A success then has no log id, and a conflict names the first
+/// entry of the log.
+pub fn decode_append_answer(bytes: Bytes) -> Decoded<AppendResult<Types>> {
+    decode_append_result(bytes, AppendedRange { previous: Some(crate::types::first_log_id()), last: None })
+}
+
 /// Decodes the reply to the request with this range.
-pub fn decode_append_answer(bytes: Bytes, range: AppendedRange) -> Decoded<AppendResult<Types>> {
+pub fn decode_append_result(bytes: Bytes, range: AppendedRange) -> Decoded<AppendResult<Types>> {
     let mut reader = Reader::versioned("append answer", bytes)?;
     let answer = match (reader.u8()?, range.previous) {
         (0, _) => Ok(range.last),
@@ -548,10 +554,10 @@ mod tests {
             [(Ok(range.last), 0), (Err(conflict), 2), (Err(AppendError::HigherVote(vote())), 3)]
         {
             assert_eq!(encode_append_answer(&answer)[1], kind, "earlier releases read this byte");
-            assert_eq!(decode_append_answer(encode_append_answer(&answer), range), Ok(answer));
+            assert_eq!(decode_append_result(encode_append_answer(&answer), range), Ok(answer));
         }
         let partial = [&[VERSION, 1][..], &encode_log_id(Some(&log_id(1, 2)))[1..]].concat();
-        assert_eq!(decode_append_answer(partial.into(), range), Ok(Ok(Some(log_id(1, 2)))));
+        assert_eq!(decode_append_result(partial.into(), range), Ok(Ok(Some(log_id(1, 2)))));
         let answer = VoteResponse::<Types>::new(vote(), Some(log_id(1, 2)), true);
         assert_eq!(decode_vote_answer(encode_vote_answer(&answer)), Ok(answer));
         let request = VoteRequest::<Types>::new(vote(), None);

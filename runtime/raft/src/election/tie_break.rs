@@ -7,11 +7,13 @@
 //! by only one election timeout.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use dkc_base::ids::NodeId;
 use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 
+use super::patience::Patience;
 use crate::types::{LogId, Types};
 
 /// The requested term, the candidate's last log id and its node id. The higher rank wins the tie.
@@ -23,7 +25,7 @@ fn rank(request: &VoteRequest<Types>) -> Rank {
 
 /// Remembers this node's own pre-vote requests in one group, to recognise a rival that asks at the same time.
 #[derive(Default)]
-pub struct PreVoteTieBreak(Mutex<State>);
+pub struct PreVoteTieBreak(Mutex<State>, Option<Arc<Patience>>);
 
 #[derive(Default)]
 struct State {
@@ -35,6 +37,15 @@ struct State {
 }
 
 impl PreVoteTieBreak {
+    pub(crate) fn with_patience(patience: Arc<Patience>) -> PreVoteTieBreak {
+        PreVoteTieBreak(Mutex::default(), Some(patience))
+    }
+
+    /// Returns the rule that decides whether this node asks for pre-votes at all.
+    pub(crate) fn patience(&self) -> Option<&Patience> {
+        self.1.as_deref()
+    }
+
     pub fn ask(&self, node: NodeId, request: &VoteRequest<Types>) {
         self.0.lock().asked.insert(node, rank(request));
     }

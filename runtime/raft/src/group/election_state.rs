@@ -61,14 +61,14 @@ impl ElectionState {
         let connected_for =
             move |node| if node == own { Some(Duration::MAX) } else { transport.link(node)?.connected_for() };
         let least = Duration::from_millis(context.parameters.election_ms().start);
-        let patience = Patience::new(context.tuning.awake.clone(), least, Box::new(connected_for));
+        let patience = Arc::new(Patience::new(context.tuning.awake.clone(), least, Box::new(connected_for)));
         Ok(ElectionState {
             may_elect: Arc::new(AtomicBool::new(may_elect)),
             takes_part: context.takes_part.clone(),
             promise,
             floor,
-            rivals: Arc::default(),
-            patience: Arc::new(patience),
+            rivals: Arc::new(PreVoteTieBreak::with_patience(patience.clone())),
+            patience,
         })
     }
 

@@ -417,7 +417,6 @@ async fn start_raft(
     let network = NetworkOfGroup {
         ends: ends.clone(),
         rivals: election.rivals.clone(),
-        patience: election.patience.clone(),
         transport: context.transport.clone(),
         group,
     };

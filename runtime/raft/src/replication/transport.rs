@@ -34,7 +34,6 @@ use super::log_ends::LogEnds;
 use super::pacing::{Append, AppendResult, Follower, replicate};
 use super::peer_set::PeerSet;
 use crate::codec::AppendedRange;
-use crate::election::patience::Patience;
 use crate::election::tie_break::PreVoteTieBreak;
 use crate::heartbeat_timeout::APPEND_MAX;
 use crate::snapshot::SnapshotData;
@@ -255,7 +254,6 @@ impl Transport {
 pub struct NetworkOfGroup {
     pub ends: Arc<LogEnds>,
     pub rivals: Arc<PreVoteTieBreak>,
-    pub(crate) patience: Arc<Patience>,
     pub transport: Arc<Transport>,
     pub group: GroupId,
 }
@@ -265,7 +263,6 @@ impl RaftNetworkFactory<Types> for NetworkOfGroup {
     async fn new_client(&mut self, target: u64, _: &openraft::impls::EmptyNode) -> Network {
         Network {
             rivals: self.rivals.clone(),
-            patience: self.patience.clone(),
             ends: self.ends.clone(),
             transport: self.transport.clone(),
             group: self.group,
@@ -279,7 +276,6 @@ impl RaftNetworkFactory<Types> for NetworkOfGroup {
 pub struct Network {
     ends: Arc<LogEnds>,
     rivals: Arc<PreVoteTieBreak>,
-    patience: Arc<Patience>,
     transport: Arc<Transport>,
     group: GroupId,
     target: NodeId,
@@ -374,7 +370,7 @@ impl Follower for ConnectedFollower {
             let frame =
                 answered.await.unwrap_or_else(|_| Err(NetError::Lost("the connection has ended".into())));
             let body = frame.map_err(rpc_error)?.body;
-            codec::decode_append_answer(body, range).map_err(bad_answer)
+            codec::decode_append_result(body, range).map_err(bad_answer)
         })
     }
 }
@@ -386,7 +382,7 @@ impl RaftNetworkV2<Types> for Network {
         let body = codec::encode_append(&request);
         let timeout = append_timeout(body.len());
         let body = self.ask(Kind::RaftAppend, body, timeout).await?;
-        codec::decode_append_answer(body, AppendedRange::of(&request)).map_err(bad_answer)
+        codec::decode_append_result(body, AppendedRange::of(&request)).map_err(bad_answer)
     }
 
     fn stream_append<'s, S>(
@@ -417,14 +413,17 @@ impl RaftNetworkV2<Types> for Network {
     }
 
     async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Rpc<VoteResponse<Types>> {
-        if request.leadership_transfer_from.is_none() {
-            self.patience.note_vote(request.vote.leader_id.term);
+        if let Some(patience) = self.rivals.patience().filter(|_| request.leadership_transfer_from.is_none())
+        {
+            patience.note_vote(request.vote.leader_id.term);
         }
         self.ask_vote(request, false).await
     }
 
     async fn pre_vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Rpc<VoteResponse<Types>> {
-        if !self.patience.may_campaign().await {
+        if let Some(patience) = self.rivals.patience()
+            && !patience.may_campaign().await
+        {
             // openraft ignores a refusal that has the lowest vote, and would log an error.
             return Ok(VoteResponse::new(Vote::new(0, 0), None, false));
         }

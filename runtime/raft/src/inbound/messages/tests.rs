@@ -68,7 +68,7 @@ impl Follower {
         let entries = (0..).zip(terms).map(entry).collect();
         let request = AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit };
         let reply = answer(&self.group, Kind::RaftAppend, codec::encode_append(&request), ACCEPTS_ALL).await;
-        let answer = codec::decode_append_answer(reply.unwrap(), codec::AppendedRange::of(&request));
+        let answer = codec::decode_append_result(reply.unwrap(), codec::AppendedRange::of(&request));
         assert!(matches!(answer, Ok(Ok(_))));
     }
 
