@@ -45,8 +45,8 @@ pub const FORMAT_WITH_SWAPS: u32 = dkc_cluster::versions::STATE_FORMAT_SWAPS;
 const FORMAT_SHOWN_MAX: usize = 20;
 const FIRST_WORDS: &str = "dkcd state";
 
-/// The count of commits that marks a group whose rows were lost. A release that does not know the mark finds
-/// that commits are missing, and refuses the directory.
+/// The count of commits that marks a group whose rows were lost. Releases up to 0.2.0 cannot open a directory
+/// with this mark, so it has format 10 until the group is rebuilt.
 pub(crate) const ROWS_LOST: u64 = u64::MAX;
 
 /// The catalog's record of one group.
@@ -91,6 +91,7 @@ impl Catalog {
     pub fn format_version(&self) -> u32 {
         let is_shared = self.groups.values().any(|entry| entry.rows.is_some());
         match (self.feature, is_shared) {
+            _ if self.groups.values().any(|entry| entry.commits == ROWS_LOST) => FORMAT_WITH_SWAPS,
             (Feature::Swaps, _) => FORMAT_WITH_SWAPS,
             (Feature::Standby, _) => FORMAT_WITH_STANDBY,
             (Feature::PagedStrings, _) => FORMAT_WITH_PAGED_STRINGS,
@@ -265,6 +266,16 @@ mod tests {
         let text = catalog.render();
         assert!(text.starts_with("dkcd state 4\n") && text.contains("\nrecache\n"), "{text}");
         assert_eq!(Catalog::parse(&text, Path::new("catalog")).unwrap(), catalog);
+    }
+
+    #[test]
+    fn lost_rows_prevent_a_rollback_until_the_group_is_replaced() {
+        let mut catalog = catalog();
+        for (commits, format) in [(ROWS_LOST, 10), (4, 2)] {
+            catalog.groups.get_mut(&GroupId(7)).unwrap().commits = commits;
+            assert_eq!(catalog.format_version(), format);
+            assert_eq!(Catalog::parse(&catalog.render(), Path::new("catalog")).unwrap(), catalog);
+        }
     }
 
     #[test]

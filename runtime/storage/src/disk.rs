@@ -247,11 +247,16 @@ impl Engine for Fjall {
 
 impl Fjall {
     /// Converts an error after which the process ends. Its cause may be a damaged table, on which the engine
-    /// would fail again, so the next start is asked to check all tables.
+    /// would fail again, so the next start is asked to check all tables. A failed background compaction only
+    /// shows as a poisoned engine.
     fn failed(&self, step: &'static str) -> impl FnOnce(fjall::Error) -> StorageError {
         move |source| {
-            repair::request_check(&self.directory);
-            StorageError::engine(step)(source)
+            let is_poisoned = matches!(source, fjall::Error::Poisoned);
+            let error = StorageError::engine(step)(source);
+            if is_poisoned || error.is_lost_data() {
+                repair::request_check(&self.directory);
+            }
+            error
         }
     }
 
