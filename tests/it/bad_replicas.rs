@@ -14,6 +14,7 @@ use dkc_cluster::ring::slot_of;
 
 use crate::applications::{LIMIT, slaves};
 use crate::here::Here;
+use crate::other_hosts::word_after;
 use crate::support::wait_for;
 
 /// Three servers with two tablets, and a slave that speaks Redis.
@@ -325,4 +326,22 @@ fn an_unreadable_replica_is_rebuilt_while_its_server_keeps_serving() {
     said.says("tablet 0 cannot be read on No.0, No.1, No.2").says("tablets_below_replicas: 1");
     assert_eq!(cluster.metric(0, "dkc_tablets_missing_replicas "), 1);
     assert_eq!(cluster.metric(0, "dkc_failures_tolerated "), 0);
+
+    // The servers remember the damage, and a recovery saves every other key.
+    let catalog = |number: usize| here.dir(&format!("c0-{number}")).join(STATE_DIR).join("catalog");
+    let is_marked = |number| std::fs::read_to_string(catalog(number)).unwrap().starts_with("dkcd state 10\n");
+    wait_for("the marks in the catalogs", LIMIT, || (0..3).all(is_marked).then_some(()));
+    here.ok("stop slave --id 0 --yes");
+    here.ok("stop cluster -n c0 --yes --confirm c0");
+    let plan = here.ok("recover -n c0 --dry-run");
+    assert!(
+        plan.contains("LOST: some values of tablet 0 (damaged)") && !plan.contains("all records"),
+        "{plan}"
+    );
+    here.ok(&format!("recover -n c0 --confirm {}", word_after(&plan, "to confirm: ")));
+    for (name, value) in [("first", first), ("second", second), ("third", third)] {
+        assert_eq!(cluster.ask(&format!("get {}", key(name, 0))), value);
+    }
+    assert_eq!(cluster.ask(&format!("exists {}", key("last", 0))), ":0");
+    assert_eq!(cluster.ask(&format!("incr {other}")), ":2");
 }

@@ -315,8 +315,11 @@ fn read_words(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<String> {
 const TABLETS_NAMED_MAX: usize = 8;
 
 fn tablets_words(parts: &[&SalvagePart]) -> String {
-    let named: Vec<String> =
-        parts.iter().take(TABLETS_NAMED_MAX).map(|part| format!("{} ({})", part.tablet, part.end)).collect();
+    let name = |part: &&SalvagePart| {
+        let state = if part.is_damaged() { "damaged".to_owned() } else { part.end.to_string() };
+        format!("{} ({state})", part.tablet)
+    };
+    let named: Vec<String> = parts.iter().take(TABLETS_NAMED_MAX).map(name).collect();
     let more = parts.len() - named.len();
     let rest = if more > 0 { format!(" and {more} more") } else { String::new() };
     format!("{} {}{rest}", plural_tablets(parts.len()), named.join(", "))
@@ -338,7 +341,14 @@ fn missing_words(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<String>
             ranges.join(", ")
         ));
     }
-    let doubtful: Vec<&SalvagePart> = salvage.parts.iter().filter(|part| !part.is_complete).collect();
+    let (damaged, doubtful): (Vec<&SalvagePart>, Vec<&SalvagePart>) =
+        salvage.parts.iter().filter(|part| !part.is_complete).partition(|part| part.is_damaged());
+    if !damaged.is_empty() {
+        words.push(format!(
+            "LOST: some values of {}: their keys will be missing, incomplete or out of date",
+            tablets_words(&damaged)
+        ));
+    }
     if let Some(oldest_ms) = doubtful.iter().map(|part| part.clock_ms).min() {
         words.push(format!(
             "MAY BE LOST: writes to {} acknowledged after about {}: they may have reached only the lost \

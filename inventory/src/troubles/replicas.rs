@@ -37,7 +37,9 @@ fn of_tablet(look: &DiagnosisContext<'_>, replicas: &TabletReplicas) -> Vec<Heal
         let what = format!("is NOT fully serving: tablet {tablet} cannot be read on {}", listed(&unreadable));
         let advice = match replicas.silent.first() {
             Some(number) => format!("start cluster -n {cluster} --no {number}"),
-            None => "no intact replica is left: restore a backup into a new cluster (help restore)".into(),
+            None => format!(
+                "no intact replica is left: restore a backup, or stop {cluster} and run recover -n {cluster}"
+            ),
         };
         return vec![HealthProblem::new(Severity::Outage, "", what).advise(advice)];
     }

@@ -15,7 +15,7 @@ use dkc_base::ids::{GroupId, NodeId, TabletId};
 use dkc_cluster::config::{NodeConfig, Role, ServerRole, layout};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::ring::{ALL_SLOTS, founding_slots};
-use dkc_cluster::salvage::{SalvagedServer, SlotRange};
+use dkc_cluster::salvage::{SalvagedReplica, SalvagedServer, SlotRange};
 use dkc_log::SharedLog;
 use dkc_node::config::ConfigError;
 use dkc_node::control;
@@ -113,7 +113,11 @@ impl Salvager {
 
     async fn page(&self, tablet: TabletId, slots: &[SlotRange], cursor: Option<&str>) -> ControlReply {
         match self.opened(tablet) {
-            Ok(open) => page_of_salvaged(&open, tablet, slots, cursor).await,
+            Ok(open) => {
+                let found = self.found.tablets.iter().find(|found| found.tablet == tablet);
+                let is_damaged = found.is_some_and(|found| found.replica == SalvagedReplica::damaged());
+                page_of_salvaged((&open, is_damaged), tablet, slots, cursor).await
+            }
             Err(why) => ControlReply::refusal(why),
         }
     }
@@ -158,15 +162,26 @@ fn read(
         let value_max_bytes = config.parameters.value_max_bytes as usize;
         let bounds = TabletBounds { value_max_bytes, slots: founding_slots(tablet, founding), node: NOBODY };
         let opened = store.tablet(tablet).map_err(DiskError::from)?;
-        let machine = Machine::open(tablet.group(), opened, bounds).map_err(SalvageError::from)?;
-        let has_state = |tablet| store.has_tablet(tablet);
-        let replayed = replay_tablet(&machine, tablet, log.group(tablet.group()), has_state);
-        // The other servers may have an intact replica, and this disk's other tablets are still needed.
-        if machine.is_stopped() {
-            tracing::error!(%tablet, "the replica cannot be read and is left out");
-            continue;
-        }
-        for found in replayed? {
+        let replay = || {
+            let machine = Machine::open(tablet.group(), opened.clone(), bounds.clone())?;
+            replay_tablet(&machine, tablet, log.group(tablet.group()), |tablet| store.has_tablet(tablet))
+        };
+        let replayed = opened.unreadable().is_none().then(replay);
+        // The replay itself may have found the damage.
+        let replayed = match replayed.filter(|_| opened.unreadable().is_none()) {
+            Some(replayed) => replayed?,
+            None => {
+                opened.accept_loss().map_err(DiskError::from)?;
+                // The other servers may have an intact replica, and this disk's other tablets are still needed.
+                let mut remains = replay().unwrap_or_else(|error| {
+                    tracing::error!(%tablet, %error, "the replica cannot be read and is left out");
+                    Vec::new()
+                });
+                remains.iter_mut().for_each(|found| found.tablet.replica = SalvagedReplica::damaged());
+                remains
+            }
+        };
+        for found in replayed {
             cuts.insert(found.tablet.tablet, found.cut);
             tablets.push(found.tablet);
         }

@@ -111,6 +111,10 @@ impl View for Fjall {
     fn scan_entries(&self, from: &[u8], to: &[u8], visit: VisitEntry<'_>) -> Result<(), StorageError> {
         entries::scan(&self.rows, bounds(from, to), visit).map_err(StorageError::engine("read a row"))
     }
+
+    fn first_key(&self, from: &[u8], to: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        first_key(self.rows.range::<&[u8], _>(bounds(from, to))).map_err(self.failed("read a key"))
+    }
 }
 
 /// A snapshot of the engine, registered so that compactions keep the rows that it reads.
@@ -134,6 +138,15 @@ impl View for EngineSnapshot {
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
         visit_all(self.snapshot.range::<&[u8], _>(&self.rows, bounds(from, to)), visit)
     }
+
+    fn first_key(&self, from: &[u8], to: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        let rows = self.snapshot.range::<&[u8], _>(&self.rows, bounds(from, to));
+        first_key(rows).map_err(StorageError::engine("read a key"))
+    }
+}
+
+fn first_key(mut rows: fjall::Iter) -> fjall::Result<Option<Vec<u8>>> {
+    rows.next().map(|row| Ok(row.key()?.to_vec())).transpose()
 }
 
 /// Looks up a key. A key that is too long to be stored is reported as absent, because the engine would panic
@@ -186,11 +199,6 @@ impl Engine for Fjall {
         let _changing = self.changing.clone();
         let forgotten = self.rows.tree.drop_range::<&[u8], _>(from..to);
         forgotten.map_err(|source| self.failed("forget rows")(source.into()))
-    }
-
-    fn first_key(&self, from: &[u8], to: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let key = self.rows.range::<&[u8], _>(bounds(from, to)).next().map(fjall::Guard::key).transpose();
-        Ok(key.map_err(self.failed("read a key"))?.map(|key| key.to_vec()))
     }
 
     fn write_catalog(&self, text: &str) -> Result<(), StorageError> {

@@ -27,6 +27,12 @@ pub trait View: Send + Sync {
     fn scan_entries(&self, from: &[u8], to: &[u8], visit: VisitEntry<'_>) -> Result<(), StorageError> {
         self.scan(from, to, &mut |key, value| visit(key, Some(value)))
     }
+
+    /// Returns the first key in `from..to` without reading its value, if the engine can. A caller uses it to
+    /// step over a value that cannot be read.
+    fn first_key(&self, _from: &[u8], _to: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        Ok(None)
+    }
 }
 
 /// A shared handle to an ordered key-value store that is written only by ingestion.
@@ -43,12 +49,6 @@ pub trait Engine: View {
     /// Returns whether a read could currently block, because the engine may be syncing its list of files.
     fn may_block(&self) -> bool {
         false
-    }
-
-    /// Returns the first key in `from..to` without reading its value, if the engine can. A caller uses it to
-    /// step over a value that cannot be read.
-    fn first_key(&self, _from: &[u8], _to: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        Ok(None)
     }
 
     /// Returns the free bytes on the disk.

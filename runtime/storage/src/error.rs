@@ -45,8 +45,11 @@ pub enum StorageError {
 /// is invalid, or the disk cannot read the sector. A lack of memory or descriptors is no such reason.
 pub(crate) fn is_lost_data(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
-    matches!(error.kind(), InvalidData | NotFound | UnexpectedEof)
-        || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
+    matches!(error.kind(), InvalidData | NotFound | UnexpectedEof) || is_device_failure(error)
+}
+
+fn is_device_failure(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
 impl StorageError {
@@ -81,6 +84,12 @@ impl StorageError {
             StorageError::Engine { .. } => self.is_damage(),
             _ => false,
         }
+    }
+
+    /// Returns whether the disk has failed to deliver data, which may still be intact.
+    pub(crate) fn is_device_failure(&self) -> bool {
+        use fjall::Error::{Io, Storage};
+        matches!(self, StorageError::Engine { source: Io(error) | Storage(lsm_tree::Error::Io(error)), .. } if is_device_failure(error))
     }
 
     /// Returns whether the disk is full and the operation can be retried once there is space.

@@ -17,6 +17,8 @@ use dkc_cluster::ring::SlotId;
 use dkc_tablet::slot_in;
 use parking_lot::Mutex;
 
+use crate::StorageError;
+
 /// The length of the incarnation number in front of every row.
 pub const PREFIX_BYTES: usize = 8;
 
@@ -40,6 +42,26 @@ impl Part {
     }
 }
 
+/// The reason why a state cannot be read.
+#[derive(Debug, Clone)]
+pub(crate) struct Loss {
+    pub why: String,
+    /// False if the disk has only failed to read, which may pass.
+    pub is_permanent: bool,
+    /// Whether the remaining rows are read anyway, as if the lost ones had never been written.
+    pub is_accepted: bool,
+}
+
+impl Loss {
+    pub fn permanent(why: &str) -> Loss {
+        Loss { why: why.into(), is_permanent: true, is_accepted: false }
+    }
+
+    pub fn of(error: &StorageError) -> Loss {
+        Loss { is_permanent: !error.is_device_failure(), ..Loss::permanent(&error.to_string()) }
+    }
+}
+
 /// The incarnations in use.
 #[derive(Default)]
 pub struct Incarnations {
@@ -54,8 +76,8 @@ struct Inner {
     kept: BTreeMap<u64, Vec<Part>>,
     /// Inclusive ranges of released incarnations whose space is not freed yet.
     ended: Vec<(u64, u64)>,
-    /// The reason why each state that has lost rows cannot be read, by its own incarnation.
-    unreadable: BTreeMap<u64, String>,
+    /// The states that have lost rows, by their own incarnations.
+    unreadable: BTreeMap<u64, Loss>,
 }
 
 impl Incarnations {
@@ -89,11 +111,11 @@ impl Incarnations {
     }
 
     /// Records that the state whose own incarnation is `number` has lost rows. The first reason is kept.
-    pub(crate) fn mark_unreadable(&self, number: u64, why: &str) {
+    pub(crate) fn mark_unreadable(&self, number: u64, loss: Loss) {
         let mut inner = self.inner.lock();
         if inner.kept.contains_key(&number) && !inner.unreadable.contains_key(&number) {
-            tracing::error!(incarnation = number, why, "a replica cannot be read; see dkc status");
-            inner.unreadable.insert(number, why.into());
+            tracing::error!(incarnation = number, why = loss.why, "a replica cannot be read; see dkc status");
+            inner.unreadable.insert(number, loss);
             self.has_unreadable.store(true, Ordering::Release);
         }
     }
@@ -153,12 +175,19 @@ impl Incarnation {
     }
 
     /// See [`Incarnations::mark_unreadable`].
-    pub(crate) fn mark_unreadable(&self, why: &str) {
-        self.all.mark_unreadable(self.number, why);
+    pub(crate) fn mark_unreadable(&self, loss: Loss) {
+        self.all.mark_unreadable(self.number, loss);
+    }
+
+    /// See [`Loss::is_accepted`]. Does nothing unless the state has lost rows.
+    pub(crate) fn accept_loss(&self) {
+        if let Some(loss) = self.all.inner.lock().unreadable.get_mut(&self.number) {
+            loss.is_accepted = true;
+        }
     }
 
     /// Returns why the state with this incarnation as its own cannot be read, if it has lost rows.
-    pub(crate) fn unreadable(&self) -> Option<String> {
+    pub(crate) fn loss(&self) -> Option<Loss> {
         self.all.has_unreadable().then(|| self.all.inner.lock().unreadable.get(&self.number).cloned())?
     }
 

@@ -363,7 +363,9 @@ fn open_stores(
         }
         let (found, counted) = (store.commits(), catalog.groups.get(&group).map_or(0, |entry| entry.commits));
         if counted == ROWS_LOST {
-            store.home()?.mark_unreadable("values or blocks were missing from its files");
+            store
+                .home()?
+                .mark_unreadable(incarnation::Loss::permanent("its files are damaged or incomplete"));
         } else if found < counted {
             let why = format!("group {group} has {found} commits, but {counted} were on disk before");
             return Err(shared.damaged(why));

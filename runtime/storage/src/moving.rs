@@ -11,6 +11,7 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 
 use crate::engine::{IngestedRow, Ingestion};
+use crate::incarnation::Loss;
 use crate::incarnation::PREFIX_BYTES;
 use crate::ingest::IngestionGuard;
 use crate::{Shared, Storage, StorageError};
@@ -104,7 +105,7 @@ impl Shared {
         let key = if error.is_lost_data() { self.engine.first_key(from, &END)? } else { None };
         let Some(key) = key else { return Err(error) };
         let owners: Vec<_> = self.catalog.lock().owners_of(&key).collect();
-        owners.iter().for_each(|(_, number)| self.incarnations.mark_unreadable(*number, &error.to_string()));
+        owners.iter().for_each(|(_, number)| self.incarnations.mark_unreadable(*number, Loss::of(&error)));
         Ok(key)
     }
 }

@@ -5,11 +5,12 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dkc_cluster::ring::SlotId;
 use dkc_tablet::rows::{KIND_EXPIRY, KIND_GARBAGE};
 
 use crate::engine::{IngestedRow, View, VisitEntry};
-use crate::incarnation::{Incarnation, PREFIX_BYTES, Part};
+use crate::incarnation::{Incarnation, Loss, PREFIX_BYTES, Part};
 use crate::position::Position;
 use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, encode_applied};
 use crate::{StorageError, incarnation};
@@ -80,20 +81,38 @@ impl RowLocation {
     /// Fails if this state has lost rows. Its other rows must not be used either, because an absent row could
     /// not be told from a lost one.
     pub fn check_readable(&self) -> Result<(), StorageError> {
-        self.own.unreadable().map_or(Ok(()), |why| Err(StorageError::Unreadable(why)))
+        let loss = self.own.loss().filter(|loss| !loss.is_accepted);
+        loss.map_or(Ok(()), |loss| Err(StorageError::Unreadable(loss.why)))
     }
 
-    pub fn mark_unreadable(&self, why: &str) {
-        self.own.mark_unreadable(why);
+    pub(crate) fn loss(&self) -> Option<Loss> {
+        self.own.loss()
+    }
+
+    pub(crate) fn mark_unreadable(&self, loss: Loss) {
+        self.own.mark_unreadable(loss);
+    }
+
+    pub(crate) fn accept_loss(&self) {
+        self.own.accept_loss();
+    }
+
+    fn has_accepted_loss(&self) -> bool {
+        self.own.loss().is_some_and(|loss| loss.is_accepted)
     }
 
     /// Handles an error of a read from the engine. If data is lost, marks this state as unreadable.
-    pub fn read_failed(&self, error: StorageError) -> StorageError {
+    fn read_failed(&self, error: StorageError) -> StorageError {
         if !error.is_lost_data() {
             return error;
         }
-        self.mark_unreadable(&error.to_string());
+        self.mark_unreadable(Loss::of(&error));
         StorageError::Unreadable(error.to_string())
+    }
+
+    /// Handles an error of a lookup in the engine. After an accepted loss, a lost row is absent.
+    pub(crate) fn lookup_failed(&self, error: StorageError) -> Result<Option<Bytes>, StorageError> {
+        if error.is_lost_data() && self.has_accepted_loss() { Ok(None) } else { Err(self.read_failed(error)) }
     }
 
     pub fn forget(&self) {
@@ -137,15 +156,39 @@ impl RowLocation {
             let (first, end) = ([stretch.from], [stretch.to]);
             let (from, to) = (from.max(&first), to.min(&end));
             if goes_on && from < to {
-                engine
-                    .scan_entries(&stretch.key(from), &stretch.key(to), &mut |key, value| {
-                        goes_on = visit(&key[PREFIX_BYTES..], value);
-                        goes_on
-                    })
-                    .map_err(|error| self.read_failed(error))?;
+                let (from, to) = (stretch.key(from), stretch.key(to));
+                let visit: VisitEntry<'_> = &mut |key, value| {
+                    goes_on = visit(&key[PREFIX_BYTES..], value);
+                    goes_on
+                };
+                let scanned = if self.has_accepted_loss() {
+                    scan_remains(engine, from, &to, visit)
+                } else {
+                    engine.scan_entries(&from, &to, visit)
+                };
+                scanned.map_err(|error| self.read_failed(error))?;
             }
         }
         Ok(())
+    }
+}
+
+/// Like [`View::scan_entries`], but steps over the values that cannot be read.
+fn scan_remains(
+    engine: &dyn View,
+    mut from: Vec<u8>,
+    to: &[u8],
+    visit: VisitEntry<'_>,
+) -> Result<(), StorageError> {
+    let after = |key: &[u8]| [key, &[0]].concat();
+    loop {
+        let scanned = engine.scan_entries(&from.clone(), to, &mut |key, value| {
+            from = after(key);
+            visit(key, value)
+        });
+        let Err(error) = scanned else { return Ok(()) };
+        let lost = if error.is_lost_data() { engine.first_key(&from, to)? } else { None };
+        from = after(&lost.ok_or(error)?);
     }
 }
 

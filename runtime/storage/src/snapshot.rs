@@ -109,7 +109,7 @@ impl Rows for TabletSnapshot {
         home.check_readable()?;
         match self.inner.layers.iter().find_map(|layer| layer.get(row)) {
             Some(value) => Ok(value.clone()),
-            None => self.inner.view.get(&home.key(row)).map_err(|error| home.read_failed(error)),
+            None => self.inner.view.get(&home.key(row)).or_else(|error| home.lookup_failed(error)),
         }
     }
 

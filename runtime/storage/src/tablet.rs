@@ -236,6 +236,29 @@ impl TabletStore {
         self.inner.shared.incarnations.has_unreadable().then(|| self.home().ok()?.check_readable().err())?
     }
 
+    /// Records in the catalog that the group has lost rows, so that a restart does not make it count as a copy
+    /// again. Does nothing if it has lost none, or if the disk has only failed to read them.
+    #[doc(hidden)]
+    pub fn record_loss(&self) -> Result<(), StorageError> {
+        let home = self.home()?;
+        if !home.loss().is_some_and(|loss| loss.is_permanent) {
+            return Ok(());
+        }
+        self.inner.shared.change_catalog(|catalog| {
+            let entry = catalog.groups.get_mut(&self.inner.group);
+            if let Some(entry) = entry.filter(|entry| entry.incarnation == home.number()) {
+                entry.commits = crate::catalog::ROWS_LOST;
+            }
+        })
+    }
+
+    /// Makes an unreadable group readable in this process, as if its lost rows had never been written. Its
+    /// state is then one that the group never had, so only a recovery may use it.
+    #[doc(hidden)]
+    pub fn accept_loss(&self) -> Result<(), StorageError> {
+        self.home().map(|home| home.accept_loss())
+    }
+
     /// Returns those of the group's rows of these kinds that can still be read on disk. They describe an
     /// unreadable replica, and must not be served.
     #[doc(hidden)]
@@ -374,7 +397,7 @@ impl TabletStore {
         // the row either, since it only writes rows that were in the memtable.
         let value = match self.inner.shared.engine.get(&key) {
             Ok(value) => value,
-            Err(error) => return Err(self.home()?.read_failed(error)),
+            Err(error) => return self.home()?.lookup_failed(error),
         };
         self.inner.cache.lock().looked_up(changes, row, &value);
         Ok(value)

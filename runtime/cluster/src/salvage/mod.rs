@@ -65,6 +65,15 @@ pub struct SalvagedReplica {
     pub voters: Vec<BTreeSet<NodeId>>,
 }
 
+impl SalvagedReplica {
+    /// Describes a replica that has lost rows. It has the earliest position and a voter that does not exist, so
+    /// the shell of every release reads it only as a last resort, and never reports it as complete.
+    #[doc(hidden)]
+    pub fn damaged() -> SalvagedReplica {
+        SalvagedReplica { end: LogPosition::default(), voters: vec![[NodeId(u64::MAX)].into()] }
+    }
+}
+
 /// A tablet's replica on a stopped server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvagedTablet {
@@ -119,6 +128,14 @@ pub struct SalvagePart {
     pub is_complete: bool,
 }
 
+impl SalvagePart {
+    /// Returns whether the replica has lost rows.
+    #[doc(hidden)]
+    pub fn is_damaged(&self) -> bool {
+        !self.is_complete && self.end == LogPosition::default()
+    }
+}
+
 /// The plan of a recovery: the replicas to read and the slots that are lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SalvagePlan {
@@ -133,8 +150,14 @@ pub struct SalvagePlan {
 
 /// Chooses the replicas that a recovery reads from the surviving servers.
 pub fn choose(servers: &[SalvagedServer]) -> SalvagePlan {
-    let trusted: BTreeSet<NodeId> =
-        servers.iter().filter(|server| !server.is_put_back).map(|server| server.node_id).collect();
+    // The servers that have everything that they acknowledged for a tablet, or for the meta group.
+    let trusted = |tablet: Option<TabletId>| -> BTreeSet<NodeId> {
+        let is_damaged =
+            |it: &SalvagedTablet| Some(it.tablet) == tablet && it.replica == SalvagedReplica::damaged();
+        let is_whole =
+            |server: &&SalvagedServer| !server.is_put_back && !server.tablets.iter().any(is_damaged);
+        servers.iter().filter(is_whole).map(|server| server.node_id).collect()
+    };
     let best = best_replicas(servers);
     let mut is_free = vec![true; SLOTS as usize];
     let mut parts = Vec::new();
@@ -143,6 +166,7 @@ pub fn choose(servers: &[SalvagedServer]) -> SalvagePlan {
     for (node, best) in best.values().rev() {
         let slots = take(&mut is_free, best.slots);
         if !slots.is_empty() {
+            let trusted = trusted(Some(best.tablet));
             parts.push(SalvagePart {
                 node: *node,
                 tablet: best.tablet,
@@ -158,6 +182,8 @@ pub fn choose(servers: &[SalvagedServer]) -> SalvagePlan {
     let lost = runs(SlotRange { first: SlotId(0), last: SlotId((SLOTS - 1) as u16) }, |slot| is_free[slot]);
     let meta = servers.iter().filter_map(|server| server.meta.as_ref()).max_by_key(|replica| replica.end);
     let groups = best.values().map(|(_, best)| &best.replica).chain(meta);
+    // A damaged replica still votes, and is rebuilt from an intact one.
+    let trusted = trusted(None);
     let has_majorities =
         groups.flat_map(|replica| &replica.voters).all(|voters| is_majority(voters, &trusted));
     SalvagePlan { parts, has_quorum: lost.is_empty() && meta.is_some() && has_majorities, lost }

@@ -65,6 +65,21 @@ fn the_log_that_ends_last_is_chosen_by_its_term_before_its_length() {
 }
 
 #[test]
+fn a_damaged_replica_is_the_last_resort_and_vouches_for_no_other() {
+    let voters: &[u64] = &[1, 2, 3];
+    let damaged = |id| server(id, voters, vec![tablet(0, ALL, SalvagedReplica::damaged())]);
+    let intact = |id| server(id, voters, vec![tablet(0, ALL, replica(1, 2, &[voters]))]);
+    let check = |servers: &[SalvagedServer], want: (u64, bool, bool, bool)| {
+        let plan = choose(servers);
+        let part = &plan.parts[0];
+        assert_eq!((part.node.0, part.is_damaged(), part.is_complete, plan.has_quorum), want);
+    };
+    check(&[damaged(1), damaged(2), damaged(3)], (1, true, false, false));
+    check(&[damaged(1), intact(2)], (2, false, false, true));
+    check(&[damaged(1), intact(2), intact(3)], (2, false, true, true));
+}
+
+#[test]
 fn a_tablet_is_complete_only_if_no_majority_could_do_without_the_survivors() {
     let check = |voters: &[&[u64]], survivors: &[u64], is_complete: bool, has_quorum: bool| {
         let servers: Vec<_> = survivors

@@ -301,6 +301,11 @@ impl Machine {
         self.store.unreadable().filter(|_| self.group != GroupId::META)
     }
 
+    /// See [`TabletStore::record_loss`].
+    pub(crate) fn record_loss(&self) -> Result<(), StorageError> {
+        self.store.record_loss()
+    }
+
     pub(crate) fn stop(&self) -> Option<Stop> {
         match self.unreadable() {
             Some(why) => {

@@ -44,6 +44,10 @@ impl Group {
     #[doc(hidden)]
     pub async fn rebuild_if_unreadable(&self) -> Option<Result<(), RepairError>> {
         self.machine.unreadable()?;
+        let machine = self.machine.clone();
+        if let Err(error) = off_runtime(move || machine.record_loss()).await {
+            return Some(Err(error));
+        }
         let (views, voters, difference) = (self.exchange_views().await, self.voters(), self.difference());
         let is_trusted = |node: &NodeId| difference.as_ref().is_none_or(|it| it.majority().contains(node));
         let running = views.iter().filter(|(_, view)| !view.is_stopped).map(|(node, _)| *node);

@@ -258,6 +258,8 @@ pub(super) enum ExportSource<'a> {
     Now(&'a Router),
     /// One tablet of a backup's consistent snapshot, or of a salvaged server.
     Cut(&'a FrozenTabletReader),
+    /// A salvaged tablet that has lost rows.
+    Remains(&'a FrozenTabletReader),
     /// A single-tablet snapshot on this or another server.
     Snapshot(&'a Snapshots, SnapshotId),
 }
@@ -278,6 +280,11 @@ impl ExportSource<'_> {
             ExportSource::Cut(cut) => {
                 cut.read(&read).map_err(|error| DataRequestError::Bad(error.to_string()))
             }
+            // A key may break any assumption of the tablet if some of its rows are missing.
+            ExportSource::Remains(cut) => match dkc_platform::contain::catch(|| cut.read(&read)) {
+                Ok(reply) => reply.map_err(|error| DataRequestError::Bad(error.to_string())),
+                Err(failure) => Err(DataRequestError::Bad(failure)),
+            },
             ExportSource::Snapshot(snapshots, id) => snapshots.read(*id, read).await.ok_or_else(|| {
                 DataRequestError::Route(RouteError::Unreachable {
                     after_ms: 0,
@@ -285,6 +292,19 @@ impl ExportSource<'_> {
                 })
             }),
         }
+    }
+
+    /// In a tablet that has lost rows, leaves out a key, or the rest of a collection, that cannot be read.
+    pub fn unless_lost(
+        &self,
+        key: &Key,
+        found: Result<KeyReadResult, DataRequestError>,
+    ) -> Result<KeyReadResult, DataRequestError> {
+        if matches!((self, &found), (ExportSource::Remains(_), Err(_) | Ok(KeyReadResult::Changed))) {
+            tracing::warn!(key = shown(&key.bytes), "a damaged key is left out, wholly or in part");
+            return Ok(KeyReadResult::Nothing);
+        }
+        found
     }
 
     /// Reads these keys in order and skips missing ones. Stops early, with a `ReadStop`, when the page is
@@ -298,7 +318,7 @@ impl ExportSource<'_> {
         let key_of = |bytes| Key { namespace: namespace.clone(), bytes };
         let reads = keys.into_iter().map(|bytes| {
             let key = key_of(bytes);
-            async move { self.record(&key).await.map(|found| (key, found)) }
+            async move { self.unless_lost(&key, self.record(&key).await).map(|found| (key, found)) }
         });
         let mut found = stream::iter(reads).buffered(READ_AT_ONCE);
         let (mut records, mut bytes, mut last) = (Vec::new(), 0, None);

@@ -39,7 +39,7 @@ impl ServerControl {
 
     pub async fn cut_page(&self, id: u64, tablet: TabletId, cursor: Option<&str>) -> ControlReply {
         match self.server.cuts().open(id, tablet) {
-            Ok(open) => page_reply(page_of(&open, tablet, cursor).await),
+            Ok(open) => page_reply(page_of((&open, false), tablet, cursor).await),
             Err(error) => not_opened(error),
         }
     }
@@ -76,8 +76,9 @@ fn page_reply(page: Result<SnapshotPage, DataRequestError>) -> ControlReply {
 }
 
 /// Reads a page of a stopped server's tablet for a recovery. Only records in `slots` are returned.
+/// The flag says whether the replica has lost rows.
 pub async fn page_of_salvaged(
-    open: &FrozenTabletReader,
+    open: (&FrozenTabletReader, bool),
     tablet: TabletId,
     slots: &[SlotRange],
     cursor: Option<&str>,
@@ -97,14 +98,15 @@ pub async fn page_of_salvaged(
 }
 
 async fn page_of(
-    open: &FrozenTabletReader,
+    (open, is_damaged): (&FrozenTabletReader, bool),
     tablet: TabletId,
     cursor: Option<&str>,
 ) -> Result<SnapshotPage, DataRequestError> {
     let namespaces = open.namespaces();
     let (index, place) = parse_cursor(cursor, tablet)?;
     let Some(namespace) = namespaces.get(index) else { return Ok(SnapshotPage::default()) };
-    let (records, next) = page(&ExportSource::Cut(open), namespace, tablet, place).await?;
+    let source = if is_damaged { ExportSource::Remains(open) } else { ExportSource::Cut(open) };
+    let (records, next) = page(&source, namespace, tablet, place).await?;
     let next = match next {
         Some(place) => Some(format!("{index}/{}", place.text())),
         None => (index + 1 < namespaces.len()).then(|| format!("{}/{}", index + 1, begin(tablet).text())),
@@ -131,7 +133,7 @@ async fn page(
 ) -> Result<(Vec<dkc_cluster::control::ExportedRecord>, Option<ExportPosition>), DataRequestError> {
     if let Some(within) = within {
         let key = Key { namespace: namespace.clone(), bytes: within.key.clone().into() };
-        return page_of_part(Vec::new(), keys.part(&key, Some(&within)).await?, at);
+        return page_of_part(Vec::new(), keys.unless_lost(&key, keys.part(&key, Some(&within)).await)?, at);
     }
     for _ in 0..SCANS_MAX {
         let after = std::mem::take(&mut at.after).into();

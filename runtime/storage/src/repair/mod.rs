@@ -83,7 +83,8 @@ pub fn check(directory: &Path, catalog: &mut Catalog) -> Result<(), StorageError
         return sync(directory);
     }
     let request = directory.join(CHECK_REQUEST_FILE);
-    let reads_all = request.exists();
+    let is_requested = request.exists();
+    let reads_all = is_requested || catalog.groups.values().any(|entry| entry.commits == ROWS_LOST);
     if let Some(tree) = tree {
         sync(&tree)?;
         #[cfg(test)]
@@ -92,7 +93,7 @@ pub fn check(directory: &Path, catalog: &mut Catalog) -> Result<(), StorageError
         }
         TreeCheck::new(directory, &tree)?.run(catalog, reads_all)?;
     }
-    if reads_all { fs::remove_file(&request).map_err(StorageError::io("remove", request)) } else { Ok(()) }
+    if is_requested { fs::remove_file(&request).map_err(StorageError::io("remove", request)) } else { Ok(()) }
 }
 
 fn sync(directory: &Path) -> Result<(), StorageError> {

@@ -223,6 +223,33 @@ fn a_damaged_value_stops_only_its_tablet() {
     store.check(0, 3, LARGE);
 }
 
+#[test]
+fn a_recorded_loss_survives_a_restart_and_a_recovery_reads_the_other_rows() {
+    let mut store = Store::new();
+    store.install(1, 1, LARGE);
+    flip(&store.blob_file(0), 10 * LARGE as u64);
+    store.reopen();
+    let lost = (0..ROWS).find(|number| store.tablet(1).get(&row(*number)).is_err()).unwrap();
+    store.tablet(1).record_loss().unwrap();
+    store.reopen();
+    let tablet = store.tablet(1);
+    assert!(tablet.unreadable().is_some());
+
+    tablet.accept_loss().unwrap();
+    let snapshot = tablet.snapshot().unwrap();
+    let want: Vec<_> = (0..ROWS).filter(|it| *it != lost).map(|it| (row(it), value(1, it, LARGE))).collect();
+    for rows in [&tablet as &dyn Rows<Error = StorageError>, &snapshot] {
+        assert_eq!(rows.get(&row(lost)).unwrap(), None);
+        let mut found = Vec::new();
+        let mut visit = |row: &[u8], value: &[u8]| {
+            found.push((Bytes::copy_from_slice(row), Bytes::copy_from_slice(value)));
+            true
+        };
+        rows.scan(&row(0), &mut visit).unwrap();
+        assert!(found == want);
+    }
+}
+
 #[tokio::test]
 async fn moving_values_steps_over_a_damaged_one_and_reports_it() {
     let store = Store::new();
