@@ -296,6 +296,8 @@ fn an_unreadable_replica_is_rebuilt_while_its_server_keeps_serving() {
         said.tablets[0].leader != Some(said.node_id)
     };
     let follower = (0..3).find(is_follower).unwrap();
+    // This check brings the value into every server's cache.
+    here.ok("check cluster -n c0 --data");
     cluster.damage(follower, &first);
     assert!(here.exits("check cluster -n c0 --data", 1).contains("not fully compared: 1"));
     cluster.wait_for_rebuilds(follower, 1);

@@ -29,7 +29,7 @@ use crate::database::{
     CompactionRules, ENGINE_DIRECTORY, ROWS_KEYSPACE, empties_files, keep_priority, open_database,
     read_catalog, rows_keyspace, write_catalog,
 };
-use crate::engine::{Engine, EntryCounts, IngestedRow, Ingestion, Sizes, View, Visit, VisitEntry};
+use crate::engine::{Engine, EntryCounts, IngestedRow, Ingestion, Sizes, Verifier, View, Visit, VisitEntry};
 use crate::incarnation::Incarnations;
 use crate::merging::{SnapshotRegistry, VALUES_DIRECTORY};
 use crate::{Catalog, StorageError, StorageOptions, entries, format_migration, merging, repair};
@@ -137,6 +137,10 @@ impl View for EngineSnapshot {
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
         visit_all(self.snapshot.range::<&[u8], _>(&self.rows, bounds(from, to)), visit)
+    }
+
+    fn verify(&self, from: &[u8], to: &[u8], verifier: &mut dyn Verifier) -> Result<(), StorageError> {
+        repair::verify(&self.rows, from, to, verifier).map_err(StorageError::engine("verify a row"))
     }
 
     fn first_key(&self, from: &[u8], to: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {

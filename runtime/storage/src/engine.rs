@@ -16,6 +16,14 @@ pub type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> bool;
 /// continue.
 pub type VisitEntry<'v> = &'v mut dyn FnMut(&[u8], Option<&[u8]>) -> bool;
 
+/// Steers [`View::verify`].
+pub trait Verifier {
+    /// Returns whether the value of this key must be intact.
+    fn needs(&self, key: &[u8]) -> bool;
+    /// Receives the size of each entry that was read. Returns whether to continue.
+    fn has_read(&mut self, bytes: usize) -> bool;
+}
+
 /// Read access to either the newest rows of an engine or a snapshot of them.
 pub trait View: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
@@ -26,6 +34,11 @@ pub trait View: Send + Sync {
     /// can show them. A row that is ingested during the scan may have its old or its new value.
     fn scan_entries(&self, from: &[u8], to: &[u8], visit: VisitEntry<'_>) -> Result<(), StorageError> {
         self.scan(from, to, &mut |key, value| visit(key, Some(value)))
+    }
+
+    /// Reads the newest rows in `from..to` from the files, past any cache, and fails if they are damaged.
+    fn verify(&self, _from: &[u8], _to: &[u8], _verifier: &mut dyn Verifier) -> Result<(), StorageError> {
+        Ok(())
     }
 
     /// Returns the first key in `from..to` without reading its value, if the engine can. A caller uses it to

@@ -86,6 +86,21 @@ impl StorageError {
         }
     }
 
+    /// Describes lost data for an operator. The engine's own messages show its internal types.
+    pub(crate) fn loss_words(&self) -> String {
+        use fjall::Error::{Io, Storage};
+        match self {
+            StorageError::Engine { source: Io(error) | Storage(lsm_tree::Error::Io(error)), .. } => {
+                match error.kind() {
+                    io::ErrorKind::NotFound => "a file is missing".into(),
+                    io::ErrorKind::UnexpectedEof => "a file is too short".into(),
+                    _ => error.to_string(),
+                }
+            }
+            _ => "a file is damaged".into(),
+        }
+    }
+
     /// Returns whether the disk has failed to deliver data, which may still be intact.
     pub(crate) fn is_device_failure(&self) -> bool {
         use fjall::Error::{Io, Storage};

@@ -33,7 +33,7 @@ pub enum Part {
 }
 
 impl Part {
-    fn holds(&self, row: &[u8]) -> bool {
+    pub(crate) fn holds(&self, row: &[u8]) -> bool {
         match (self, slot_in(row)) {
             (Part::Whole, _) | (Part::Own, None) => true,
             (Part::Slots(slots), Some(slot)) => slots.contains(&slot),
@@ -58,7 +58,7 @@ impl Loss {
     }
 
     pub fn of(error: &StorageError) -> Loss {
-        Loss { is_permanent: !error.is_device_failure(), ..Loss::permanent(&error.to_string()) }
+        Loss { is_permanent: !error.is_device_failure(), ..Loss::permanent(&error.loss_words()) }
     }
 }
 

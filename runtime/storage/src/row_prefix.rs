@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dkc_cluster::ring::SlotId;
 use dkc_tablet::rows::{KIND_EXPIRY, KIND_GARBAGE};
 
-use crate::engine::{IngestedRow, View, VisitEntry};
+use crate::engine::{IngestedRow, Verifier, View, VisitEntry};
 use crate::incarnation::{Incarnation, Loss, PREFIX_BYTES, Part};
 use crate::position::Position;
 use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, encode_applied};
@@ -106,8 +106,9 @@ impl RowLocation {
         if !error.is_lost_data() {
             return error;
         }
+        tracing::error!(%error, "stored data is lost");
         self.mark_unreadable(Loss::of(&error));
-        StorageError::Unreadable(error.to_string())
+        StorageError::Unreadable(error.loss_words())
     }
 
     /// Handles an error of a lookup in the engine. After an accepted loss, a lost row is absent.
@@ -140,6 +141,20 @@ impl RowLocation {
         ]
     }
 
+    /// See [`crate::TabletSnapshot::verify`].
+    pub(crate) fn verify(
+        &self,
+        engine: &dyn View,
+        has_read: &mut dyn FnMut(usize) -> bool,
+    ) -> Result<(), StorageError> {
+        let mut verifier = OwnRowsVerifier { slots: self.slots.part(), has_read };
+        for stretch in self.stretches() {
+            let (from, to) = (stretch.key(&[stretch.from]), stretch.key(&[stretch.to]));
+            engine.verify(&from, &to, &mut verifier).map_err(|error| self.read_failed(error))?;
+        }
+        Ok(())
+    }
+
     /// Visits the engine's entries for the rows `from..to`, in order, without the store's own rows.
     pub fn scan(
         &self,
@@ -170,6 +185,22 @@ impl RowLocation {
             }
         }
         Ok(())
+    }
+}
+
+/// Leaves out the values of the slots that a split has given to another tablet.
+struct OwnRowsVerifier<'v> {
+    slots: &'v Part,
+    has_read: &'v mut dyn FnMut(usize) -> bool,
+}
+
+impl Verifier for OwnRowsVerifier<'_> {
+    fn needs(&self, key: &[u8]) -> bool {
+        Part::Own.holds(&key[PREFIX_BYTES..]) || self.slots.holds(&key[PREFIX_BYTES..])
+    }
+
+    fn has_read(&mut self, bytes: usize) -> bool {
+        (self.has_read)(bytes)
     }
 }
 

@@ -60,6 +60,13 @@ impl TabletSnapshot {
         self.inner.position.membership.clone()
     }
 
+    /// Reads the group's rows from the files, past the engine's cache, and marks the group as unreadable if
+    /// they are damaged. `has_read` receives the size of each row, and returns whether to continue.
+    #[doc(hidden)]
+    pub fn verify(&self, has_read: &mut dyn FnMut(usize) -> bool) -> Result<(), StorageError> {
+        self.inner.home.verify(&*self.inner.view, has_read)
+    }
+
     /// Returns the rows after `after`, or from the start if it is `None`. The chunk ends with the row that
     /// brings its size to `bytes_max`.
     ///

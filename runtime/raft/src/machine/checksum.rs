@@ -101,8 +101,22 @@ struct PacedRows {
 }
 
 impl PacedRows {
+    /// Counts a row towards the rate limit, and returns whether the checksum is still needed.
+    fn has_read(&self, row_bytes: usize) -> bool {
+        let bytes = self.bytes.get() + row_bytes + ROW_COST_BYTES;
+        self.bytes.set(bytes % STEP_BYTES);
+        if bytes >= STEP_BYTES {
+            std::thread::sleep(self.pause * (bytes / STEP_BYTES) as u32);
+        }
+        self.result.strong_count() > 0
+    }
+
     fn hash(self, slots: Option<RangeInclusive<SlotId>>) {
-        let hashed = dkc_platform::contain::catch(|| rows::state_hash(&OwnRows::new(&self, slots)));
+        let hashed = dkc_platform::contain::catch(|| {
+            // The hash alone would miss damage to the files of the rows that are cached.
+            self.snapshot.verify(&mut |bytes| self.has_read(bytes))?;
+            rows::state_hash(&OwnRows::new(&self, slots))
+        });
         let progress = match hashed.and_then(|hashed| hashed.map_err(|error| error.to_string())) {
             Ok(checksum) => ChecksumProgress::Done(checksum),
             Err(error) => {
@@ -134,12 +148,7 @@ impl Rows for PacedRows {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
         self.snapshot.scan_range(from, to, &mut |row, value| {
-            let bytes = self.bytes.get() + row.len() + value.len() + ROW_COST_BYTES;
-            self.bytes.set(bytes % STEP_BYTES);
-            if bytes >= STEP_BYTES {
-                std::thread::sleep(self.pause * (bytes / STEP_BYTES) as u32);
-            }
-            self.result.strong_count() > 0 && visit(row, value)
+            self.has_read(row.len() + value.len()) && visit(row, value)
         })
     }
 }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use bytes::Buf;
 use lsm_tree::CompressionType;
 use lsm_tree::table::{Block, DataBlock};
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::StorageError;
 use crate::error::is_lost_data;
@@ -85,11 +86,24 @@ impl ValuePointer {
             Err(error) if is_lost_data(&error) => return Ok(false),
             read => read.map_err(StorageError::io("read", path))?,
         }
+        Ok(self.describes(key, &record))
+    }
+
+    /// Like [`Self::leads_to`], but also reads the value from this blob file and verifies its checksum.
+    pub fn is_intact(&self, key: &[u8], file: &File) -> io::Result<bool> {
+        let mut record = vec![0; HEADER_BYTES + key.len() + self.counts.stored_bytes as usize];
+        file.read_exact_at(&mut record, self.offset)?;
+        let checksum = (&record[VALUE_MAGIC.len()..]).get_u128_le();
+        Ok(self.describes(key, &record) && xxh3_128(&record[HEADER_BYTES..]) == checksum)
+    }
+
+    /// `record` must have at least a header and a key.
+    fn describes(&self, key: &[u8], record: &[u8]) -> bool {
         let mut sizes = &record[HEADER_BYTES - 10..];
         let found = (usize::from(sizes.get_u16_le()), sizes.get_u32_le().into(), sizes.get_u32_le().into());
-        Ok(record.starts_with(VALUE_MAGIC)
+        record.starts_with(VALUE_MAGIC)
             && found == (key.len(), self.counts.bytes, self.counts.stored_bytes)
-            && record[HEADER_BYTES..] == *key)
+            && record[HEADER_BYTES..].starts_with(key)
     }
 }
 

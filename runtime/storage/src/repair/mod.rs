@@ -20,6 +20,7 @@ mod manifest;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
@@ -33,6 +34,7 @@ use lsm_tree::{KeyRange, Table};
 use self::blob_files::ValueCounts;
 use self::manifest::{CURRENT_FILE, Manifest};
 use self::tables::{Links, Tables};
+pub use self::verify::verify;
 use crate::StorageError;
 use crate::catalog::{Catalog, CatalogEntry, ROWS_LOST};
 use crate::database::{ENGINE_DIRECTORY, KEYSPACES_DIRECTORY, write_catalog};

@@ -224,6 +224,28 @@ fn a_damaged_value_stops_only_its_tablet() {
 }
 
 #[test]
+fn a_verification_finds_damage_that_the_cache_hides() {
+    let verify = |store: &Store, tablet| store.tablet(tablet).snapshot().unwrap().verify(&mut |_| true);
+    let damages: [fn(&Store); 4] = [
+        |store| flip(&store.blob_file(0), 10 * LARGE as u64),
+        |store| fs::remove_file(store.blob_file(1)).unwrap(),
+        |store| File::options().write(true).open(store.blob_file(0)).unwrap().set_len(1_000).unwrap(),
+        |store| flip(&store.only_table(), 100),
+    ];
+    for damage in damages {
+        let store = Store::new();
+        store.install(1, 1, LARGE);
+        store.compact();
+        store.check(1, 1, LARGE);
+        verify(&store, 1).unwrap();
+        damage(&store);
+        store.check(1, 1, LARGE);
+        assert!(verify(&store, 1).is_err());
+        store.check_unreadable(1);
+    }
+}
+
+#[test]
 fn a_recorded_loss_survives_a_restart_and_a_recovery_reads_the_other_rows() {
     let mut store = Store::new();
     store.install(1, 1, LARGE);
