@@ -7,12 +7,12 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Plan;
 
 use super::confirm::{confirm, show_dry};
-use super::journal::Journal;
+use super::journal::{Journal, JournalContent};
 use super::observe::ring_version_now;
 use super::record::InventoryChanges;
 use super::report::{journal_error, judge};
 use super::steps::{Execution, Report};
-use crate::error::{CommandError, Exit};
+use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 
 /// Shows the plan, asks for confirmation, runs the steps and records the result in the inventory. A dry run
@@ -55,6 +55,12 @@ pub async fn carry_out(
 /// Resumes an operation from its journal, with the steps as originally planned. Completed steps are skipped,
 /// except where [`Plan::still_done`] requires a repetition.
 pub async fn resume(session: &mut Session, operation: &str) -> Result<(), CommandError> {
+    if JournalContent::is_past_promotion(&session.store.journal_dir(), operation) {
+        let what = format!("resume {operation}: other operations have followed this promotion");
+        return Err(CommandError::new(&codes::STALE_RING, what)
+            .now("nothing changed")
+            .next("standby status"));
+    }
     let (journal, recorded) =
         Journal::reopen(&session.store.journal_dir(), operation).map_err(journal_error)?;
     let done = recorded.plan.still_done(recorded.done);

@@ -11,7 +11,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use dkc_inventory::generation::Generation;
-use dkc_inventory::plan::{PastPlan, Plan};
+use dkc_inventory::plan::{ClusterAction, PastPlan, Plan};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -133,7 +133,17 @@ impl JournalContent {
     /// Returns the id of the newest unfinished operation that can be resumed. That requires an unchanged
     /// inventory. An operation that ended without completing any step does not count.
     pub fn last_open(dir: &Path, now: Generation) -> Option<String> {
-        newest_first(dir).into_iter().find(|name| read(dir, name).is_ok_and(|recorded| recorded.is_open(now)))
+        let is_open = |name: &String| read(dir, name).is_ok_and(|recorded| recorded.is_open(now));
+        newest_first(dir)
+            .into_iter()
+            .find(|name| is_open(name) && !JournalContent::is_past_promotion(dir, name))
+    }
+
+    /// Returns whether this operation is an unfinished promotion that other operations have followed. The
+    /// roles may have changed since, which the inventory's generation does not show.
+    pub fn is_past_promotion(dir: &Path, name: &str) -> bool {
+        read(dir, name).is_ok_and(|recorded| !recorded.is_complete && is_promotion(&recorded.plan))
+            && newest_first(dir).first().is_some_and(|newest| newest != name)
     }
 
     /// Returns the plan of the newest operation that matches `is_about`, if it can be resumed. Older matches
@@ -157,6 +167,10 @@ impl JournalContent {
         let is_partly = result.as_ref().is_err_and(|error| error.exit == Exit::PartlyApplied);
         is_partly.then(|| JournalContent::last_open(dir, now)).flatten()
     }
+}
+
+pub(super) fn is_promotion(plan: &Plan) -> bool {
+    plan.steps.iter().any(|step| matches!(step.action.on_cluster(), Some(ClusterAction::Promote { .. })))
 }
 
 fn newest_first(dir: &Path) -> Vec<String> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::HostAddress;
 use dkc_inventory::plan::{ClusterAction, Plan};
 
-use super::journal::JournalError;
+use super::journal::{JournalError, is_promotion};
 use super::steps::{Report, StepError};
 use crate::error::{CommandError, Exit, codes};
 use crate::world::WorldError;
@@ -36,7 +36,9 @@ pub fn judge(plan: &Plan, report: &Report) -> Result<(), CommandError> {
         ),
     };
     let error = if done > 0 { error.exit(Exit::PartlyApplied) } else { error.exit(exit_of(report)) };
-    let resume = if report.failures.is_empty() {
+    let resume = if is_promotion(plan) {
+        format!("standby status; to try again: {}", plan.command)
+    } else if report.failures.is_empty() {
         format!("resume {}", plan.operation)
     } else {
         format!("fix the cause, then: resume {}", plan.operation)

@@ -78,6 +78,19 @@ fn promotions_end_with_their_command_or_a_cancellation(here: &Here) {
     assert!(roles[0]["role"] == "primary" && roles[1]["order"].is_null(), "{roles:?}");
 }
 
+/// Cuts the journal of a command back to its plan, as if its shell had been killed. Returns the operation.
+fn leave_unfinished(here: &Here, command: &str) -> String {
+    let journals = std::fs::read_dir(here.stage.inventory().join("journal")).unwrap();
+    let mut plans = journals.map(|file| file.unwrap().path()).map(|path| {
+        (std::fs::read_to_string(&path).unwrap().lines().next().unwrap_or_default().to_owned(), path)
+    });
+    let (plan, path) = plans.find(|(plan, _)| plan.contains(command)).expect(command);
+    let file = std::fs::File::options().write(true).open(&path).unwrap();
+    let written = file.metadata().unwrap().modified().unwrap();
+    file.set_len(plan.len() as u64 + 1).and_then(|()| file.set_modified(written)).unwrap();
+    path.file_stem().unwrap().to_str().unwrap().to_owned()
+}
+
 #[test]
 fn a_standby_has_every_type_and_takes_over_and_hands_back() {
     let here = Here::registered(2);
@@ -135,6 +148,9 @@ fn a_standby_has_every_type_and_takes_over_and_hands_back() {
     pass(&second, &first, "back");
     let roles: Vec<Value> = rows(&here, "standby status").iter().map(|row| row["role"].clone()).collect();
     assert_eq!(roles, ["primary", "fenced"]);
+    let first_promotion = leave_unfinished(&here, "standby promote -n c1");
+    assert!(here.exits(&format!("resume {first_promotion} --yes"), 6).contains("have followed"));
+    assert!(here.dkc("resume --yes").stderr.contains("no unfinished operation"));
     here.ok("standby remove -n c1 --yes");
     here.ok("data set -n c1 own v");
     assert!(rows(&here, "standby status").is_empty());
