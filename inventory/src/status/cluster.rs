@@ -144,6 +144,9 @@ impl ClusterReport {
         let name = &self.name;
         let role = self.ring.as_ref().and_then(|ring| Some(ring.standby.as_ref()?.role));
         let served = match self.status {
+            _ if self.ring.as_ref().is_some_and(RingReport::is_paused) => {
+                format!("{name} is not serving: it is paused for a promotion")
+            }
             _ if role == Some(dkc_cluster::feed::ClusterRole::Fenced) => {
                 format!("{name} is not serving: it is fenced")
             }

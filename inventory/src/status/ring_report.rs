@@ -98,6 +98,12 @@ impl RingReport {
         })
     }
 
+    /// Returns whether the cluster has paused for a promotion, which may still fail.
+    pub(super) fn is_paused(&self) -> bool {
+        let order = self.standby.as_ref().and_then(|status| status.order);
+        order.is_some_and(|order| order.stage == dkc_cluster::promotion::OrderStage::Paused)
+    }
+
     /// Returns a member's state, or `None` if it is not in the ring.
     pub fn state_of(&self, number: MemberNo) -> Option<&str> {
         self.states.iter().find(|(other, _)| *other == number).map(|(_, state)| state.as_str())
@@ -135,6 +141,7 @@ impl RingReport {
             Some((ClusterRole::Standby, partner, lag_ms)) => {
                 words.push(format!("read-only standby of {partner}, {}", lag(lag_ms)))
             }
+            Some((ClusterRole::Fenced, ..)) if self.is_paused() => {}
             Some((ClusterRole::Fenced, partner, _)) => words.push(format!("{partner} is the primary")),
             _ => words.extend(
                 self.consumers
