@@ -350,11 +350,15 @@ fn missing_words(request: &RecoverRequest, salvage: &SalvagePlan) -> Vec<String>
         ));
     }
     if let Some(oldest_ms) = doubtful.iter().map(|part| part.clock_ms).min() {
+        // The clock of a replica without any write is 0.
+        let when = if oldest_ms == 0 {
+            "at any time".into()
+        } else {
+            format!("after about {}", (request.time_of)(oldest_ms))
+        };
         words.push(format!(
-            "MAY BE LOST: writes to {} acknowledged after about {}: they may have reached only the lost \
-             servers",
+            "MAY BE LOST: writes to {} acknowledged {when}: they may have reached only the lost servers",
             tablets_words(&doubtful),
-            (request.time_of)(oldest_ms)
         ));
     }
     if words.is_empty() {
