@@ -1,6 +1,6 @@
 //! A log entry that panics and a replica whose data differs: each is found, and repaired by the command that
-//! `status` prints. The faults are injected through `runtime/raft/src/injected.rs`, which release builds lack.
-//! A replica whose files are damaged is rebuilt without a command.
+//! `status` prints. The faults are injected through `runtime/raft/src/injected.rs`, which release builds
+//! lack. A replica whose files are damaged is rebuilt without a command.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};

@@ -26,8 +26,8 @@ pub const STATE_FORMAT_TREES: u32 = 7;
 pub const STATE_FORMAT_PAGED_STRINGS: u32 = 8;
 /// The state format of a cluster that has or had a standby, or is or was one.
 pub const STATE_FORMAT_STANDBY: u32 = 9;
-/// The state format of a standby that has followed the rename of a large key. A server also has it while one of
-/// its replicas has lost rows.
+/// The state format of a standby that has followed the rename of a large key. A server also has it while one
+/// of its replicas has lost rows.
 pub const STATE_FORMAT_SWAPS: u32 = 10;
 /// The newest format of the state store.
 pub const STATE_FORMAT_NEWEST: u32 = 10;

@@ -316,8 +316,8 @@ impl AppendedRange {
     }
 }
 
-/// Decodes a follower's reply without its request. A success then has no log id, and a conflict names the first
-/// entry of the log.
+/// Decodes a follower's reply without its request. A success then has no log id, and a conflict names the
+/// first entry of the log.
 pub fn decode_append_answer(bytes: Bytes) -> Decoded<AppendResult<Types>> {
     decode_append_result(bytes, AppendedRange { previous: Some(crate::types::first_log_id()), last: None })
 }

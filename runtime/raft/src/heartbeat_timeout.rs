@@ -1,8 +1,8 @@
 //! Wraps openraft's async runtime so that it waits longer for the reply to a heartbeat.
 //!
 //! openraft logs a warning for a heartbeat or a vote request that takes longer than its own short timeouts,
-//! although it still uses the reply. With a long round trip, it would do so for every heartbeat. The only other
-//! use of this timeout in openraft is its shutdown.
+//! although it still uses the reply. With a long round trip, it would do so for every heartbeat. The only
+//! other use of this timeout in openraft is its shutdown.
 
 use std::marker::PhantomData;
 use std::time::Duration;

@@ -172,7 +172,8 @@ fn read(
             Some(replayed) => replayed?,
             None => {
                 opened.accept_loss().map_err(DiskError::from)?;
-                // The other servers may have an intact replica, and this disk's other tablets are still needed.
+                // The other servers may have an intact replica, and this disk's other tablets are still
+                // needed.
                 let mut remains = replay().unwrap_or_else(|error| {
                     tracing::error!(%tablet, %error, "the replica cannot be read and is left out");
                     Vec::new()

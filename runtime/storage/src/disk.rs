@@ -48,8 +48,8 @@ const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// written.
 const PIECES_WAITING: usize = 1;
 
-/// Creates the directory, or converts it from format 1 if necessary, and checks the engine's files. Returns the
-/// text of the catalog.
+/// Creates the directory, or converts it from format 1 if necessary, and checks the engine's files. Returns
+/// the text of the catalog.
 pub fn prepare(directory: &Path, options: &StorageOptions) -> Result<String, StorageError> {
     fs::create_dir_all(directory).map_err(StorageError::io("make", directory))?;
     if let Some(text) = read_catalog(directory)? {

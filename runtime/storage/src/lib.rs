@@ -33,8 +33,9 @@
 //! - *D1:* no acknowledged write is lost. A write that is not yet ingested is in the Raft log, which is
 //!   purged only up to [`TabletStore::durable_applied`]. That position advances only after the ingestion is
 //!   durable (`IngestionJob::step`).
-//! - *D3:* a directory opens only if it has every commit that the catalog counts (`open_stores`). A group that
-//!   has lost rows answers every read with [`StorageError::Unreadable`] until a snapshot replaces its state.
+//! - *D3:* a directory opens only if it has every commit that the catalog counts (`open_stores`). A group
+//!   that has lost rows answers every read with [`StorageError::Unreadable`] until a snapshot replaces its
+//!   state.
 //! - *D5:* a group's rows (including its sessions and clock), applied position and membership are frozen
 //!   under one lock and written in one atomic ingestion (`TabletStore::freeze`).
 //! - *D6:* an installed snapshot replaces the state by one change of the catalog (`TabletStore::switch_to`).

@@ -236,8 +236,8 @@ impl TabletStore {
         self.inner.shared.incarnations.has_unreadable().then(|| self.home().ok()?.check_readable().err())?
     }
 
-    /// Records in the catalog that the group has lost rows, so that a restart does not make it count as a copy
-    /// again. Does nothing if it has lost none, or if the disk has only failed to read them.
+    /// Records in the catalog that the group has lost rows, so that a restart does not make it count as a
+    /// copy again. Does nothing if it has lost none, or if the disk has only failed to read them.
     #[doc(hidden)]
     pub fn record_loss(&self) -> Result<(), StorageError> {
         let home = self.home()?;

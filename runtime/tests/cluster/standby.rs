@@ -1,5 +1,5 @@
-//! The role of a cluster (state formats 9 and 10) on real servers: a kept directory opens whole, and the change
-//! feed starts only after the last server is upgraded. To keep another directory:
+//! The role of a cluster (state formats 9 and 10) on real servers: a kept directory opens whole, and the
+//! change feed starts only after the last server is upgraded. To keep another directory:
 //!
 //! ```text
 //! KEEP=fenced-11 cargo test -p dkcd --test cluster -- --ignored keeps_a_fenced

@@ -1,9 +1,9 @@
 //! Servers are detached, attached, replaced, restarted and killed in a random order, while an application
-//! writes values of one size. Afterwards every replica is whole, even after a full compaction, and neither the
-//! continuous backup nor the standby has had a gap.
+//! writes values of one size. Afterwards every replica is whole, even after a full compaction, and neither
+//! the continuous backup nor the standby has had a gap.
 //!
-//! `CHURN_ROUNDS` and `CHURN_SEED` give a longer or another run. With `RELEASED_DKC`, that program creates the
-//! clusters, and the run begins with their upgrade.
+//! `CHURN_ROUNDS` and `CHURN_SEED` give a longer or another run. With `RELEASED_DKC`, that program creates
+//! the clusters, and the run begins with their upgrade.
 
 use std::collections::BTreeMap;
 use std::process::Command;

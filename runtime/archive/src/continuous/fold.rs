@@ -235,7 +235,8 @@ impl Fold<'_> {
                 later.keys.extend([key.fingerprint(), other.fingerprint()]);
                 later.swaps.swap(&key, &other);
             }
-            // Even a key that is not selected is needed, because a later swap may give its value to one that is.
+            // Even a key that is not selected is needed, because a later swap may give its value to one that
+            // is.
             Change::Key(key, edit) => {
                 later.keys.insert(key.fingerprint());
                 later.spool.push(later.count, later.swaps.origin(&key), &edit)?;

@@ -38,8 +38,9 @@ pub struct ReplicaProblems {
     /// The latest comparison of each tablet whose replicas differ.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differences: Vec<Comparison>,
-    /// How often one group has replaced a leader that was still connected, in the last [`RECENT_ELECTIONS_S`].
-    /// It is the highest count of any group, and is set only from [`FREQUENT_ELECTIONS`] on.
+    /// How often one group has replaced a leader that was still connected, in the last
+    /// [`RECENT_ELECTIONS_S`]. It is the highest count of any group, and is set only from
+    /// [`FREQUENT_ELECTIONS`] on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub frequent_elections: Option<u32>,
 }

@@ -66,8 +66,8 @@ pub struct SalvagedReplica {
 }
 
 impl SalvagedReplica {
-    /// Describes a replica that has lost rows. It has the earliest position and a voter that does not exist, so
-    /// the shell of every release reads it only as a last resort, and never reports it as complete.
+    /// Describes a replica that has lost rows. It has the earliest position and a voter that does not exist,
+    /// so the shell of every release reads it only as a last resort, and never reports it as complete.
     #[doc(hidden)]
     pub fn damaged() -> SalvagedReplica {
         SalvagedReplica { end: LogPosition::default(), voters: vec![[NodeId(u64::MAX)].into()] }

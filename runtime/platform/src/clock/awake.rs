@@ -1,6 +1,6 @@
 //! Measures time without the pauses of this process, such as those that a starved processor or a paused
-//! virtual machine causes. Another server's silence must be measured with this clock, because its messages may
-//! be waiting unread after a pause.
+//! virtual machine causes. Another server's silence must be measured with this clock, because its messages
+//! may be waiting unread after a pause.
 //!
 //! *Invariant:* this clock is never ahead of the monotonic clock. It may delay a suspicion, but it must never
 //! measure a lease.
@@ -30,7 +30,8 @@ impl Pauses {
 }
 
 impl AwakeClock {
-    /// Records that the process runs. If the next call takes longer than `next_within`, the excess is a pause.
+    /// Records that the process runs. If the next call takes longer than `next_within`, the excess is a
+    /// pause.
     pub fn tick(&self, next_within: Duration) {
         let (mut pauses, now) = (self.0.lock(), Instant::now());
         *pauses = Pauses { total: pauses.total_at(now), due: Some(now + next_within) };

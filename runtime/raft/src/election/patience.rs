@@ -110,8 +110,8 @@ impl Patience {
         self.remaining(&mut self.state.lock()).is_zero()
     }
 
-    /// Returns whether this replica may send a pre-vote. If it nearly may, this waits for the rest of the time,
-    /// because openraft would try again only after a whole election timeout.
+    /// Returns whether this replica may send a pre-vote. If it nearly may, this waits for the rest of the
+    /// time, because openraft would try again only after a whole election timeout.
     pub(crate) async fn may_campaign(&self) -> bool {
         let (wait, silent_since) = {
             let mut state = self.state.lock();

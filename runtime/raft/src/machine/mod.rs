@@ -835,8 +835,8 @@ impl Machine {
     }
 }
 
-/// Handles a failed read. If the replica was dropped or cannot be read, the `None` reply tells the caller that
-/// the key is not here, so that the client asks another replica.
+/// Handles a failed read. If the replica was dropped or cannot be read, the `None` reply tells the caller
+/// that the key is not here, so that the client asks another replica.
 fn not_read(error: StorageError) -> ReadState {
     if !matches!(error, StorageError::Dropped(_) | StorageError::Unreadable(_)) {
         dkc_platform::fatal::disk(&error)

@@ -87,8 +87,8 @@ pub enum Request {
     RandomKey,
     /// `DBSIZE`
     Count,
-    /// `FLUSHDB` and `FLUSHALL`, which empty the selected database. For `FLUSHALL`, which it recognises by the
-    /// command's name, a slave also empties the other databases.
+    /// `FLUSHDB` and `FLUSHALL`, which empty the selected database. For `FLUSHALL`, which it recognises by
+    /// the command's name, a slave also empties the other databases.
     Flush,
     /// `MULTI`. The connection starts to queue commands.
     Multi,

@@ -1,5 +1,6 @@
-//! Maintains the members of the meta group. Its leader adds every server of the ring map as a learner, chooses
-//! the voters among the servers that are in service, and removes the servers that have left the ring map.
+//! Maintains the members of the meta group. Its leader adds every server of the ring map as a learner,
+//! chooses the voters among the servers that are in service, and removes the servers that have left the ring
+//! map.
 
 use std::collections::BTreeSet;
 

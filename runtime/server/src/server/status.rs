@@ -225,9 +225,9 @@ impl Server {
         self.meta.group().voters().into_iter().collect()
     }
 
-    /// Returns the number of tablets that have fewer intact voters up than they should have. That target is the
-    /// replication factor, or the number of servers in service if that is lower. While a raised replication
-    /// factor is still being carried out, the replicas that it will add do not count as missing.
+    /// Returns the number of tablets that have fewer intact voters up than they should have. That target is
+    /// the replication factor, or the number of servers in service if that is lower. While a raised
+    /// replication factor is still being carried out, the replicas that it will add do not count as missing.
     pub(super) fn missing_replicas(&self, ring: &RingMap) -> usize {
         let holders = ring.nodes.iter().filter(|node| node.stays() && node.action != MemberAction::Add);
         let (wanted, is_changing) =

@@ -162,8 +162,8 @@ impl<'c> Session<'c> {
     }
 
     /// Applies the batch that the note lists as pending, and deletes its staged segments. Once it is applied,
-    /// reads resume in the tablets for whose slot range `is_closed` returns true. `has_snapshots` says whether
-    /// these tablets answer reads from snapshots until then.
+    /// reads resume in the tablets for whose slot range `is_closed` returns true. `has_snapshots` says
+    /// whether these tablets answer reads from snapshots until then.
     async fn apply_pending(
         &mut self,
         is_closed: &(dyn Fn(Slots) -> bool + Sync),

@@ -79,8 +79,8 @@ impl Models {
     }
 }
 
-/// Returns a directory in memory if there is room. `DiskImage` decides what is durable, so a real sync would only
-/// take time.
+/// Returns a directory in memory if there is room. `DiskImage` decides what is durable, so a real sync would
+/// only take time.
 fn scratch_directory() -> tempfile::TempDir {
     let memory = nix::sys::statvfs::statvfs(IN_MEMORY);
     let has_room = memory.is_ok_and(|it| it.blocks_available() * it.fragment_size() > ROOM_BYTES);

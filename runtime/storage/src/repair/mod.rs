@@ -6,7 +6,7 @@
 //! values. So every start recomputes the counts from the tables. Ids are never reused while the engine runs.
 //!
 //! **Lost values and damaged blocks.** A compaction panics on a pointer to a missing blob file, and fails on
-//! a damaged block, which would stop all groups for ever. Such a table is replaced by a copy of its intact
+//! a damaged block, which would stop all groups forever. Such a table is replaced by a copy of its intact
 //! entries. The catalog marks the groups that lose rows, and the server then rebuilds their replicas.
 //!
 //! *Invariant:* when the engine opens, the dead and the referenced values of each blob file add up to its
@@ -102,7 +102,8 @@ fn sync(directory: &Path) -> Result<(), StorageError> {
     sync_directory(directory).map_err(StorageError::io("sync", directory))
 }
 
-/// Takes the engine's lock, if the engine was ever created, so that the files of a running one stay untouched.
+/// Takes the engine's lock, if the engine was ever created, so that the files of a running one stay
+/// untouched.
 fn lock(engine: &Path) -> Result<Option<File>, StorageError> {
     let path = engine.join(LOCK_FILE);
     let file = match File::open(&path) {

@@ -348,7 +348,8 @@ fn a_store_that_has_lost_rows_of_the_meta_group_is_refused_unchanged() {
     assert_eq!(store.storage().meta().unwrap().get(&row(0)).unwrap(), Some(value(1, 0, LARGE)));
 }
 
-/// Whatever byte of a table is damaged, a tablet has all its values or is unreadable, or the store is refused.
+/// Whatever byte of a table is damaged, a tablet has all its values or is unreadable, or the store is
+/// refused.
 #[test]
 fn no_damaged_byte_of_a_table_gives_a_wrong_answer() {
     let mut random = fastrand::Rng::with_seed(1);
