@@ -48,6 +48,7 @@ use openraft::type_config::alias::SnapshotOf;
 use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 
+pub(crate) use self::read_snapshot::is_drivers;
 use crate::codec;
 use crate::machine::checksum::Checksum;
 use crate::machine::feed::FeedRecorder;

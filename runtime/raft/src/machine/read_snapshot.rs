@@ -8,7 +8,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use dkc_kv::standby::Mode;
+use dkc_kv::standby::{Mode, STAGING};
 use dkc_kv::{Read, Reply};
 use dkc_platform::contain::catch;
 use dkc_storage::{StorageError, TabletSnapshot};
@@ -16,9 +16,14 @@ use dkc_tablet::Tablet;
 use parking_lot::Mutex;
 
 use super::{Machine, ReadState, TabletBounds};
-use crate::read::is_drivers;
 use crate::respond::failed_read;
 use crate::types::LogId;
+
+/// Returns whether the read comes from the task that feeds a standby. That task must read the standby's
+/// latest state and its staged changes in every mode.
+pub(crate) fn is_drivers(read: &Read) -> bool {
+    *read == Read::Standby || read.key().is_some_and(|key| key.namespace.as_str() == STAGING)
+}
 
 /// A replica's snapshot for reads. It has a lock of its own, so that these reads do not wait for the entry
 /// that is being applied.

@@ -35,7 +35,7 @@ use dkc_base::mutant::Mutant;
 use dkc_cluster::config::ReadPolicy;
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_cluster::wire::{Answer, Progress};
-use dkc_kv::standby::{FENCED, LOADING, Mode, STAGING};
+use dkc_kv::standby::{FENCED, LOADING, Mode};
 use dkc_kv::{Read, Reply};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ForwardReason, LinearizableReadError, RaftError};
@@ -45,7 +45,7 @@ use openraft::type_config::TypeConfigExt;
 use tokio::time::Instant;
 
 use crate::group::Group;
-use crate::machine::ReadState;
+use crate::machine::{ReadState, is_drivers};
 use crate::respond::{ReplySender, bounded};
 use crate::types::{LogId, Types};
 
@@ -96,12 +96,6 @@ impl QueuedRead {
     fn may_be_use(&self) -> bool {
         self.reply_is_bounded || !matches!(self.read, Read::Get { .. })
     }
-}
-
-/// Returns whether the read comes from the task that feeds a standby. That task must read the standby's
-/// latest state and its staged changes in every mode.
-pub(crate) fn is_drivers(read: &Read) -> bool {
-    *read == Read::Standby || read.key().is_some_and(|key| key.namespace.as_str() == STAGING)
 }
 
 /// Why a read cannot be answered.

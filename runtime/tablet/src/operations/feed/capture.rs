@@ -14,16 +14,16 @@ use dkc_kv::{Key, Record};
 
 use super::captured::{Captured, CapturedChanges, CapturedWriter};
 use super::hash_order::{has_order, sorted_changes};
+use super::row_parts::{key_of, page_prefix, string_parts};
 use super::shortcuts::{Shortcuts, is_large};
 use super::tree_difference::TreeVersions;
 use super::{attributes_of, feed_kind, unbudgeted};
 use crate::budget::Meter;
 use crate::erased_rows::{AnyRows, RowError, erased};
-use crate::head::{Head, element_prefix, marks, slot_of_row};
+use crate::head::{Head, marks, slot_of_row};
 use crate::operations::layout::OpenCollection;
 use crate::overlay::Overlay;
 use crate::page::Page;
-use crate::paged_string::PAGE_BYTES;
 use crate::rows::{
     KIND_DATA, KIND_ELEMENT, NAMESPACE_PREFIX, NamespaceState, SWEEP_ROW, decode_record, peek_record,
     prefix_end, split_data_row,
@@ -59,12 +59,6 @@ impl Capture {
 /// Returns whether these rows may change a key. A flush always starts a sweep.
 pub fn has_feed_changes(changes: &Changes) -> bool {
     changes.range(vec![KIND_DATA]..vec![KIND_ELEMENT]).next().is_some() || changes.contains_key(SWEEP_ROW)
-}
-
-pub(super) fn key_of(row: &[u8]) -> Result<Key, BadBytes> {
-    let (name, key) = split_data_row(row)?;
-    let namespace = name.parse().map_err(|_| BadBytes { what: "data row", at: 3, rule: "a namespace" })?;
-    Ok(Key { namespace, bytes: Bytes::copy_from_slice(key) })
 }
 
 impl Captured {
@@ -340,26 +334,4 @@ fn is_in_one_edit(head: &Head) -> bool {
         contents.tree.root.length() == 1 || contents.tree.root.bytes().len() <= EDIT_BYTES
     };
     head.is_single_row() && head.contents.as_ref().is_some_and(is_small)
-}
-
-/// Returns the prefix of the page rows of the key with this data row and head.
-pub(super) fn page_prefix(row: &[u8], head: &Head) -> Vec<u8> {
-    [&element_prefix(slot_of_row(row), head.incarnation)[..], &[marks::PAGE]].concat()
-}
-
-/// Describes the written pages of a string. They may lack their trailing zeros.
-pub(super) fn string_parts<'p>(
-    record: &Record,
-    length: u64,
-    pages: impl Iterator<Item = (u64, &'p [u8])>,
-) -> Vec<Edit> {
-    let part = |(number, page): (u64, &[u8])| {
-        let (offset, mut bytes) = (number * PAGE_BYTES as u64, page.to_vec());
-        bytes.resize(length.saturating_sub(offset).min(PAGE_BYTES as u64) as usize, 0);
-        (offset, Bytes::from(bytes))
-    };
-    let parts: Vec<(u64, Bytes)> = pages.map(part).collect();
-    let edit =
-        |parts: &[_]| Edit::StringParts { attributes: attributes_of(record), length, parts: parts.to_vec() };
-    if parts.is_empty() { vec![edit(&[])] } else { parts.chunks(EDIT_BYTES / PAGE_BYTES).map(edit).collect() }
 }

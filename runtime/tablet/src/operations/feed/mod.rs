@@ -15,6 +15,7 @@ mod captured;
 mod copy;
 mod hash_order;
 mod replay;
+mod row_parts;
 mod shortcuts;
 #[cfg(test)]
 mod tests;

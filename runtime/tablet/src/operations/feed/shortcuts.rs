@@ -15,7 +15,7 @@ use dkc_cluster::ring::slot_of;
 use dkc_kv::change::{Attributes, Change, Edit, Swaps};
 use dkc_kv::{Key, Record};
 
-use super::capture::{key_of, page_prefix, string_parts};
+use super::row_parts::{key_of, page_prefix, string_parts};
 use crate::head::Head;
 use crate::paged_string::PAGE_BYTES;
 use crate::rows::{KIND_DATA, KIND_ELEMENT, decode_record, is_head};
