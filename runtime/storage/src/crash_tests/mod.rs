@@ -142,8 +142,10 @@ fn the_real_store_and_log_match_their_models_after_every_crash() {
     assert!(coverage.requests > coverage.seeds * CRASHES as u64, "the crashes left no time for requests");
 }
 
-/// Without the check in `repair/`, the engine deletes blob files that have live values.
+/// Without the check in `repair/`, the engine deletes blob files that have live values. The gate has the
+/// shortest such sequence in `repair/tests.rs`.
 #[test]
+#[ignore = "a search that takes from seconds to many minutes; run tests/engine --unchecked"]
 fn the_crash_test_finds_the_stale_counts_of_blob_files() {
     let finds = |seed: &u64| {
         let failure = catch_unwind(|| run(*seed, true, &mut Coverage::default())).err();
