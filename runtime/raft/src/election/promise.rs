@@ -1,8 +1,8 @@
 //! Keeps a follower's promise to its leader across a restart.
 //!
 //! A follower that acknowledges a leader promises not to vote for another node for some time. The leader's
-//! read lease depends on this promise. openraft keeps it only in memory, and a server can restart before the
-//! lease expires.
+//! read lease depends on this promise. A server can restart before the lease expires. openraft then renews
+//! the promise too, but does not apply it to an election that this server triggers itself.
 //!
 //! *Invariant (L1):* a restarted server grants no vote, not even to itself, until any earlier promise has
 //! expired. It may vote at once for the leader that it followed, because a node that campaigns no longer

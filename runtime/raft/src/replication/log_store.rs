@@ -6,6 +6,7 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
+use dkc_base::mutant::{self, Mutant};
 use dkc_log::GroupLog;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::oneshot;
@@ -61,7 +62,10 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        self.0.state().vote.map(|bytes| codec::decode_vote(bytes).map_err(damaged)).transpose()
+        let vote = self.0.state().vote.map(|bytes| codec::decode_vote(bytes).map_err(damaged)).transpose()?;
+        // openraft also keeps the promise of a committed vote, so the mutant must hide it there too.
+        let is_forgotten = mutant::is_active(Mutant::PromiseForgotten);
+        Ok(vote.map(|vote| Vote { committed: vote.committed && !is_forgotten, ..vote }))
     }
 }
 

@@ -174,6 +174,12 @@ async fn last_voter() -> bool {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     cut(&old, &rest[0]);
+    // As the only voter, a server of release 0.2.0 elects itself at once.
+    let group = tablet_of(&rest[0]).expect("it votes");
+    drop(spawn_in(
+        &rest[0].process().expect("it runs"),
+        async move { group.raft.trigger().elect(false).await },
+    ));
     write_surely(&rest, "new").await;
     read(&old).await.is_some_and(|value| value == "old")
 }
