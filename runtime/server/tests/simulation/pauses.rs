@@ -57,6 +57,8 @@ async fn longest_write(cluster: &Cluster, change: impl Future<Output = ()>) -> D
 async fn longest_write_during_splits() -> Duration {
     let cluster = Cluster::of_size(3, TABLETS);
     cluster.found().await.expect("it is founded");
+    // A few slow syncs in a row would delay a write as long as a failed election does.
+    cluster.all().iter().for_each(|member| world().disk(member.host()).lock().is_steady = true);
     let split = async {
         for tablet in 0..TABLETS {
             let change =
