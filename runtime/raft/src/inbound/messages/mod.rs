@@ -16,6 +16,9 @@ use crate::codec;
 use crate::group::Group;
 use crate::types::{Entry, LogId, Types, Vote};
 
+/// The data that a node which is short of disk space accepts along with the first entry of a new leader.
+const UNDER_WAY_MAX_BYTES: usize = 1 << 20;
+
 /// The reason why a message gets no reply. The sender notices through its own timeout.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
@@ -72,8 +75,8 @@ pub async fn answer(
 }
 
 /// Handles an append request. A node that is short of disk space accepts no data and applies nothing. It
-/// still acknowledges heartbeats and the blank first entry of a new leader, so a cluster whose disks are all
-/// full can still be read.
+/// still acknowledges heartbeats, and the blank first entry of a new leader together with a few writes that
+/// were under way. A cluster whose disks are all full can therefore be read after an election too.
 async fn append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Bytes, ReceiveError> {
     let mut request = codec::decode_append(body)?;
     // A deposed leader of release 0.2.0 or earlier can send a later term's commit, and this node would apply
@@ -87,9 +90,12 @@ async fn append(group: &Group, body: Bytes, accepts: AcceptPolicy) -> Result<Byt
         // Entries up to `last_index` are still accepted. To find the end of this node's log, a new leader
         // first sends entries that this node may already have.
         let last_index = group.progress().last_index;
-        let is_data =
-            |entry: &Entry| entry.log_id.index > last_index && !matches!(entry.payload, EntryPayload::Blank);
-        if request.entries.iter().any(is_data) {
+        let is_blank = |entry: &Entry| matches!(entry.payload, EntryPayload::Blank);
+        let data = request.entries.iter().filter(|entry| entry.log_id.index > last_index && !is_blank(entry));
+        let begins_term = request.entries.iter().any(|it| is_blank(it) && it.log_id.leader_id.term == term);
+        let is_allowed =
+            begins_term && data.clone().map(codec::payload_bytes).sum::<usize>() <= UNDER_WAY_MAX_BYTES;
+        if data.count() > 0 && !is_allowed {
             return Err(ReceiveError::ShortOfSpace);
         }
         request.leader_commit = None;

@@ -14,7 +14,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::*;
 use crate::snapshot::sends::SnapshotSends;
-use crate::types::{Payload, Vote, log_id};
+use crate::types::{Payload, Proposal, Vote, log_id};
 use crate::{GroupContext, Machine, TabletBounds, Transport, Tuning};
 
 const ACCEPTS_ALL: AcceptPolicy = AcceptPolicy { data: true, leadership: true };
@@ -108,6 +108,28 @@ async fn a_commit_of_a_later_term_than_the_senders_is_ignored() {
     assert_eq!(follower.committed().await, Some(log_id(1, 1)));
     follower.append(Vote::new_committed(2, 2), &[0, 1, 2], Some(log_id(2, 2))).await;
     assert_eq!(follower.committed().await, Some(log_id(2, 2)));
+}
+
+#[tokio::test]
+async fn a_full_disk_takes_the_writes_that_a_new_leader_must_commit_before_it_serves_reads() {
+    let follower = Follower::open().await;
+    follower.append(Vote::new_committed(1, 1), &[0, 1], None).await;
+    let accepts = async |term: u64, data_bytes: usize| {
+        let data =
+            Entry { log_id: log_id(1, 2), payload: Payload::Normal(Proposal(vec![0; data_bytes].into())) };
+        let first = (term > 1).then(|| Entry { log_id: log_id(term, 3), payload: Payload::Blank });
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(term, term),
+            prev_log_id: Some(log_id(1, 1)),
+            entries: std::iter::once(data).chain(first).collect(),
+            leader_commit: None,
+        };
+        let short = AcceptPolicy { data: false, leadership: false };
+        answer(&follower.group, Kind::RaftAppend, codec::encode_append(&request), short).await.is_ok()
+    };
+    assert!(!accepts(1, 100).await);
+    assert!(!accepts(2, UNDER_WAY_MAX_BYTES + 1).await);
+    assert!(accepts(2, 50_000).await);
 }
 
 #[tokio::test]
