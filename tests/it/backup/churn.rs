@@ -172,8 +172,7 @@ fn maintenance_under_load_loses_no_value_and_makes_no_gap() {
     here.ok("start slave --id 0 --yes");
     // A replacement may split tablets, so their number is not known.
     let said = here.ok("check cluster -n c0 --data");
-    println!("{said}");
-    assert!(said.contains("with different replicas: 0, not fully compared: 0"));
+    assert!(said.contains("with different replicas: 0, not fully compared: 0"), "{said}");
     let reads: Vec<_> = versions.keys().map(|key| words!["GET", format!("k{key}")]).collect();
     for port in [primary, standby] {
         let wanted = versions.values().map(|version| Answer::Text(value(*version)));

@@ -84,7 +84,8 @@ fn leave_unfinished(here: &Here, command: &str) -> String {
     let mut plans = journals.map(|file| file.unwrap().path()).map(|path| {
         (std::fs::read_to_string(&path).unwrap().lines().next().unwrap_or_default().to_owned(), path)
     });
-    let (plan, path) = plans.find(|(plan, _)| plan.contains(command)).expect(command);
+    // The quotes tell the plan's own command from one that its text mentions.
+    let (plan, path) = plans.find(|(plan, _)| plan.contains(&format!("{command:?}"))).expect(command);
     let file = std::fs::File::options().write(true).open(&path).unwrap();
     let written = file.metadata().unwrap().modified().unwrap();
     file.set_len(plan.len() as u64 + 1).and_then(|()| file.set_modified(written)).unwrap();
