@@ -108,7 +108,9 @@ fn a_bucket_takes_a_backup_whose_shell_was_killed_and_gives_it_to_another_cluste
     let mut shell = here.command(&create, ACCOUNT);
     let mut shell = shell.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs");
     let progress = here.server.object("dkc/one/progress.json");
-    wait_for("the progress", Duration::from_secs(30), || progress.exists().then_some(()));
+    // The server may create the object's file before the upload has ended.
+    let read = || serde_json::from_slice::<serde_json::Value>(&fs::read(&progress).ok()?).ok();
+    wait_for("the progress", Duration::from_secs(30), read);
     shell.kill().expect("it runs or has ended");
     shell.wait().expect("it has ended");
     assert!(
