@@ -3,7 +3,7 @@
 //! A rotation makes every node trust two authorities, then gives it a certificate of the new one, and then
 //! removes the old one. The connecting side replaces its connections at the last two stages, and lets their
 //! requests finish. By the last stage, an accepting server therefore closes only connections that have been
-//! replaced, and those of peers that the rotation has left out.
+//! replaced, and connections of peers that got no new certificate.
 //!
 //! *Invariant:* no connection outlives the authority of its peer's certificate. Expiry closes no connection.
 

@@ -5,8 +5,8 @@
 //! them, which are the names `redis` and `_G`, and it keeps no value from one script for another. A script
 //! therefore cannot publish if it never names `_G`, and writes out the name of another command in each call.
 //!
-//! *Invariant:* a doubtful script counts as one that publishes. Comments and strings are searched like code,
-//! which can only add doubt.
+//! *Invariant:* the check may report a script that never publishes, but it misses no script that does. It
+//! searches comments and strings like code, which can only cause a false positive.
 
 /// Returns false if the script or function library certainly does not call `PUBLISH` or `SPUBLISH`.
 #[doc(hidden)]

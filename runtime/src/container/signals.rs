@@ -58,7 +58,7 @@ impl Signals {
         self.is_deferred.store(true, Ordering::SeqCst);
     }
 
-    /// Waits for a signal, or takes one that has arrived since the previous call.
+    /// Waits for a signal. Returns at once if a signal has arrived since the previous call.
     pub async fn next(&self) {
         self.received.notified().await;
     }

@@ -252,15 +252,15 @@ impl TabletStore {
         })
     }
 
-    /// Makes an unreadable group readable in this process, as if its lost rows had never been written. Its
-    /// state is then one that the group never had, so only a recovery may use it.
+    /// Makes an unreadable group readable in this process, as if its lost rows had never been written. Keys
+    /// may then be missing or out of date, so only a recovery may call this.
     #[doc(hidden)]
     pub fn accept_loss(&self) -> Result<(), StorageError> {
         self.home().map(|home| home.accept_loss())
     }
 
-    /// Returns those of the group's rows of these kinds that can still be read on disk. They describe an
-    /// unreadable replica, and must not be served.
+    /// Returns the group's rows of these kinds from the disk, up to the first read error. An unreadable
+    /// replica needs them to open. They may be incomplete, so clients must not get them.
     #[doc(hidden)]
     pub fn remains(&self, kinds: RangeInclusive<u8>) -> BTreeMap<Vec<u8>, Bytes> {
         let mut rows = BTreeMap::new();

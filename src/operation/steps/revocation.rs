@@ -2,7 +2,7 @@
 //!
 //! The meta group confirms a revocation when a quorum has stored it, but each server admits the slave until
 //! it has applied the revocation itself. These steps therefore also wait for the other servers, and the
-//! operation ends with a warning about those that are still behind.
+//! operation ends with a warning that names the servers that have not applied the revocation.
 //!
 //! *Invariant:* the wait never fails a step. The revocation is already permanent, and a failure would keep
 //! the plan from revoking the slave's token or its access to the partner cluster.

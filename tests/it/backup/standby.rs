@@ -84,7 +84,7 @@ fn leave_unfinished(here: &Here, command: &str) -> String {
     let mut plans = journals.map(|file| file.unwrap().path()).map(|path| {
         (std::fs::read_to_string(&path).unwrap().lines().next().unwrap_or_default().to_owned(), path)
     });
-    // The quotes tell the plan's own command from one that its text mentions.
+    // Search for the command as a whole JSON string, because another plan's undo line may contain it too.
     let (plan, path) = plans.find(|(plan, _)| plan.contains(&format!("{command:?}"))).expect(command);
     let file = std::fs::File::options().write(true).open(&path).unwrap();
     let written = file.metadata().unwrap().modified().unwrap();

@@ -235,8 +235,8 @@ impl Fold<'_> {
                 later.keys.extend([key.fingerprint(), other.fingerprint()]);
                 later.swaps.swap(&key, &other);
             }
-            // Even a key that is not selected is needed, because a later swap may give its value to one that
-            // is.
+            // The changes of unselected keys are kept too, because a later swap may move such a key's value
+            // to a selected key.
             Change::Key(key, edit) => {
                 later.keys.insert(key.fingerprint());
                 later.spool.push(later.count, later.swaps.origin(&key), &edit)?;

@@ -139,8 +139,9 @@ impl Certificates {
         logged_outcome(peer, self.sign_for_slave(peer, request))
     }
 
-    /// Like [`Self::certify`], but refuses a certificate of another authority than that of this server's
-    /// issuer. Otherwise a stolen certificate could be exchanged during a rotation, and outlive it.
+    /// Like [`Self::certify`], but refuses if the slave's certificate and this server's issuer have different
+    /// authorities. Otherwise a stolen certificate of the old authority could be renewed under the new one
+    /// during a rotation.
     #[doc(hidden)]
     pub fn certify_connected(&self, connection: &Connection, request: &[u8]) -> CertifyOutcome {
         let signed = self.sign_for_slave(&connection.peer, request).and_then(|chain| {

@@ -851,8 +851,8 @@ fn not_read(error: StorageError) -> ReadState {
     }
 }
 
-/// Opens a tablet. A replica that cannot be read is described by what remains of its system rows, so that it
-/// can vote and store the log until it is rebuilt.
+/// Opens a tablet. If the replica has lost rows, the tablet is opened from its remaining system rows. The
+/// replica can then vote and store the log until it is rebuilt.
 fn open_tablet(store: &TabletStore, bounds: &TabletBounds) -> Result<Tablet, StorageError> {
     match Tablet::open(store, bounds.value_max_bytes, bounds.slots.clone()) {
         Err(StorageError::Unreadable(_)) => {

@@ -131,7 +131,7 @@ impl Feed {
             ),
             PeerRequest::Prepare(consumer) => {
                 self.buffer.want(&consumer.as_ref().map(|report| safe(&report.name)).unwrap_or_default());
-                // A server of release 0.2.0 asks the others for copies, whoever its consumer is.
+                // A server of release 0.2.0 cannot decode a swap, so it needs copies for all its consumers.
                 if !self.transport.all_speak(WIRE_VERSION_SWAPS) {
                     self.buffer.want_copies();
                 }

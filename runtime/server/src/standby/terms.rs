@@ -63,7 +63,8 @@ pub enum Ending {
     Overdue,
 }
 
-/// What one server remembers of planned promotions. Each entry starts with the number of an order.
+/// One server's in-memory state of the latest planned promotion. The first element of each tuple is the
+/// number of the order.
 #[derive(Default)]
 pub struct Promotions {
     /// The last heartbeat.

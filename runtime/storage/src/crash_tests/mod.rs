@@ -40,7 +40,7 @@ const IN_MEMORY: &str = "/dev/shm";
 /// The store reclaims no space on a disk that is nearly full.
 const ROOM_BYTES: u64 = 1 << 30;
 
-/// What the runs have covered.
+/// The totals of all seeds that have run, which the test prints at its end.
 #[derive(Debug, Default)]
 struct Coverage {
     seeds: u64,

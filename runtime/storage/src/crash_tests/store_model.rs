@@ -267,7 +267,8 @@ impl StoreModel {
         Ok(())
     }
 
-    /// Begins an install, or ends the one that has begun. Other operations may come in between.
+    /// Returns a request that begins the installation of a snapshot, or that finishes or abandons the open
+    /// installation. Other requests may come between the two.
     fn install(&mut self, tablet: u16, random: &mut Rng) -> StoreRequest {
         let Some((tablet, state)) = self.installing.take() else {
             let count = if random.u8(..4) == 0 { random.usize(..300) } else { self.snapshot_rows };

@@ -58,7 +58,7 @@ impl ValueCounts {
     }
 }
 
-/// What a table stores in place of a separated value.
+/// The location and size of a value in a blob file. A table stores this pointer instead of the value.
 #[derive(Debug, Clone, Copy)]
 pub struct ValuePointer {
     pub file: u64,

@@ -37,7 +37,8 @@ fn hash(name: &[u8]) -> u64 {
     (xxhash_rust::xxh3::xxh3_64(name) >> 2) | 1
 }
 
-/// Returns the bits of a cursor that identify its element, without those of the position.
+/// Returns the cursor's high bits, which are a hash of its element. The low bits may hold the element's
+/// approximate position.
 fn identity(cursor: u64) -> u64 {
     cursor / (2 * PARTS)
 }

@@ -48,8 +48,8 @@ pub struct Capture {
 }
 
 impl Capture {
-    /// Says whether a consumer needs copies of the keys that have a shorter description, such as a rename.
-    /// By default they are recorded.
+    /// Sets whether to record a full copy of a large key beside its compact change, such as the swap for a
+    /// rename. A new capture records the copy.
     #[doc(hidden)]
     pub fn with_copies(self, is_wanted: bool) -> Capture {
         Capture { skips_copies: !is_wanted, ..self }
