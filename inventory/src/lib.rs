@@ -34,6 +34,8 @@
 //!   configurations. Deploys rely on this when they compare digests.
 //! - **A plan is bound to its inputs.** [`plan::Plan::check_fresh`] refuses a plan if the inventory's
 //!   generation or the ring version has changed since the plan was made.
+//! - **Every plan passes one check.** It predicts the state after each phase, and judges it by the assessment
+//!   that `status` applies to the observed state. See `plan/forecast` and `situation`.
 //! - **States are never guessed.** A node whose host does not answer is `unknown`, never `stopped`.
 //! - **There is one diagnosis.** `status`, `check` and `top` all get their problems from [`troubles`], so
 //!   they agree on whether a node is healthy.
@@ -86,9 +88,11 @@ pub mod scrape_config;
 pub mod secrets;
 pub mod show;
 mod siblings;
+mod situation;
 pub mod spec;
 pub mod status;
 pub mod system_user;
+mod tolerance;
 pub mod troubles;
 mod undeployed;
 pub mod yaml;

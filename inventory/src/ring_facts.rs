@@ -17,6 +17,7 @@ use crate::liveness::ClusterLiveness;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
 use crate::plural::plural;
+use crate::tolerance::{Quorums, spare_voters};
 
 /// The start of the text that the ring's lock stores for a change of the number of replicas.
 const SET_REPLICAS: &str = "set the replicas of ";
@@ -270,20 +271,22 @@ impl<'a> RingFacts<'a> {
     /// Returns how many more server failures every Raft group survives. Only servers that can accept writes
     /// now, and replicas that have not stopped, are counted. Returns `None` if a tablet has lost its quorum.
     pub fn tolerates(&self) -> Option<u32> {
-        let room = |place: &'a TabletPlace| {
-            let stopped = place.voters.iter().filter(|node| self.stopped.contains(&(place.tablet, **node)));
-            let stopped = stopped.filter(|node| self.takes_writes(**node)).count() as u32;
-            Some(self.room(&place.voters, &[])?.saturating_sub(stopped))
-        };
-        let room = self.view.ring.tablets.iter().map(room).min().unwrap_or(Some(0))?;
-        Some(room.min(self.speaker.tolerates))
+        let (ring, meta_voters) = (&self.view.ring, &self.speaker.meta_voters);
+        let can_write = &|node| self.takes_writes(node);
+        let tolerates = Quorums { ring, meta_voters, can_write, stopped: &self.stopped }.tolerates()?;
+        // The server also knows which of its peers are about to stop.
+        Some(tolerates.min(self.speaker.tolerates))
+    }
+
+    /// Returns the replicas that have stopped.
+    pub(crate) fn stopped_replicas(&self) -> &BTreeSet<(TabletId, NodeId)> {
+        &self.stopped
     }
 
     /// Returns how many more failures these voters survive, or `None` if they have no quorum. The joining
     /// members in `come` are assumed to be up.
     fn room(&self, voters: &[NodeId], come: &[NodeId]) -> Option<u32> {
-        let up = voters.iter().filter(|node| come.contains(node) || self.takes_writes(**node)).count();
-        up.checked_sub(voters.len() / 2 + 1).map(|room| room as u32)
+        spare_voters(voters, |node| come.contains(&node) || self.takes_writes(node))
     }
 
     /// Predicts the placement that the meta group will compute after the members in `come` join and those in

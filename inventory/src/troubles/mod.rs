@@ -10,6 +10,7 @@ mod feed;
 mod node;
 mod out_of_date;
 mod replicas;
+mod risks;
 mod screen;
 mod server;
 mod slave;
@@ -181,6 +182,7 @@ pub fn troubles_of(
             let mut found: Vec<HealthProblem> = cluster::cluster(&look);
             found.extend(replicas::replicas(&look));
             found.extend(out_of_date::out_of_date(&look));
+            found.extend(risks::risks(&look));
             found.extend(inventory.servers_of(cluster).iter().flat_map(|node| server::server(&look, node)));
             found.extend(inventory.slaves_of(cluster).into_iter().flat_map(|id| slave::slave(&look, id)));
             found

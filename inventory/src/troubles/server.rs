@@ -1,12 +1,13 @@
 //! Detects servers that cannot accept writes, or that are running out of disk space or memory.
 
-use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus};
+use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus, StateSize};
 
 use super::node::{self, NodeProblem};
 use super::{DiagnosisContext, HealthProblem, Severity, unreachable};
 use crate::edit::DEPLOYED_UNSEEN;
 use crate::model::NodeName;
 use crate::observed::{HostFacts, HostView};
+use crate::situation::Room;
 
 /// The memory that a server may use beyond `memory_bytes`. It may also use `REPLICA_OVERHEAD_MIB` per
 /// replica.
@@ -76,10 +77,8 @@ fn over_memory(look: &DiagnosisContext<'_>, status: &NodeStatus, said: &ServerSt
 
 /// Reports a server whose disk leaves room for its state to grow by less than a quarter.
 fn filling(said: &ServerStatus) -> Option<NodeProblem> {
-    let room = said
-        .disk_free_bytes
-        .checked_sub(said.state.reserve_bytes)
-        .filter(|room| *room < said.state.disk_bytes / 4)?;
+    let (StateSize { reserve_bytes, disk_bytes, .. }, free_bytes) = (said.state, said.disk_free_bytes);
+    let room = Room { free_bytes, used_bytes: 0, reserve_bytes, stored_bytes: disk_bytes }.filling()?;
     Some(NodeProblem::new(
         format!("its disk has room for {} MiB more", room >> 20),
         "add space or servers, or limit a cache: help quotas",

@@ -1,0 +1,199 @@
+//! Measures how safe a situation is.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use dkc_base::ids::{HostAddress, MemberNo, Namespace};
+use dkc_cluster::feed::ClusterRole;
+use dkc_cluster::ring::Node;
+use dkc_cluster::versions::ProgramVersions;
+use dkc_cluster::wire::WIRE_VERSION_FEED;
+
+use super::quotas::Excess;
+use super::ring::{Ring, is_in_service};
+use super::room::Room;
+use super::{Formats, NodeState, Situation};
+use crate::model::NodeName;
+
+/// A set of servers that can fail together.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Domain {
+    /// The servers on one host.
+    Host(HostAddress),
+    /// The servers in one zone.
+    Zone(String),
+}
+
+impl fmt::Display for Domain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Domain::Host(host) => write!(f, "host {host}"),
+            Domain::Zone(zone) => write!(f, "zone {zone}"),
+        }
+    }
+}
+
+/// The measures of one situation. Those of the ring are zero or empty if there is no ring.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Assessment {
+    /// The number of members, in and out of service.
+    pub members: usize,
+    /// The number of members in service.
+    pub in_service: usize,
+    /// The number of members that run.
+    pub running: usize,
+    /// The number of members that cannot acknowledge writes, whether they run or not.
+    pub unable: usize,
+    /// The members in service that do not run.
+    pub down: Vec<MemberNo>,
+    /// The number of tablets.
+    pub tablets: usize,
+    /// The fewest replicas that a tablet has.
+    pub replicas: u32,
+    /// The configured number of replicas.
+    pub replicas_wanted: u32,
+    /// The further server failures that the cluster survives, or `None` if a tablet has no quorum.
+    pub tolerates: Option<u32>,
+    /// The server failures that it would survive if all members could acknowledge writes.
+    pub tolerates_at_best: u32,
+    /// The number of tablets without a quorum.
+    pub tablets_without_quorum: usize,
+    /// The number of Raft groups without a quorum, including the meta group.
+    pub groups_without_quorum: usize,
+    /// The hosts and zones whose loss stops the cluster, although it tolerates the failure of a server.
+    pub critical: BTreeSet<Domain>,
+    /// The host and the zone that contain all members in service, if there are such.
+    pub only: BTreeSet<Domain>,
+    /// The nodes whose disk is full or nearly full.
+    pub short_of_room: BTreeMap<NodeName, Room>,
+    /// The servers whose next start would fail, because their program cannot read their disk. Each has the
+    /// reason.
+    pub unreadable: BTreeMap<NodeName, String>,
+    /// The reason why two of the running or linked programs cannot communicate.
+    pub wire_conflict: Option<String>,
+    /// The servers that are linked to each release.
+    pub releases: BTreeMap<String, Vec<MemberNo>>,
+    /// The nodes that return to an earlier release at their next start, each with that release.
+    pub going_back: BTreeMap<NodeName, String>,
+    /// The namespaces that exceed their quota.
+    pub over_quota: BTreeMap<Namespace, Excess>,
+    /// The continuous backups that can follow the cluster.
+    pub followers: BTreeSet<String>,
+}
+
+impl Assessment {
+    /// Returns whether the cluster has a ring that is known.
+    pub fn has_ring(&self) -> bool {
+        self.members > 0
+    }
+
+    /// Describes the mixed releases, such as `0.2.0 on No.0 No.1, 0.3.0 on No.2`.
+    pub(crate) fn mixed_releases(&self) -> Option<String> {
+        let of_release = |(release, numbers): (&String, &Vec<MemberNo>)| match &numbers[..] {
+            [_, _, _, _, ..] => format!("{release} on {} servers", numbers.len()),
+            few => format!("{release} on {}", crate::replicas::listed(few)),
+        };
+        (self.releases.len() > 1).then(|| self.releases.iter().map(of_release).collect::<Vec<_>>().join("; "))
+    }
+}
+
+impl Situation {
+    /// Measures the situation. `used_bytes` is the space that a plan has taken on each host since it was
+    /// observed.
+    pub fn assess(&self, used_bytes: &BTreeMap<HostAddress, u64>) -> Assessment {
+        let mut it = self.ring.as_ref().map(of_ring).unwrap_or_default();
+        let mut digests = BTreeSet::new();
+        for (name, node) in self.nodes.iter().filter(|(_, node)| node.is_installed) {
+            let room = room(node, used_bytes.get(&node.host).copied().unwrap_or(0));
+            let room = room.filter(|room| room.left_bytes().is_none() || room.filling().is_some());
+            it.short_of_room.extend(room.map(|room| (name.clone(), room)));
+            digests.extend(node.running.iter().chain(&node.linked));
+            self.assess_program(name, node, &mut it);
+        }
+        let programs: Vec<&ProgramVersions> =
+            digests.into_iter().filter_map(|it| self.programs.get(it)).collect();
+        let newest = programs.iter().max_by_key(|program| program.wire.oldest);
+        it.wire_conflict = newest.and_then(|new| programs.iter().find_map(|old| new.cannot_speak_with(old)));
+        it.over_quota = self.quotas.exceeded();
+        if self.has_feed() {
+            it.followers.clone_from(&self.followers);
+        }
+        it
+    }
+
+    fn assess_program(&self, name: &NodeName, node: &NodeState, it: &mut Assessment) {
+        let Some(linked) = self.versions(&node.linked) else { return };
+        let why = match &node.formats {
+            Formats::Any => None,
+            Formats::Reported(formats) => linked.cannot_read(formats),
+            Formats::AtMost(formats) => {
+                linked.cannot_read(formats).map(|why| why.replacen(" has format ", " may have format ", 1))
+            }
+        };
+        it.unreadable.extend(why.map(|why| (name.clone(), why)));
+        if self.versions(&node.running).is_some_and(|running| linked.wire.newest < running.wire.newest) {
+            it.going_back.insert(name.clone(), linked.release.clone());
+        }
+        if let NodeName::Server(_, number) = name {
+            match it.releases.get_mut(&linked.release) {
+                Some(numbers) => numbers.push(*number),
+                None => _ = it.releases.insert(linked.release.clone(), vec![*number]),
+            }
+        }
+    }
+
+    /// Returns whether the cluster accepts writes as a primary, and can report them to followers.
+    fn has_feed(&self) -> bool {
+        let is_primary = self.pairing.as_ref().is_none_or(|(role, _)| *role == ClusterRole::Primary);
+        self.ring.is_some() && is_primary && self.all_servers_speak(WIRE_VERSION_FEED)
+    }
+
+    /// Returns whether no server is known to run a program without this wire version.
+    pub fn all_servers_speak(&self, version: u8) -> bool {
+        let servers = self.nodes.values().filter(|node| node.node_id.is_some());
+        servers.filter_map(|node| self.versions(&node.running)).all(|it| it.wire.newest >= version.into())
+    }
+
+    pub fn versions(&self, digest: &Option<String>) -> Option<&ProgramVersions> {
+        self.programs.get(digest.as_ref()?)
+    }
+}
+
+fn room(node: &NodeState, used_bytes: u64) -> Option<Room> {
+    let NodeState { free_bytes, reserve_bytes, stored_bytes, .. } = *node;
+    Some(Room { free_bytes: free_bytes?, used_bytes, reserve_bytes, stored_bytes })
+}
+
+fn of_ring(ring: &Ring) -> Assessment {
+    let (map, can_write) = (ring.map(), |node| ring.can_write(node));
+    let quorums = ring.quorums(&can_write);
+    let in_service: Vec<&Node> = map.nodes.iter().filter(|node| is_in_service(node)).collect();
+    let down = in_service.iter().filter(|node| !ring.up.contains(&node.node_id));
+    let mut it = Assessment {
+        members: map.nodes.len(),
+        in_service: in_service.len(),
+        running: map.nodes.iter().filter(|node| ring.up.contains(&node.node_id)).count(),
+        unable: map.nodes.iter().filter(|node| !can_write(node.node_id)).count(),
+        down: down.map(|node| node.number).collect(),
+        tablets: map.tablets.len(),
+        replicas: map.tablets.iter().map(|place| place.voters.len() as u32).min().unwrap_or(0),
+        replicas_wanted: map.replicas,
+        tolerates: quorums.tolerates(),
+        tolerates_at_best: ring.quorums(&|_| true).tolerates().unwrap_or(0),
+        tablets_without_quorum: quorums.tablets_without_quorum(),
+        groups_without_quorum: quorums.groups_without_quorum(),
+        ..Assessment::default()
+    };
+    let host_of = |node: &Node| Some(Domain::Host(node.address.host.clone()));
+    let zone_of = |node: &Node| node.zone.clone().map(Domain::Zone);
+    for domain_of in [host_of, zone_of] {
+        if it.tolerates > Some(0) {
+            it.critical.extend(quorums.critical(domain_of));
+        }
+        let first = in_service.first().and_then(|node| domain_of(node));
+        it.only.extend(
+            first.filter(|first| in_service.iter().all(|node| domain_of(node).as_ref() == Some(first))),
+        );
+    }
+    it
+}

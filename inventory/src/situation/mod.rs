@@ -1,0 +1,180 @@
+//! Reduces a cluster to the facts on which the safety of its data depends, and assesses them.
+//!
+//! `status` assesses the observed [`Situation`]. The check of a plan (`plan/forecast`) changes the situation
+//! as each phase would, and assesses it again.
+//!
+//! *Invariant:* both use [`Situation::assess`], so a plan and `status` never judge one state differently.
+
+mod assessment;
+mod quotas;
+mod ring;
+mod room;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use assessment::{Assessment, Domain};
+use dkc_base::ids::{ClusterName, HostAddress, MemberNo, NodeId};
+use dkc_cluster::config::Vocabulary;
+use dkc_cluster::control::{RoleStatus, ServerStatus};
+use dkc_cluster::feed::{ClusterRole, ConsumerKind, LAG_WARNING_MS};
+use dkc_cluster::versions::{DiskFormats, ProgramVersions};
+pub use quotas::Excess;
+pub(crate) use quotas::Quotas;
+pub(crate) use ring::Ring;
+pub use room::Room;
+
+use crate::model::{Inventory, NodeName};
+use crate::observed::{HostFacts, NodeView, ObservedState};
+use crate::ring_facts::RingFacts;
+
+/// The state of one cluster, observed or predicted.
+#[derive(Debug, Clone)]
+pub(crate) struct Situation {
+    /// `None` if the cluster has no ring yet, or if no server reports it.
+    pub ring: Option<Ring>,
+    /// The inventory's nodes on the hosts that answered.
+    pub nodes: BTreeMap<NodeName, NodeState>,
+    /// The versions of the programs whose versions are known, by digest.
+    pub programs: BTreeMap<String, ProgramVersions>,
+    pub quotas: Quotas,
+    /// The names of the continuous backups that follow the cluster.
+    pub followers: BTreeSet<String>,
+    /// The cluster's role and its partner, if it has a standby or is one.
+    pub pairing: Option<(ClusterRole, ClusterName)>,
+}
+
+/// The state of one node's directory and daemon.
+#[derive(Debug, Clone)]
+pub(crate) struct NodeState {
+    pub host: HostAddress,
+    /// A server's Raft id.
+    pub node_id: Option<NodeId>,
+    pub is_installed: bool,
+    /// Whether the node reported its status when it was observed.
+    pub has_answered: bool,
+    /// The digest of the program with which the node starts next.
+    pub linked: Option<String>,
+    /// The digest of the program that the node runs.
+    pub running: Option<String>,
+    pub formats: Formats,
+    /// The host's free space when it was observed, if it is known.
+    pub free_bytes: Option<u64>,
+    /// The size of a server's state files.
+    pub stored_bytes: u64,
+    /// The free space below which a server refuses writes, or 0 if it is unknown.
+    pub reserve_bytes: u64,
+}
+
+/// What is known about the formats on a server's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Formats {
+    /// Nothing limits the choice of a program.
+    Any,
+    /// The server has reported them.
+    Reported(DiskFormats),
+    /// The server does not run. These are the newest formats that its program may have written.
+    AtMost(DiskFormats),
+}
+
+impl Situation {
+    /// Describes a cluster as it was observed.
+    pub fn of(
+        inventory: &Inventory,
+        observed: &ObservedState,
+        cluster: &ClusterName,
+        facts: Option<&RingFacts<'_>>,
+    ) -> Situation {
+        let follows = facts.iter().flat_map(|facts| facts.consumers());
+        let follows = follows.filter(|it| it.kind == ConsumerKind::Backup && it.silent_ms <= LAG_WARNING_MS);
+        let mut situation = Situation {
+            ring: facts.map(|facts| Ring::reported(inventory, observed, cluster, facts)),
+            nodes: BTreeMap::new(),
+            programs: BTreeMap::new(),
+            quotas: facts.map(Quotas::reported).unwrap_or_default(),
+            followers: follows.map(|consumer| consumer.name.clone()).collect(),
+            pairing: facts.and_then(RingFacts::standby).map(|it| (it.role, it.partner.clone())),
+        };
+        let servers = inventory.clusters.get(cluster).into_iter().flat_map(|found| &found.servers);
+        let node_ids: BTreeMap<MemberNo, NodeId> = servers.map(|it| (it.number, it.node_id)).collect();
+        for node in inventory.nodes_of(cluster) {
+            let Some(host) = inventory.host_of(&node) else { continue };
+            let Some(facts) = observed.facts(&host) else { continue };
+            let node_id = match &node {
+                NodeName::Server(_, number) => node_ids.get(number).copied(),
+                NodeName::Slave(..) => None,
+            };
+            let absent = NodeView::default();
+            let view = facts.nodes.get(&node).unwrap_or(&absent);
+            situation.learn_programs(facts, view);
+            let state = situation.node_state(host, node_id, facts, view);
+            situation.nodes.insert(node, state);
+        }
+        situation
+    }
+
+    fn learn_programs(&mut self, facts: &HostFacts, view: &NodeView) {
+        let running = view.status.as_ref().and_then(|status| status.program.as_ref());
+        if let Some((digest, program)) = running_digest(view).zip(running) {
+            self.programs.entry(digest.clone()).or_insert_with(|| program.versions.clone());
+        }
+        let Some(linked) = view.program.as_ref().filter(|it| !self.programs.contains_key(*it)) else {
+            return;
+        };
+        // Only the first release cannot report its versions, but neither can a program that is missing.
+        let is_first = view.reads == Some(Vocabulary::FIRST) && facts.programs.contains_key(linked);
+        let first = || is_first.then(ProgramVersions::first).filter(|_| running.is_none());
+        let versions = facts.program_versions.get(linked).cloned().or_else(first);
+        self.programs.extend(versions.map(|versions| (linked.clone(), versions)));
+    }
+
+    fn node_state(
+        &self,
+        host: HostAddress,
+        node_id: Option<NodeId>,
+        facts: &HostFacts,
+        view: &NodeView,
+    ) -> NodeState {
+        let said = server_status(view);
+        let reported = view.status.as_ref().and_then(|status| status.program.as_ref()?.disk);
+        let linked = view.program.as_ref().and_then(|digest| self.programs.get(digest));
+        let formats = match (reported, linked) {
+            (Some(formats), _) => Formats::Reported(formats),
+            (None, Some(ProgramVersions { state, log, meta, .. })) if view.has_run => {
+                Formats::AtMost(DiskFormats { state: state.newest, log: log.newest, meta: meta.newest })
+            }
+            (None, _) => Formats::Any,
+        };
+        // A host that answered only the roll call has no root and reports no free space.
+        let of_host = (!facts.root.is_empty()).then_some(facts.disk_free_bytes);
+        let replicas = said.iter().flat_map(|said| &said.tablets);
+        NodeState {
+            host,
+            node_id,
+            is_installed: view.identity.is_some() || view.status.is_some(),
+            has_answered: view.status.is_some(),
+            linked: view.program.clone(),
+            running: running_digest(view).cloned(),
+            formats,
+            free_bytes: of_host.or(said.map(|said| said.disk_free_bytes)),
+            stored_bytes: match said.map_or(0, |said| said.state.disk_bytes) {
+                0 => replicas.map(|replica| replica.bytes).sum(),
+                measured => measured,
+            },
+            reserve_bytes: said.map_or(0, |said| said.state.reserve_bytes),
+        }
+    }
+}
+
+/// Returns the digest of a running node's program. A node that does not report it is taken to run the linked
+/// program.
+fn running_digest(view: &NodeView) -> Option<&String> {
+    let reported = view.status.as_ref().and_then(|status| status.program.as_ref()?.digest.as_ref());
+    reported.or(view.program.as_ref()).filter(|_| view.is_running())
+}
+
+fn server_status(view: &NodeView) -> Option<&ServerStatus> {
+    match &view.status.as_ref()?.role {
+        RoleStatus::Server(said) => Some(said),
+        RoleStatus::Slave(_) => None,
+    }
+}

@@ -1,0 +1,74 @@
+//! Computes which failures a cluster's Raft groups survive.
+//!
+//! *Invariant:* every number of tolerated failures that the shell prints comes from here, whether it
+//! describes the observed cluster or a predicted one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dkc_base::ids::{NodeId, TabletId};
+use dkc_cluster::ring::{Node, RingMap};
+
+/// Returns how many more of these voters may fail, or `None` if they have no quorum.
+pub(crate) fn spare_voters(voters: &[NodeId], can_write: impl Fn(NodeId) -> bool) -> Option<u32> {
+    let able = voters.iter().filter(|node| can_write(**node)).count();
+    able.checked_sub(voters.len() / 2 + 1).map(|spare| spare as u32)
+}
+
+/// The Raft groups of a cluster, and the state of their voters.
+pub(crate) struct Quorums<'a> {
+    pub ring: &'a RingMap,
+    /// The voters of the meta group. The list is empty if they are unknown.
+    pub meta_voters: &'a [NodeId],
+    /// Returns whether a server can acknowledge a write.
+    pub can_write: &'a dyn Fn(NodeId) -> bool,
+    /// The replicas that have stopped. They still vote, but are no copy of the data.
+    pub stopped: &'a BTreeSet<(TabletId, NodeId)>,
+}
+
+impl Quorums<'_> {
+    /// Returns how many more server failures every group survives, or `None` if a tablet has no quorum.
+    pub fn tolerates(&self) -> Option<u32> {
+        let of_tablets = self.ring.tablets.iter().map(|place| {
+            let is_stopped =
+                |node: &&NodeId| self.stopped.contains(&(place.tablet, **node)) && (self.can_write)(**node);
+            let stopped = place.voters.iter().filter(is_stopped).count() as u32;
+            Some(spare_voters(&place.voters, self.can_write)?.saturating_sub(stopped))
+        });
+        let of_tablets = of_tablets.min().unwrap_or(Some(0))?;
+        let of_meta = self.meta().map(|voters| spare_voters(voters, self.can_write).unwrap_or(0));
+        Some(of_meta.map_or(of_tablets, |of_meta| of_tablets.min(of_meta)))
+    }
+
+    /// Counts the tablets that have no quorum.
+    pub fn tablets_without_quorum(&self) -> usize {
+        self.ring.tablets.iter().filter(|place| spare_voters(&place.voters, self.can_write).is_none()).count()
+    }
+
+    /// Counts the groups that have no quorum, including the meta group.
+    pub fn groups_without_quorum(&self) -> usize {
+        self.groups().filter(|voters| spare_voters(voters, self.can_write).is_none()).count()
+    }
+
+    /// Returns the failure domains, such as hosts, whose loss would take the quorum from a group that has it.
+    pub fn critical<D: Ord + Clone>(&self, domain_of: impl Fn(&Node) -> Option<D>) -> BTreeSet<D> {
+        let members = self.ring.nodes.iter().filter(|node| (self.can_write)(node.node_id));
+        let domains: BTreeMap<NodeId, D> =
+            members.filter_map(|node| Some((node.node_id, domain_of(node)?))).collect();
+        let mut critical = BTreeSet::new();
+        for voters in self.groups() {
+            let Some(spare) = spare_voters(voters, self.can_write) else { continue };
+            let held: Vec<&D> = voters.iter().filter_map(|node| domains.get(node)).collect();
+            let count = |domain: &D| held.iter().filter(|other| **other == domain).count() as u32;
+            critical.extend(held.iter().filter(|domain| count(domain) > spare).map(|&domain| domain.clone()));
+        }
+        critical
+    }
+
+    fn meta(&self) -> Option<&[NodeId]> {
+        (!self.meta_voters.is_empty()).then_some(self.meta_voters)
+    }
+
+    fn groups(&self) -> impl Iterator<Item = &[NodeId]> {
+        self.ring.tablets.iter().map(|place| &place.voters[..]).chain(self.meta())
+    }
+}

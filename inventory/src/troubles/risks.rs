@@ -1,0 +1,40 @@
+//! Detects risks in a cluster that works now: a host or zone that it cannot lose, and programs that differ or
+//! would not start. The check of a plan judges its predictions by the same assessment.
+
+use std::collections::BTreeMap;
+
+use super::{DiagnosisContext, HealthProblem, Severity};
+use crate::model::NodeName;
+use crate::situation::{Domain, Situation};
+
+pub(super) fn risks(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
+    let (cluster, mut found) = (look.cluster, Vec::new());
+    let situation = Situation::of(look.inventory, look.observed, cluster, look.ring.as_ref());
+    let now = situation.assess(&BTreeMap::new());
+    // While a server is down, its own problem explains why the others are needed.
+    for domain in now.critical.difference(&now.only).filter(|_| now.unable == 0) {
+        let kind = match domain {
+            Domain::Host(_) => "on another host",
+            Domain::Zone(_) => "in another zone",
+        };
+        let what = format!("does not survive the loss of {domain}, which has half or more of some replicas");
+        let advice = format!("add a server {kind}: grow -n {cluster} HOST:PORT");
+        found.push(HealthProblem::new(Severity::Notice, "", what).advise(advice));
+    }
+    for (node, why) in &now.unreadable {
+        let (NodeName::Server(_, number), Some(running)) = (node, &situation.nodes[node].running) else {
+            continue;
+        };
+        let problem = HealthProblem::new(
+            Severity::Weak,
+            format!("No.{number}"),
+            format!("would not start again: {why}"),
+        );
+        found.push(problem.advise(format!("upgrade -n {cluster} --to {running}")));
+    }
+    if let Some(releases) = now.mixed_releases().filter(|_| now.unreadable.is_empty()) {
+        let problem = HealthProblem::new(Severity::Notice, "", format!("has mixed releases: {releases}"));
+        found.push(problem.advise(format!("with the newest dkc: upgrade -n {cluster}")));
+    }
+    found
+}
