@@ -122,7 +122,8 @@ pub struct HostFacts {
     pub user_sandbox: Option<bool>,
     /// The size in bytes of each program under `bin/`, keyed by the first 16 hex digits of its SHA-256.
     pub programs: BTreeMap<String, u64>,
-    /// The versions that the programs report, keyed like `programs`. The map is filled only on request.
+    /// The versions that the programs report, keyed like `programs`. The map is filled on request, and
+    /// if a node is stopped or linked to another program than it runs.
     #[serde(default)]
     pub program_versions: BTreeMap<String, ProgramVersions>,
     /// Listening TCP ports, as `ADDRESS:PORT`.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeId, TabletId};
 use dkc_cluster::control::{MetaView, NodeStatus, RoleStatus, ServerStatus};
-use dkc_cluster::feed::{ClusterRole, ConsumerStatus, StandbyStatus};
+use dkc_cluster::feed::{ConsumerStatus, StandbyStatus};
 use dkc_cluster::meta::MoveState;
 use dkc_cluster::ring::{
     Assignment, MemberAction, Node, PlaceNode, RingMap, ServiceState, TabletPlace, members_after,
@@ -213,20 +213,6 @@ impl<'a> RingFacts<'a> {
     /// if the other cluster is not in the inventory.
     pub fn partner<'i>(&self, inventory: &'i Inventory) -> Option<&'i ClusterName> {
         inventory.name_of_cluster(self.standby()?.partner_id)
-    }
-
-    /// Returns a warning for a plan that takes a paired cluster away.
-    pub(crate) fn partner_words(&self, cluster: &ClusterName) -> Option<String> {
-        let StandbyStatus { role, partner, .. } = self.standby()?;
-        let effect = match role {
-            ClusterRole::Primary => {
-                format!("{partner} does not take over, and slaves of {partner} may be using {cluster}")
-            }
-            ClusterRole::Standby | ClusterRole::Fenced => {
-                format!("{partner} keeps serving, without a standby")
-            }
-        };
-        Some(format!("{cluster} is paired with {partner}: {effect}"))
     }
 
     /// Returns the consumers of the change feed, each as reported by the server that heard from it last.

@@ -2,7 +2,7 @@
 //! from the other replicas.
 
 use dkc_base::ids::MemberNo;
-use dkc_inventory::plan::{self, Refusal, RescueRequest};
+use dkc_inventory::plan::{self, RescueRequest};
 
 use super::change_members::{self, MemberChanges};
 use crate::arguments::OfCluster;
@@ -67,12 +67,6 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         allow_no_tolerance: args.allow_no_tolerance,
     };
     let mut prepared = change_members::prepare(session, "rescue", &wanted).await?;
-    let needed_bytes = prepared.reshape.bytes;
-    if let Some(address) = rescue.address.filter(|_| rescue.free_bytes < needed_bytes) {
-        let (host, root, free_bytes) = (address.host, rescue.kept, rescue.free_bytes);
-        let refusal = Refusal::disk_space(&host, &root, free_bytes, needed_bytes);
-        return Err(operation::refused("rescue")(refusal.into()));
-    }
     if !prepared.plan.is_empty() {
         let impact = &mut prepared.plan.impact;
         impact.insert(0, format!("No.{}: {}", args.no, rescue.why));

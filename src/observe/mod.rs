@@ -256,9 +256,7 @@ async fn facts_of(
         let asked = || programs.get(program).map_or(Vocabulary::FIRST, |versions| versions.vocabulary);
         view.reads = Some(vocabulary_told(view).unwrap_or_else(asked));
     }
-    if scope.wants_programs {
-        facts.program_versions = programs;
-    }
+    facts.program_versions = programs;
     Ok(facts)
 }
 

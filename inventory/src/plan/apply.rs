@@ -11,10 +11,11 @@ use dkc_cluster::config::Parameters;
 
 use super::authority::{Authorities, AuthorityView, issue_certificate, lacks_access, replaced_authorities};
 use super::deploy::{config_step, parameter_refusals, reload_access_step, service_step, unreadable};
+use super::forecast::Draft;
 use super::gate::Gate;
 use super::grants;
 use super::header::ring_version;
-use super::restart::{meta_leader_last, restart_steps, rolling_refusal};
+use super::restart::{meta_leader_last, restart_steps};
 use super::revoke_access::take_back_steps;
 use super::staleness::divergence_refusals;
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
@@ -47,6 +48,14 @@ pub fn apply(
     observed: &ObservedState,
     request: &ApplyRequest,
 ) -> Result<Plan, PlanRefusals> {
+    draft_apply(inventory, observed, request)?.check(inventory, observed)
+}
+
+pub(super) fn draft_apply(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &ApplyRequest,
+) -> Result<Draft, PlanRefusals> {
     let nodes: Vec<NodeName> = request.clusters.iter().flat_map(|name| inventory.nodes_of(name)).collect();
     apply_to(inventory, observed, request, &nodes)
 }
@@ -57,12 +66,13 @@ pub(super) fn apply_to(
     observed: &ObservedState,
     request: &ApplyRequest,
     nodes: &[NodeName],
-) -> Result<Plan, PlanRefusals> {
+) -> Result<Draft, PlanRefusals> {
     let mut refusals = parameter_refusals(inventory, nodes);
     refusals.extend(divergence_refusals(inventory, observed, nodes));
     refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
     let places = places(inventory, observed, nodes, &mut refusals);
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
+    plan.accepted.no_quorum = Some(request.allow_no_quorum);
     if request.allow_silent {
         plan.impact = leave_out_silent(&mut refusals);
     }
@@ -131,8 +141,6 @@ impl RollingApply<'_> {
             plan.danger = Danger::Disruptive;
         }
         if nodes.iter().filter(restarts).count() > 0 {
-            let allow = self.request.allow_no_quorum;
-            refusals.extend(rolling_refusal(self.inventory, self.observed, name, allow, plan));
             refusals.extend(self.timeouts(name, &nodes));
         }
         let gate = Gate::of(self.inventory, self.observed, name);

@@ -3,6 +3,7 @@
 use dkc_base::ids::ClusterName;
 use dkc_cluster::feed::ClusterRole;
 
+use super::forecast::Draft;
 use super::header::endpoints;
 use super::steps::{Phase, Steps};
 use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal, Target};
@@ -42,7 +43,7 @@ pub fn backup(
         request;
     let facts = serving(inventory, observed, cluster)?;
     let bytes = facts.view.ring.tablets.iter().map(|place| facts.tablet_bytes(place.tablet)).sum();
-    let mut plan = Plan::new(inventory, operation, Danger::Reversible);
+    let mut plan = Draft::new(inventory, operation, Danger::Reversible);
     plan.ring_version = Some(facts.view.ring.version);
     plan.impact.push(format!("reads {}, and pauses writes briefly", amount(bytes)));
     plan.impact.push(if encrypt_to.is_empty() {
@@ -66,7 +67,7 @@ pub fn backup(
         blocks_key: blocks_key.clone(),
     };
     one_step(&mut plan, inventory, observed, cluster, action);
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 /// Returns the observed ring. Refuses if no server answers or a tablet has no leader.

@@ -13,8 +13,8 @@ use dkc_cluster::ring;
 use dkc_cluster::ring::{ActionProgress, PlaceNode, members_after, tablets_wanted};
 
 use super::authority::{AuthorityView, replaced_authorities};
-use super::cluster_state::{failures, tolerated};
 use super::deploy::config_step;
+use super::forecast::Draft;
 use super::header::endpoints_among;
 use super::membership_lock::{MembershipChange, left_words};
 use super::splitting::SplitPlan;
@@ -74,6 +74,15 @@ pub fn change_members(
     observed: &ObservedState,
     request: &MembersRequest,
 ) -> Result<(Plan, RebalanceEstimate), PlanRefusals> {
+    let (draft, estimate) = draft_members(inventory, observed, request)?;
+    Ok((draft.check(inventory, observed)?, estimate))
+}
+
+pub(super) fn draft_members(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &MembersRequest,
+) -> Result<(Draft, RebalanceEstimate), PlanRefusals> {
     let planning = Membership::new(inventory, observed, request)?;
     let mut refusals = planning.refusals();
     let new = planning.new_places(&mut refusals);
@@ -88,7 +97,7 @@ pub fn change_members(
     }
     planning.end_steps(&mut steps);
 
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.base = request.base;
     plan.ring_version = Some(planning.facts.view.ring.version);
     plan.steps = steps.numbered();
@@ -96,7 +105,7 @@ pub fn change_members(
     plan.leaves = removed.map(|server| planning.node_name(server.number)).collect();
     let is_recorded = !plan.leaves.is_empty() || plan.steps.iter().any(records);
     plan.target = inventory.generation.next_if(is_recorded);
-    planning.judge_danger(&mut plan);
+    plan.accepted.no_tolerance = Some(request.allow_no_tolerance);
     planning.impact(&mut plan);
     plan.undo = planning.undo();
     Ok((plan, planning.reshape))
@@ -216,31 +225,7 @@ impl<'a> Membership<'a> {
         if let Some(why) = self.facts.trouble() {
             refusals.push(Refusal::not_serving(&cluster(), &why));
         }
-        if !self.moves() {
-            return refusals;
-        }
-        if self.reshape.weak_tablets > 0 {
-            refusals.push(refuse_ring_quorum(&cluster(), self.reshape.weak_tablets));
-        }
-        let going: Vec<NodeId> = self.leaving.iter().map(|server| server.node_id).collect();
-        let down: Vec<String> = self
-            .facts
-            .down()
-            .iter()
-            .filter(|node| !going.contains(&node.node_id))
-            .map(|node| node.number.to_string())
-            .collect();
-        let tolerates = self.worst_moment() as usize;
-        if !down.is_empty() && tolerates == 0 && !self.request.allow_no_tolerance {
-            refusals.push(refuse_degraded(&cluster(), &down, tolerates));
-        }
         refusals
-    }
-
-    /// Returns the failures tolerated while data moves: the minimum of the old and the new placement.
-    fn worst_moment(&self) -> u32 {
-        let now = self.reshape.tolerates_now.unwrap_or(0);
-        now.min(self.reshape.tolerates_after.unwrap_or(0))
     }
 
     pub(super) fn in_service_after(&self) -> usize {
@@ -395,8 +380,6 @@ impl<'a> Membership<'a> {
             plan.impact.extend(self.split_words());
             plan.impact.push(self.moved_words());
             plan.impact.push(self.share_words());
-            plan.impact.extend(worst_moment_words(plan, self.worst_moment()));
-            plan.impact.push(self.after_words());
         }
         match self.taken_over {
             Some((MembershipOperation { holder, what, .. }, for_ms)) => {
@@ -477,22 +460,6 @@ impl<'a> Membership<'a> {
         }
     }
 
-    fn after_words(&self) -> String {
-        let servers = self.in_service_after();
-        let wanted = self.facts.view.ring.replicas;
-        let copies = wanted.min(servers as u32);
-        let mut words = format!(
-            "{} then has {servers} {} and tolerates {}",
-            self.request.cluster,
-            plural(servers, "server"),
-            failures(tolerated(copies)),
-        );
-        if copies < wanted {
-            words.push_str(&format!("; {wanted} replicas configured, so every server has all data"));
-        }
-        words
-    }
-
     fn undo(&self) -> String {
         let before = format!("before completion: ring abortmerge -n {}", self.request.cluster);
         let after = match (self.coming.is_empty(), self.leaving.is_empty()) {
@@ -508,28 +475,6 @@ impl<'a> Membership<'a> {
     }
 }
 
-/// Returns an impact line with the step numbers of the merge and the failures tolerated during it.
-fn worst_moment_words(plan: &Plan, tolerates: u32) -> Option<String> {
-    let is_merge =
-        |step: &&super::Step| matches!(step.action.on_cluster(), Some(ClusterAction::Merge { .. }));
-    let is_service = |step: &&super::Step| {
-        matches!(
-            step.action.on_cluster(),
-            Some(ClusterAction::ChangeMembers {
-                change: MemberChange::ServiceIn { .. } | MemberChange::ServiceOut { .. },
-                ..
-            })
-        )
-    };
-    let last = plan.steps.iter().find(is_merge)?.number;
-    let first = plan.steps.iter().find(is_service).map_or(last, |step| step.number);
-    let further = match tolerates {
-        1 => "1 further failure".to_owned(),
-        count => format!("{count} further failures"),
-    };
-    Some(format!("during steps {first}–{last}, the cluster tolerates {further}"))
-}
-
 fn place_node(inventory: &Inventory, server: &Server) -> PlaceNode {
     let entry = inventory.server_entry(server);
     PlaceNode { node_id: entry.node_id, host: entry.address.host, zone: entry.zone }
@@ -543,31 +488,4 @@ pub(super) fn is_pending(node: &ring::Node) -> bool {
 fn refuse_last_server(cluster: &ClusterName) -> Refusal {
     Refusal::new(error_ids::LAST_SERVER, format!("{cluster} would be left without a server"))
         .advise([format!("destroy cluster -n {cluster}   (removes the whole cluster)")])
-}
-
-fn refuse_ring_quorum(cluster: &ClusterName, count: usize) -> Refusal {
-    Refusal::new(
-        error_ids::RING_QUORUM,
-        format!(
-            "{cluster} would lose its quorum: {count} {} would have too few running replicas",
-            plural(count, "tablet")
-        ),
-    )
-    .advise([format!("start cluster -n {cluster}   (start the others first)")])
-}
-
-fn refuse_degraded(cluster: &ClusterName, down: &[String], tolerates: usize) -> Refusal {
-    Refusal::new(
-        error_ids::DEGRADED,
-        format!(
-            "No.{} of {cluster} is down; {cluster} would tolerate {} while data moves",
-            down.join(", "),
-            failures(tolerates)
-        ),
-    )
-    .advise([
-        format!("start cluster -n {cluster} --no {}", down.join(" --no ")),
-        format!("or: replace -n {cluster} --no {} --address HOST:PORT", down[0]),
-        "or add --allow-no-tolerance".into(),
-    ])
 }

@@ -19,6 +19,7 @@ use super::deploy::{
     config_step, impact, ownership_refusal, parameter_refusals, reload_step, runs_as, service_step,
     timeouts_refusals,
 };
+use super::forecast::Draft;
 use super::header::ring_version;
 use super::revoke_access::take_back_steps;
 use super::staleness::divergence_refusals;
@@ -72,14 +73,14 @@ pub fn mend(
             take_back_steps(&mut steps, Phase::Finish, (inventory, observed), &request.operation, place);
         }
     }
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
     plan.ring_version = ring_version(observed, &nodes);
     plan.steps = steps.numbered();
     plan.target =
         record_deployed(inventory, &plan.recorded(super::RecordedFact::Deployed)).inventory.generation;
     plan.impact = impact(inventory, &plan, &places);
     plan.undo = "not needed: it only makes the nodes match the inventory".into();
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 /// Returns whether the node is installed, owns its directory and was not restored from an old disk image.

@@ -45,6 +45,17 @@ pub(super) fn members_up(
     up
 }
 
+/// Returns whether stopping `nodes` leaves no server of the cluster running.
+pub(super) fn stops_all(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+    nodes: &[NodeName],
+) -> bool {
+    let is_stopped = |number| nodes.contains(&NodeName::Server(cluster.clone(), number));
+    members_up(inventory, observed, cluster).into_iter().all(is_stopped)
+}
+
 fn is_heard(
     inventory: &Inventory,
     observed: &ObservedState,
@@ -58,7 +69,7 @@ fn is_heard(
     })
 }
 
-/// Returns the number of server failures that a tablet tolerates: a minority of its replicas.
+/// Returns the number of server failures that a healthy tablet tolerates. Health checks wait for this number.
 pub(crate) fn tolerated(replicas: u32) -> usize {
     (replicas.saturating_sub(1) / 2) as usize
 }

@@ -22,15 +22,17 @@ use dkc_cluster::config::layout;
 
 use super::apply::{ApplyRequest, apply_to};
 use super::authority::{Authorities, AuthorityView};
+use super::change_members::draft_members;
 use super::cluster_state::is_up;
 use super::deploy::{host_refusals, node_refusal, node_steps, ownership_refusal, program_steps, user_steps};
+use super::forecast::Draft;
 use super::header::endpoints;
 use super::replica_count::ReplicaChange;
 use super::start::{is_kept, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
 use super::{
     ClusterAction, Danger, DeployRequest, HostAction, Lock, MembersRequest, MembershipChange, Operation,
-    Plan, PlanRefusals, Program, RecordedFact, Refusal, Selection, change_members,
+    Plan, PlanRefusals, Program, RecordedFact, Refusal, Selection,
 };
 use crate::generation::Generation;
 use crate::model::{Inventory, NodeName, Server};
@@ -81,7 +83,7 @@ pub fn converge(
     let mut stages = Stages {
         request,
         observed: Cow::Borrowed(observed),
-        plan: Plan::new(inventory, &request.operation, Danger::Reversible),
+        plan: Draft::new(inventory, &request.operation, Danger::Reversible),
     };
     // The first stages see only the servers that the ring already has.
     let mut present = inventory.clone();
@@ -112,13 +114,7 @@ pub fn converge(
         _ => None,
     });
     let lock = Lock { id: continued.unwrap_or(request.lock.id), ..request.lock.clone() };
-    let replicas = ReplicaChange {
-        operation: &request.operation,
-        base: request.base,
-        lock: &lock,
-        cluster: name,
-        members,
-    };
+    let replicas = ReplicaChange { operation: &request.operation, lock: &lock, cluster: name, members };
     if let Some(stage) = replicas.plan(inventory, observed)? {
         plan.append(stage);
     } else if let Some(running) = ring.view.operation.as_ref().filter(|_| members.is_none()) {
@@ -136,7 +132,8 @@ pub fn converge(
         revoked.map(|node| format!("{node} is revoked: destroy and unregister it, then apply again")),
     );
     plan.undo = "apply the previous description".into();
-    Ok(plan)
+    plan.accepted.no_quorum = None;
+    plan.check(inventory, observed)
 }
 
 /// Returns the servers to add to the ring and the servers to remove from it. A server that an operator has
@@ -172,7 +169,7 @@ struct Stages<'a> {
     request: &'a ConvergeRequest,
     /// The observed state, with the configuration files that the earlier stages will have written.
     observed: Cow<'a, ObservedState>,
-    plan: Plan,
+    plan: Draft,
 }
 
 impl Stages<'_> {
@@ -201,13 +198,13 @@ impl Stages<'_> {
         let mut refusals = Vec::new();
         let places = places(inventory, &self.observed, nodes, &mut refusals);
         let authorities = Authorities::of(inventory, &deploy.authorities, &places);
-        refusals.extend(host_refusals(inventory, &deploy.program, &places));
+        refusals.extend(host_refusals(&deploy.program, &places));
         refusals.extend(places.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
         refusals.extend(places.iter().flat_map(|place| port_refusals(inventory, place)));
         refusals.extend(authorities.refusals(&places));
         PlanRefusals::unless_empty(refusals)?;
 
-        let mut stage = Plan::new(inventory, &deploy.operation, Danger::Reversible);
+        let mut stage = Draft::new(inventory, &deploy.operation, Danger::Reversible);
         let mut steps = Steps::default();
         program_steps(&mut steps, &deploy, &places);
         user_steps(&mut steps, inventory, &places);
@@ -234,7 +231,7 @@ impl Stages<'_> {
         if nodes.is_empty() {
             return Ok(());
         }
-        let mut stage = Plan::new(inventory, &self.request.operation, Danger::Disruptive);
+        let mut stage = Draft::new(inventory, &self.request.operation, Danger::Disruptive);
         let (mut steps, mut refusals) = (Steps::default(), Vec::new());
         for place in places(inventory, &self.observed, &nodes, &mut refusals) {
             refusals.extend(removal_steps(&mut steps, inventory, &place));
@@ -286,13 +283,13 @@ impl Stages<'_> {
             authorities: self.request.authorities.clone(),
             allow_no_tolerance: self.request.allow_no_tolerance,
         };
-        let (stage, _) = change_members(&inventory, &self.observed, &request)?;
+        let (stage, _) = draft_members(&inventory, &self.observed, &request)?;
         self.append(stage);
         Ok(())
     }
 
     /// Adds a stage's steps after all earlier ones.
-    fn append(&mut self, stage: Plan) {
+    fn append(&mut self, stage: Draft) {
         for step in &stage.steps {
             if let (Some(HostAction::WriteFile { text, .. }), Some(node)) =
                 (step.action.on_host(), &step.node)

@@ -10,6 +10,7 @@ use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::config::{ConfigChange, NodeConfig, Vocabulary, layout};
 
 use super::authority::{Authorities, AuthorityView, issue_certificate, replaced_authorities};
+use super::forecast::Draft;
 use super::grants;
 use super::header::ring_version;
 use super::ownership::has_held_data;
@@ -31,12 +32,6 @@ use crate::{error_ids, render, system_user};
 /// The largest allowed offset of a host's clock, in milliseconds. A larger offset would make new certificates
 /// invalid and expiry times wrong.
 pub const CLOCK_OFFSET_MAX_MS: i64 = 30_000;
-/// The number of log segments for which a new server needs disk space: the active one and two others.
-const LOG_SEGMENTS_MIN: u64 = 3;
-/// The disk space that a new server needs for its initial state.
-const STATE_BYTES_MIN: u64 = 64 * 1024 * 1024;
-/// The disk space that a slave needs for its configuration, certificates and logs.
-const SLAVE_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// The permissions of `node.yaml`. It holds no secrets, but only its owner and the login user's group need to
 /// read it.
 const CONFIG_MODE: u32 = 0o640;
@@ -71,7 +66,7 @@ pub fn deploy(
     refusals.extend(divergence_refusals(inventory, observed, &nodes));
     refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
     let places = places(inventory, observed, &nodes, &mut refusals);
-    refusals.extend(host_refusals(inventory, &request.program, &places));
+    refusals.extend(host_refusals(&request.program, &places));
     refusals.extend(places.iter().filter_map(|place| node_refusal(inventory, request, place)));
     refusals.extend(timeouts_refusals(inventory, &nodes, &places));
     let authorities = Authorities::of(inventory, &request.authorities, &places);
@@ -93,14 +88,14 @@ pub fn deploy(
         take_back_steps(&mut steps, Phase::Finish, (inventory, observed), &request.operation, place);
     }
     owed_steps(&mut steps, (inventory, observed), &request.operation, &request.past, &places);
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
-    move_steps(&mut steps, (inventory, observed), &places, &mut plan)?;
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
+    move_steps(&mut steps, (inventory, observed), &places, &mut plan);
     plan.ring_version = ring_version(observed, &nodes);
     plan.target = record_deployed(inventory, &nodes).inventory.generation;
     plan.steps = steps.numbered();
-    plan.impact.extend(impact(inventory, &plan, &places));
+    plan.impact = impact(inventory, &plan, &places);
     plan.undo = undo(inventory, &places);
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 pub(super) fn parameter_refusals(inventory: &Inventory, nodes: &[NodeName]) -> Vec<Refusal> {
@@ -131,24 +126,13 @@ pub(super) fn timeouts_refusals(
     clusters.into_iter().filter_map(refusal).collect()
 }
 
-pub(super) fn host_refusals(
-    inventory: &Inventory,
-    program: &Program,
-    places: &[ObservedNode<'_>],
-) -> Vec<Refusal> {
+pub(super) fn host_refusals(program: &Program, places: &[ObservedNode<'_>]) -> Vec<Refusal> {
     let hosts: BTreeMap<&HostAddress, &HostFacts> = places.iter().map(|p| (&p.host, p.facts)).collect();
     let mut refusals = Vec::new();
     for (host, facts) in hosts {
-        let on_host = places.iter().filter(|place| place.host == *host);
-        let needed_bytes = needed_bytes(inventory, program, facts, on_host);
         refusals.extend(root_refusal(host, facts));
         refusals.extend(program.refusal(host, facts));
-        if let Some(refusal) = super::program::missing_tools(host, facts) {
-            // Without these tools, the host's free space may be unknown.
-            refusals.push(refusal);
-        } else if facts.disk_free_bytes < needed_bytes {
-            refusals.push(Refusal::disk_space(host, &facts.root, facts.disk_free_bytes, needed_bytes));
-        }
+        refusals.extend(super::program::missing_tools(host, facts));
         if facts.clock_is_off_by_ms() > CLOCK_OFFSET_MAX_MS {
             refusals.push(Refusal::clock(host, facts.clock_offset_ms));
         }
@@ -175,25 +159,6 @@ pub(crate) fn exposures(host: &HostAddress, facts: &HostFacts) -> Vec<Refusal> {
     let root = facts.root_exposure.clone().map(|why| (facts.root.clone(), why));
     let runtime = facts.runtime_exposure.clone().map(|exposure| (exposure.dir, exposure.why));
     root.into_iter().chain(runtime).map(exposed).collect()
-}
-
-/// Returns the disk space needed for the program, if it is missing, and for each new node.
-fn needed_bytes<'a>(
-    inventory: &Inventory,
-    program: &Program,
-    facts: &HostFacts,
-    places: impl Iterator<Item = &'a ObservedNode<'a>>,
-) -> u64 {
-    let of_program = if program.is_on(facts) { 0 } else { program.for_host(facts).bytes };
-    let nodes = places.filter(|place| facts.node(&place.node).identity.is_none()).map(|place| {
-        let parameters = render::node_config(inventory, &place.node).map(|config| config.parameters);
-        if place.node.is_server() {
-            parameters.map_or(0, |p| p.log_segment_bytes.saturating_mul(LOG_SEGMENTS_MIN)) + STATE_BYTES_MIN
-        } else {
-            SLAVE_BYTES_MIN
-        }
-    });
-    of_program + nodes.sum::<u64>()
 }
 
 pub(super) fn node_refusal(

@@ -8,6 +8,7 @@ use dkc_base::ids::{ClusterName, HostAddress, SlaveId};
 
 use super::cluster_state::is_up;
 use super::deploy::ownership_refusal;
+use super::forecast::Draft;
 use super::header::ring_version;
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal};
@@ -15,7 +16,6 @@ use crate::edit::forget_deployed;
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, ObservedState};
-use crate::ring_facts::RingFacts;
 
 /// The cluster or slave that `destroy` removes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -139,7 +139,7 @@ pub fn destroy(
     if request.with_roots {
         root_steps(&mut steps, &places);
     }
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.ring_version = ring_version(observed, &nodes);
     plan.target = forget_deployed(inventory, &nodes).inventory.generation;
     plan.steps = steps.numbered();
@@ -151,18 +151,13 @@ pub fn destroy(
                 .push(format!("slave {id} stays registered; unregister slave --id {id} removes the entry"));
         }
         DestroyTarget::Cluster { name, .. } if !present.is_empty() => {
-            plan.danger = Danger::LosesData;
-            plan.confirm = Some(format!("{name}@g{}", inventory.generation));
-            plan.impact.push(format!("all data in {name} is lost"));
-            plan.impact
-                .extend(RingFacts::of(inventory, observed, name).and_then(|facts| facts.partner_words(name)));
             plan.impact.push(format!(
                 "{name} stays registered; deploy and start create it again, unregister cluster -n {name} removes the entry"
             ));
         }
         DestroyTarget::Cluster { .. } => {}
     }
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 fn root_steps(steps: &mut Steps, places: &[ObservedNode<'_>]) {

@@ -1,11 +1,11 @@
-//! Creates the header of a plan, and finds the nodes, endpoints and ring version that a plan depends on.
+//! Finds the nodes, endpoints and ring version that a plan depends on.
 
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, RingVersion};
 use serde::{Deserialize, Serialize};
 
-use super::{Action, Danger, Endpoint, InventoryDigest, Plan};
+use super::{Action, Endpoint, Plan};
 use crate::model::{Inventory, NodeName, node_dir};
 use crate::observed::ObservedState;
 
@@ -19,44 +19,6 @@ pub struct Operation {
 }
 
 impl Plan {
-    /// Adds the steps of another plan after all own steps, with its danger and impact.
-    pub(super) fn append(&mut self, stage: Plan) {
-        let phases = self.phases();
-        for mut step in stage.steps {
-            (step.number, step.phase) = (self.steps.len() as u32 + 1, step.phase + phases);
-            self.steps.push(step);
-        }
-        self.danger = self.danger.max(stage.danger);
-        self.confirm = self.confirm.take().or(stage.confirm);
-        self.impact.extend(stage.impact);
-        self.leaves.extend(stage.leaves);
-    }
-
-    /// Marks a plan that removes replicas, and requires a confirmation word such as `c0@g42`.
-    pub(super) fn confirm_loss(&mut self, cluster: &ClusterName) {
-        self.danger = Danger::LosesData;
-        self.confirm = Some(format!("{cluster}@g{}", self.base));
-    }
-
-    /// Creates a plan without steps for the inventory's current generation.
-    pub(super) fn new(inventory: &Inventory, operation: &Operation, danger: Danger) -> Plan {
-        Plan {
-            operation: operation.id.clone(),
-            command: operation.command.clone(),
-            danger,
-            base: inventory.generation,
-            running: inventory.generation,
-            target: inventory.generation,
-            content: Some(InventoryDigest::of(inventory)),
-            ring_version: None,
-            confirm: None,
-            impact: Vec::new(),
-            undo: String::new(),
-            steps: Vec::new(),
-            leaves: Vec::new(),
-        }
-    }
-
     /// Returns whether the plan has no steps. Such a plan needs no confirmation.
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty()

@@ -69,6 +69,17 @@ impl Refusal {
         .advise([format!("free space below {root} on {host}, then run the command again")])
     }
 
+    pub(crate) fn disk_format(host: &HostAddress, node: &NodeName, why: &str) -> Refusal {
+        let what = format!("{host}: the program cannot open {}: {why}", node.spoken());
+        Refusal::new(error_ids::DISK_FORMAT, what).advise([
+            "use a program that can read it: the current one or a newer one".into(),
+            format!(
+                "status cluster -n {}   (names a server that is linked to a wrong program)",
+                node.cluster()
+            ),
+        ])
+    }
+
     pub(crate) fn program_too_old(host: &HostAddress, node: &NodeName, what: &str) -> Refusal {
         Refusal::new(
             error_ids::PROGRAM_TOO_OLD,

@@ -7,6 +7,7 @@ use dkc_base::ids::NodeId;
 use dkc_cluster::config::{NodeConfig, Role, Vocabulary};
 
 use super::deploy::{config_step, host_refusals, node_refusal, program_steps, service_step, user_steps};
+use super::forecast::Draft;
 use super::start::{is_kept, is_running, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{Danger, DeployRequest, HostAction, Operation, Plan, PlanRefusals, Program, Selection};
@@ -84,7 +85,7 @@ pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, Pla
     };
     let mut refusals = Vec::new();
     let places = places(&inventory, observed, &[node], &mut refusals);
-    refusals.extend(host_refusals(&inventory, &deploy.program, &places));
+    refusals.extend(host_refusals(&deploy.program, &places));
     refusals.extend(places.iter().filter_map(|place| node_refusal(&inventory, &deploy, place)));
     refusals.extend(places.iter().flat_map(|place| port_refusals(&inventory, place)));
     PlanRefusals::unless_empty(refusals)?;
@@ -94,13 +95,13 @@ pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, Pla
     for place in &places {
         node_steps(&mut steps, &inventory, request, place);
     }
-    let mut plan = Plan::new(&inventory, &request.operation, Danger::Reversible);
+    let mut plan = Draft::new(&inventory, &request.operation, Danger::Reversible);
     // The plan does not depend on the content of this machine's inventory.
     plan.content = None;
     plan.steps = steps.numbered();
     plan.undo =
         "on the operator's machine: tls revoke; here: stop the service and remove its directory".into();
-    Ok(plan)
+    plan.check(&inventory, observed)
 }
 
 fn node_steps(steps: &mut Steps, inventory: &Inventory, request: &JoinRequest, place: &ObservedNode<'_>) {

@@ -13,10 +13,11 @@ use dkc_base::ids::ClusterName;
 use super::authority::{Authorities, AuthorityView, replaced_authorities};
 use super::cluster_state::{is_founded, tolerated};
 use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};
+use super::forecast::Draft;
 use super::header::ring_version;
 use super::restore::is_left;
 use super::staleness::divergence_refusals;
-use super::start::{founding_words, has_started, is_kept, is_running, port_refusals, start_action};
+use super::start::{has_started, is_kept, is_running, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{
     ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, PastPlan, Plan, PlanRefusals,
@@ -53,6 +54,14 @@ pub fn launch(
     observed: &ObservedState,
     request: &LaunchRequest,
 ) -> Result<Plan, PlanRefusals> {
+    draft_launch(inventory, observed, request)?.check(inventory, observed)
+}
+
+pub(super) fn draft_launch(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &LaunchRequest,
+) -> Result<Draft, PlanRefusals> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let nodes = inventory.nodes_of(name);
@@ -68,7 +77,7 @@ pub fn launch(
         config_only: false,
         past: Vec::new(),
     };
-    refusals.extend(host_refusals(inventory, &request.program, &places));
+    refusals.extend(host_refusals(&request.program, &places));
     refusals.extend(places.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
     for place in places.iter().filter(|place| !is_running(place)) {
         refusals.extend(port_refusals(inventory, place));
@@ -95,14 +104,11 @@ pub fn launch(
         node_steps(&mut steps, inventory, &deploy, &authorities, place);
     }
     start_steps(&mut steps, inventory, name, &places, (is_new, restored));
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.base = request.base;
     plan.ring_version = ring_version(observed, &nodes);
     plan.steps = steps.numbered();
     plan.target = inventory.generation.next_if(plan.steps.iter().any(records));
-    if is_new {
-        plan.impact.push(founding_words(inventory, name));
-    }
     if let Some(Restoration { records, directory, .. }) = restored {
         plan.impact.push(format!("{name} begins with {records} records of {directory}"));
     }

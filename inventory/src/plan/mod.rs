@@ -9,6 +9,8 @@
 //! # Invariants
 //!
 //! - Planning changes nothing. The same inputs always give the same plan.
+//! - A planner writes a draft, which becomes a plan only by passing the check in `forecast`. That check judges
+//!   quorums, replicas, disks, programs, quotas, deleted data and followers, so no planner does.
 //! - Every [`Action`] is idempotent, so that `resume` can repeat an interrupted step.
 //! - Steps are grouped into phases. A phase starts when the previous one is complete on all hosts. Within a
 //!   phase, hosts work in parallel, and each host runs its steps in order.
@@ -21,7 +23,7 @@
 //! 1. [`Plan`] and [`Step`] in this file, then `action.rs` for the actions that a step can perform.
 //! 2. `steps.rs`, which defines the order of the phases and numbers the steps.
 //! 3. `stop.rs`, a short and typical planner. It selects the nodes, collects refusals, adds steps, and
-//!    describes the impact and the undo.
+//!    hands its draft to the check.
 //! 4. `deploy.rs`, whose checks and steps most other planners reuse, and `change_members.rs`, which plans
 //!    `grow`, `shrink` and `replace`.
 //!
@@ -40,6 +42,8 @@ mod converge;
 mod deploy;
 mod destroy;
 mod diff;
+#[doc(hidden)]
+pub mod forecast;
 mod gate;
 mod grants;
 mod grow;

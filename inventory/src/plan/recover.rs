@@ -19,7 +19,8 @@ use dkc_cluster::salvage::{SalvagePart, SalvagePlan, SalvagedServer, SlotRange, 
 
 use super::authority::Authorities;
 use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};
-use super::start::{founding_words, port_refusals, start_action};
+use super::forecast::Draft;
+use super::start::{port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, facts, places};
 use super::{
     Action, ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, Plan, PlanRefusals,
@@ -114,12 +115,12 @@ pub fn salvage(inventory: &Inventory, request: &RecoverRequest) -> Result<Plan, 
     let salvage = check_found(&request.cluster, &request.found)?;
     let mut steps = Steps::default();
     salvage_step(&mut steps, request, &salvage);
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
     plan.steps = steps.numbered();
     plan.impact = read_words(request, &salvage);
     plan.impact.push(NOT_ENCRYPTED.into());
     plan.undo = format!("backup delete {}", request.backup);
-    Ok(plan)
+    plan.check(inventory, &ObservedState::default())
 }
 
 /// Plans the whole recovery. `inventory` must already contain the new servers.
@@ -142,7 +143,7 @@ pub fn recover(
     let slaves: Vec<ObservedNode<'_>> =
         slaves.into_iter().filter(|place| place.facts.node(&place.node).exists).collect();
     places.extend(slaves);
-    refusals.extend(host_refusals(inventory, &request.program, &places));
+    refusals.extend(host_refusals(&request.program, &places));
     refusals.extend(places.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
     for place in places.iter().filter(|place| place.node.is_server()) {
         refusals.extend(port_refusals(inventory, place));
@@ -154,17 +155,16 @@ pub fn recover(
     fence_steps(&mut steps, observed, request);
     install_steps(&mut steps, inventory, request, &deploy, &places);
     start_steps(&mut steps, request, &places);
-    let mut plan = Plan::new(inventory, &request.operation, Danger::LosesData);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::LosesData);
     plan.base = request.base;
     plan.confirm = Some(format!("{name}@g{}", request.base));
     plan.steps = steps.numbered();
     plan.target = inventory.generation.next();
     plan.impact = read_words(request, &salvage);
-    plan.impact.push(founding_words(inventory, name));
     plan.impact.extend(left_words(inventory, observed, request));
     plan.impact.push(NOT_ENCRYPTED.into());
     plan.undo = format!("none; the records that were found stay in the backup {}", request.backup);
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 impl Plan {

@@ -9,15 +9,15 @@
 use dkc_base::ids::{ClusterName, MemberNo};
 use dkc_cluster::meta::{MemberChange, MembershipOperation, OperationId};
 
-use super::apply::{ApplyRequest, apply};
-use super::cluster_state::{failures, tolerated};
+use super::apply::{ApplyRequest, draft_apply};
+use super::cluster_state::tolerated;
+use super::forecast::Draft;
 use super::steps::{Phase, Steps};
 use super::take_over::{self, Continuation};
 use super::{ClusterAction, Danger, Endpoint, Lock, Operation, Plan, PlanRefusals, Refusal, Step};
 use crate::config_drift::can_change_replicas;
-use crate::edit::plural;
+use crate::edit::counted;
 use crate::error_ids;
-use crate::generation::Generation;
 use crate::model::{Inventory, NodeName, node_dir};
 use crate::observed::ObservedState;
 use crate::ring_facts::{RingFacts, amount, replica_change_words};
@@ -25,29 +25,26 @@ use crate::ring_facts::{RingFacts, amount, replica_change_words};
 /// The failures that the meta group survives in every release. Up to 0.2.0 it always had three voters.
 const META_TOLERATES: u32 = 1;
 
-/// Plans `apply config`: the steps of [`apply`], and then each cluster's change of the number of replicas.
+/// Plans `apply config`: the steps of [`super::apply()`], and then each cluster's change of the number of replicas.
 pub fn apply_with_replicas(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &ApplyRequest,
     lock: &Lock,
 ) -> Result<Plan, PlanRefusals> {
-    let mut plan = apply(inventory, observed, request)?;
+    let mut plan = draft_apply(inventory, observed, request)?;
     for cluster in &request.clusters {
-        let change =
-            ReplicaChange { operation: &request.operation, base: plan.base, lock, cluster, members: None };
+        let change = ReplicaChange { operation: &request.operation, lock, cluster, members: None };
         if let Some(stage) = change.plan(inventory, observed)? {
             plan.append(stage);
         }
     }
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 /// The arguments of the stage.
 pub(super) struct ReplicaChange<'a> {
     pub operation: &'a Operation,
-    /// The generation on disk, which is part of the confirmation word.
-    pub base: Generation,
     pub lock: &'a Lock,
     pub cluster: &'a ClusterName,
     /// The joining and the leaving members, if an earlier stage of the plan changes the members.
@@ -60,7 +57,7 @@ impl ReplicaChange<'_> {
         &self,
         inventory: &Inventory,
         observed: &ObservedState,
-    ) -> Result<Option<Plan>, PlanRefusals> {
+    ) -> Result<Option<Draft>, PlanRefusals> {
         let name = self.cluster;
         let (Some(facts), Some(cluster)) =
             (RingFacts::of(inventory, observed, name), inventory.clusters.get(name))
@@ -89,13 +86,9 @@ impl ReplicaChange<'_> {
         let (before, after) = self.copies(&facts, wanted);
         let (id, mut actions) = self.lock_actions(begun.zip(continuation), what, before);
         actions.extend(change_actions(id, wanted, after));
-        let mut plan = Plan::new(inventory, self.operation, Danger::Disruptive);
+        let mut plan = Draft::new(inventory, self.operation, Danger::Disruptive);
         plan.steps = merge_steps(inventory, observed, &staying, actions);
         plan.impact.push(self.impact(&facts, wanted));
-        if after < before {
-            plan.base = self.base;
-            plan.confirm_loss(name);
-        }
         Ok(Some(plan))
     }
 
@@ -166,11 +159,7 @@ impl ReplicaChange<'_> {
         let (name, (before, after)) = (self.cluster, self.copies(facts, wanted));
         let data_bytes: u64 =
             facts.view.ring.tablets.iter().map(|place| facts.tablet_bytes(place.tablet)).sum();
-        let mut words = format!(
-            "every tablet of {name} then has {after} {} and survives {}",
-            plural(after as usize, "replica"),
-            failures(tolerated(after))
-        );
+        let mut words = format!("every tablet of {name} then has {}", counted(after, "replica"));
         if after > before {
             words += &format!("; {} to copy", amount(data_bytes * u64::from(after - before)));
         }

@@ -6,14 +6,14 @@
 use dkc_base::ids::{ClusterName, NodeId};
 use dkc_cluster::control::RoleStatus;
 
-use super::cluster_state::{is_up, members_up, tolerated};
+use super::cluster_state::{is_founded, is_up, stops_all};
+use super::forecast::Draft;
 use super::gate::Gate;
 use super::start::{is_kept, is_running, ring_version_of, start_action, start_refusals, words_about};
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::timeouts::{timeouts, timeouts_refusal};
 use super::waves::{Wave, waves};
-use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
-use crate::edit::counted;
+use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Target};
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
@@ -33,7 +33,7 @@ pub struct RestartRequest {
     pub allow_no_quorum: bool,
 }
 
-/// Plans the stops and starts. Refuses a rolling restart that would lose the quorum, unless the request
+/// Plans the stops and starts. Refuses to lose the quorum because other servers are down, unless the request
 /// allows it.
 pub fn restart(
     inventory: &Inventory,
@@ -46,18 +46,11 @@ pub fn restart(
     for place in places.iter().filter(|place| !is_kept(place)) {
         refusals.extend(start_refusals(inventory, observed, place));
     }
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
-    if let Target::Servers { cluster, .. } = &request.target {
-        if request.rolling {
-            let allow = request.allow_no_quorum;
-            refusals.extend(rolling_refusal(inventory, observed, cluster, allow, &mut plan));
-            refusals.extend(timeouts_refusal(cluster, places.iter().filter_map(timeouts), true));
-        } else {
-            plan.impact.push(format!("{cluster} is unavailable until its servers are back"))
-        }
-        if request.rolling {
-            meta_leader_last(inventory, observed, cluster, &mut places, |place| &place.node);
-        }
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
+    plan.accepted.no_quorum = Some(request.allow_no_quorum);
+    if let (Target::Servers { cluster, .. }, true) = (&request.target, request.rolling) {
+        refusals.extend(timeouts_refusal(cluster, places.iter().filter_map(timeouts), true));
+        meta_leader_last(inventory, observed, cluster, &mut places, |place| &place.node);
     }
     PlanRefusals::unless_empty(refusals)?;
     plan.ring_version = ring_version_of(inventory, observed, &request.target, &nodes);
@@ -68,45 +61,18 @@ pub fn restart(
         }
         rolling_steps(&places, &waves, gate_of(inventory, observed, &request.target).as_ref())
     } else {
-        steps_at_once(&places)
+        let has_successor = |cluster| {
+            is_founded(inventory, observed, cluster) && !stops_all(inventory, observed, cluster, &nodes)
+        };
+        let hands_over = matches!(&request.target, Target::Servers { cluster, .. } if has_successor(cluster));
+        steps_at_once(&places, hands_over)
     };
     let stopped = places.iter().filter(|place| !is_up(&place.facts.node(&place.node)));
     plan.undo = match words_about(inventory, "stop", stopped.map(|place| &place.node)) {
         Some(stop) => format!("{stop}   (stopped before)"),
         None => "not needed: a restart changes no data and no configuration".into(),
     };
-    Ok(plan)
-}
-
-/// Refuses a rolling restart that would lose the quorum. Otherwise, adds the restart's impact to `plan`.
-pub(super) fn rolling_refusal(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    name: &ClusterName,
-    allow_no_quorum: bool,
-    plan: &mut Plan,
-) -> Option<Refusal> {
-    let cluster = inventory.clusters.get(name)?;
-    let servers = cluster.servers.len();
-    let down_now = servers - members_up(inventory, observed, name).len();
-    let tolerates = tolerated(cluster.copies());
-    if down_now > 0 && down_now < servers && down_now + 1 > tolerates && !allow_no_quorum {
-        return Some(Refusal::quorum(name, down_now + 1, servers, tolerates));
-    }
-    plan.impact.extend(rolling_impact(inventory, name));
-    None
-}
-
-/// Returns an impact line that says how a rolling restart affects applications.
-pub(super) fn rolling_impact(inventory: &Inventory, name: &ClusterName) -> Option<String> {
-    let tolerates = tolerated(inventory.clusters.get(name)?.copies());
-    Some(match tolerates {
-        0 => format!("{name}: keys on a server are unavailable while it restarts"),
-        _ => format!(
-            "{name} keeps serving; it tolerates {} while a server restarts",
-            counted(tolerates - 1, "failure")
-        ),
-    })
+    plan.check(inventory, observed)
 }
 
 fn gate_of(inventory: &Inventory, observed: &ObservedState, target: &Target) -> Option<Gate> {
@@ -177,9 +143,14 @@ pub(super) fn restart_steps(steps: &mut Steps, phase: Phase, place: &ObservedNod
     steps.node(phase, place, HostAction::WaitReady { dir: place.dir() });
 }
 
-fn steps_at_once(places: &[ObservedNode<'_>]) -> Vec<super::Step> {
+/// Returns the steps that stop all nodes and then start them. With `hands_over`, servers first transfer their
+/// leaderships to the servers that keep running.
+fn steps_at_once(places: &[ObservedNode<'_>], hands_over: bool) -> Vec<super::Step> {
     let mut steps = Steps::default();
     for place in places {
+        if hands_over && is_running(place) {
+            steps.node(Phase::HandOver, place, HostAction::PrepareStop { dir: place.dir() });
+        }
         if is_up(&place.facts.node(&place.node)) {
             steps.node(Phase::Stop, place, stop_action(place));
         }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{ClusterName, Namespace};
 
 use super::backup::{one_step, writable};
+use super::forecast::Draft;
 use super::header::endpoints;
 use super::steps::{Phase, Steps};
 use super::{
@@ -57,7 +58,7 @@ pub fn restore(
     if present > 0 && earlier != EarlierRestore::Begun {
         return Err(refuse_not_empty(cluster, present).into());
     }
-    let mut plan = Plan::new(inventory, operation, Danger::Disruptive);
+    let mut plan = Draft::new(inventory, operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);
     if present > 0 {
         plan.impact.push(format!(
@@ -68,7 +69,7 @@ pub fn restore(
     plan.impact.push(format!("do not use {cluster} until all records are stored and counted"));
     plan.undo = format!("destroy cluster -n {cluster}, then deploy and start it: it is empty again");
     one_step(&mut plan, inventory, observed, cluster, ClusterAction::Restore(records.clone()));
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 /// The effect of a restore on one namespace of a cluster that is in use.
@@ -120,7 +121,7 @@ pub fn restore_live(
         past,
     } = request;
     writable(inventory, observed, cluster)?;
-    let mut plan = Plan::new(inventory, operation, Danger::Disruptive);
+    let mut plan = Draft::new(inventory, operation, Danger::Disruptive);
     for (namespace, KeyCounts { added, replaced, deleted }) in counts {
         let deletes = if *deleted > 0 { format!(", deletes {deleted}") } else { String::new() };
         let added = counted(*added, "key");
@@ -142,7 +143,7 @@ pub fn restore_live(
     steps.ring(Phase::Salvage, servers.clone(), save);
     steps.ring(Phase::Restore, servers, ClusterAction::RestoreLive(records.clone()));
     plan.steps = steps.numbered();
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 /// Returns a warning if the cluster's last restore stopped while it wrote keys. Another restore would save

@@ -10,10 +10,10 @@ use dkc_cluster::config::{Role, layout};
 
 use super::cluster_state::{members_up, tolerated};
 use super::gate::Gate;
-use super::restart::{restart_steps, rolling_refusal, stop_action};
+use super::restart::{restart_steps, stop_action};
 use super::start::{start_action, words_about};
 use super::steps::{ObservedNode, Phase, Steps, places};
-use super::{Danger, DeployRequest, HostAction, Plan, Refusal};
+use super::{Danger, DeployRequest, HostAction, Plan};
 use crate::config_drift::in_use;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{NodeView, ObservedState, RunState};
@@ -62,15 +62,13 @@ pub(super) fn move_steps(
     (inventory, observed): (&Inventory, &ObservedState),
     places: &[ObservedNode<'_>],
     plan: &mut Plan,
-) -> Result<(), Refusal> {
+) {
     let moves = |place: &&ObservedNode<'_>| {
         listens_elsewhere(inventory, place, &place.facts.node(&place.node))
             && serves(inventory, observed, place)
     };
     for (turn, place) in places.iter().filter(moves).enumerate() {
         let (name, phase) = (place.node.cluster(), Phase::Turn(turn + 2));
-        rolling_refusal(inventory, observed, name, false, plan).map_or(Ok(()), Err)?;
-        plan.impact.dedup();
         plan.danger = Danger::Disruptive;
         let cluster = &inventory.clusters[name];
         let down = cluster.servers.len() - members_up(inventory, observed, name).len();
@@ -79,7 +77,6 @@ pub(super) fn move_steps(
         }
         restart_steps(steps, phase, place);
     }
-    Ok(())
 }
 
 /// Returns whether any of these servers appears to serve at an old address. The plan relies on that, although

@@ -9,7 +9,7 @@ use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::{MemberAction, Node, TabletPlace};
 
 use super::change_members::is_pending;
-use super::cluster_state::{failures, tolerated};
+use super::forecast::Draft;
 use super::header::endpoints;
 use super::membership_abort::AbortedJoins;
 use super::membership_lock::command_for;
@@ -88,7 +88,7 @@ pub fn ring(
     if let Some(running) = running.filter(|_| !may_go_on) {
         return Err(take_over::refusal(&facts, name, running).into());
     }
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.base = request.base;
     plan.ring_version = Some(facts.view.ring.version);
     let mut steps = Steps::default();
@@ -125,15 +125,12 @@ pub fn ring(
     plan.steps = steps.numbered();
     check_legal(&plan, &facts, name)?;
     plan.impact.extend(impact(request.word, &facts));
-    if request.word == RingSubcommand::ServiceOut {
-        plan.impact.extend(lost_redundancy(inventory, &facts, request));
-    }
     plan.undo = match running.filter(|_| is_abort) {
         // Aborting an operation also withdraws its pending members, so a merge would have nothing to do.
         Some(running) => command_for(&running.what, name),
         None => undo(request),
     };
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 /// Applies the plan's changes to a copy of the observed meta state, so that an illegal change is refused
@@ -245,15 +242,6 @@ fn impact(word: RingSubcommand, facts: &RingFacts<'_>) -> Vec<String> {
             one("no data moves; writes to the new tablet wait until it has a leader, less than a second")
         }
     }
-}
-
-fn lost_redundancy(inventory: &Inventory, facts: &RingFacts<'_>, request: &RingRequest) -> Option<String> {
-    let stays = |node: &&Node| node.stays() && !request.numbers.contains(&node.number);
-    let left = facts.view.ring.nodes.iter().filter(stays).count() as u32;
-    let (name, wanted) = (&request.cluster, inventory.clusters.get(&request.cluster)?.copies());
-    (left < wanted).then(|| {
-        format!("{name} then has {left} of {wanted} replicas and tolerates {}", failures(tolerated(left)))
-    })
 }
 
 fn undo(request: &RingRequest) -> String {

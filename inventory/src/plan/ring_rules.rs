@@ -41,18 +41,4 @@ impl Refusal {
             format!("or: ring abortmerge -n {cluster}"),
         ])
     }
-
-    pub(crate) fn quorum(cluster: &ClusterName, down: usize, servers: usize, tolerates: usize) -> Refusal {
-        Refusal::new(
-            error_ids::QUORUM,
-            format!(
-                "{cluster} would lose its quorum: {down} of {servers} servers down, it tolerates {tolerates}"
-            ),
-        )
-        .advise([
-            format!("start cluster -n {cluster}   (start the others first)"),
-            format!("stop cluster -n {cluster}   (stops the whole cluster)"),
-            "or add --allow-no-quorum".into(),
-        ])
-    }
 }

@@ -4,11 +4,10 @@
 
 use dkc_cluster::ring::ServiceState;
 
+use super::HostAction;
 use super::change_members::Membership;
 use super::cluster_state::is_up;
 use super::steps::{ObservedNode, Phase, Steps};
-use super::{HostAction, Plan};
-use crate::edit::plural;
 use crate::model::Server;
 use crate::observed::HostView;
 
@@ -55,20 +54,6 @@ impl<'a> Membership<'a> {
                     HostAction::MarkRemoved { dir: place.dir(), uuid: server.node_uuid },
                 );
             }
-        }
-    }
-
-    /// Requires the confirmation word if fewer servers than replicas remain, because that reduces redundancy.
-    pub(super) fn judge_danger(&self, plan: &mut Plan) {
-        let ring = &self.facts.view.ring;
-        let after = self.in_service_after();
-        if self.moves() && !self.leaving.is_empty() && after < self.facts.copies_wanted() {
-            plan.confirm_loss(&self.request.cluster);
-            plan.impact.push(format!(
-                "{after} {} for {} replicas: every tablet loses a replica",
-                plural(after, "server"),
-                ring.replicas
-            ));
         }
     }
 

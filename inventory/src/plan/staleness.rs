@@ -147,7 +147,11 @@ mod tests {
     #[test]
     fn a_plan_is_bound_to_what_the_inventory_says_and_not_to_its_number() {
         let before = with_host(&Inventory::empty(), "h1");
-        let plan = Plan::new(&before, &super::super::Operation::default(), super::super::Danger::Reversible);
+        let plan = super::super::forecast::Draft::new(
+            &before,
+            &super::super::Operation::default(),
+            super::super::Danger::Reversible,
+        );
         plan.check_content(&before).unwrap();
         // Simulate a manual edit that keeps the generation.
         let by_hand = Inventory { generation: before.generation, ..with_host(&before, "h2") };

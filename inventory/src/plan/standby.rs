@@ -8,11 +8,12 @@ use dkc_cluster::feed::{ClusterRole, StandbyStatus};
 use dkc_cluster::promotion::{PAUSE_MAX, WIRE_VERSION_BOUNDED_PROMOTION};
 
 use super::backup::{one_step, serving};
+use super::forecast::Draft;
 use super::header::endpoints;
+use super::launch::draft_launch;
 use super::restore::present_records;
 use super::{
     Action, ClusterAction, Danger, Endpoint, LaunchRequest, Operation, Plan, PlanRefusals, Refusal, Step,
-    launch,
 };
 use crate::edit::counted;
 use crate::error_ids;
@@ -85,8 +86,8 @@ pub fn create_standby(
     }
     check_value_limit(inventory, primary, standby)?;
     let mut plan = match &request.launch {
-        Some(request) => launch(inventory, observed, request)?,
-        None => Plan::new(inventory, operation, Danger::Disruptive),
+        Some(request) => draft_launch(inventory, observed, request)?,
+        None => Draft::new(inventory, operation, Danger::Disruptive),
     };
     let launched = plan.steps.iter().rev().find_map(|step| match &step.action {
         Action::Cluster { endpoints, .. } => Some(endpoints.clone()),
@@ -120,7 +121,7 @@ pub fn create_standby(
     };
     append(&mut plan, &servers, follow);
     append(&mut plan, &servers, ClusterAction::WaitStandby);
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 fn check_value_limit(
@@ -191,14 +192,12 @@ pub fn promote_standby(
 ) -> Result<Plan, PlanRefusals> {
     let status = paired(inventory, observed, cluster)?;
     if status.role == ClusterRole::Primary {
-        return Ok(Plan::new(inventory, operation, Danger::Read));
+        return Draft::new(inventory, operation, Danger::Read).check(inventory, observed);
     }
     check_promotion(cluster, status, is_forced)?;
     let partner = &status.partner;
-    let mut plan =
-        Plan::new(inventory, operation, if is_forced { Danger::LosesData } else { Danger::Disruptive });
+    let mut plan = Draft::new(inventory, operation, Danger::Disruptive);
     if is_forced {
-        plan.confirm = Some(format!("{cluster}@g{}", inventory.generation));
         plan.impact.extend(forced_impact(cluster, status));
     } else {
         plan.impact.extend(planned_impact(inventory, observed, cluster, partner));
@@ -210,7 +209,7 @@ pub fn promote_standby(
     }
     plan.undo = format!("standby create -n {cluster} --as {partner}, then standby promote -n {partner}");
     one_step(&mut plan, inventory, observed, cluster, ClusterAction::Promote { is_forced });
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 /// Refuses a standby without a complete copy. Unless the promotion is forced, it also refuses a cluster that
@@ -313,7 +312,7 @@ pub fn remove_standby(
     let other = paired(inventory, observed, partner).ok();
     let other =
         other.filter(|status| is_partner(inventory, own, partner) && is_partner(inventory, status, cluster));
-    let mut plan = Plan::new(inventory, operation, Danger::Disruptive);
+    let mut plan = Draft::new(inventory, operation, Danger::Disruptive);
     if other.is_none() {
         plan.impact.push(format!("{partner} does not answer as its partner, and is not changed"));
     }
@@ -338,5 +337,5 @@ pub fn remove_standby(
     }
     plan.impact.push("the link tokens stay valid; token list shows them, and token revoke ends them".into());
     plan.undo = "standby create, with a new or an empty cluster".into();
-    Ok(plan)
+    plan.check(inventory, observed)
 }

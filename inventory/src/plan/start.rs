@@ -9,12 +9,13 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, HostAddress, RingVersion};
 use dkc_cluster::config::layout;
 
-use super::cluster_state::{failures, is_founded, members_up, tolerated};
+use super::cluster_state::{is_founded, members_up, tolerated};
+use super::forecast::Draft;
 use super::header::ring_version;
 use super::ownership::{has_held_data, ownership_refusal};
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
-use crate::edit::{counted, plural, record_founded};
+use crate::edit::record_founded;
 use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{NodeView, ObservedState};
@@ -54,7 +55,7 @@ pub fn start(
     })?;
 
     let mut steps = Steps::default();
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     let too_few = too_few_words(inventory, observed, request, &places);
     for place in places.iter().filter(|place| !has_started(place)) {
         // The new supervisor stops a daemon that has lost its own, so transfer the leaderships first.
@@ -70,9 +71,8 @@ pub fn start(
         }
     }
     plan.impact.extend(too_few);
-    if let (Some(cluster), Some(first)) = (unfounded, places.first()) {
+    if let (Some(_), Some(first)) = (unfounded, places.first()) {
         steps.node(Phase::Found, first, HostAction::FoundCluster { dir: first.dir() });
-        plan.impact.push(founding_words(inventory, cluster));
     }
     if let Target::Servers { cluster, .. } = &request.target {
         // This also records a bootstrap that an earlier shell completed but did not record before it was
@@ -89,7 +89,7 @@ pub fn start(
         None => "not needed: these nodes were already running".into(),
     };
     plan.steps = steps.numbered();
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 /// If unreachable hosts are the only reason to refuse, returns the command that starts the reachable members.
@@ -217,18 +217,6 @@ fn founders_refusal(
         |node: &NodeName| !nodes.contains(node) && !observed.node(node).is_some_and(NodeView::is_running);
     let missing: Vec<String> = names.filter(is_missing).map(|node| node.to_string()).collect();
     (!missing.is_empty()).then(|| refuse_founders_missing(cluster, &missing))
-}
-
-pub(super) fn founding_words(inventory: &Inventory, name: &ClusterName) -> String {
-    let Some(cluster) = inventory.clusters.get(name) else { return String::new() };
-    let (servers, copies) = (cluster.servers.len(), cluster.copies() as usize);
-    format!(
-        "creates {name}: {servers} {}, {}, {copies} {} each; tolerates {}",
-        plural(servers, "server"),
-        counted(cluster.tablets, "tablet"),
-        plural(copies, "replica"),
-        failures(tolerated(cluster.copies())),
-    )
 }
 
 fn drift_words(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<String> {

@@ -1,18 +1,17 @@
 //! Plans `stop` for slaves, a whole cluster, or some of its servers.
 //!
-//! Stopping a whole cluster is refused while one of its slaves runs. Stopping some servers is refused if the
-//! others would lose their quorum.
+//! Stopping a whole cluster is refused while one of its slaves runs.
 
-use dkc_base::ids::{ClusterName, MemberNo};
+use dkc_base::ids::ClusterName;
 
-use super::cluster_state::{failures, is_founded, is_up, members_up, tolerated};
+use super::cluster_state::{is_founded, is_up, stops_all};
+use super::forecast::Draft;
 use super::start::{ring_version_of, words_about};
 use super::steps::{ObservedNode, Phase, Steps, facts, places};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
-use crate::ring_facts::RingFacts;
 
 /// The arguments of `stop`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,19 +38,16 @@ pub fn stop(
     if request.allow_silent {
         refusals.retain(|refusal| refusal.silence.is_none());
     }
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
+    plan.accepted.no_quorum = Some(request.allow_no_quorum);
     let running: Vec<&ObservedNode<'_>> =
         places.iter().filter(|place| is_up(&place.facts.node(&place.node))).collect();
     let is_whole = match &request.target {
         Target::Servers { cluster, .. } => stops_all(inventory, observed, cluster, &nodes),
         Target::Slaves { .. } => false,
     };
-    if let (Target::Servers { cluster, .. }, false) = (&request.target, running.is_empty()) {
-        if is_whole {
-            refusals.extend(slave_refusals(inventory, observed, cluster, request.allow_silent))
-        } else {
-            refusals.extend(quorum(inventory, observed, cluster, &nodes, request, &mut plan))
-        }
+    if let (Target::Servers { cluster, .. }, true) = (&request.target, is_whole && !running.is_empty()) {
+        refusals.extend(slave_refusals(inventory, observed, cluster, request.allow_silent));
     }
     PlanRefusals::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
 
@@ -69,32 +65,16 @@ pub fn stop(
     }
     plan.ring_version = ring_version_of(inventory, observed, &request.target, &nodes);
     plan.steps = steps.numbered();
-    if !plan.is_empty() {
-        plan.impact.extend(impact(&request.target, is_whole));
-        if let (Target::Servers { cluster, .. }, true) = (&request.target, is_whole) {
-            plan.impact.extend(joined_words(inventory, observed, cluster));
-            plan.impact.extend(
-                RingFacts::of(inventory, observed, cluster).and_then(|facts| facts.partner_words(cluster)),
-            );
+    match &request.target {
+        _ if plan.is_empty() => {}
+        Target::Servers { cluster, .. } => {
+            plan.impact.extend(joined_words(inventory, observed, cluster).filter(|_| is_whole));
         }
+        Target::Slaves { .. } => plan.impact.push("applications on these hosts lose their listener".into()),
     }
     let stopped = running.iter().map(|place| &place.node);
     plan.undo = words_about(inventory, "start", stopped).unwrap_or_else(|| "not needed".into());
-    Ok(plan)
-}
-
-/// Returns whether stopping `nodes` leaves no server of the cluster running.
-fn stops_all(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    cluster: &ClusterName,
-    nodes: &[NodeName],
-) -> bool {
-    let stays = |node: &NodeName| {
-        let NodeName::Server(_, number) = node else { return false };
-        !nodes.contains(node) && members_up(inventory, observed, cluster).contains(number)
-    };
-    !inventory.servers_of(cluster).iter().any(stays)
+    plan.check(inventory, observed)
 }
 
 /// Refuses if slaves of the cluster are running. An installed slave on an unreachable host may be running, so
@@ -132,51 +112,6 @@ fn joined_words(inventory: &Inventory, observed: &ObservedState, cluster: &Clust
     let ids: Vec<_> = connected.map(|(_, slave)| slave.id.to_string()).collect();
     (!ids.is_empty())
         .then(|| format!("applications get errors from slaves that joined with a token: {}", ids.join(", ")))
-}
-
-/// Refuses a partial stop that loses the quorum, unless the request allows it. Otherwise, adds the stop's
-/// impact to `plan`.
-fn quorum(
-    inventory: &Inventory,
-    observed: &ObservedState,
-    name: &ClusterName,
-    nodes: &[NodeName],
-    request: &StopRequest,
-    plan: &mut Plan,
-) -> Option<Refusal> {
-    let cluster = inventory.clusters.get(name)?;
-    let stays = |number: &&MemberNo| !nodes.contains(&NodeName::Server(name.clone(), **number));
-    let up_after = members_up(inventory, observed, name).iter().filter(stays).count();
-    let servers = cluster.servers.len();
-    let down = servers - up_after;
-    let tolerates = tolerated(cluster.copies());
-    if down <= tolerates {
-        plan.impact.push(format!(
-            "{name} keeps serving; it tolerates {} until the servers are started again",
-            failures(tolerates - down)
-        ));
-        return None;
-    }
-    if !is_founded(inventory, observed, name) {
-        return None;
-    }
-    if !request.allow_no_quorum {
-        return Some(Refusal::quorum(name, down, servers, tolerates));
-    }
-    plan.danger = Danger::LosesData;
-    plan.confirm = Some(format!("{name}@g{}", inventory.generation));
-    plan.impact.push(format!("{name} loses its quorum: some or all keys become unavailable"));
-    None
-}
-
-fn impact(target: &Target, is_whole: bool) -> Vec<String> {
-    match target {
-        Target::Servers { cluster, .. } if is_whole => {
-            vec![format!("{cluster} becomes unavailable; its data stays on disk")]
-        }
-        Target::Servers { .. } => Vec::new(),
-        Target::Slaves { .. } => vec!["applications on these hosts lose their listener".into()],
-    }
 }
 
 fn refuse_slaves_use(cluster: &ClusterName, ids: &[String]) -> Refusal {

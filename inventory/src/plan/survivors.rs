@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 
 use super::cluster_state::is_up;
+use super::forecast::Draft;
 use super::recover::not_recoverable;
 use super::start::words_about;
 use super::steps::{ObservedNode, Phase, Steps, facts};
@@ -196,7 +197,7 @@ pub fn stop_survivors(
     survivors: &Survivors,
 ) -> Plan {
     let mut steps = Steps::default();
-    let mut plan = Plan::new(inventory, operation, Danger::Disruptive);
+    let mut plan = Draft::new(inventory, operation, Danger::Disruptive);
     let mut stopped = Vec::new();
     for number in &survivors.running {
         let node = NodeName::Server(name.clone(), *number);
@@ -228,7 +229,7 @@ pub fn stop_survivors(
     plan.impact.push("a second plan then says what is lost, before anything else changes".into());
     plan.undo = words_about(inventory, "start", stopped.iter()).unwrap_or_else(|| "not needed".into());
     plan.steps = steps.numbered();
-    plan
+    plan.check_or_confirm(inventory, observed)
 }
 
 /// Returns advice on restoring redundancy after a recovery, or `None` if there are enough servers. For

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::HostAddress;
 
+use super::forecast::Draft;
 use super::steps::{Phase, Steps, places};
 use super::{Danger, HostAction, Operation, Plan};
 use crate::model::Inventory;
@@ -20,7 +21,7 @@ pub fn remove_leftovers(
     hosts: &BTreeSet<HostAddress>,
 ) -> Plan {
     let removed: Vec<_> = inventory.clusters.keys().flat_map(|name| inventory.removed_of(name)).collect();
-    let mut plan = Plan::new(inventory, operation, Danger::LosesData);
+    let mut plan = Draft::new(inventory, operation, Danger::LosesData);
     let mut steps = Steps::default();
     for place in places(inventory, observed, &removed, &mut Vec::new()) {
         let view = place.facts.node(&place.node);
@@ -31,11 +32,10 @@ pub fn remove_leftovers(
                 &place.host,
                 HostAction::RemoveNode { dir: place.dir(), uuid, manager: place.facts.service },
             );
-            plan.impact.push(format!("deletes the data that {} held when it was removed", place.node));
         }
     }
     plan.steps = steps.numbered();
     plan.confirm = Some(format!("removed@g{}", inventory.generation));
     plan.undo = "none".into();
-    plan
+    plan.check_or_confirm(inventory, observed)
 }

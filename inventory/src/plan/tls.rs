@@ -15,6 +15,7 @@ use dkc_cluster::certificate::LEAF_DAYS;
 use dkc_cluster::meta::TokenView;
 
 use super::authority::{AuthorityView, issue_certificate, replaced_authorities};
+use super::forecast::Draft;
 use super::header::{endpoints, ring_version};
 use super::revoke_access::take_back_steps;
 use super::start::is_running;
@@ -121,7 +122,7 @@ pub fn rotate(
         take_back_steps(&mut turns.steps, phase, (inventory, observed), &request.operation, place);
     }
     let danger = if request.ca { Danger::Disruptive } else { Danger::Reversible };
-    let mut plan = Plan::new(inventory, &request.operation, danger);
+    let mut plan = Draft::new(inventory, &request.operation, danger);
     plan.ring_version = ring_version(observed, &nodes);
     plan.steps = turns.steps.numbered();
     plan.impact = impact(request, &nodes, &installed);
@@ -138,7 +139,7 @@ pub fn rotate(
     } else {
         format!("not needed: the old certificates expire within {LEAF_DAYS} days")
     };
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 /// Refuses a node that runs the first release. That program reads its key from a separate file, where it
@@ -270,7 +271,7 @@ pub fn revoke(
     let Some(facts) = RingFacts::of(inventory, observed, name) else {
         return Err(Refusal::no_ring(inventory, observed, name).into());
     };
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);
     let token = living_token(inventory, observed, name, uuid);
     let mut builder =
@@ -292,12 +293,12 @@ pub fn revoke(
     let RevocationBuilder { mut plan, steps, .. } = builder;
     plan.steps = steps.numbered();
     if plan.steps.is_empty() {
-        return Ok(plan);
+        return plan.check(inventory, observed);
     }
     let remaining = token.filter(|_| !request.with_token);
     plan.impact.extend(remaining.as_ref().map(valid_token_warning));
     plan.undo = revocation_undo(inventory, id, remaining.is_some());
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 /// Builds the steps of a revocation, and the lines that describe their impact.
@@ -307,7 +308,7 @@ struct RevocationBuilder<'a> {
     request: &'a RevokeRequest,
     uuid: NodeUuid,
     id: SlaveId,
-    plan: Plan,
+    plan: Draft,
     steps: Steps,
 }
 

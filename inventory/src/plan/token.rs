@@ -9,6 +9,7 @@ use dkc_cluster::meta::{NewToken, TokenEnd};
 use dkc_cluster::token::TokenId;
 
 use super::backup::{one_step, serving};
+use super::forecast::Draft;
 use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal};
 use crate::edit::plural;
 use crate::enrolled::tokens;
@@ -49,7 +50,7 @@ pub fn issue_token(
 ) -> Result<Plan, PlanRefusals> {
     let (cluster, token) = (&request.cluster, &request.token);
     let facts = serving(inventory, observed, cluster)?;
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Reversible);
     plan.ring_version = Some(facts.view.ring.version);
     let namespaces: Vec<String> = token.namespaces.iter().map(ToString::to_string).collect();
     let names = abbreviated(namespaces.iter().map(String::as_str)).join(", ");
@@ -80,7 +81,7 @@ pub fn issue_token(
     }
     plan.undo = format!("token revoke -n {cluster} {}", token.id);
     one_step(&mut plan, inventory, observed, cluster, ClusterAction::IssueToken { token: token.clone() });
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 /// Plans to revoke a token. The plan is empty if the token is already revoked.
@@ -96,10 +97,10 @@ pub fn revoke_token(
         let known = known.iter().filter(|token| token.end.is_none()).map(|token| token.id.to_string());
         return Err(Refusal::unknown_name("token", &id.to_string(), &known.collect::<Vec<_>>()).into());
     };
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);
     if matches!(token.end, Some(TokenEnd::Revoked(_))) {
-        return Ok(plan);
+        return plan.check(inventory, observed);
     }
     let joined = (token.uses - token.uses_left.min(token.uses)) as usize;
     plan.impact = vec!["the token is permanently revoked".into()];
@@ -121,5 +122,5 @@ pub fn revoke_token(
     plan.undo = format!("not possible; for another one: token issue -n {cluster}");
     let action = ClusterAction::RevokeToken { id, by: request.holder.clone() };
     one_step(&mut plan, inventory, observed, cluster, action);
-    Ok(plan)
+    plan.check(inventory, observed)
 }

@@ -17,9 +17,10 @@ use goal::Goal;
 
 use super::cluster_state::{is_up, members_up, tolerated};
 use super::deploy::{config_step, host_refusals};
+use super::forecast::Draft;
 use super::gate::Gate;
 use super::header::ring_version;
-use super::restart::{meta_leader_last, rolling_impact};
+use super::restart::meta_leader_last;
 use super::staleness::divergence_refusals;
 use super::start::{is_running, start_action, start_refusals};
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
@@ -82,12 +83,12 @@ pub fn upgrade(
     nodes.retain(|node| node.is_server() || !request.without_slaves);
     let mut refusals = divergence_refusals(inventory, observed, &nodes);
     let places = places(inventory, observed, &nodes, &mut refusals);
-    let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
+    let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     if request.allow_silent {
         plan.impact = leave_out_silent(&mut refusals);
     }
     if let UpgradeTarget::Program { program, .. } = &request.to {
-        refusals.extend(host_refusals(inventory, program, &places));
+        refusals.extend(host_refusals(program, &places));
     }
     let goals = goal::of(name, &request.to, &places)?;
     let is_serving = !members_up(inventory, observed, name).is_empty();
@@ -96,7 +97,7 @@ pub fn upgrade(
     if turns.is_empty() {
         PlanRefusals::unless_empty(refusals)?;
         plan.undo = "not needed".into();
-        return Ok(plan);
+        return plan.check(inventory, observed);
     }
     refusals.extend(refusals::of(inventory, observed, request, &turns));
     order(inventory, observed, name, &mut turns);
@@ -109,10 +110,12 @@ pub fn upgrade(
 
     let gate = gate(inventory, observed, name, &turns);
     plan.ring_version = ring_version(observed, &nodes);
-    plan.impact.extend(impact(inventory, name, &turns));
+    plan.impact.extend(impact(name, &turns));
     plan.undo = undo(name, request, &turns);
+    let goals = turns.iter().filter_map(|turn| Some((turn.goal.digest.clone(), turn.goal.versions.clone()?)));
+    plan.inputs.programs = goals.collect();
     plan.steps = steps(inventory, request, &turns, gate.as_ref());
-    Ok(plan)
+    plan.check(inventory, observed)
 }
 
 /// The work that the upgrade has to do on one node.
@@ -273,15 +276,13 @@ fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, turn: &
 }
 
 /// Returns impact lines with each node's old and new program, and the effects on applications.
-fn impact(inventory: &Inventory, name: &ClusterName, turns: &[NodeUpgrade<'_>]) -> Vec<String> {
+fn impact(name: &ClusterName, turns: &[NodeUpgrade<'_>]) -> Vec<String> {
     let mut lines: Vec<String> = turns.iter().map(from_to).collect();
     let down = turns.iter().filter(|turn| turn.is_started && turn.is_server_down()).count();
     if down > 1 {
         lines.push(format!(
             "{down} servers of {name} are down; they are started first, and the health check follows the last one"
         ));
-    } else if turns.iter().any(|turn| turn.is_started && turn.place.node.is_server()) {
-        lines.extend(rolling_impact(inventory, name));
     }
     let slaves: Vec<String> = turns
         .iter()

@@ -309,9 +309,9 @@ phase 5 of 5
 impact: 2 servers for 3 replicas: every tablet loses a replica
 impact: 6 of 6 tablets change, nothing to copy
 impact: replicas per server: No.1 6 → 0
+impact: c0-1 cannot rejoin; its directory on 10.77.0.12 stays, marked as removed
 impact: during steps 3–4, the cluster tolerates 0 further failures
 impact: c0 then has 2 servers and tolerates 0 failures; 3 replicas configured, so every server has all data
-impact: c0-1 cannot rejoin; its directory on 10.77.0.12 stays, marked as removed
 undo:   before completion: ring abortmerge -n c0; after: grow -n c0 HOST:PORT (a removed server cannot rejoin)
 to confirm: c0@g6
 ",
@@ -373,9 +373,9 @@ phase 9 of 9
 23. release the ring's lock
 impact: 6 of 6 tablets change, 6 replicas to copy: 11 MiB, about 1 s at 32 MiB/s (merge_bytes_per_s)
 impact: replicas per server: No.2 6 → 0, No.3 0 → 6
+impact: 10.77.0.13 does not answer: c0-2 is not stopped there; if it comes back, the ring refuses it
 impact: during steps 15–18, the cluster tolerates 0 further failures
 impact: c0 then has 3 servers and tolerates 1 failure
-impact: 10.77.0.13 does not answer: c0-2 is not stopped there; if it comes back, the ring refuses it
 undo:   before completion: ring abortmerge -n c0; after: grow -n c0 HOST:PORT (a removed server cannot rejoin)
 ",
     );
@@ -452,9 +452,9 @@ phase 8 of 8
 17. release the ring's lock
 impact: 4 of 6 tablets change, 4 replicas to copy: 7.6 MiB, about 1 s at 32 MiB/s (merge_bytes_per_s)
 impact: replicas per server: No.0 6 → 4, No.1 6 → 5, No.2 6 → 5, No.3 0 → 4
+impact: continues the running operation
 impact: during steps 12–13, the cluster tolerates 1 further failure
 impact: c0 then has 4 servers and tolerates 1 failure
-impact: continues the running operation
 undo:   before completion: ring abortmerge -n c0; after: shrink -n c0 --no 3
 ",
     );

@@ -109,7 +109,7 @@ fn servers_restart_together_by_zone_and_no_group_misses_two() {
     let plan = restart(&inventory, &observed, 16);
     let phases = stopped(&plan);
     assert_eq!(BTreeSet::from_iter(phases.values().flatten()).len(), 300);
-    assert_eq!(plan.impact[1], "21 rounds of up to 16 servers of one zone that share no tablet");
+    assert_eq!(plan.impact[0], "21 rounds of up to 16 servers of one zone that share no tablet");
     let groups = view.ring.tablets.iter().map(|place| &place.voters[..]).chain([&META_VOTERS[..]]);
     for voters in groups {
         assert!(phases.values().all(|wave| voters.iter().filter(|voter| wave.contains(voter)).count() <= 1));
@@ -130,7 +130,7 @@ fn servers_of_a_release_that_names_no_meta_voters_restart_one_by_one() {
     let (inventory, observed, _) = running(12, &[]);
     let plan = restart(&inventory, &observed, 16);
     assert!(stopped(&plan).values().all(|wave| wave.len() == 1));
-    assert!(plan.impact[1].starts_with("one server at a time"));
+    assert!(plan.impact[0].starts_with("one server at a time"));
 }
 
 #[test]

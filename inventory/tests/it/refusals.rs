@@ -36,7 +36,7 @@ fn deploy_is_refused_where_the_host_is_not_fit() {
     );
     check_deploy(
         |host| host.disk_free_bytes = 100 * 1024 * 1024,
-        "Refused: 10.77.0.11: /var/lib/dkc has 100 MiB free, but needs 284 MiB",
+        "Refused: 10.77.0.11: /var/lib/dkc has 100 MiB free, but needs 348 MiB",
     );
     check_deploy(|host| host.clock_offset_ms = -45_000, "Refused: 10.77.0.11: clock is 45 s behind");
     check_deploy(

@@ -42,7 +42,7 @@ fn only_a_plan_that_removes_replicas_needs_the_confirmation_word() {
     assert!(fewer.danger == Danger::LosesData && fewer.confirm.is_some_and(|word| word.starts_with("c0@g")));
     let more = planned(Stage::three(), 5).unwrap();
     assert_eq!((more.danger, &more.confirm), (Danger::Disruptive, &None));
-    let want = "then has 3 replicas and survives 1 failure; 5 replicas need more servers";
+    let want = "then has 3 replicas; 5 replicas need more servers";
     assert!(
         more.text().contains("set replicas to 5") && more.impact.concat().contains(want),
         "{}",

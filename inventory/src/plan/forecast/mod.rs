@@ -1,0 +1,164 @@
+//! Checks every plan before it is shown. The check predicts the state after each phase, assesses it as
+//! `status` would, and compares the result with the present.
+//!
+//! Whatever gets worse becomes an impact line, a confirmation word or a refusal. `effect.rs` says what each
+//! action does, `course.rs` predicts, and each file in `rules` judges one subject.
+//!
+//! *Invariant:* a planner starts from a [`Draft`], and only the check turns a draft into a plan.
+
+mod course;
+mod effect;
+mod rules;
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::versions::ProgramVersions;
+pub use rules::Rule;
+#[cfg(feature = "testing")]
+pub use rules::without_rule;
+
+use super::{Danger, InventoryDigest, Operation, Plan, PlanRefusals, Refusal};
+use crate::model::Inventory;
+use crate::observed::ObservedState;
+use crate::ring_facts::RingFacts;
+use crate::situation::Situation;
+pub use crate::situation::{Assessment, Domain, Excess, Room};
+
+/// A plan that has not been checked yet.
+pub(super) struct Draft {
+    plan: Plan,
+    /// The risks that the operator has accepted with a flag.
+    pub accepted: Accepted,
+    /// Facts about the plan that its steps do not contain.
+    pub inputs: Inputs,
+}
+
+/// The flags with which an operator accepts a risk. Each is `None` if the command has no such flag.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Accepted {
+    /// `--allow-no-quorum`
+    pub no_quorum: Option<bool>,
+    /// `--allow-no-tolerance`
+    pub no_tolerance: Option<bool>,
+}
+
+/// Facts about a plan that its steps do not contain.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Inputs {
+    /// The versions of the programs that the plan links, by digest. A program that neither this map nor a host
+    /// describes is the shell's own.
+    pub programs: BTreeMap<String, ProgramVersions>,
+    /// The bytes by which a restore enlarges each namespace.
+    pub restored_bytes: BTreeMap<Namespace, u64>,
+}
+
+impl Draft {
+    /// Creates a draft without steps for the inventory's current generation.
+    pub fn new(inventory: &Inventory, operation: &Operation, danger: Danger) -> Draft {
+        let plan = Plan {
+            operation: operation.id.clone(),
+            command: operation.command.clone(),
+            danger,
+            base: inventory.generation,
+            running: inventory.generation,
+            target: inventory.generation,
+            content: Some(InventoryDigest::of(inventory)),
+            ring_version: None,
+            confirm: None,
+            impact: Vec::new(),
+            undo: String::new(),
+            steps: Vec::new(),
+            leaves: Vec::new(),
+        };
+        Draft { plan, accepted: Accepted::default(), inputs: Inputs::default() }
+    }
+
+    /// Adds the steps of another draft after all own steps, with its danger, impact and flags.
+    pub fn append(&mut self, Draft { plan: stage, accepted, inputs }: Draft) {
+        let phases = self.phases();
+        for mut step in stage.steps {
+            (step.number, step.phase) = (self.steps.len() as u32 + 1, step.phase + phases);
+            self.steps.push(step);
+        }
+        self.danger = self.danger.max(stage.danger);
+        self.confirm = self.confirm.take().or(stage.confirm);
+        self.impact.extend(stage.impact);
+        self.leaves.extend(stage.leaves);
+        self.accepted.no_quorum = self.accepted.no_quorum.or(accepted.no_quorum);
+        self.accepted.no_tolerance = self.accepted.no_tolerance.or(accepted.no_tolerance);
+        self.inputs.programs.extend(inputs.programs);
+        self.inputs.restored_bytes.extend(inputs.restored_bytes);
+    }
+
+    /// Returns the plan with everything that it makes worse, or the reasons to refuse it.
+    pub fn check(self, inventory: &Inventory, observed: &ObservedState) -> Result<Plan, PlanRefusals> {
+        let (plan, refusals) = self.judge(inventory, observed);
+        PlanRefusals::unless_empty(refusals).map(|()| plan)
+    }
+
+    /// Checks the draft of a planner that cannot refuse. A refusal becomes an impact line that needs the
+    /// confirmation word.
+    pub fn check_or_confirm(self, inventory: &Inventory, observed: &ObservedState) -> Plan {
+        let (mut plan, refusals) = self.judge(inventory, observed);
+        for refusal in refusals {
+            require_word(&mut plan, "risk");
+            plan.impact.push(refusal.to_string());
+        }
+        plan
+    }
+
+    fn judge(self, inventory: &Inventory, observed: &ObservedState) -> (Plan, Vec<Refusal>) {
+        let Draft { mut plan, accepted, inputs } = self;
+        let mut refusals = Vec::new();
+        for course in course::predict(inventory, observed, &plan, &inputs) {
+            let verdict = rules::judge(&rules::Case { course: &course, accepted, inventory, observed });
+            if verdict.needs_word {
+                require_word(&mut plan, course.cluster.as_str());
+            }
+            plan.impact.splice(..0, verdict.headline);
+            plan.impact.extend(verdict.impact);
+            refusals.extend(verdict.refusals);
+        }
+        (plan, refusals)
+    }
+}
+
+/// Requires a confirmation word such as `c0@g42`, unless the plan has one.
+fn require_word(plan: &mut Plan, subject: &str) {
+    plan.danger = Danger::LosesData;
+    plan.confirm.get_or_insert(format!("{subject}@g{}", plan.base));
+}
+
+impl Deref for Draft {
+    type Target = Plan;
+
+    fn deref(&self) -> &Plan {
+        &self.plan
+    }
+}
+
+impl DerefMut for Draft {
+    fn deref_mut(&mut self) -> &mut Plan {
+        &mut self.plan
+    }
+}
+
+/// Assesses a cluster as it was observed.
+pub fn assess(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Assessment {
+    let facts = RingFacts::of(inventory, observed, cluster);
+    Situation::of(inventory, observed, cluster, facts.as_ref()).assess(&BTreeMap::new())
+}
+
+/// Assesses a cluster as it will be after the plan.
+pub fn assess_after(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    plan: &Plan,
+    cluster: &ClusterName,
+) -> Assessment {
+    let mut courses = course::predict(inventory, observed, plan, &Inputs::default()).into_iter();
+    let course = courses.find(|course| course.cluster == *cluster);
+    course.map_or_else(|| assess(inventory, observed, cluster), |course| course.after.assessment)
+}

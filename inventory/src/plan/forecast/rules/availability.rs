@@ -1,0 +1,76 @@
+//! Judges the servers that a plan stops or restarts.
+//!
+//! Stopping all servers is a deliberate outage, and so is a restart that the cluster could not survive even in
+//! full health. Any other loss of the quorum is refused, unless `--allow-no-quorum` accepts it.
+
+use super::{Case, Verdict};
+use crate::error_ids;
+use crate::plan::Refusal;
+use crate::plan::cluster_state::failures;
+use crate::plan::forecast::course::Moment;
+
+pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
+    let after = &case.course.after;
+    if after.stopped > 0 {
+        judge_stop(case, after, verdict);
+    } else if after.assessment.has_ring() {
+        judge_restarts(case, verdict);
+    }
+}
+
+fn loses_quorum(case: &Case<'_>, moment: &Moment) -> bool {
+    moment.assessment.groups_without_quorum > case.course.before.groups_without_quorum
+}
+
+fn judge_stop(case: &Case<'_>, after: &Moment, verdict: &mut Verdict) {
+    let name = &case.course.cluster;
+    if !loses_quorum(case, after) {
+        verdict.impact.extend(after.assessment.tolerates.map(|count| {
+            let count = failures(count as usize);
+            format!("{name} keeps serving; it tolerates {count} until the servers are started again")
+        }));
+    } else if after.assessment.running == 0 {
+        verdict.impact.push(format!("{name} becomes unavailable; its data stays on disk"));
+    } else if case.accepted.no_quorum == Some(true) {
+        verdict.confirm(format!("{name} loses its quorum: some or all keys become unavailable"));
+    } else {
+        verdict.refusals.push(refuse_quorum(case, after));
+    }
+}
+
+fn judge_restarts(case: &Case<'_>, verdict: &mut Verdict) {
+    let (name, moments) = (&case.course.cluster, &case.course.interruptions);
+    let outages: Vec<&Moment> = moments.iter().filter(|moment| loses_quorum(case, moment)).collect();
+    let is_avoidable =
+        |moment: &&&Moment| moment.assessment.unable > moment.stopped && moment.assessment.running > 0;
+    if let Some(moment) = outages.iter().find(is_avoidable).filter(|_| case.accepted.no_quorum != Some(true))
+    {
+        verdict.refusals.push(refuse_quorum(case, moment));
+    } else if outages.iter().any(|moment| moment.stopped > 1) {
+        verdict.impact.push(format!("{name} is unavailable until its servers are back"));
+    } else if !outages.is_empty() {
+        verdict.impact.push(format!("{name}: keys on a server are unavailable while it restarts"));
+    } else if let Some(count) = moments.iter().map(|moment| moment.assessment.tolerates).min().flatten() {
+        let count = failures(count as usize);
+        verdict.impact.push(format!("{name} keeps serving; it tolerates {count} while a server restarts"));
+    }
+}
+
+fn refuse_quorum(case: &Case<'_>, Moment { assessment, .. }: &Moment) -> Refusal {
+    let (name, before) = (&case.course.cluster, &case.course.before);
+    let (unable, members, tolerates) = (assessment.unable, assessment.members, assessment.tolerates_at_best);
+    let is_hindered = unable + assessment.running > members;
+    let state = if is_hindered { "down or refusing writes" } else { "down" };
+    let what = format!(
+        "{name} would lose its quorum: {unable} of {members} servers {state}, it tolerates {tolerates}"
+    );
+    let advice = [
+        (before.running < before.members)
+            .then(|| format!("start cluster -n {name}   (start the others first)")),
+        (before.unable > 0).then(|| format!("status cluster -n {name}   (says what the others need)")),
+        (case.course.after.stopped > 0)
+            .then(|| format!("stop cluster -n {name}   (stops the whole cluster)")),
+        case.accepted.no_quorum.map(|_| "or add --allow-no-quorum".into()),
+    ];
+    Refusal::new(error_ids::QUORUM, what).advise(advice.into_iter().flatten())
+}

@@ -1,0 +1,38 @@
+//! Judges the space that a plan takes on each host: for programs, new nodes, and the data that servers
+//! receive.
+
+use std::collections::BTreeMap;
+
+use dkc_base::ids::HostAddress;
+
+use super::{Case, Verdict};
+use crate::plan::Refusal;
+use crate::ring_facts::amount;
+use crate::situation::Room;
+
+pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
+    let mut too_small: BTreeMap<HostAddress, Room> = BTreeMap::new();
+    for (node, room) in &case.course.after.assessment.short_of_room {
+        let before = case.course.before.short_of_room.get(node);
+        let Some(host) = case.inventory.host_of(node) else { continue };
+        if let Some(left_bytes) = room.filling().filter(|_| before.is_none()) {
+            verdict
+                .impact
+                .push(format!("the disk of {node} then has room for only {} more", amount(left_bytes)));
+        }
+        // A server that already refuses writes may still get another program, but no more data.
+        let is_no_worse = before.is_some_and(|before| {
+            before.left_bytes().is_none()
+                && room.used_bytes <= room.free_bytes
+                && room.stored_bytes <= before.stored_bytes
+        });
+        if room.left_bytes().is_none() && !is_no_worse {
+            let most = too_small.entry(host).or_insert(*room);
+            *most = std::cmp::max_by_key(*most, *room, Room::needed_bytes);
+        }
+    }
+    for (host, room) in too_small {
+        let root = case.observed.facts(&host).map_or("", |facts| &facts.root);
+        verdict.refusals.push(Refusal::disk_space(&host, root, room.free_bytes, room.needed_bytes()));
+    }
+}

@@ -1,0 +1,24 @@
+//! Names the continuous backups and the partner that a plan leaves without their cluster.
+
+use dkc_cluster::feed::ClusterRole;
+
+use super::{Case, Verdict};
+
+pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
+    let (name, before, after) = (&case.course.cluster, &case.course.before, &case.course.after.assessment);
+    if let Some((role, partner)) =
+        case.course.pairing.as_ref().filter(|_| before.running > 0 && after.running == 0)
+    {
+        let effect = match role {
+            ClusterRole::Primary => {
+                format!("{partner} does not take over, and slaves of {partner} may be using {name}")
+            }
+            ClusterRole::Standby | ClusterRole::Fenced => {
+                format!("{partner} keeps serving, without a standby")
+            }
+        };
+        verdict.impact.push(format!("{name} is paired with {partner}: {effect}"));
+    }
+    let lost = before.followers.difference(&after.followers);
+    verdict.impact.extend(lost.map(|follower| format!("{follower} stops following {name}")));
+}

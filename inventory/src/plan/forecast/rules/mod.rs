@@ -1,0 +1,121 @@
+//! Judges the predicted course of a cluster. Each rule compares one subject with the present, and says nothing
+//! about what does not get worse.
+//!
+//! A loss that the command exists to cause gets an impact line, and the confirmation word if data or replicas
+//! are gone for good. A side effect that would stop the cluster is refused.
+
+mod availability;
+mod data;
+mod disks;
+mod followers;
+mod programs;
+mod quotas;
+mod redundancy;
+
+use super::Accepted;
+use super::course::Course;
+use crate::model::Inventory;
+use crate::observed::ObservedState;
+use crate::plan::Refusal;
+
+/// A rule that every plan must pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rule {
+    /// Servers stop only as far as the quorum allows.
+    Availability,
+    /// Replicas move only while the cluster can bear it, and fewer replicas need the confirmation word.
+    Redundancy,
+    /// A host or zone that the cluster can no longer lose is named.
+    Domains,
+    /// Every disk has room for the program, the data and the reserve.
+    Disks,
+    /// Every program can read its disk and communicate with the others.
+    Programs,
+    /// Mixed releases are named.
+    Releases,
+    /// A namespace that exceeds its quota is named.
+    Quotas,
+    /// Deleting data needs the confirmation word.
+    Data,
+    /// A continuous backup or standby that stops following is named.
+    Followers,
+}
+
+impl Rule {
+    /// All rules, in the order of their impact lines.
+    pub const ALL: [Rule; 9] = [
+        Rule::Data,
+        Rule::Availability,
+        Rule::Redundancy,
+        Rule::Domains,
+        Rule::Disks,
+        Rule::Programs,
+        Rule::Releases,
+        Rule::Quotas,
+        Rule::Followers,
+    ];
+}
+
+/// The inputs of a rule.
+pub(super) struct Case<'a> {
+    pub course: &'a Course,
+    pub accepted: Accepted,
+    pub inventory: &'a Inventory,
+    pub observed: &'a ObservedState,
+}
+
+/// The outcome of all rules for one cluster.
+#[derive(Default)]
+pub(super) struct Verdict {
+    /// The impact lines that come before the planner's own.
+    pub headline: Vec<String>,
+    /// The impact lines that come after them.
+    pub impact: Vec<String>,
+    pub needs_word: bool,
+    pub refusals: Vec<Refusal>,
+}
+
+impl Verdict {
+    /// Adds an impact line that the operator must confirm with the word.
+    fn confirm(&mut self, line: String) {
+        self.needs_word = true;
+        self.impact.push(line);
+    }
+}
+
+pub(super) fn judge(case: &Case<'_>) -> Verdict {
+    let mut verdict = Verdict::default();
+    for rule in Rule::ALL {
+        #[cfg(feature = "testing")]
+        if DISABLED.get() == Some(rule) {
+            continue;
+        }
+        let judge = match rule {
+            Rule::Availability => availability::judge,
+            Rule::Redundancy => redundancy::judge,
+            Rule::Domains => redundancy::judge_domains,
+            Rule::Disks => disks::judge,
+            Rule::Programs => programs::judge,
+            Rule::Releases => programs::judge_releases,
+            Rule::Quotas => quotas::judge,
+            Rule::Data => data::judge,
+            Rule::Followers => followers::judge,
+        };
+        judge(case, &mut verdict);
+    }
+    verdict
+}
+
+#[cfg(feature = "testing")]
+thread_local! {
+    static DISABLED: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
+}
+
+/// Runs `work` with one rule switched off on this thread, so that a test can show that it notices.
+#[cfg(feature = "testing")]
+pub fn without_rule<T>(rule: Rule, work: impl FnOnce() -> T) -> T {
+    DISABLED.set(Some(rule));
+    let result = work();
+    DISABLED.set(None);
+    result
+}

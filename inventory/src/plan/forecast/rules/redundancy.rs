@@ -1,0 +1,96 @@
+//! Judges the placement of replicas: while they move, and afterwards.
+
+use super::{Case, Verdict};
+use crate::edit::counted;
+use crate::error_ids;
+use crate::plan::Refusal;
+use crate::plan::cluster_state::failures;
+use crate::plan::forecast::course::Merge;
+use crate::situation::Assessment;
+
+pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
+    let (name, before, after) = (&case.course.cluster, &case.course.before, &case.course.after.assessment);
+    let tolerates = failures(after.tolerates.unwrap_or(0) as usize);
+    let servers = counted(after.in_service, "server");
+    if case.course.is_bootstrapped {
+        let (tablets, replicas) = (counted(after.tablets, "tablet"), counted(after.replicas, "replica"));
+        verdict
+            .headline
+            .push(format!("creates {name}: {servers}, {tablets}, {replicas} each; tolerates {tolerates}"));
+    }
+    let merges = &case.course.merges;
+    merges.iter().for_each(|merge| judge_merge(case, merge, verdict));
+    let (replicas, wanted) = (after.replicas, after.replicas_wanted);
+    if merges.iter().any(|merge| merge.steps.is_some()) {
+        let mut line = format!("{name} then has {servers} and tolerates {tolerates}");
+        if replicas < wanted {
+            line += &format!("; {wanted} replicas configured, so every server has all data");
+        }
+        verdict.impact.push(line);
+        if replicas < before.replicas {
+            let lost = match before.replicas - replicas {
+                1 => "a replica".into(),
+                count => format!("{count} replicas"),
+            };
+            let cause =
+                if replicas < wanted { format!("{servers} for {wanted} replicas: ") } else { String::new() };
+            verdict.headline.push(format!("{cause}every tablet loses {lost}"));
+            verdict.needs_word = true;
+        }
+    } else if !merges.is_empty() && (replicas < before.replicas || after.tolerates < before.tolerates) {
+        // The `ring` commands only begin a merge, which can still be aborted, so they need no word.
+        verdict
+            .impact
+            .push(format!("{name} then has {replicas} of {wanted} replicas and tolerates {tolerates}"));
+    }
+}
+
+fn judge_merge(case: &Case<'_>, Merge { steps, before, after }: &Merge, verdict: &mut Verdict) {
+    if after.tablets_without_quorum > 0 && (steps.is_some() || before.tablets_without_quorum == 0) {
+        verdict.refusals.push(refuse_ring_quorum(case, after));
+    }
+    let Some((first, last)) = steps else { return };
+    let worst = before.tolerates.min(after.tolerates).unwrap_or(0);
+    if worst == 0 && !after.down.is_empty() && case.accepted.no_tolerance != Some(true) {
+        verdict.refusals.push(refuse_degraded(case, after));
+    }
+    let further = counted(worst, "further failure");
+    verdict.impact.push(format!("during steps {first}–{last}, the cluster tolerates {further}"));
+}
+
+/// Names each host and zone that the cluster needs after the plan, and did not need before.
+pub(super) fn judge_domains(case: &Case<'_>, verdict: &mut Verdict) {
+    let (name, before, after) = (&case.course.cluster, &case.course.before, &case.course.after.assessment);
+    // Nobody expects a cluster that has always been on one host or in one zone to survive its loss.
+    let is_evident =
+        |domain| after.only.contains(domain) && (before.only.contains(domain) || !before.has_ring());
+    let new = after.critical.difference(&before.critical).filter(|domain| !is_evident(domain));
+    let new: Vec<String> = new.map(ToString::to_string).collect();
+    if !new.is_empty() {
+        verdict.impact.push(format!("{name} then does not survive the loss of {}", new.join(" or ")));
+    }
+}
+
+fn refuse_ring_quorum(case: &Case<'_>, after: &Assessment) -> Refusal {
+    let (name, tablets) = (&case.course.cluster, counted(after.tablets_without_quorum, "tablet"));
+    let what = format!("{name} would lose its quorum: {tablets} would have too few running replicas");
+    let advice = match after.down[..] {
+        [] => format!("status cluster -n {name}   (says why servers refuse writes)"),
+        _ => format!("start cluster -n {name}   (start the others first)"),
+    };
+    Refusal::new(error_ids::RING_QUORUM, what).advise([advice])
+}
+
+fn refuse_degraded(case: &Case<'_>, after: &Assessment) -> Refusal {
+    let (name, down) = (&case.course.cluster, Vec::from_iter(after.down.iter().map(ToString::to_string)));
+    let what = format!(
+        "No.{} of {name} is down; {name} would tolerate 0 failures while data moves",
+        down.join(", ")
+    );
+    let advice = [
+        format!("start cluster -n {name} --no {}", down.join(" --no ")),
+        format!("or: replace -n {name} --no {} --address HOST:PORT", down[0]),
+    ];
+    let flag = case.accepted.no_tolerance.map(|_| "or add --allow-no-tolerance".into());
+    Refusal::new(error_ids::DEGRADED, what).advise(advice.into_iter().chain(flag))
+}
