@@ -94,7 +94,7 @@ fn refuse_unmarked_node(host: &HostAddress, dir: &str) -> Refusal {
     )
 }
 
-fn refuse_foreign_node(host: &HostAddress, dir: &str, marker: NodeUuid) -> Refusal {
+pub(super) fn refuse_foreign_node(host: &HostAddress, dir: &str, marker: NodeUuid) -> Refusal {
     Refusal::new(error_ids::FOREIGN_NODE, format!("{host}: {dir} belongs to another node ({marker})"))
         .because("a data directory always belongs to the same node")
         .advise([format!(

@@ -113,7 +113,8 @@ impl Draft {
         let Draft { mut plan, accepted, inputs } = self;
         let mut refusals = Vec::new();
         for course in course::predict(inventory, observed, &plan, &inputs) {
-            let verdict = rules::judge(&rules::Case { course: &course, accepted, inventory, observed });
+            let verdict =
+                rules::judge(&rules::Case { plan: &plan, course: &course, accepted, inventory, observed });
             if verdict.needs_word {
                 require_word(&mut plan, course.cluster.as_str());
             }

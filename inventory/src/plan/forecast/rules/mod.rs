@@ -8,6 +8,7 @@ mod availability;
 mod data;
 mod disks;
 mod followers;
+mod identity;
 mod programs;
 mod quotas;
 mod redundancy;
@@ -16,11 +17,13 @@ use super::Accepted;
 use super::course::Course;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
-use crate::plan::Refusal;
+use crate::plan::{Plan, Refusal};
 
 /// A rule that every plan must pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
+    /// No step touches a node of another cluster that has the same name.
+    Identity,
     /// Servers stop only as far as the quorum allows.
     Availability,
     /// Replicas move only while the cluster can bear it, and fewer replicas need the confirmation word.
@@ -43,7 +46,8 @@ pub enum Rule {
 
 impl Rule {
     /// All rules, in the order of their impact lines.
-    pub const ALL: [Rule; 9] = [
+    pub const ALL: [Rule; 10] = [
+        Rule::Identity,
         Rule::Data,
         Rule::Availability,
         Rule::Redundancy,
@@ -58,6 +62,7 @@ impl Rule {
 
 /// The inputs of a rule.
 pub(super) struct Case<'a> {
+    pub plan: &'a Plan,
     pub course: &'a Course,
     pub accepted: Accepted,
     pub inventory: &'a Inventory,
@@ -91,6 +96,7 @@ pub(super) fn judge(case: &Case<'_>) -> Verdict {
             continue;
         }
         let judge = match rule {
+            Rule::Identity => identity::judge,
             Rule::Availability => availability::judge,
             Rule::Redundancy => redundancy::judge,
             Rule::Domains => redundancy::judge_domains,
