@@ -51,3 +51,21 @@ fn the_keys_of_a_one_slot_pair_are_found_and_printed_whatever_their_type() {
     let advice = said.lines().find_map(|line| line.trim().strip_prefix("try:")).expect("advice");
     assert!(here.ok(advice).contains("type: stream"), "{advice}");
 }
+
+#[test]
+fn an_unpaired_cluster_serves_and_backs_up_the_namespace_that_a_standby_reserves() {
+    let (here, port) = (Here::registered(1), free_port());
+    here.ok("register slave --cluster c0 --host 127.0.0.1");
+    here.ok(&format!(
+        "register pair --id 0 --protocol redis --namespace dkc-standby --listen 127.0.0.1:{port}"
+    ));
+    here.deploy();
+    here.ok("start cluster -n c0 --yes");
+    here.ok("start slave --id 0 --yes");
+    assert_eq!(talk(port, "SET k v\r\nGET k\r\nQUIT\r\n"), "+OK\r\n$1\r\nv\r\n+OK\r\n");
+    assert!(here.ok("list namespace").contains("dkc-standby"));
+    assert!(here.ok("backup create -n c0 --name one --yes").contains("1 record in 1 file"));
+    here.ok("data rm --namespace dkc-standby k");
+    here.ok("restore -n c0 --backup one --yes");
+    assert!(talk(port, "GET k\r\nQUIT\r\n").starts_with("$1\r\nv\r\n"));
+}

@@ -14,6 +14,9 @@ use crate::change::{Change, Slots};
 use crate::{Feature, Key};
 
 /// The name of the namespace in which a standby stages changes before it applies them.
+///
+/// Releases before 0.2.0 let applications use this name, so it is reserved only once a cluster is paired
+/// with another. The first pairing is refused while the namespace has keys.
 pub const STAGING: &str = "dkc-standby";
 
 /// The refusal of a write to a standby.

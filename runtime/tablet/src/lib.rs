@@ -508,9 +508,13 @@ impl Tablet {
         self.read_snapshot
     }
 
-    /// Returns the namespaces for which the tablet has a state row, in sorted order.
+    /// Returns the namespaces for which the tablet has a state row, in sorted order. The namespace in which a
+    /// standby has staged changes is left out.
     pub fn namespaces(&self) -> impl Iterator<Item = &Namespace> {
-        self.namespaces.keys().filter(|namespace| namespace.as_str() != dkc_kv::standby::STAGING)
+        let has_staged = self.has_been_standby();
+        self.namespaces
+            .keys()
+            .filter(move |namespace| !has_staged || *namespace != dkc_kv::standby::staging())
     }
 
     /// Returns the number of records and their size in bytes, summed over all namespaces.

@@ -7,11 +7,12 @@
 //! ```
 
 use dkc_base::ids::{ClusterId, NodeUuid};
-use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, Pairing, RoleView, link_token_id};
 use dkc_cluster::meta::TOKEN_USES_UNLIMITED;
 use dkc_cluster::promotion::OrderStage;
 use dkc_cluster::token::{JoinToken, Secret, TokenId};
+use dkc_kv::{Command, Expiry, Key, Reply, StoreMode, Write};
 use uuid::Uuid;
 
 use crate::enrolment::issue;
@@ -71,6 +72,35 @@ fn a_fenced_directory_stays_fenced_and_keeps_its_data() {
     wait_for("the role", || ask(&lab.servers[0], &FeedRequest::Role) == fenced);
     assert_eq!(ask(&lab.servers[0], &FeedRequest::Order(3, Order::Unpair)), FeedReply::Done);
     assert_eq!(Client::of(&lab).run("get k"), b"$1\r\nv\r\n");
+}
+
+#[test]
+fn the_staging_namespace_is_reserved_by_the_first_pairing_and_only_if_it_is_empty() {
+    let lab = Lab::founded(1, 2, |_| {});
+    lab.wait_for_leaders();
+    let (server, staging) = (&lab.servers[0], dkc_kv::standby::staging());
+    let key = || Key { namespace: staging.clone(), bytes: "k".into() };
+    let write = |write| server.data(DataRequest::Command(Command::Write(write)));
+    let store = || {
+        write(Write::Store {
+            key: key(),
+            mode: StoreMode::Set,
+            flags: 0,
+            expiry: Expiry::Never,
+            value: "v".into(),
+        })
+    };
+    wait_for("a write", || matches!(store(), ControlReply::Data(Reply::Stored { .. })));
+    assert_eq!(server.ask(&ControlRequest::Namespaces), ControlReply::Namespaces([staging.clone()].into()));
+
+    let refusal = ask(server, &pair(1));
+    assert!(matches!(&refusal, FeedReply::Refused(why) if why.contains("has keys in")), "{refusal:?}");
+    assert!(formats_of(server).state < 9, "the refused order is not stored");
+
+    write(Write::Delete { key: key(), version: None });
+    assert_eq!(ask(server, &pair(2)), FeedReply::Done);
+    let refusal = store();
+    assert!(format!("{refusal:?}").contains("is reserved"), "{refusal:?}");
 }
 
 /// Returns a primary, and makes `standby` follow it.

@@ -51,7 +51,8 @@ impl Relays {
         connection: &Connection,
     ) -> impl Future<Output = ()> + Send + use<> {
         let respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
-        let checked = permitted(&connection.peer, Relay::decode(frame.body), |relay| &relay.request);
+        let checked =
+            permitted(&connection.peer, &self.replicas, Relay::decode(frame.body), |relay| &relay.request);
         async move {
             respond.send(match checked {
                 Ok(relay) => self.pass_on(frame.group, relay).await,

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dkc_base::ids::{GroupId, Namespace};
+use dkc_base::ids::GroupId;
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
+use dkc_cluster::feed::is_link;
 use dkc_cluster::meta::middle_of;
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::wire;
@@ -45,17 +46,40 @@ pub struct Requests {
 /// `request` extracts the request from the message.
 pub(super) fn permitted<T>(
     peer: &Peer,
+    replicas: &Replicas,
     asked: Result<T, BadBody>,
     request: impl Fn(&T) -> &Request,
 ) -> Result<T, String> {
     let asked = asked.map_err(|error| error.to_string())?;
-    check_namespace(peer, request(&asked).command.namespace())?;
+    check_namespace(peer, replicas, &request(&asked).command)?;
     Ok(asked)
 }
 
-fn check_namespace(peer: &Peer, namespace: &Namespace) -> Result<(), String> {
-    if namespace.as_str() == STAGING && peer.identity.role != NodeRole::Server {
-        Err(format!("the namespace {STAGING} is reserved for the servers of a standby"))
+/// Returns whether the peer may send this command for the namespace [`STAGING`]. It is an ordinary namespace
+/// until the cluster is paired with another. From then on only servers read it, and only the driver of a
+/// standby writes to it.
+fn may_use_staging(peer: &Peer, replicas: &Replicas, command: &Command) -> bool {
+    let is_server = peer.identity.role == NodeRole::Server;
+    // A server without a replica cannot tell whether its cluster is paired.
+    let is_unpaired = || {
+        let tablets = replicas.tablets();
+        !tablets.is_empty() && tablets.iter().all(|group| group.machine.standby().borrow().is_none())
+    };
+    match command {
+        Command::Read(Read::Standby) | Command::Write(Write::Standby(_)) => is_server,
+        Command::Read(_) if is_server => true,
+        // The certificate of a partner names this namespace only to identify the partner.
+        _ if peer.access.is_some_and(is_link) => false,
+        Command::Read(_) | Command::Write(_) => is_unpaired(),
+    }
+}
+
+fn check_namespace(peer: &Peer, replicas: &Replicas, command: &Command) -> Result<(), String> {
+    let namespace = command.namespace();
+    if namespace.as_str() == STAGING && !may_use_staging(peer, replicas, command) {
+        Err(format!(
+            "the namespace {STAGING} is reserved, because this cluster is or was paired with another"
+        ))
     } else if peer.may_use(namespace) {
         Ok(())
     } else {
@@ -109,7 +133,7 @@ impl Requests {
             respond.send(Answer::Busy);
             return connection.sender.close(&unknown.to_string());
         }
-        match permitted(&connection.peer, request, |request| request) {
+        match permitted(&connection.peer, &self.replicas, request, |request| request) {
             Ok(request) => self.route(frame.group, request, connection, respond, reads),
             Err(why) => respond.send(Answer::Refused(why)),
         }
@@ -123,7 +147,7 @@ impl Requests {
             asked
                 .commands
                 .iter()
-                .all(|command| check_namespace(&connection.peer, command.namespace()).is_ok())
+                .all(|command| check_namespace(&connection.peer, &self.replicas, command).is_ok())
         };
         let checked = asked.and_then(|asked| {
             // If the peer may not use the namespace of some read, answer the whole frame with `Busy`. The
@@ -197,8 +221,8 @@ impl Requests {
         write: Write,
         peer: &Peer,
     ) -> Result<(Arc<Group>, Write), Answer> {
-        check_namespace(peer, write.namespace()).map_err(Answer::Refused)?;
         let command = Command::Write(write);
+        check_namespace(peer, &self.replicas, &command).map_err(Answer::Refused)?;
         let group = self.check(id, epoch, std::slice::from_ref(&command))?;
         let Command::Write(write) = command else { unreachable!("it was made of a write") };
         self.lacks_space(&group, &write).map_or(Ok((group, write)), Err)
@@ -212,7 +236,8 @@ impl Requests {
         connection: &Connection,
     ) -> Option<(Arc<Group>, QueuedRead, Duration)> {
         let respond = ReplySender::connection(connection.sender.clone(), frame.id, frame.group);
-        let asked = permitted(&connection.peer, ReadAny::decode(frame.body), |asked| &asked.request);
+        let asked =
+            permitted(&connection.peer, &self.replicas, ReadAny::decode(frame.body), |asked| &asked.request);
         let checked = asked.map_err(Answer::Refused).and_then(|asked| {
             let Request { epoch, command, .. } = &asked.request;
             Ok((self.check_replica(frame.group, *epoch, std::slice::from_ref(command))?, asked))

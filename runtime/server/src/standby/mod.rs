@@ -236,6 +236,14 @@ impl Standby {
             return FeedReply::Unavailable("the server is starting".into());
         };
         let outcome = async {
+            if self.pairing().is_none() && Tablets::keys_in_the_way(router).await? > 0 {
+                return Ok(Err(format!(
+                    "{} has keys in the namespace {}, which a standby and its primary reserve; move them \
+                     to another namespace with data export and data import, and then remove them from this one",
+                    self.context.name,
+                    staging()
+                )));
+            }
             match order {
                 Order::Cancel => return cancel_promotion(router).await,
                 Order::Promote => self.store_promotion(router, number).await?,

@@ -7,7 +7,7 @@ use dkc_base::ids::TabletId;
 use dkc_cluster::ring::{SlotId, slot_of};
 use dkc_kv::change::{Change, Slots};
 use dkc_kv::codec::unpack;
-use dkc_kv::standby::{Settings, StandbyAction, StandbyState, StandbyWrite};
+use dkc_kv::standby::{Settings, StandbyAction, StandbyState, StandbyWrite, staging};
 use dkc_kv::{Command, Key, Read, Reply, Value, Write};
 use dkc_router::Router;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -60,6 +60,22 @@ impl Tablets {
         let tablet = tablets.ring().await?.tablet_of_slot(SlotId(0));
         let reply = tablets.router.execute_on(tablet, Command::Read(Read::Standby)).await;
         state_in(reply.map_err(|error| error.to_string())?)
+    }
+
+    /// Returns the number of keys that applications have in the staging namespace of a cluster that has never
+    /// been paired. The first order would reserve that namespace, and so lock these keys out.
+    pub async fn keys_in_the_way(router: &Router) -> Result<u64, String> {
+        if Tablets::state(router.clone()).await? != StandbyState::default() {
+            return Ok(0);
+        }
+        let count = Command::Read(Read::Count { namespace: staging().clone() });
+        let mut keys = 0;
+        for reply in router.execute_everywhere(count).await.map_err(|error| error.to_string())? {
+            if let Reply::Count { records, .. } = reply.map_err(|error| error.to_string())? {
+                keys += records;
+            }
+        }
+        Ok(keys)
     }
 
     /// Stores an order (a request to change the cluster's role) for the driver, replacing the previous one.

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use dkc_cluster::feed::feed_slots;
 use dkc_kv::change::{Change, EDIT_BYTES, Edit, Kind, packed_bytes};
 use dkc_kv::codec::{BadBytes, unpack};
-use dkc_kv::standby::STAGING;
 use dkc_kv::{Key, Record};
 
 use super::captured::{Captured, CapturedChanges, CapturedWriter};
@@ -116,7 +115,7 @@ impl Tablet {
                 let mut states = self.namespaces.iter();
                 Ok(states.any(|(known, state)| known.as_str() == name && version <= state.flushed_version))
             };
-            if name == STAGING || (is_sweeping && is_flushed()?) {
+            if self.is_hidden_from_feed(name) || (is_sweeping && is_flushed()?) {
                 continue;
             }
             let head = value.as_ref().map(Head::of_row).transpose()?.flatten();
@@ -263,7 +262,7 @@ impl Tablet {
             };
             if flushed(value.as_ref())? > flushed(before.get(row)?.as_ref())?
                 && let Some(namespace) = NamespaceState::namespace_of(row).transpose()?
-                && namespace.as_str() != STAGING
+                && !self.is_hidden_from_feed(namespace.as_str())
             {
                 let slots = feed_slots(&self.slots);
                 flushes.push(Change::Flush(namespace, slots));

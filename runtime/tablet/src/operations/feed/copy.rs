@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use dkc_cluster::feed::{CopyCursor, CopyPage, CopyScope};
 use dkc_kv::change::{Change, EDIT_BYTES, Edit, Element, Kind, packed_bytes};
-use dkc_kv::standby::STAGING;
 use dkc_kv::{Key, fingerprint};
 
 use super::hash_order::{has_order, listed_fields};
@@ -60,7 +59,7 @@ impl Tablet {
             let ((name, key), (version, expires_at_ms, _)) = (split_data_row(row)?, peek_record(value)?);
             let known = self.namespaces.iter().find(|(namespace, _)| namespace.as_str() == name);
             if let Some((namespace, state)) = known
-                && name != STAGING
+                && !self.is_hidden_from_feed(name)
                 && self.is_live(state, version, expires_at_ms)
                 && scope.has(fingerprint(name, key))
             {

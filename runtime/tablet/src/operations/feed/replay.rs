@@ -21,7 +21,7 @@ use crate::operations::layout::{OpenCollection, entry_key};
 use crate::operations::list_layout::Change as ListChange;
 use crate::rows::{KIND_DATA, RecordHeader, STANDBY_ROW, encode_record, split_data_row};
 use crate::stop::ActResult;
-use crate::{Layout, Rows, SWEEP_PER_BATCH_MAX};
+use crate::{Layout, Rows, SWEEP_PER_BATCH_MAX, Tablet};
 
 /// Each generation allocates versions from a range of its own, so that a `cas` token or a `WATCH` from the
 /// old primary never matches a different value in the new one. A range lasts five years at 100,000 writes a
@@ -29,6 +29,23 @@ use crate::{Layout, Rows, SWEEP_PER_BATCH_MAX};
 const GENERATION_SHIFT: u32 = 44;
 /// Later generations share a range, so that versions stay exact as floating-point numbers.
 const GENERATIONS_MAX: u64 = 500;
+
+impl Tablet {
+    /// Returns whether the tablet is or was part of a standby. Only then can the namespace [`staging`] hold
+    /// staged changes. Otherwise its keys are an application's.
+    pub(crate) fn has_been_standby(&self) -> bool {
+        // The first copy raises the versions into the range of a generation, and they never go back.
+        self.standby.is_some()
+            && (self.state.version >> GENERATION_SHIFT > 0
+                || !matches!(self.mode(), Mode::Primary | Mode::Fenced))
+    }
+
+    /// Returns whether the change feed leaves out this namespace. The partner of a paired cluster would
+    /// mistake its keys for staged changes.
+    pub(crate) fn is_hidden_from_feed(&self, namespace: &str) -> bool {
+        self.standby.is_some() && namespace == staging().as_str()
+    }
+}
 
 impl<R: Rows> ApplyContext<'_, R> {
     /// Applies a write of the driver. See [`StandbyWrite`] for the replies.
