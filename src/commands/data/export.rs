@@ -9,6 +9,7 @@ use dkc_cluster::control::{BadBase64, Blob, ControlReply, ControlRequest, Export
 use dkc_kv::rdb::file_writer::Audience;
 
 use super::export_sink::{Sink, warn_of_flags};
+use super::namespaces::warn_of_empty_export;
 use super::{Server, export_rdb};
 use crate::archive::commands::{self, RedisCommands, STREAM_MAX_BYTES};
 use crate::archive::lines;
@@ -88,8 +89,8 @@ pub async fn run(
     }
     match args.format.rdb_audience() {
         Some(audience) => {
-            let export = RdbExport::new(audience, args.prefix.into());
-            export_rdb::run(session, server, cluster, export, sink).await
+            let export = RdbExport::new(audience, args.prefix.clone().into());
+            export_rdb::run(session, server, cluster, export, &args.prefix, sink).await
         }
         None => export_records(session, server, cluster, args, sink).await,
     }
@@ -138,6 +139,9 @@ async fn export_records(
     sink.finish()?;
     if let Some(progress) = &progress {
         progress.end(&task, &numbers::count(records - left_out, "record"), true);
+    }
+    if records == 0 {
+        warn_of_empty_export(session, server, cluster, &args.prefix).await;
     }
     warn_of_flags(session, redis.with_flags);
     check_complete(redis.lost, left_out)

@@ -11,7 +11,7 @@ use dkc_cluster::control::{ControlReply, ControlRequest, ExportedRecord, Snapsho
 use dkc_inventory::model::{Inventory, NodeName};
 
 use super::export_sink::{Sink, warn_of_flags};
-use super::namespaces::note_miss;
+use super::namespaces::warn_of_empty_export;
 use super::server::{self, Server};
 use crate::archive::rdb_export::RdbExport;
 use crate::error::{CommandError, codes};
@@ -38,6 +38,7 @@ pub async fn run(
     server: &mut Server,
     cluster: &ClusterName,
     mut export: RdbExport,
+    prefix: &str,
     mut sink: Sink<'_>,
 ) -> Result<(), CommandError> {
     let (task, namespace) = (format!("export of {cluster}"), server.namespace.clone());
@@ -87,7 +88,7 @@ pub async fn run(
     sink.finish()?;
     progress.iter().for_each(|progress| progress.end(&task, &numbers::count(report.keys, "key"), true));
     if report.keys == 0 {
-        note_miss(session, cluster, &namespace);
+        warn_of_empty_export(session, server, cluster, prefix).await;
     }
     warn_of_flags(session, report.with_flags);
     match report.without_field_expiry {

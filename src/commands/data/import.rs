@@ -159,9 +159,14 @@ async fn store(
     // The records before an invalid line are still stored.
     import.store(batch).await?;
     let (stored, kept) = (import.stored, import.kept);
+    let is_empty = stored + kept == 0 && outcome.is_ok();
     let kept = if kept == 0 { String::new() } else { format!(", {kept} kept as they were") };
     let words = format!("{}{place}{kept}{}", numbers::count(stored, "record"), expired_text(source));
     progress.end("import", &words, outcome.is_ok());
+    if is_empty {
+        let database = args.database.map(|number| format!(" in database {number}")).unwrap_or_default();
+        session.ui.warn(&format!("nothing is imported, because the file has no usable keys{database}"));
+    }
     outcome.map(|_| ()).map_err(|error| command_error(error).now(format!("{stored} records are stored")))
 }
 

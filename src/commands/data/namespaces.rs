@@ -124,6 +124,37 @@ async fn stored(
     Ok(names)
 }
 
+/// Warns that an export has no keys, and names the namespaces that have some. The export still succeeds: a
+/// namespace exists only through its keys, so a mistyped one looks like one that is empty at the moment.
+pub async fn warn_of_empty_export(
+    session: &Session,
+    server: &mut Server,
+    cluster: &ClusterName,
+    prefix: &str,
+) {
+    let searched = server.namespace.clone();
+    let names = match session.inventory() {
+        Ok(inventory) => stored(session, &inventory, cluster).await.unwrap_or_default(),
+        Err(_) => BTreeSet::new(),
+    };
+    let names: Vec<Namespace> =
+        names.into_iter().filter(|name| !name.is_settings() && *name != searched).collect();
+    let mut filled = Vec::new();
+    for namespace in names.iter().take(NAMED_MAX) {
+        let count = server.ask(DataRequest::Count { namespace: namespace.clone() }).await;
+        if matches!(count, Ok(Reply::Count { records, .. }) if records > 0) {
+            filled.push(namespace.as_str());
+        }
+    }
+    let others = match &filled[..] {
+        _ if names.len() > NAMED_MAX => format!("; to see the other namespaces: list namespace -n {cluster}"),
+        [] => String::new(),
+        _ => format!("; these namespaces have keys: {} (--namespace)", filled.join(", ")),
+    };
+    let keys = if prefix.is_empty() { "no keys".into() } else { format!("no key that begins with {prefix}") };
+    session.ui.warn(&format!("the export is empty, because the namespace {searched} has {keys}{others}"));
+}
+
 /// Says which namespace a command searched in vain, and which other namespaces have pairs.
 pub fn note_miss(session: &Session, cluster: &ClusterName, searched: &Namespace) {
     let served = session.inventory().map(|inventory| pairs(&inventory, cluster)).unwrap_or_default();
