@@ -13,9 +13,10 @@ mod source;
 mod systemd;
 pub mod windows;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use dkc_base::ids::ClusterName;
+use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_kv::VALUE_MAX_BYTES_DEFAULT;
 use serde::Serialize;
 use time::OffsetDateTime;
@@ -28,6 +29,7 @@ use self::prune::PruneArgs;
 use self::schedule::ScheduleArgs;
 pub use self::source::{CheckedBackup, Source};
 use crate::archive::continuous::{self, Run};
+use crate::archive::owners::Owners;
 use crate::archive::{self, ArchiveError, Backup, BackupLocation, Manifest, RecordCounts, Selection};
 use crate::error::{CommandError, codes};
 use crate::moment;
@@ -201,6 +203,11 @@ pub fn time_of(ms: u64) -> String {
 struct BackupRow<'a> {
     backup: &'a str,
     cluster: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster_id: Option<ClusterId>,
+    /// Describes the owner, unless the name of the cluster is enough to find it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    owner: Option<String>,
     time: String,
     records: u64,
     bytes: u64,
@@ -221,23 +228,38 @@ struct Window {
 fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
     let location = location(session, at.from.as_ref())?;
     let mut listing =
-        Listing::new(&["backup", "cluster", "time", "records", "bytes", "description", "trouble"]);
+        Listing::new(&["backup", "cluster", "time", "records", "bytes", "description", "trouble", "owner"]);
     let backups = archive::list(&location).map_err(archive_error)?;
+    // Backups must be listed even if the inventory is lost or damaged.
+    let inventory = session.inventory().ok();
+    let owners = Owners::new(&location, &backups, inventory.as_ref());
+    let owner_of = |manifest: &Manifest| {
+        let (owner, name) = (owners.of(manifest), &manifest.cluster);
+        let has_namesake = owners.ids_named(name).len() > 1
+            || inventory.as_ref().is_some_and(|inventory| inventory.clusters.contains_key(name));
+        (owner.later_histories > 0 || (!owner.is_registered && has_namesake)).then(|| owner.describe(name))
+    };
     for (name, read) in &backups {
         let listed = match &read {
             Ok(manifest) => BackupRow {
                 backup: name,
                 cluster: manifest.cluster.to_string(),
+                cluster_id: Some(manifest.cluster_id),
+                owner: owner_of(manifest),
                 time: time_of(manifest.taken_at_ms),
                 records: manifest.records(),
                 bytes: manifest.bytes(),
                 description: &manifest.description,
-                trouble: None,
+                trouble: owners
+                    .missing_parent(manifest)
+                    .map(|name| format!("it needs {name}, which is missing")),
                 window: None,
             },
             Err(error) => BackupRow {
                 backup: name,
                 cluster: String::new(),
+                cluster_id: None,
+                owner: None,
                 time: String::new(),
                 records: 0,
                 bytes: 0,
@@ -255,6 +277,7 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
             session.brief_screen().map_or(listed.bytes.to_string(), |_| numbers::bytes(listed.bytes)),
             listed.description.to_owned(),
             listed.trouble.clone().unwrap_or_default(),
+            listed.owner.clone().unwrap_or_default(),
         ];
         listing.push(row, listed);
     }
@@ -271,11 +294,22 @@ fn list_windows(listing: &mut Listing, cluster: &ClusterName, runs: Result<Vec<R
     let mut push = |time: String, window: Option<Window>, trouble: Option<String>| {
         let words = |window: &Window| format!("any moment from {} to {}", window.from, window.to);
         let (cluster, description) = (cluster.to_string(), &window.as_ref().map(words).unwrap_or_default());
-        let row = [backup, &cluster, &time, "", "", description, trouble.as_deref().unwrap_or_default()]
+        let row = [backup, &cluster, &time, "", "", description, trouble.as_deref().unwrap_or_default(), ""]
             .map(str::to_owned);
         listing.push(
             row.to_vec(),
-            BackupRow { backup, cluster, time, records: 0, bytes: 0, description, trouble, window },
+            BackupRow {
+                backup,
+                cluster,
+                cluster_id: None,
+                owner: None,
+                time,
+                records: 0,
+                bytes: 0,
+                description,
+                trouble,
+                window,
+            },
         );
     };
     let runs = match runs {
@@ -350,6 +384,7 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
         return Err(archive_error(ArchiveError::Needed { path: place.shown(), by }));
     }
     session.ui.say(&format!("deletes {place}: {what}"));
+    warn_of_owner(session, &location, &existing.backup)?;
     if session.settings.dry_run {
         return Ok(());
     }
@@ -357,6 +392,39 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
     archive::remove(&place).map_err(archive_error)?;
     session.ui.say(&format!("{} is deleted", existing.backup));
     Ok(())
+}
+
+/// Warns if the backup that is about to be deleted belongs to a namesake of a registered cluster, or is the
+/// last restorable one of its owner.
+fn warn_of_owner(session: &Session, place: &BackupLocation, name: &str) -> Result<(), CommandError> {
+    let (found, inventory) = (archive::list(place).map_err(archive_error)?, session.inventory().ok());
+    let owners = Owners::new(place, &found, inventory.as_ref());
+    if let Some((_, manifest)) = owners.backups().iter().find(|(other, _)| *other == name) {
+        warn_of_namesake(session, name, manifest);
+    }
+    let last = owners.last_restorable_among(&BTreeSet::from([name])).map_err(archive_error)?;
+    warn_of_last(session, &owners, &last);
+    Ok(())
+}
+
+/// Warns if the inventory has another cluster with the name of the one that this backup belongs to.
+fn warn_of_namesake(session: &Session, name: &str, manifest: &Manifest) {
+    let (Ok(inventory), cluster) = (session.inventory(), &manifest.cluster) else { return };
+    let owner = Owners::of_lone(manifest, &inventory);
+    if !owner.is_registered && inventory.clusters.contains_key(cluster) {
+        session.ui.warn(&format!(
+            "{name} belongs to {}, not to the {cluster} of this inventory, which has another id",
+            owner.describe(cluster)
+        ));
+    }
+}
+
+/// Warns that these backups are the last restorable ones of their owners.
+fn warn_of_last(session: &Session, owners: &Owners<'_>, last: &[(&str, &Manifest)]) {
+    for (name, manifest) in last {
+        let owner = owners.of(manifest).describe(&manifest.cluster);
+        session.ui.warn(&format!("this deletes {name}, the last restorable backup of {owner} in this place"));
+    }
 }
 
 /// Opens the backup `name`. Only its manifest is read.

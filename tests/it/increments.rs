@@ -169,6 +169,8 @@ fn a_schedule_is_a_timer_and_a_service_that_systemd_takes() {
     let other = Here::registered(1);
     let taken = other.exits(&line("-n c0 --every daily --yes"), 1);
     assert!(taken.contains("DKC-E0737") && taken.contains("of another inventory"), "{taken}");
+    let kept = other.exits(&line("remove -n c0 --yes"), 5);
+    assert!(kept.contains("of another inventory") && kept.contains("--confirm c0"), "{kept}");
     here.exits(&line("remove -n c1 --yes"), 3);
     here.ok(&line("remove -n c0 --yes"));
     assert_eq!(fs::read_dir(&units).unwrap().count(), 0);

@@ -45,6 +45,8 @@ pub mod lines;
 pub mod live;
 mod manifest;
 pub mod migrate;
+#[doc(hidden)]
+pub mod owners;
 mod pieces;
 pub mod rdb_export;
 pub mod retention;

@@ -24,6 +24,7 @@ pub struct Rules {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
     pub name: String,
+    /// The rules count the backups with the same value together.
     pub cluster: String,
     pub taken_at_ms: u64,
     /// Whether the backup was salvaged from a cluster that lost its quorum. Such a backup is always kept.
@@ -48,14 +49,30 @@ pub fn decide_with_bases(
     held: &BTreeSet<String>,
     first_bases: &BTreeSet<String>,
 ) -> Vec<Reasons> {
+    decide_with_pins(rules, backups, &pins_of(held, first_bases))
+}
+
+/// A backup's name, and a reason to keep it that does not come from the rules.
+#[doc(hidden)]
+pub type Pin<'a> = (&'a str, &'static str);
+
+/// Returns the pins for the arguments of [`decide_with_bases`].
+#[doc(hidden)]
+pub fn pins_of<'a>(held: &'a BTreeSet<String>, first_bases: &'a BTreeSet<String>) -> Vec<Pin<'a>> {
+    let held = held.iter().map(|name| (name.as_str(), "needed by an unfinished one"));
+    let bases =
+        first_bases.iter().map(|name| (name.as_str(), "a window of the continuous backup starts with it"));
+    held.chain(bases).collect()
+}
+
+/// Like [`decide`], and also keeps the pinned backups.
+#[doc(hidden)]
+pub fn decide_with_pins(rules: &Rules, backups: &[Candidate], pins: &[Pin<'_>]) -> Vec<Reasons> {
     let mut reasons = by_rules(rules, backups);
     for (backup, why) in backups.iter().zip(&mut reasons) {
-        if held.contains(&backup.name) {
-            why.push("needed by an unfinished one".into());
-        }
-        if first_bases.contains(&backup.name) {
-            why.push("a window of the continuous backup starts with it".into());
-        }
+        why.extend(
+            pins.iter().filter(|(name, _)| *name == backup.name).map(|&(_, reason)| reason.to_owned()),
+        );
     }
     // Keep dependencies transitively, so that every kept backup can be restored.
     loop {

@@ -11,7 +11,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
-use dkc_base::ids::TabletId;
+use dkc_base::ids::{ClusterId, TabletId};
 use dkc_cluster::control::SnapshotPart;
 use dkc_platform::durable_file;
 use serde::{Deserialize, Serialize};
@@ -49,6 +49,8 @@ pub struct UnfinishedBackup {
     part: BackupLocation,
     /// The opened `part`, where the files are written.
     store: Box<dyn Store>,
+    /// If set, the unfinished backup of any other cluster is neither continued nor replaced.
+    cluster_id: Option<ClusterId>,
 }
 
 /// Returns whether the backup's name is already in use.
@@ -120,6 +122,16 @@ fn read_progress(store: &dyn Store, folder: &str) -> Result<Option<BackupProgres
 impl UnfinishedBackup {
     /// Starts or resumes a backup. Returns `None` if this operation has already finished it.
     pub fn open(whole: &BackupLocation, operation: &str) -> Result<Option<UnfinishedBackup>, ArchiveError> {
+        UnfinishedBackup::open_for(whole, operation, None)
+    }
+
+    /// Like [`Self::open`], but fails if a cluster with another id has begun a backup of this name.
+    #[doc(hidden)]
+    pub fn open_for(
+        whole: &BackupLocation,
+        operation: &str,
+        cluster_id: Option<ClusterId>,
+    ) -> Result<Option<UnfinishedBackup>, ArchiveError> {
         if is_taken(whole)? {
             return match Manifest::read(&*whole.open()?) {
                 Ok(manifest) if manifest.operation == operation => Ok(None),
@@ -127,7 +139,7 @@ impl UnfinishedBackup {
             };
         }
         let part = part_of(whole);
-        let unfinished = UnfinishedBackup { whole: whole.clone(), store: part.open()?, part };
+        let unfinished = UnfinishedBackup { whole: whole.clone(), store: part.open()?, part, cluster_id };
         if unfinished.progress()?.is_none_or(|progress| progress.manifest.operation != operation) {
             unfinished.begin_again()?;
         }
@@ -157,13 +169,26 @@ impl UnfinishedBackup {
 
     /// Reads the saved progress. An invalid file is treated as missing.
     pub fn progress(&self) -> Result<Option<BackupProgress>, ArchiveError> {
-        read_progress(self.store(), "")
+        let progress = read_progress(self.store(), "")?;
+        match progress.as_ref().map(|progress| &progress.manifest) {
+            Some(other) if self.cluster_id.is_some_and(|id| id != other.cluster_id) => {
+                let why = format!(
+                    "another cluster {} (id {}) has begun a backup of this name; choose another name",
+                    other.cluster, other.cluster_id
+                );
+                Err(ArchiveError::NoAccess { path: self.whole.shown(), why })
+            }
+            _ => Ok(progress),
+        }
     }
 
     /// Saves the progress, after making the chunks that it names durable.
     pub fn save(&self, progress: &BackupProgress) -> Result<(), ArchiveError> {
         if progress.manifest.chunks.is_empty() {
-            // The first save happens before any chunk is written.
+            // The first save happens before any chunk is written. Another cluster may have begun meanwhile.
+            if self.cluster_id.is_some() {
+                self.progress()?;
+            }
             self.make_directory()?
         } else {
             self.store.sync()?
@@ -280,6 +305,21 @@ mod tests {
         assert!(matches!(refused, Err(ArchiveError::Exists { .. })));
         assert!(part.join("thesis.txt").exists());
     }
+
+    #[test]
+    fn the_unfinished_backup_of_another_cluster_is_neither_continued_nor_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let whole = BackupLocation::Directory(directory.path().join("n"));
+        let (begun, other) = (progress("op-00000001"), ClusterId(uuid::Uuid::nil()));
+        let open = |operation: &str, id| UnfinishedBackup::open_for(&whole, operation, Some(id));
+        let first = open("op-00000001", begun.manifest.cluster_id).unwrap().unwrap();
+        let concurrent = open("op-00000002", other).unwrap().unwrap();
+        first.save(&begun).unwrap();
+        assert!(matches!(concurrent.save(&progress("op-00000002")), Err(ArchiveError::NoAccess { .. })));
+        assert!(matches!(open("op-00000003", other), Err(ArchiveError::NoAccess { .. })));
+        assert_eq!(first.progress().unwrap(), Some(begun));
+    }
+
     #[test]
     fn a_directory_that_somebody_else_made_for_it_is_not_used() {
         use std::os::unix::fs::PermissionsExt;

@@ -13,6 +13,7 @@ use self::retry::RetryArgs;
 use super::{
     DEFAULT_DIRECTORY, absolute_text, archive_error, from_words, location, parent, place_text, text_of, words,
 };
+use crate::archive::owners::{Owners, short_id};
 use crate::archive::{self, ArchiveError, Backup, BackupLocation, seal};
 use crate::arguments::{CLUSTER, OfCluster};
 use crate::error::{CommandError, codes};
@@ -156,7 +157,7 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
     let encrypt_to = recipients(session, &args.how)?;
     let name = match &args.backup {
         Some(name) => name.clone(),
-        None => default_name(&cluster)?,
+        None => default_name_in(session, args.how.to.as_ref(), &cluster)?,
     };
     let directory = new_place(session, args.how.to.as_ref(), &name)?;
     let parent = match (&args.parent, args.how.incremental) {
@@ -185,6 +186,9 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
         let place = location(session, args.how.to.as_ref())?.join(&request.name);
         let backup = Backup::open(&place).map_err(archive_error)?;
         session.ui.say(&format!("{directory}: {}", words(&backup.manifest)));
+        if backup.manifest.records() == 0 {
+            session.ui.warn(&format!("{} is empty, because {} has no keys", request.name, request.cluster));
+        }
     }
     Ok(())
 }
@@ -226,6 +230,25 @@ pub fn new_place(session: &Session, to: Option<&BackupLocation>, name: &str) -> 
         return Err(archive_error(ArchiveError::Exists { path: place.shown() }));
     }
     place_text(&place)
+}
+
+/// Returns [`default_name`], followed by the cluster's id if another cluster of that name has backups in the
+/// place. The timers of the two would otherwise choose the same name in the same second.
+fn default_name_in(
+    session: &Session,
+    to: Option<&BackupLocation>,
+    cluster: &ClusterName,
+) -> Result<String, CommandError> {
+    let (name, place) = (default_name(cluster)?, location(session, to)?);
+    let Some(id) = session.inventory()?.clusters.get(cluster).map(|cluster| cluster.id) else {
+        return Ok(name);
+    };
+    // The backup itself reports a place that cannot be used.
+    let found = archive::list(&place).unwrap_or_default();
+    if Owners::new(&place, &found, None).ids_named(cluster).iter().all(|other| *other == id) {
+        return Ok(name);
+    }
+    Ok(archive::check_name(&format!("{name}-{}", short_id(id))).unwrap_or(name))
 }
 
 pub fn default_name(cluster: &ClusterName) -> Result<String, CommandError> {

@@ -3,6 +3,7 @@
 use dkc_base::ids::ClusterName;
 
 use super::{archive_error, location};
+use crate::archive::owners::Owners;
 use crate::archive::{self, Backup, BackupLocation, Manifest};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -17,19 +18,24 @@ pub fn choose(
     named: Option<&str>,
 ) -> Result<Option<String>, CommandError> {
     let place = location(session, to)?;
-    let id = session.inventory()?.clusters.get(cluster).map(|cluster| cluster.id);
+    let (inventory, found) = (session.inventory()?, archive::list(&place).map_err(archive_error)?);
+    let owners = Owners::new(&place, &found, Some(&inventory));
+    let id = inventory.clusters.get(cluster).map(|cluster| cluster.id);
     // The recipients must be the same, so that a key for the increment also decrypts the parent's files.
     let misfit = |manifest: &Manifest| match manifest {
         _ if Some(manifest.cluster_id) != id || manifest.cluster != *cluster => {
             Some("it belongs to another cluster")
         }
+        _ if owners.of(manifest).later_histories > 0 => Some("the cluster was created again since"),
         _ if manifest.is_recovery() => Some("it was written by recover"),
         _ if manifest.encrypted_to != encrypt_to => Some("it is encrypted to others"),
         _ => None,
     };
     if let Some(name) = named {
         let parent = Backup::open(&place.join(name)).map_err(archive_error)?;
-        return match misfit(&parent.manifest) {
+        let has_all_files = owners.has_all_files(name, &parent.manifest).map_err(archive_error)?;
+        return match misfit(&parent.manifest).or((!has_all_files).then_some("some of its files are missing"))
+        {
             None => Ok(Some(name.to_owned())),
             Some(why) => Err(CommandError::new(
                 &codes::BACKUP_NEEDED,
@@ -39,13 +45,9 @@ pub fn choose(
             .next("backup create without --parent makes a full one")),
         };
     }
-    let found = archive::list(&place).map_err(archive_error)?;
-    let fitting = found.into_iter().filter_map(|(name, read)| Some((read.ok()?, name)));
-    let newest = fitting
-        .filter(|(manifest, _)| misfit(manifest).is_none())
-        .max_by_key(|(manifest, _)| manifest.taken_at_ms);
+    let newest = owners.newest_restorable(|_, manifest| misfit(manifest).is_none()).map_err(archive_error)?;
     if newest.is_none() {
         session.ui.say("there is no earlier backup that it can build on: it becomes a full one");
     }
-    Ok(newest.map(|(_, name)| name))
+    Ok(newest.map(|(name, _)| name.to_owned()))
 }

@@ -1,15 +1,23 @@
 //! `backup prune` deletes the backups that no retention rule keeps. [`crate::archive::retention`] makes the
 //! decisions. This module prints them, asks for confirmation and deletes.
+//!
+//! *Invariant:* without `--cluster-id`, every cluster and history that has a restorable backup keeps one.
 
-use std::collections::BTreeSet;
+mod scope;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dkc_base::ids::ClusterName;
+use dkc_base::ids::{ClusterId, ClusterName};
 use serde::Serialize;
 
-use super::{Location, archive_error, location, time_of, windows};
-use crate::archive::continuous::{self, SegmentName};
-use crate::archive::retention::{Candidate, Rules, decide_with_bases};
+use self::scope::Scope;
+use super::windows::{self, Pruning};
+use super::{Location, archive_error, from_words, location, time_of, warn_of_last};
+use crate::archive::continuous::{self, Run, SegmentName};
+use crate::archive::owners::{Owners, short_id};
+use crate::archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of};
 use crate::archive::{self, ArchiveError, BackupEntry, Manifest};
 use crate::arguments::OnlyCluster;
 use crate::error::{CommandError, Exit, codes};
@@ -23,8 +31,11 @@ pub const CONFIRM: &str = "prune";
 #[command(
     after_help = "A backup stays if any rule keeps it. Days, ISO weeks and months are those of UTC; those without a backup do not count. Each cluster \
                   counts by itself. Backups that cannot be read stay, and so do backups of a recovery or a restore. Every moment of a continuous backup stays restorable, unless --keep-window shortens it.\n\n\
+                  A backup belongs to a cluster's id, not to its name. The backups of clusters that are not in this inventory stay, and so do \
+                  those from before a cluster was recovered or created again. --cluster-id applies the rules to them. If that deletes the last \
+                  restorable backup of a cluster, the confirmation word is the beginning of its id.\n\n\
                   EXAMPLES\n  backup prune --keep-last 7 --dry-run\n  backup prune -n c0 --from s3://backups/production --keep-daily 7 --keep-weekly 5 --keep-monthly 12\n  \
-                  backup prune -n c0 --keep-daily 7 --confirm prune"
+                  backup prune -n c0 --keep-daily 7 --confirm prune\n  backup prune --cluster-id 0b1e7c1c --keep-none --dry-run"
 )]
 pub struct PruneArgs {
     #[command(flatten)]
@@ -33,6 +44,13 @@ pub struct PruneArgs {
     pub at: Location,
     #[command(flatten)]
     pub keep: KeepArgs,
+    /// Prune all backups with this cluster id, also those of another inventory or of a destroyed cluster
+    #[arg(long, value_name = "ID", value_parser = scope::parse_id, conflicts_with = "name")]
+    pub cluster_id: Option<String>,
+    /// Keep none of the backups of --cluster-id, except those of a recovery, a restore or a window
+    #[arg(long, requires = "cluster_id",
+        conflicts_with_all = ["name", "keep_last", "keep_hourly", "keep_daily", "keep_weekly", "keep_monthly"])]
+    pub keep_none: bool,
 }
 
 // The retention options that `backup prune` and `backup schedule` share.
@@ -75,43 +93,72 @@ impl KeepArgs {
 struct PruneDecision {
     backup: String,
     cluster: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster_id: Option<ClusterId>,
     time: String,
     decision: &'static str,
     why: String,
     #[serde(skip)]
-    taken_at_ms: u64,
-    #[serde(skip)]
     is_unfinished: bool,
 }
 
+impl PruneDecision {
+    fn of(name: &str, manifest: &Manifest, is_removed: bool, why: String) -> PruneDecision {
+        PruneDecision {
+            backup: name.into(),
+            cluster: manifest.cluster.to_string(),
+            cluster_id: Some(manifest.cluster_id),
+            time: time_of(manifest.taken_at_ms),
+            decision: if is_removed { REMOVE } else { KEEP },
+            why,
+            is_unfinished: false,
+        }
+    }
+}
+
+const REMOVE: &str = "remove";
+const KEEP: &str = "keep";
+/// An unfinished backup may still be resumed, so it is kept until a complete backup is newer by this many
+/// milliseconds.
+const UNFINISHED_MAX_MS: u64 = 24 * 3_600_000;
+
 pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
-    let rules = args.keep.rules();
-    if rules == Rules::default() {
+    if args.keep.rules() == Rules::default() && !args.keep_none {
         let what = match args.keep.keep_window {
             Some(_) => "backup prune: --keep-window needs a rule for the backups themselves",
             None => "backup prune: no rule says what to keep, and everything would be removed",
         };
         return Err(CommandError::new(&codes::USAGE, what).next("add --keep-last 7, or --keep-daily 7"));
     }
-    let place = location(session, args.at.from.as_ref())?;
-    let only = args.of.name.as_ref();
-    let found = archive::list(&place).map_err(archive_error)?;
+    let (place, inventory) = (location(session, args.at.from.as_ref())?, session.inventory()?);
+    let mut found = archive::list(&place).map_err(archive_error)?;
+    let unreadable = take_unreadable(&mut found)?;
     let begun = archive::list_unfinished(&place).map_err(archive_error)?;
-    let held = begun.iter().flat_map(|(_, manifest)| {
-        manifest.needs().into_iter().chain(manifest.parent.as_deref()).map(str::to_owned)
-    });
+    let owners = Owners::new(&place, &found, Some(&inventory));
+    let scope = match &args.cluster_id {
+        Some(digits) => {
+            let whole = owners.backups().iter().map(|(_, manifest)| manifest.cluster_id);
+            Scope::named(digits, whole.chain(begun.iter().map(|(_, manifest)| manifest.cluster_id)))?
+        }
+        None => Scope::latest(&owners, &inventory, args.of.name.as_ref()),
+    };
+    let judge = Judge { args, owners: &owners, scope: &scope };
+    let held = begun.iter().filter(|(_, manifest)| !judge.is_given_up_on_request(manifest)).flat_map(
+        |(_, manifest)| manifest.needs().into_iter().chain(manifest.parent.as_deref()).map(str::to_owned),
+    );
     let (held, mut first_bases, mut segments) = (held.collect(), BTreeSet::new(), Vec::new());
-    let followed = continuous::followed_clusters(&place).map_err(archive_error)?;
-    for cluster in followed.into_iter().filter(|cluster| only.is_none_or(|only| only == cluster)) {
-        let pruning = windows::prune(
-            &windows::runs(&place, &cluster, &found).map_err(archive_error)?,
-            args.keep.keep_window,
-        );
-        first_bases.extend(pruning.first_bases);
-        segments.extend((!pruning.removed.is_empty()).then_some((cluster, pruning.removed)));
+    for cluster in continuous::followed_clusters(&place).map_err(archive_error)? {
+        if args.of.name.as_ref().is_none_or(|only| *only == cluster) {
+            let pruning = judge.runs(windows::runs(&place, &cluster, &found).map_err(archive_error)?);
+            first_bases.extend(pruning.first_bases);
+            segments.extend((!pruning.removed.is_empty()).then_some((cluster, pruning.removed)));
+        }
     }
-    let mut judged = judge(&rules, found, only, &held, &first_bases)?;
-    judged.extend(judge_unfinished(begun, only, &judged));
+    let mut judged = judge.finished(pins_of(&held, &first_bases)).map_err(archive_error)?;
+    let whole = judged.iter().filter(|one| one.decision == REMOVE).map(|one| one.backup.as_str());
+    let last = owners.last_restorable_among(&whole.collect()).map_err(archive_error)?;
+    judged.extend(unreadable);
+    judged.extend(judge.unfinished(&begun));
     let removed: Vec<(String, bool)> = judged
         .iter()
         .filter(|one| one.decision == REMOVE)
@@ -120,6 +167,8 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     let all = judged.len();
     judged.extend(segments.iter().map(|(cluster, names)| judge_segments(cluster, names)));
     show(session, judged);
+    judge.report_other_owners(session)?;
+    warn_of_last(session, &owners, &last);
     if removed.is_empty() && segments.is_empty() {
         session.ui.note_change(false);
         session.ui.say("backup prune: nothing to remove");
@@ -131,7 +180,9 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     }
     let moments = if segments.is_empty() { "" } else { " and the oldest moments" };
     let question = format!("{} of {all} backups{moments} cannot be restored afterwards.", removed.len());
-    session.confirm_word(&question, CONFIRM)?;
+    // The word that timers pass never deletes the last backup of a cluster.
+    let word = last.first().map_or_else(|| CONFIRM.to_owned(), |(_, manifest)| short_id(manifest.cluster_id));
+    session.confirm_word(&question, &word)?;
     for (name, is_unfinished) in removed {
         let backup = place.join(&name);
         let gone = if is_unfinished { archive::remove_unfinished(&backup) } else { archive::remove(&backup) };
@@ -146,104 +197,159 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Returns the row for the segments that a continuous backup loses.
-fn judge_segments(cluster: &ClusterName, names: &[SegmentName]) -> PruneDecision {
-    let taken_at_ms = names.last().map_or(0, |name| name.to_ms);
-    PruneDecision {
-        backup: continuous::directory_name(cluster),
-        cluster: cluster.to_string(),
-        time: time_of(taken_at_ms),
-        decision: "shorten",
-        why: "the changes up to this time are outside --keep-window".into(),
-        taken_at_ms,
-        is_unfinished: false,
-    }
-}
-
-const REMOVE: &str = "remove";
-const KEEP: &str = "keep";
-/// An unfinished backup may still be resumed, so it is kept until a complete backup is newer by this many
-/// milliseconds.
-const UNFINISHED_MAX_MS: u64 = 24 * 3_600_000;
-
-/// Decides on the finished backups. `held` names the backups that unfinished ones depend on.
-///
-/// The result is sorted by cluster, newest first. Unreadable backups are kept and come last.
-fn judge(
-    rules: &Rules,
-    found: Vec<BackupEntry>,
-    only: Option<&ClusterName>,
-    held: &BTreeSet<String>,
-    first_bases: &BTreeSet<String>,
-) -> Result<Vec<PruneDecision>, CommandError> {
-    let (mut candidates, mut unread) = (Vec::new(), Vec::new());
-    let undoing = found.iter().filter(|(_, read)| read.as_ref().is_ok_and(|manifest| manifest.is_undo));
-    let undoing: BTreeSet<String> = undoing.map(|(name, _)| name.clone()).collect();
-    for (name, read) in found {
+/// Takes the backups whose manifest cannot be read out of `found`, and returns their rows. They are kept.
+fn take_unreadable(found: &mut Vec<BackupEntry>) -> Result<Vec<PruneDecision>, CommandError> {
+    let mut rows = Vec::new();
+    for (name, read) in std::mem::take(found) {
         match read {
-            Ok(manifest) if only.is_none_or(|only| *only == manifest.cluster) => candidates.push(Candidate {
-                name,
-                cluster: manifest.cluster.to_string(),
-                taken_at_ms: manifest.taken_at_ms,
-                is_recovery: manifest.is_recovery(),
-                needs: manifest.needs().into_iter().map(str::to_owned).collect(),
-            }),
-            Ok(_) => {}
+            Ok(manifest) => found.push((name, Ok(manifest))),
             // A later release wrote this backup, so we cannot know which other backups it depends on.
             Err(error @ ArchiveError::Newer { .. }) => return Err(archive_error(error)),
-            Err(error) => unread.push(PruneDecision {
+            Err(error) => rows.push(PruneDecision {
                 backup: name,
                 cluster: String::new(),
+                cluster_id: None,
                 time: String::new(),
                 decision: KEEP,
                 why: error.to_string(),
-                taken_at_ms: 0,
                 is_unfinished: false,
             }),
         }
     }
-    candidates.sort_by(|a, b| (&a.cluster, b.taken_at_ms).cmp(&(&b.cluster, a.taken_at_ms)));
-    let reasons = decide_with_bases(rules, &candidates, held, first_bases);
-    let judged = candidates.into_iter().zip(reasons).map(|(backup, reasons)| PruneDecision {
-        cluster: backup.cluster,
-        time: time_of(backup.taken_at_ms),
-        decision: if reasons.is_empty() { REMOVE } else { KEEP },
-        why: match &reasons[..] {
-            [] => "no rule keeps it".into(),
-            _ if undoing.contains(&backup.name) => "it undoes a restore".into(),
-            _ => reasons.join(", "),
-        },
-        backup: backup.name,
-        taken_at_ms: backup.taken_at_ms,
-        is_unfinished: false,
-    });
-    Ok(judged.chain(unread).collect())
+    Ok(rows)
 }
 
-/// Decides on the unfinished backups. One is removed when its cluster has a complete backup that is more than
-/// a day newer, unless it belongs to a recovery.
-fn judge_unfinished(
-    begun: Vec<(String, Manifest)>,
-    only: Option<&ClusterName>,
-    whole: &[PruneDecision],
-) -> Vec<PruneDecision> {
-    let wanted = begun.into_iter().filter(|(_, manifest)| only.is_none_or(|only| *only == manifest.cluster));
-    let judge = |(name, manifest): (String, Manifest)| {
-        let cluster = manifest.cluster.to_string();
-        let until = manifest.taken_at_ms.saturating_add(UNFINISHED_MAX_MS);
-        let is_given_up = !manifest.is_recovery()
-            && whole.iter().any(|one| one.cluster == cluster && one.taken_at_ms > until);
-        PruneDecision {
-            backup: name,
-            cluster,
-            time: time_of(manifest.taken_at_ms),
-            decision: if is_given_up { REMOVE } else { KEEP },
-            why: "it was begun and did not end".into(),
-            taken_at_ms: manifest.taken_at_ms,
-            is_unfinished: true,
+/// Returns the row for the segments that a continuous backup loses.
+fn judge_segments(cluster: &ClusterName, names: &[SegmentName]) -> PruneDecision {
+    PruneDecision {
+        backup: continuous::directory_name(cluster),
+        cluster: cluster.to_string(),
+        cluster_id: None,
+        time: time_of(names.last().map_or(0, |name| name.to_ms)),
+        decision: "shorten",
+        why: "the changes up to this time are outside --keep-window".into(),
+        is_unfinished: false,
+    }
+}
+
+/// Applies the rules to the things in scope, and keeps all others.
+struct Judge<'a> {
+    args: &'a PruneArgs,
+    owners: &'a Owners<'a>,
+    scope: &'a Scope<'a>,
+}
+
+impl Judge<'_> {
+    fn may_delete(&self, manifest: &Manifest) -> bool {
+        self.scope.may_delete(self.owners.of(manifest))
+    }
+
+    /// Decides on the runs in one directory of changes, which clusters of the same name share.
+    fn runs(&self, runs: Vec<Run>) -> Pruning {
+        let mut by_id: BTreeMap<(ClusterId, bool), Vec<Run>> = BTreeMap::new();
+        for run in runs {
+            let at_ms = run.bases.first().map_or(run.end.time_ms, |(_, base)| base.taken_at_ms);
+            let may_delete = self.scope.may_delete(self.owners.at(run.cluster_id, at_ms));
+            by_id.entry((run.cluster_id, may_delete)).or_default().push(run);
         }
-    };
-    wanted.map(judge).collect()
+        let mut all = Pruning::default();
+        for ((_, may_delete), runs) in by_id {
+            let pruning = windows::prune(&runs, self.args.keep.keep_window.filter(|_| may_delete));
+            all.first_bases.extend(pruning.first_bases);
+            all.removed.extend(pruning.removed);
+        }
+        all
+    }
+
+    /// Decides on the readable backups. The result is sorted by cluster, newest first.
+    fn finished(&self, pins: Vec<Pin<'_>>) -> Result<Vec<PruneDecision>, ArchiveError> {
+        let mut shown: Vec<(&str, &Manifest)> = self.owners.backups().to_vec();
+        shown.retain(|(_, manifest)| self.scope.shows(manifest));
+        shown.sort_by_key(|&(_, manifest)| (&manifest.cluster, Reverse(manifest.taken_at_ms)));
+        let candidate = |&(name, manifest): &(&str, &Manifest)| Candidate {
+            name: name.into(),
+            cluster: manifest.cluster_id.to_string(),
+            taken_at_ms: manifest.taken_at_ms,
+            // Like a recovery, a backup that is out of scope stays, and no rule counts it.
+            is_recovery: manifest.is_recovery() || !self.may_delete(manifest),
+            needs: manifest.needs().into_iter().map(str::to_owned).collect(),
+        };
+        let candidates: Vec<Candidate> = shown.iter().map(candidate).collect();
+        let mut pins: Vec<Pin<'_>> = pins.into_iter().collect();
+        if matches!(self.scope, Scope::Latest { .. }) {
+            let why = "it shows that the cluster was created again";
+            pins.extend(self.owners.first_of_histories().map(|name| (name, why)));
+        }
+        let rules = self.args.keep.rules();
+        let mut reasons = decide_with_pins(&rules, &candidates, &pins);
+        if !self.args.keep_none {
+            // The rules go by time, but the newest backups may be empty or may have lost files.
+            let removed = shown.iter().zip(&reasons).filter(|(_, why)| why.is_empty());
+            let last = self.owners.last_restorable_among(&removed.map(|((name, _), _)| *name).collect())?;
+            let last = last.into_iter().filter(|(_, manifest)| self.owners.of(manifest).later_histories == 0);
+            pins.extend(last.map(|(name, _)| (name, "the newer ones are empty or lack files")));
+            reasons = decide_with_pins(&rules, &candidates, &pins);
+        }
+        let judged = shown.into_iter().zip(reasons).map(|((name, manifest), reasons)| {
+            let why = match &reasons[..] {
+                [] => "no rule keeps it".into(),
+                _ if !self.may_delete(manifest) => self.belongs_to(manifest),
+                _ if manifest.is_undo => "it undoes a restore".into(),
+                _ => reasons.join(", "),
+            };
+            PruneDecision::of(name, manifest, reasons.is_empty(), why)
+        });
+        Ok(judged.collect())
+    }
+
+    fn belongs_to(&self, manifest: &Manifest) -> String {
+        format!("it belongs to {}", self.owners.of(manifest).describe(&manifest.cluster))
+    }
+
+    /// Returns whether `--keep-none` removes this unfinished backup.
+    fn is_given_up_on_request(&self, manifest: &Manifest) -> bool {
+        self.args.keep_none && self.may_delete(manifest) && !manifest.is_recovery()
+    }
+
+    /// Decides on the unfinished backups. One is removed when its cluster has a complete backup that is more
+    /// than a day newer, unless it belongs to a recovery.
+    fn unfinished(&self, begun: &[(String, Manifest)]) -> Vec<PruneDecision> {
+        let judge = |(name, manifest): &(String, Manifest)| {
+            let until = manifest.taken_at_ms.saturating_add(UNFINISHED_MAX_MS);
+            let is_replaced = self.owners.backups().iter().any(|(_, whole)| {
+                whole.cluster_id == manifest.cluster_id && whole.taken_at_ms > until && self.may_delete(whole)
+            });
+            let is_given_up =
+                (is_replaced && !manifest.is_recovery()) || self.is_given_up_on_request(manifest);
+            let row = PruneDecision::of(name, manifest, is_given_up, "it was begun and did not end".into());
+            PruneDecision { is_unfinished: true, ..row }
+        };
+        begun.iter().filter(|(_, manifest)| self.scope.shows(manifest)).map(judge).collect()
+    }
+
+    /// Says how to prune the backups that are shown but out of scope.
+    fn report_other_owners(&self, session: &Session) -> Result<(), CommandError> {
+        let mut others: BTreeMap<ClusterId, (&ClusterName, usize)> = BTreeMap::new();
+        for (_, manifest) in self.owners.backups() {
+            if self.scope.shows(manifest) && !self.may_delete(manifest) {
+                others.entry(manifest.cluster_id).or_insert((&manifest.cluster, 0)).1 += 1;
+            }
+        }
+        let from = from_words(session, self.args.at.from.as_ref())?;
+        for (id, (name, count)) in others {
+            let whose = match self.owners.at(id, 0) {
+                owner if owner.is_registered => owner.describe(name),
+                _ => format!("a cluster {name} that is not in this inventory"),
+            };
+            session.ui.say(&format!(
+                "note: the rules skip {} of {whose}; to apply them there too: backup prune{from} --cluster-id {}, \
+                 with the same --keep options",
+                numbers::count(count, "backup"),
+                short_id(id)
+            ));
+        }
+        Ok(())
+    }
 }
 
 fn show(session: &Session, judged: Vec<PruneDecision>) {

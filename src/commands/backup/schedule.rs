@@ -123,7 +123,10 @@ fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
             "there is a schedule for a cluster {cluster} of another inventory: {}",
             other.environment
         );
-        let next = format!("remove it first: backup schedule remove -n {cluster}");
+        let next = format!(
+            "run this as another user or on another machine; or, to end the backups of that cluster: backup \
+             schedule remove -n {cluster}"
+        );
         return Err(CommandError::new(&codes::SCHEDULE, what).now("nothing changed").next(next));
     }
     let commands = commands(session, args, &cluster)?;
@@ -246,18 +249,29 @@ fn list(session: &Session, units: &Units) -> Result<(), CommandError> {
 }
 
 fn remove(session: &Session, units: &Units, cluster: &ClusterName) -> Result<(), CommandError> {
-    if read(units, cluster)?.is_none() {
+    let Some(written) = read(units, cluster)? else {
         let what = format!("there is no schedule for {cluster}");
         return Err(CommandError::new(&codes::UNKNOWN_NAME, what)
             .now("nothing changed")
             .next("backup schedule list"));
-    }
+    };
     let timer = units::timer_name(cluster);
     session.ui.say(&format!("removes {timer} from {}; backups stay", units.directory.display()));
+    let is_own = units::is_of(&written, &absolute_text(session.store.dir())?);
+    if !is_own {
+        let whose = &written.environment;
+        session
+            .ui
+            .warn(&format!("this schedule backs up the cluster {cluster} of another inventory: {whose}"));
+    }
     if session.settings.dry_run {
         return Ok(());
     }
-    session.confirm("Apply?")?;
+    if is_own {
+        session.confirm("Apply?")?;
+    } else {
+        session.confirm_word("That cluster gets no more backups.", cluster.as_str())?;
+    }
     units.remove(&[&timer, &units::service_name(cluster)])?;
     session.ui.say(&format!("the schedule for {cluster} is removed"));
     Ok(())

@@ -5,10 +5,15 @@ use dkc_base::ids::{ClusterName, Namespace};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Restoration;
 
-use super::{IdentityArgs, absolute_text, archive_error, check_whole, open, parameters, place_text, unlock};
-use crate::archive::{Backup, BackupLocation, Selection};
+use super::{
+    IdentityArgs, absolute_text, archive_error, check_whole, location, open, parameters, place_text, time_of,
+    unlock, warn_of_namesake,
+};
+use crate::archive::owners::Owners;
+use crate::archive::{self, Backup, BackupLocation, Selection};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
+use crate::ui::numbers;
 
 /// A backup and the selection of its records, as given on the command line.
 pub struct Source<'a> {
@@ -40,9 +45,11 @@ impl<'a> Source<'a> {
         if let Some(namespace) = self.selection.namespace.filter(|wanted| !namespaces.contains(wanted)) {
             let has: Vec<String> = namespaces.iter().map(Namespace::to_string).collect();
             let what = format!("{} has no namespace {namespace}", self.backup);
-            let cause = format!("it has {}", has.join(", "));
+            let cause =
+                if has.is_empty() { "it is empty".into() } else { format!("it has {}", has.join(", ")) };
             return Err(CommandError::new(&codes::NO_BACKUP, what).cause(cause).now("nothing changed"));
         }
+        warn_of_namesake(session, self.backup, &backup.manifest);
         unlock(&mut backup, self.key)?;
         if backup.is_readable() {
             Ok(OpenedBackup { source: self, backup })
@@ -57,7 +64,8 @@ impl OpenedBackup<'_> {
         &self.backup
     }
 
-    /// Like [`Self::check_files`], and also refuses prefixes that select no record.
+    /// Like [`Self::check_files`], and also refuses prefixes that select no record, and an empty backup of
+    /// a cluster that has a backup with records.
     pub fn check(
         &self,
         session: &Session,
@@ -70,7 +78,31 @@ impl OpenedBackup<'_> {
             let what = format!("{name} has no key that begins with {}", selection.prefixes.join(" or "));
             return Err(CommandError::new(&codes::NO_BACKUP, what).now("nothing changed"));
         }
+        if checked.records.records == 0 {
+            self.check_empty(session)?;
+        }
         Ok(checked)
+    }
+
+    /// Refuses an empty backup if the place has a backup of the same cluster with records, because the
+    /// operator almost certainly wants that one. Otherwise it warns, so that a script can still copy a
+    /// cluster that has never had a key.
+    fn check_empty(&self, session: &Session) -> Result<(), CommandError> {
+        let (name, empty) = (self.source.backup, &self.backup.manifest);
+        let place = location(session, self.source.from)?;
+        // The backup that `restore --at` computes is not in the place from which it was computed.
+        let found = if empty.is_recovery() { Vec::new() } else { archive::list(&place).unwrap_or_default() };
+        let filled = Owners::new(&place, &found, None)
+            .newest_restorable(|_, other| other.cluster_id == empty.cluster_id && other.records() > 0);
+        let Some((other, manifest)) = filled.map_err(archive_error)? else {
+            session.ui.warn(&format!("{name} is empty, so the restored cluster will have no keys"));
+            return Ok(());
+        };
+        let (records, time) = (numbers::count(manifest.records(), "record"), time_of(manifest.taken_at_ms));
+        Err(CommandError::new(&codes::NO_BACKUP, format!("{name} is empty, so there is nothing to restore"))
+            .cause(format!("the backup {other} of the same cluster has {records}, of {time}"))
+            .now("nothing changed")
+            .next(format!("run the command again with --backup {other}")))
     }
 
     /// Reads the whole backup, and checks that the selected records fit into the cluster `into`.

@@ -104,7 +104,8 @@ enum CopyOutcome {
 impl Servers<'_> {
     pub async fn back_up(&self, backup: BackupStep<'_>) -> Result<(), StepError> {
         let whole = place(backup.directory)?;
-        let Some(unfinished) = UnfinishedBackup::open(&whole, backup.operation)? else {
+        let id = self.inventory.clusters.get(backup.cluster).map(|cluster| cluster.id);
+        let Some(unfinished) = UnfinishedBackup::open_for(&whole, backup.operation, id)? else {
             return Ok(());
         };
         let key = backup.blocks_key.map(|path| BlocksKey::read_or_make(Path::new(path))).transpose()?;

@@ -1,0 +1,267 @@
+//! Decides to whom the backups and changes in a place belong, and which of the backups can be restored.
+//!
+//! A name says nothing about the owner: production and staging may both be `c0`. An owner is a cluster's id
+//! and one of its *histories*. `recover` gives a cluster a new id. A cluster that is destroyed and deployed
+//! again keeps its id, and starts a new history. Its logs start over, so its backups show where.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_cluster::feed::FeedPosition;
+use dkc_inventory::model::Inventory;
+
+use super::{ArchiveError, BackupEntry, BackupLocation, Manifest};
+
+/// The number of digits with which messages and names show a cluster's id.
+pub const SHORT_ID_DIGITS: usize = 8;
+/// Backups that are closer in time than this belong to one history. Their times come from different servers,
+/// and may be in the wrong order.
+const HISTORY_GAP_MIN_MS: u64 = 500;
+
+/// Returns the first digits of a cluster's id.
+pub fn short_id(id: ClusterId) -> String {
+    id.to_string().chars().take(SHORT_ID_DIGITS).collect()
+}
+
+/// The cluster to which a stored thing belongs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Owner {
+    pub cluster_id: ClusterId,
+    /// How often the cluster is known to have been created again since.
+    pub later_histories: usize,
+    /// Whether the inventory has a cluster with this id.
+    pub is_registered: bool,
+}
+
+impl Owner {
+    /// Describes the owner, which had this name, so that it cannot be taken for another of that name.
+    pub fn describe(&self, name: &ClusterName) -> String {
+        let earlier = if self.later_histories == 0 { "" } else { " before it was created again" };
+        format!("{name} (id {}){earlier}", short_id(self.cluster_id))
+    }
+}
+
+/// The readable backups of one place, and the clusters of an inventory.
+pub struct Owners<'a> {
+    place: &'a BackupLocation,
+    registered: BTreeSet<ClusterId>,
+    /// The backups with their names, oldest first.
+    backups: Vec<(&'a str, &'a Manifest)>,
+    /// For each cluster, the first backup of each history but the oldest.
+    restarts: BTreeMap<ClusterId, Vec<(&'a str, &'a Manifest)>>,
+}
+
+impl<'a> Owners<'a> {
+    /// `found` is the listing of `place`. Without an inventory, no cluster is registered.
+    pub fn new(place: &'a BackupLocation, found: &'a [BackupEntry], inventory: Option<&Inventory>) -> Self {
+        let readable = found.iter().filter_map(|(name, read)| Some((name.as_str(), read.as_ref().ok()?)));
+        let mut backups: Vec<_> = readable.collect();
+        backups.sort_by_key(|&(name, manifest)| (manifest.taken_at_ms, name));
+        let (mut latest, mut restarts) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        // Only a snapshot of a running cluster has a ring version and a position.
+        for &(name, manifest) in backups.iter().filter(|(_, manifest)| !manifest.is_recovery()) {
+            if latest
+                .insert(manifest.cluster_id, manifest)
+                .is_some_and(|earlier| starts_over(earlier, manifest))
+            {
+                restarts.entry(manifest.cluster_id).or_default().push((name, manifest));
+            }
+        }
+        let clusters = inventory.into_iter().flat_map(|inventory| inventory.clusters.values());
+        Owners { place, registered: clusters.map(|cluster| cluster.id).collect(), backups, restarts }
+    }
+
+    /// Returns the owner of what a cluster with this id stored at this time.
+    pub fn at(&self, cluster_id: ClusterId, at_ms: u64) -> Owner {
+        let restarts = self.restarts.get(&cluster_id).into_iter().flatten();
+        let later_histories = restarts.filter(|(_, first)| first.taken_at_ms > at_ms).count();
+        Owner { cluster_id, later_histories, is_registered: self.registered.contains(&cluster_id) }
+    }
+
+    pub fn of(&self, manifest: &Manifest) -> Owner {
+        self.at(manifest.cluster_id, manifest.taken_at_ms)
+    }
+
+    /// Returns the owner of a backup whose place has not been listed, so no later history is known.
+    pub fn of_lone(manifest: &Manifest, inventory: &Inventory) -> Owner {
+        let nowhere = BackupLocation::Directory(Default::default());
+        Owners::new(&nowhere, &[], Some(inventory)).of(manifest)
+    }
+
+    /// Returns the readable backups with their names, oldest first.
+    pub fn backups(&self) -> &[(&'a str, &'a Manifest)] {
+        &self.backups
+    }
+
+    /// Returns the ids of the clusters that have backups here under this name.
+    pub fn ids_named(&self, name: &ClusterName) -> BTreeSet<ClusterId> {
+        let named = self.backups.iter().filter(|(_, manifest)| manifest.cluster == *name);
+        named.map(|(_, manifest)| manifest.cluster_id).collect()
+    }
+
+    /// Returns the backups that show that their cluster was created again. Later backups may not show it,
+    /// because the new logs grow past the old ones.
+    pub fn first_of_histories(&self) -> impl Iterator<Item = &'a str> {
+        self.restarts.values().flatten().map(|&(name, _)| name)
+    }
+
+    /// Returns an earlier backup that this one needs and that the place lacks. Another cluster's backup of
+    /// that name does not replace it.
+    pub fn missing_parent<'m>(&self, manifest: &'m Manifest) -> Option<&'m str> {
+        let is_here = |needed: &str| {
+            self.backups.iter().any(|&(name, it)| name == needed && it.cluster_id == manifest.cluster_id)
+        };
+        manifest.needs().into_iter().find(|needed| !is_here(needed))
+    }
+
+    /// Returns whether the place has every file that a restore of this backup reads. Only `backup verify`
+    /// checks the contents of these files.
+    pub fn has_all_files(&self, name: &str, manifest: &Manifest) -> Result<bool, ArchiveError> {
+        if self.missing_parent(manifest).is_some() {
+            return Ok(false);
+        }
+        let mut listings: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+        for chunk in &manifest.chunks {
+            let holder = chunk.kept.as_ref().map_or(name, |kept| kept.of.as_str());
+            let runs = chunk.kept.as_ref().and_then(|kept| kept.runs.as_ref()).map(|runs| (name, &runs.file));
+            for (backup, file) in [(holder, &chunk.file)].into_iter().chain(runs) {
+                let files = match listings.entry(backup) {
+                    Entry::Occupied(listed) => listed.into_mut(),
+                    Entry::Vacant(entry) => {
+                        entry.insert(self.place.join(backup).open()?.names()?.into_iter().collect())
+                    }
+                };
+                if !files.contains(file) {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the newest of the wanted backups that has all its files. A backup that undoes a restore does
+    /// not count, because it has only some keys.
+    pub fn newest_restorable(
+        &self,
+        is_wanted: impl Fn(&str, &Manifest) -> bool,
+    ) -> Result<Option<(&'a str, &'a Manifest)>, ArchiveError> {
+        for &(name, manifest) in self.backups.iter().rev() {
+            if !manifest.is_undo && is_wanted(name, manifest) && self.has_all_files(name, manifest)? {
+                return Ok(Some((name, manifest)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the newest restorable backup of each owner that has none left once `removed` are gone. An
+    /// empty backup does not count, because it replaces nothing.
+    pub fn last_restorable_among(
+        &self,
+        removed: &BTreeSet<&str>,
+    ) -> Result<Vec<(&'a str, &'a Manifest)>, ArchiveError> {
+        let losing = self.backups.iter().filter(|(name, _)| removed.contains(name));
+        let losing: BTreeSet<Owner> = losing.map(|(_, manifest)| self.of(manifest)).collect();
+        let mut last = Vec::new();
+        for owner in losing {
+            let newest = |is_removed: bool| {
+                self.newest_restorable(|name, it| {
+                    self.of(it) == owner && it.records() > 0 && removed.contains(name) == is_removed
+                })
+            };
+            if newest(false)?.is_none() {
+                last.extend(newest(true)?);
+            }
+        }
+        Ok(last)
+    }
+}
+
+/// Returns whether the cluster was created again between two of its backups. Within one history, positions
+/// and ring versions never go back. Backups of releases before 0.2.0 have no position.
+fn starts_over(earlier: &Manifest, later: &Manifest) -> bool {
+    let position = |manifest: &Manifest| manifest.position.as_deref().and_then(FeedPosition::of_word);
+    let goes_back = match (position(earlier), position(later)) {
+        (Some(earlier), Some(later)) => !later.is_at_least(&earlier),
+        _ => later.ring_version < earlier.ring_version,
+    };
+    goes_back && later.taken_at_ms - earlier.taken_at_ms >= HISTORY_GAP_MIN_MS
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use dkc_base::ids::TabletId;
+    use dkc_cluster::feed::TabletPosition;
+    use dkc_cluster::ring::SLOTS;
+    use dkc_kv::change::Slots;
+    use serde_json::json;
+    use uuid::Uuid;
+
+    use super::*;
+
+    const FILE: &str = "00000-00000.jsonl.zst";
+
+    /// Returns a backup of a cluster `c0` with one file. `index` is the position in its only log.
+    fn backup(name: &str, id: u128, taken_at_ms: u64, ring_version: u64, index: Option<u64>) -> BackupEntry {
+        let slots = Slots { first: 0, last: (SLOTS - 1) as u16 };
+        let position =
+            |index| FeedPosition(vec![TabletPosition { tablet: TabletId(0), slots, index }]).to_word();
+        let chunk = json!({
+            "file": FILE, "tablet": 0, "namespace": "default", "records": 1, "keys": 1, "expiring": 0,
+            "bytes": 1, "sha256": "00"
+        });
+        let manifest = json!({
+            "format": 1, "name": name, "cluster": "c0", "cluster_id": Uuid::from_u128(id), "release": "0.2.0",
+            "operation": "op-1", "servers": 1, "ring_version": ring_version, "taken_at_ms": taken_at_ms,
+            "position": index.map(position), "chunks": [chunk]
+        });
+        (name.into(), Ok(serde_json::from_value(manifest).unwrap()))
+    }
+
+    #[test]
+    fn a_log_or_a_ring_that_goes_back_starts_a_history_of_that_id_only() {
+        let found = [
+            backup("without-position", 1, 1_000, 4, None),
+            backup("lower-ring", 1, 2_000, 1, Some(50)),
+            backup("other-id", 2, 2_500, 1, Some(1)),
+            backup("grown", 1, 3_000, 1, Some(90)),
+            backup("concurrent", 1, 3_001, 1, Some(89)),
+            backup("recovery", 1, 4_000, 0, None),
+            backup("lower-log", 1, 5_000, 1, Some(7)),
+            backup("overtaken", 1, 6_000, 1, Some(200)),
+        ];
+        let place = BackupLocation::Directory("unused".into());
+        let owners = Owners::new(&place, &found, None);
+        let later: Vec<usize> =
+            owners.backups().iter().map(|(_, it)| owners.of(it).later_histories).collect();
+        assert_eq!(later, [2, 1, 0, 1, 1, 1, 0, 0]);
+        assert_eq!(owners.first_of_histories().collect::<Vec<_>>(), ["lower-ring", "lower-log"]);
+        assert_eq!(owners.ids_named(&"c0".parse().unwrap()).len(), 2);
+    }
+
+    #[test]
+    fn neither_a_namesake_nor_a_backup_without_its_files_replaces_the_last_restorable_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let found = [
+            backup("first", 1, 1_000, 1, Some(1)),
+            backup("second", 1, 2_000, 1, Some(2)),
+            backup("without-files", 1, 3_000, 1, Some(3)),
+            backup("namesake", 2, 4_000, 1, Some(4)),
+        ];
+        for name in ["first", "second", "namesake"] {
+            fs::create_dir(directory.path().join(name)).unwrap();
+            fs::write(directory.path().join(name).join(FILE), "x").unwrap();
+        }
+        let place = BackupLocation::Directory(directory.path().into());
+        let owners = Owners::new(&place, &found, None);
+        let last = |removed: &[&str]| -> Vec<String> {
+            let last = owners.last_restorable_among(&removed.iter().copied().collect()).unwrap();
+            last.into_iter().map(|(name, _)| name.to_owned()).collect()
+        };
+        assert!(last(&["second", "without-files"]).is_empty());
+        assert_eq!(last(&["first", "second"]), ["second"]);
+        assert_eq!(last(&["namesake"]), ["namesake"]);
+    }
+}
