@@ -74,6 +74,7 @@ mod rescue;
 mod ring;
 mod rotation;
 mod screens;
+mod shared_place;
 mod shell;
 mod shrink;
 mod slow;
