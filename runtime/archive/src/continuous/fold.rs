@@ -4,14 +4,18 @@
 //! those keys. Each file is then folded in memory. The other records of the base are copied. Memory therefore
 //! holds eight bytes for each changed key, and the values of one file.
 //!
+//! The result gets a new file whenever the namespace changes, and a restore has a fixed cost for each file.
+//! The copied records and the folded values are therefore both written in the order of their namespaces.
+//!
 //! A swap moves no data. The edits of a value are filed under its origin ([`Swaps`]), and the value gets its
 //! key when it is written. Only that key decides whether the value is selected.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File};
-use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Seek as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::SnapshotPage;
 use dkc_cluster::feed::FeedPosition;
@@ -20,6 +24,8 @@ use dkc_kv::Key;
 use dkc_kv::change::{Change, Edit, KeyValue, Slots, Swaps};
 use dkc_kv::codec::{pack, unpack};
 use dkc_platform::durable_file;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::records::{edit_of, records_of};
 use super::{Run, SegmentName, map_concurrently};
@@ -67,7 +73,36 @@ impl Flushes {
     }
 }
 
-/// Temporary files of numbered edits. They have no names, so no decrypted data outlives the process.
+/// Creates a file and removes its name, so that no decrypted data outlives the process.
+fn temporary_file(path: &Path) -> io::Result<BufWriter<File>> {
+    durable_file::create_new(path, FILE_MODE)?;
+    let file = File::options().read(true).write(true).open(path);
+    fs::remove_file(path)?;
+    Ok(BufWriter::new(file?))
+}
+
+fn temporary_path(directory: &Path) -> PathBuf {
+    directory.join(format!(".spool-{}", uuid::Uuid::new_v4()))
+}
+
+/// Writes an item to a temporary file, and returns the number of bytes that it takes there.
+fn write_item(to: &mut BufWriter<File>, item: &impl Serialize) -> io::Result<u64> {
+    let packed = pack(item);
+    let length = (packed.len() as u64).to_le_bytes();
+    to.write_all(&length)?;
+    to.write_all(&packed)?;
+    Ok((length.len() + packed.len()) as u64)
+}
+
+fn read_item<T: DeserializeOwned>(from: &mut BufReader<File>) -> io::Result<T> {
+    let mut length = [0; 8];
+    from.read_exact(&mut length)?;
+    let mut packed = vec![0; u64::from_le_bytes(length) as usize];
+    from.read_exact(&mut packed)?;
+    unpack(&packed, "edit").map_err(io::Error::other)
+}
+
+/// Temporary files of numbered edits.
 struct Spool {
     path: PathBuf,
     files: Vec<BufWriter<File>>,
@@ -75,23 +110,15 @@ struct Spool {
 
 impl Spool {
     fn new(directory: &Path) -> Result<Spool, ArchiveError> {
-        let path = directory.join(format!(".spool-{}", uuid::Uuid::new_v4()));
-        let open = |_| -> io::Result<_> {
-            durable_file::create_new(&path, FILE_MODE)?;
-            let file = File::options().read(true).write(true).open(&path);
-            fs::remove_file(&path)?;
-            Ok(BufWriter::new(file?))
-        };
-        let files = (0..SPOOL_FILES).map(open).collect::<Result<_, _>>();
+        let path = temporary_path(directory);
+        let files = (0..SPOOL_FILES).map(|_| temporary_file(&path)).collect::<Result<_, _>>();
         Ok(Spool { files: files.map_err(ArchiveError::file("create", &path))?, path })
     }
 
     fn push(&mut self, number: u64, key: &Key, edit: &Edit) -> Result<(), ArchiveError> {
-        let (packed, file) =
-            (pack(&(number, key, edit)), &mut self.files[(key.fingerprint() % SPOOL_FILES) as usize]);
-        let written =
-            file.write_all(&(packed.len() as u64).to_le_bytes()).and_then(|()| file.write_all(&packed));
-        written.map_err(|source| ArchiveError::file("write", &self.path)(source))
+        let file = &mut self.files[(key.fingerprint() % SPOOL_FILES) as usize];
+        let written = write_item(file, &(number, key, edit));
+        written.map(drop).map_err(|source| ArchiveError::file("write", &self.path)(source))
     }
 
     /// Passes on the edits of the last file in their order, and closes it.
@@ -101,16 +128,60 @@ impl Spool {
             let mut from = BufReader::new(file.into_inner()?);
             from.rewind()?;
             while !from.fill_buf()?.is_empty() {
-                let mut length = [0; 8];
-                from.read_exact(&mut length)?;
-                let mut packed = vec![0; u64::from_le_bytes(length) as usize];
-                from.read_exact(&mut packed)?;
-                let (number, key, edit) = unpack(&packed, "edit").map_err(io::Error::other)?;
+                let (number, key, edit) = read_item(&mut from)?;
                 take(number, key, edit);
             }
             Ok(())
         };
         read().map_err(ArchiveError::file("read", &self.path))
+    }
+}
+
+/// A temporary file of folded values, which are read back in the order of their namespaces.
+struct FoldedValues {
+    path: PathBuf,
+    file: BufWriter<File>,
+    length_bytes: u64,
+    /// For each namespace, the offset and the number of values of each stretch of the file that belongs to it.
+    stretches: BTreeMap<Namespace, Vec<(u64, u64)>>,
+    last_namespace: Option<Namespace>,
+}
+
+impl FoldedValues {
+    fn new(directory: &Path) -> Result<FoldedValues, ArchiveError> {
+        let path = temporary_path(directory);
+        let file = temporary_file(&path).map_err(ArchiveError::file("create", &path))?;
+        Ok(FoldedValues { path, file, length_bytes: 0, stretches: BTreeMap::new(), last_namespace: None })
+    }
+
+    fn push(&mut self, namespace: Namespace, key: &Bytes, value: KeyValue) -> Result<(), ArchiveError> {
+        let is_continued = self.last_namespace.replace(namespace.clone()).as_ref() == Some(&namespace);
+        let stretches = self.stretches.entry(namespace).or_default();
+        match stretches.last_mut().filter(|_| is_continued) {
+            Some((_, values)) => *values += 1,
+            None => stretches.push((self.length_bytes, 1)),
+        }
+        let written = write_item(&mut self.file, &(key, value.into_edits()));
+        self.length_bytes += written.map_err(|source| ArchiveError::file("write", &self.path)(source))?;
+        Ok(())
+    }
+
+    fn write(self, to: &mut TabletWriter<'_>) -> Result<(), ArchiveError> {
+        let FoldedValues { path, file, stretches, .. } = self;
+        let failed = |source: io::Error| ArchiveError::file("read", &path)(source);
+        let mut from = BufReader::new(file.into_inner().map_err(|error| failed(error.into_error()))?);
+        for (namespace, stretches) in stretches {
+            let mut page = SnapshotPage { namespace, records: Vec::new(), next: None };
+            for (offset, values) in stretches {
+                from.seek(SeekFrom::Start(offset)).map_err(failed)?;
+                for _ in 0..values {
+                    let (key, edits): (Bytes, Vec<Edit>) = read_item(&mut from).map_err(failed)?;
+                    page.records = records_of(&key, edits);
+                    to.take(&page)?;
+                }
+            }
+        }
+        Ok(())
     }
 }
 
@@ -145,10 +216,10 @@ impl Fold<'_> {
         };
         let moment_ms = self.spool_changes(segments, &mut later, &mut advance)?;
         let mut earlier = self.copy_base(scratch, &later, to, &mut advance)?;
-        let mut misfits = Vec::new();
+        let (mut folded, mut misfits) = (FoldedValues::new(scratch)?, Vec::new());
         for _ in 0..SPOOL_FILES {
             // `None` stands for a value that is unknown until a change replaces it.
-            let mut values: BTreeMap<(Namespace, bytes::Bytes), Option<KeyValue>> = BTreeMap::new();
+            let mut values: BTreeMap<(Namespace, Bytes), Option<KeyValue>> = BTreeMap::new();
             let mut apply = |number, origin: Key, edit: Edit| {
                 let key = later.swaps.holder(&origin).clone();
                 if !self.selection.has_key(&key.bytes) || later.flushes.removes(&key, number) {
@@ -163,16 +234,13 @@ impl Fold<'_> {
             later.spool.drain_last(&mut apply)?;
             for ((namespace, bytes), value) in values {
                 match value {
-                    Some(value) => to.take(&SnapshotPage {
-                        namespace,
-                        records: records_of(&bytes, value.into_edits()),
-                        next: None,
-                    })?,
+                    Some(value) => folded.push(namespace, &bytes, value)?,
                     None => misfits.push(Key { namespace, bytes }),
                 }
             }
             advance()?;
         }
+        folded.write(to)?;
         Ok(Folded { moment_ms, misfits })
     }
 
@@ -254,7 +322,10 @@ impl Fold<'_> {
         advance: &mut dyn FnMut() -> Result<(), ArchiveError>,
     ) -> Result<Spool, ArchiveError> {
         let mut changed = Spool::new(scratch)?;
-        for chunk in &self.base.manifest.chunks {
+        // The sort is stable, so the records of a large key stay in order.
+        let mut chunks: Vec<_> = self.base.manifest.chunks.iter().collect();
+        chunks.sort_by(|a, b| a.namespace.cmp(&b.namespace));
+        for chunk in chunks {
             advance()?;
             if !self.selection.is_in(chunk) {
                 continue;

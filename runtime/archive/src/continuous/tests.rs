@@ -255,3 +255,53 @@ fn every_field_of_a_large_hash_keeps_its_expiry_time() {
     records_of(b"k", edits.clone()).iter().for_each(|record| value.apply(edit_of(record).unwrap()).unwrap());
     assert!(value.into_edits() == edits);
 }
+
+/// Computes the state at a moment from the only run in a location and its first base.
+fn state_at(directory: &std::path::Path, at_ms: u64) -> (Backup, u64) {
+    let place = BackupLocation::Directory(directory.into());
+    let store = place.join("c0.changes").open().unwrap();
+    let [run] = &runs(&*store, &crate::list(&place).unwrap()).unwrap()[..] else { panic!("one run") };
+    let fold = Fold {
+        base: &Backup::open(&place.join(&run.bases[0].0)).unwrap(),
+        run,
+        store: &*store,
+        identities: None,
+        selection: Selection::default(),
+        at_ms,
+        on_progress: &|_, _| true,
+    };
+    let mut moment_ms = 0;
+    let state = backup(&place.join(&at_ms.to_string()), 0, |writer| {
+        moment_ms = fold.write(directory, writer).unwrap().moment_ms;
+    });
+    (state, moment_ms)
+}
+
+#[test]
+fn a_moment_has_at_most_two_files_for_each_namespace() {
+    let directory = tempfile::tempdir().unwrap();
+    let place = BackupLocation::Directory(directory.path().into());
+    let namespace = |number: u32| format!("default-{}", number % 16).parse::<Namespace>().unwrap();
+    let value = || Edit::String(Attributes::default(), "v".into());
+    let change = |number: u32| {
+        Change::Key(Key { namespace: namespace(number), bytes: format!("new{number}").into() }, value())
+    };
+    let store = place.join("c0.changes").open().unwrap();
+    segment(1, (0..3_200).map(change).collect()).write(&*store, &[]).unwrap();
+    // Like a backup of three tablets, the base has three files for each namespace.
+    backup(&place.join("base"), 1, |writer| {
+        for number in 0..48 {
+            let records = records_of(format!("old{number}").as_bytes(), vec![value()]);
+            writer.take(&SnapshotPage { namespace: namespace(number), records, next: None }).unwrap();
+        }
+    });
+    let (state, _) = state_at(directory.path(), 3_201_000);
+    assert_eq!((state.manifest.chunks.len(), state.manifest.records()), (32, 3_248));
+    for chunk in &state.manifest.chunks {
+        let mut reader = state.chunk(chunk, None).unwrap();
+        while let Some((record, _)) = reader.next_record().unwrap() {
+            let key = String::from_utf8_lossy(&record.key.to_bytes().unwrap()).into_owned();
+            assert_eq!(namespace(key[3..].parse().unwrap()), chunk.namespace, "{key}");
+        }
+    }
+}
