@@ -3,6 +3,7 @@
 //! *Invariant:* states are never guessed. A node whose host does not answer is `unknown`, never `stopped`.
 
 mod cluster;
+mod consumer;
 mod instance;
 mod joined;
 mod ring_report;

@@ -8,6 +8,7 @@ use dkc_cluster::member::MemberState;
 use dkc_cluster::meta::Split;
 use serde::Serialize;
 
+use super::consumer;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
 use crate::ring_facts::{MergeProgress, RingFacts};
@@ -134,20 +135,13 @@ impl RingReport {
         if self.is_merge_suspended {
             words.push("merges are suspended".into());
         }
-        let lag = |lag_ms: Option<u64>| {
-            lag_ms.map_or("still copying".into(), |ms| format!("{} s behind", ms.div_ceil(1000)))
-        };
         match self.standby.as_ref().map(|status| (status.role, &status.partner, status.lag_ms)) {
             Some((ClusterRole::Standby, partner, lag_ms)) => {
-                words.push(format!("read-only standby of {partner}, {}", lag(lag_ms)))
+                words.push(format!("read-only standby of {partner}, {}", consumer::lag_text(lag_ms)))
             }
             Some((ClusterRole::Fenced, ..)) if self.is_paused() => {}
             Some((ClusterRole::Fenced, partner, _)) => words.push(format!("{partner} is the primary")),
-            _ => words.extend(
-                self.consumers
-                    .iter()
-                    .map(|it| format!("{} is {}", it.name, lag((!it.is_copying).then_some(it.lag_ms)))),
-            ),
+            _ => words.extend(self.consumers.iter().map(consumer::describe)),
         }
         words
     }

@@ -70,6 +70,7 @@ mod tests {
             lag_ms: 0,
             is_copying: false,
             silent_ms: silent_s * 1000,
+            check: None,
         };
         let mut wait = FeedWait::default();
         (0..60).find(|now_s| {

@@ -8,6 +8,7 @@
 //! Requests and replies are packed with postcard, so their types only gain variants at the end. A primary and
 //! its standby may run different releases, and `tests.rs` pins the bytes that they exchange.
 
+mod backup_check;
 mod copy;
 mod pairing;
 mod position;
@@ -16,6 +17,8 @@ mod tests;
 
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use backup_check::{BackupCheck, Hole, HoleCause, RestoreWindow};
 use bytes::Bytes;
 pub use copy::{BUCKETS_MAX, CopyCursor, CopyId, CopyPage, CopyRequest, CopyScope, CopySource, bucket_of};
 use dkc_base::ids::{Namespace, NodeUuid, TabletId};
@@ -79,6 +82,10 @@ pub struct ConsumerStatus {
     pub is_copying: bool,
     /// The time since its last request.
     pub silent_ms: u64,
+    /// The moments that a continuous backup can restore. A follower of release 0.2.0 does not report them.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<BackupCheck>,
 }
 
 /// One server's report on the change feed.
@@ -152,6 +159,9 @@ pub enum FeedRequest {
     /// Like `Changes`, in this form. Since wire version 16.
     #[doc(hidden)]
     ChangesIn(ChangeForm, ChangesRequest),
+    /// Gives the servers the last check of the continuous backup with this name. Earlier releases refuse it.
+    #[doc(hidden)]
+    ReportCheck(String, BackupCheck),
 }
 
 impl FeedRequest {

@@ -42,6 +42,10 @@ fn the_requests_of_a_partner_keep_their_bytes() {
         "0a 02 00 0103010204 01030506 01016e",
     );
     check(FeedRequest::Changes(request), "01 00 0103010204 01030506 01016e");
+    let holes = vec![Hole { from_ms: 3, to_ms: 4, cause: HoleCause::MissingFiles }];
+    let window = Some(RestoreWindow { from_ms: 2, to_ms: 5, holes, omitted_holes: 6 });
+    let report = BackupCheck { checked_ms: 1, window, problem: Some("p".into()), lost_ms: Some(7) };
+    check(FeedRequest::ReportCheck("b".into(), report), "0b 0162 01 01 0205 01030403 06 010170 0107");
     check(FeedRequest::OpenCopy(1), "04 01");
     let scope = CopyScope { slots: SLOTS, buckets: vec![true, false], is_for_deletion: false };
     for (request, want) in [

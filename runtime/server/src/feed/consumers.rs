@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_cluster::feed::{ConsumerKind, ConsumerReport, ConsumerStatus};
+use dkc_cluster::feed::{BackupCheck, ConsumerKind, ConsumerReport, ConsumerStatus};
 use dkc_platform::durable_file;
 use dkc_platform::task::spawn_blocking;
 use parking_lot::Mutex;
@@ -23,6 +23,11 @@ const CONSUMERS_MAX: usize = 32;
 const NAME_MAX_CHARS: usize = 120;
 /// The progress of the backups is saved this often. A new or removed backup is saved at once.
 const SAVE_INTERVAL: Duration = Duration::from_secs(20);
+/// A backup's check is hidden once the backup has taken markers for this long without repeating it. That
+/// happens if a follower of release 0.2.0 has taken over.
+const CHECK_VALID_MS: u64 = 60_000;
+/// The loss of a backup's files is reported for this long, even if its follower is restarted.
+const LOSS_SHOWN_MS: u64 = 7 * 24 * 3_600_000;
 const FILE_MODE: u32 = 0o600;
 
 /// A consumer's last report. The times are in milliseconds since the Unix epoch.
@@ -34,6 +39,16 @@ struct Consumer {
     /// counts from this time while `stored_ms` is `None`.
     copying_since_ms: u64,
     heard_ms: u64,
+    /// A backup's last check, and when it was reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    check: Option<(BackupCheck, u64)>,
+}
+
+impl Consumer {
+    fn current_check(&self) -> Option<BackupCheck> {
+        let (check, reported_ms) = self.check.as_ref()?;
+        (self.heard_ms.saturating_sub(*reported_ms) < CHECK_VALID_MS).then(|| check.clone())
+    }
 }
 
 pub struct Consumers {
@@ -64,13 +79,24 @@ impl Consumers {
         let still_copying = all.get(&name).filter(|known| known.stored_ms.is_none());
         let copying_since_ms = still_copying.map_or(now_ms, |known| known.copying_since_ms);
         let ConsumerReport { kind, stored_ms, .. } = *report;
-        if all.insert(name, Consumer { kind, stored_ms, copying_since_ms, heard_ms: now_ms }).is_none() {
+        let check = all.get_mut(&name).and_then(|known| known.check.take());
+        let consumer = Consumer { kind, stored_ms, copying_since_ms, heard_ms: now_ms, check };
+        if all.insert(name, consumer).is_none() {
             self.must_save.notify_one();
         }
         if all.len() > CONSUMERS_MAX {
             let oldest = all.iter().min_by_key(|(_, it)| it.heard_ms).map(|(name, _)| name.clone());
             all.retain(|name, _| Some(name) != oldest.as_ref());
         }
+    }
+
+    /// Ignores the check of a backup that has not taken a marker.
+    pub fn hear_check(&self, name: &str, mut check: BackupCheck, now_ms: u64) {
+        let mut all = self.all.lock();
+        let Some(consumer) = all.get_mut(&safe(name)) else { return };
+        let lost_ms = check.lost_ms.max(consumer.check.as_ref().and_then(|(earlier, _)| earlier.lost_ms));
+        check.lost_ms = lost_ms.filter(|lost_ms| now_ms.saturating_sub(*lost_ms) < LOSS_SHOWN_MS);
+        consumer.check = Some((check, now_ms));
     }
 
     pub fn forget(&self, name: &str) {
@@ -87,6 +113,7 @@ impl Consumers {
             lag_ms: now_ms.saturating_sub(consumer.stored_ms.unwrap_or(consumer.copying_since_ms)),
             is_copying: consumer.stored_ms.is_none(),
             silent_ms: now_ms.saturating_sub(consumer.heard_ms),
+            check: consumer.current_check(),
         };
         all.iter().map(status).collect()
     }
@@ -112,5 +139,29 @@ impl Consumers {
                 _ => saved = backups,
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_is_hidden_when_its_follower_stops_repeating_it_and_a_loss_outlives_the_follower() {
+        let consumers = Consumers::load(PathBuf::new());
+        let report = ConsumerReport { name: "b".into(), kind: ConsumerKind::Backup, stored_ms: Some(0) };
+        let shown = |now_ms| consumers.statuses(now_ms).remove(0).check;
+        let lost = BackupCheck { lost_ms: Some(1), ..BackupCheck::default() };
+        consumers.hear(&report, 1);
+        assert_eq!(shown(1), None);
+        consumers.hear_check("b", lost.clone(), 1);
+        consumers.hear(&report, 2);
+        assert_eq!(shown(100_000), Some(lost.clone()), "a stopped follower keeps its last check");
+        consumers.hear(&report, 100_000);
+        assert_eq!(shown(100_000), None);
+        consumers.hear_check("b", BackupCheck::default(), 100_000);
+        assert_eq!(shown(100_000), Some(lost));
+        consumers.hear_check("b", BackupCheck::default(), LOSS_SHOWN_MS + 1);
+        assert_eq!(shown(100_000), Some(BackupCheck::default()));
     }
 }

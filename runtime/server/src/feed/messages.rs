@@ -2,7 +2,7 @@
 
 use dkc_base::ids::{Namespace, NodeId, TabletId};
 use dkc_cluster::control::FeedHistoryId;
-use dkc_cluster::feed::{ChangeCursor, ConsumerReport, CopyRequest, FeedReply};
+use dkc_cluster::feed::{BackupCheck, ChangeCursor, ConsumerReport, CopyRequest, FeedReply};
 use dkc_kv::change::{ChangeForm, Slots};
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +33,8 @@ pub enum PeerRequest {
     FindHistory(FeedHistoryId),
     /// Like `Changes`, in this form.
     ChangesIn(ChangeForm, ChangeCursor, u64, Option<Namespace>),
+    /// Passes on the last check of the continuous backup with this name.
+    ReportCheck(String, BackupCheck),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

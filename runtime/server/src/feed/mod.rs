@@ -35,6 +35,8 @@ use crate::state::replicas::Replicas;
 
 /// How long a server waits for another one to forget a consumer. A server that does not answer is skipped.
 const FORGET_MAX: Duration = Duration::from_secs(2);
+/// How long a server waits for another one to take a backup's check. The follower soon repeats it.
+const REPORT_MAX: Duration = Duration::from_millis(500);
 /// While a consumer of release 0.2.0 reads from this server, it asks all servers this often to record copies.
 const COPIES_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -83,6 +85,10 @@ impl Feed {
             FeedRequest::ChangesIn(form, request) => self.changes(form, request).await,
             FeedRequest::Forget(name) => {
                 self.ask_all(&PeerRequest::Forget(name), FORGET_MAX).await;
+                FeedReply::Done
+            }
+            FeedRequest::ReportCheck(name, check) => {
+                self.ask_all(&PeerRequest::ReportCheck(name, check.limited()), REPORT_MAX).await;
                 FeedReply::Done
             }
             FeedRequest::SnapshotPosition(id) => FeedReply::Positions(self.cuts.positions(id)),
@@ -154,6 +160,10 @@ impl Feed {
             PeerRequest::Forget(name) => {
                 self.consumers.forget(&name);
                 self.buffer.release(&safe(&name));
+                FeedReply::Done
+            }
+            PeerRequest::ReportCheck(name, check) => {
+                self.consumers.hear_check(&name, check, self.now_ms());
                 FeedReply::Done
             }
             PeerRequest::Changes(start, last, namespace) => {

@@ -1,0 +1,90 @@
+//! Describes a standby or a continuous backup in the status of the cluster that it follows.
+//!
+//! *Invariant:* a moment is called restorable only if the follower has checked its files.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use dkc_cluster::feed::{BackupCheck, ConsumerKind, ConsumerStatus, LAG_WARNING_MS, RestoreWindow};
+
+/// The end of the year 9999, which is the last moment that RFC 3339 can express.
+const LAST_MS: u64 = 253_402_300_799_999;
+
+/// Describes a lag. `None` stands for a follower without a complete copy.
+pub(super) fn lag_text(lag_ms: Option<u64>) -> String {
+    lag_ms.map_or("still copying".into(), |ms| format!("{} s behind", ms.div_ceil(1000)))
+}
+
+/// Formats a time in the form that `restore --at` accepts.
+fn time_text(ms: u64) -> String {
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms.min(LAST_MS))).to_string()
+}
+
+pub(super) fn describe(consumer: &ConsumerStatus) -> String {
+    let name = &consumer.name;
+    let lag = format!("{name} is {}", lag_text((!consumer.is_copying).then_some(consumer.lag_ms)));
+    let Some(BackupCheck { checked_ms, window, problem, lost_ms }) = &consumer.check else {
+        let is_unchecked = consumer.kind == ConsumerKind::Backup && !consumer.is_copying;
+        return if is_unchecked { format!("{lag}, and reports no check of its files") } else { lag };
+    };
+    let mut parts = match window {
+        Some(window) => vec![lag, window_text(window)],
+        None if problem.is_none() => vec![format!("{name} is {}", lag_text(None))],
+        None => vec![format!("{name} has no moment that is known to be restorable")],
+    };
+    parts.extend(lost_ms.map(|ms| format!("files were found missing or damaged at {}", time_text(ms))));
+    if consumer.silent_ms > LAG_WARNING_MS {
+        parts.push(format!("not checked since {}", time_text(*checked_ms)));
+    }
+    parts.join(", ")
+}
+
+fn window_text(window: &RestoreWindow) -> String {
+    let whole = format!("restorable from {} to {}", time_text(window.from_ms), time_text(window.to_ms));
+    let Some(last) = window.holes.last() else { return whole };
+    let holes = match window.omitted_holes.saturating_add(window.holes.len() as u64) {
+        1 => "a hole".into(),
+        count => format!("{count} holes, the last"),
+    };
+    format!(
+        "{whole} with {holes} from {} to {} ({})",
+        time_text(last.from_ms),
+        time_text(last.to_ms),
+        last.cause
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_cluster::feed::{Hole, HoleCause};
+
+    use super::*;
+
+    #[test]
+    fn only_a_checked_backup_is_called_restorable() {
+        let text = |silent_ms, check| {
+            let (name, kind) = ("b".into(), ConsumerKind::Backup);
+            let status = ConsumerStatus { name, kind, lag_ms: 4_000, is_copying: false, silent_ms, check };
+            describe(&status).replace("1970-01-01T00:00:", "").replace(".000Z", "")
+        };
+        assert_eq!(text(0, None), "b is 4 s behind, and reports no check of its files");
+
+        let hole = Hole { from_ms: 20_000, to_ms: 30_000, cause: HoleCause::MissingFiles };
+        let check = |holes: usize| {
+            let window =
+                RestoreWindow { from_ms: 10_000, to_ms: 40_000, holes: vec![hole; holes], omitted_holes: 0 };
+            Some(BackupCheck { checked_ms: 41_000, window: Some(window), ..BackupCheck::default() }.limited())
+        };
+        let whole = "b is 4 s behind, restorable from 10 to 40";
+        assert_eq!(text(0, check(0)), whole);
+        assert_eq!(text(61_000, check(0)), format!("{whole}, not checked since 41"));
+        let last = "from 20 to 30 (files are missing or damaged)";
+        assert_eq!(text(0, check(1)), format!("{whole} with a hole {last}"));
+        assert_eq!(text(0, check(40)), format!("{whole} with 40 holes, the last {last}"));
+
+        let lost = BackupCheck { problem: Some("p".into()), lost_ms: Some(50_000), ..BackupCheck::default() };
+        assert_eq!(
+            text(0, Some(lost)),
+            "b has no moment that is known to be restorable, files were found missing or damaged at 50"
+        );
+    }
+}

@@ -1,0 +1,41 @@
+//! Reports a continuous backup whose newest changes cannot be restored.
+//!
+//! An earlier hole is no problem, because no command can close it. The status line of the backup shows it.
+
+use dkc_base::ids::ClusterName;
+use dkc_cluster::feed::{ConsumerStatus, LAG_WARNING_MS};
+
+use super::{DiagnosisContext, HealthProblem, Severity};
+
+pub(super) fn continuous_backups(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
+    let consumers = look.ring.iter().flat_map(|ring| ring.consumers());
+    consumers.filter_map(|consumer| problem_of(look.cluster, consumer)).collect()
+}
+
+/// Skips a follower that has stopped. That is reported as a problem of its own, and its check is outdated.
+fn problem_of(cluster: &ClusterName, consumer: &ConsumerStatus) -> Option<HealthProblem> {
+    let why = consumer.check.as_ref()?.problem.as_ref().filter(|_| consumer.silent_ms <= LAG_WARNING_MS)?;
+    let what = format!("{} does not protect the newest writes: {why}", consumer.name);
+    let advice = format!("fix that cause, and backup follow continues; its service is dkc-follow-{cluster}");
+    Some(HealthProblem::new(Severity::Notice, "", what).advise(advice))
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_cluster::feed::{BackupCheck, ConsumerKind};
+
+    use super::*;
+
+    #[test]
+    fn the_problem_of_a_running_follower_is_reported_although_its_lag_is_small() {
+        let found = |silent_ms, problem: Option<&str>| {
+            let check = Some(BackupCheck { problem: problem.map(str::to_owned), ..BackupCheck::default() });
+            let (name, kind) = ("backup to /b".into(), ConsumerKind::Backup);
+            let status = ConsumerStatus { name, kind, lag_ms: 4_000, is_copying: false, silent_ms, check };
+            problem_of(&"c0".parse().unwrap(), &status).map(|problem| problem.what)
+        };
+        let want = "backup to /b does not protect the newest writes: no base";
+        assert_eq!(found(0, Some("no base")).as_deref(), Some(want));
+        assert_eq!((found(0, None), found(61_000, Some("no base"))), (None, None));
+    }
+}
