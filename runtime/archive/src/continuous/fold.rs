@@ -142,7 +142,7 @@ struct FoldedValues {
     path: PathBuf,
     file: BufWriter<File>,
     length_bytes: u64,
-    /// For each namespace, the offset and the number of values of each stretch of the file that belongs to it.
+    /// The stretches of the file for each namespace, each with its offset and its number of values.
     stretches: BTreeMap<Namespace, Vec<(u64, u64)>>,
     last_namespace: Option<Namespace>,
 }
@@ -281,7 +281,14 @@ impl Fold<'_> {
             if previous_end.replace(segment.end().clone()).is_some_and(|end| end != segment.start) {
                 return Err(name.damaged(self.store, "it does not continue the segment before it"));
             }
-            for step in segment.steps.into_iter().take_while(|step| step.marker.time_ms <= self.at_ms) {
+            for step in segment.steps {
+                if step.marker.time_ms > self.at_ms {
+                    // Without changes, the state stays the same up to the next marker.
+                    if step.entries.is_empty() {
+                        moment_ms = moment_ms.max(self.at_ms);
+                    }
+                    break;
+                }
                 moment_ms = moment_ms.max(step.marker.time_ms);
                 for change in step.entries.into_iter().flat_map(|entry| position.later_changes(entry)) {
                     self.spool(change, later)?;

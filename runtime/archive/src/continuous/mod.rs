@@ -7,20 +7,29 @@
 //! ```
 //!
 //! Segments whose times follow each other form a *run*. A gap in the feed starts a new chain, and therefore a
-//! new run. The part of a run after its first base is a *window*, and any moment of it can be restored.
+//! new run. The part of a run after its first base is a *window*. Any moment of it can be restored,
+//! except in the holes that [`restore_window`] finds.
+//!
+//! Clusters of the same name share the directory. Each chain belongs to one cluster id and one history.
 //!
 //! *Invariant:* a segment appears whole or not at all, and is never changed.
 
+mod check;
 pub mod events;
 mod fold;
 mod records;
+mod restorable;
 mod segment;
 #[cfg(test)]
 mod tests;
 mod verify;
 mod window;
 
+#[doc(hidden)]
+pub use check::{Checker, can_restore, skip_incomplete_bases};
 pub use fold::{Fold, Folded};
+#[doc(hidden)]
+pub use restorable::{MARKER_REACH_MS, has_moment, restore_window};
 pub use segment::{Segment, SegmentName, Step, list_segments, map_concurrently};
 pub use verify::{Verification, verify};
 pub use window::{Run, cluster_of_directory, directory_name, followed_clusters, runs, runs_of_listing};

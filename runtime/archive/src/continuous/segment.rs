@@ -9,6 +9,7 @@ use std::io::{self, BufRead as _, BufReader, Read};
 use std::time::Duration;
 
 use dkc_base::ids::ClusterId;
+use dkc_cluster::control::FeedHistoryId;
 use dkc_cluster::feed::{EntryChanges, FeedPosition, Marker};
 use dkc_kv::change::{Change, packed_bytes};
 use dkc_kv::codec::{pack, unpack};
@@ -95,7 +96,10 @@ pub(super) struct Header {
     start: String,
     end: String,
     encrypted_to: Vec<String>,
-    /// Covers the name, the other fields and the stored body.
+    /// The history to which `end` belongs. A wrong value only causes a gap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    history: Option<String>,
+    /// Covers the name, the stored body, and the fields of release 0.2.0.
     sha256: String,
 }
 
@@ -131,6 +135,17 @@ impl Segment {
 
     /// Writes the segment durably.
     pub fn write(&self, store: &dyn Store, recipients: &[String]) -> Result<(), ArchiveError> {
+        self.write_with_history(store, recipients, None)
+    }
+
+    /// Like [`Segment::write`], and records the history to which the last marker belongs.
+    #[doc(hidden)]
+    pub fn write_with_history(
+        &self,
+        store: &dyn Store,
+        recipients: &[String],
+        history: Option<FeedHistoryId>,
+    ) -> Result<(), ArchiveError> {
         let name = self.name();
         let has_swaps = self
             .steps
@@ -148,6 +163,7 @@ impl Segment {
                 start: self.start.position.to_word(),
                 end: self.end().position.to_word(),
                 encrypted_to: recipients.to_vec(),
+                history: history.map(FeedHistoryId::to_word),
                 sha256: String::new(),
             };
             header.sha256 = header.digest(name, &body);
@@ -215,14 +231,32 @@ impl SegmentName {
         self.read(store, identities)
     }
 
-    /// Reads and checks the segment.
-    pub fn read(self, store: &dyn Store, identities: Option<&Identities>) -> Result<Segment, ArchiveError> {
+    /// Returns the history to which the last marker belongs, if the segment records it.
+    #[doc(hidden)]
+    pub fn history(self, store: &dyn Store) -> Result<Option<FeedHistoryId>, ArchiveError> {
+        Ok(self.open(store)?.header.history.as_deref().and_then(FeedHistoryId::of_word))
+    }
+
+    /// Compares the segment with its checksum, which needs no key.
+    pub(super) fn check_sum(self, store: &dyn Store) -> Result<(), ArchiveError> {
+        self.read_stored(store).map(drop)
+    }
+
+    /// Returns the first line, the position at the start and the body as it is stored.
+    fn read_stored(self, store: &dyn Store) -> Result<(Header, FeedPosition, Vec<u8>), ArchiveError> {
         let OpenedSegment { header, start, mut body, .. } = self.open(store)?;
         let (path, mut stored) = (store.path(&self.to_string()), Vec::new());
         body.read_to_end(&mut stored).map_err(ArchiveError::file("read", &path))?;
         if header.digest(self, &stored) != header.sha256 {
             return Err(self.damaged(store, "it does not match its checksum"));
         }
+        Ok((header, start, stored))
+    }
+
+    /// Reads and checks the segment.
+    pub fn read(self, store: &dyn Store, identities: Option<&Identities>) -> Result<Segment, ArchiveError> {
+        let (header, start, stored) = self.read_stored(store)?;
+        let path = store.path(&self.to_string());
         let identities = match (header.encrypted_to.is_empty(), identities) {
             (true, _) => None,
             (false, None) => return Err(ArchiveError::Locked { path, recipients: header.encrypted_to }),

@@ -1,8 +1,8 @@
 //! Tests the files of a continuous backup, and the choice of changes for a moment.
 
 use dkc_base::ids::{Namespace, TabletId};
-use dkc_cluster::control::SnapshotPage;
-use dkc_cluster::feed::{EntryChanges, FeedPosition, Marker, TabletPosition};
+use dkc_cluster::control::{FeedHistoryId, SnapshotPage};
+use dkc_cluster::feed::{EntryChanges, FeedPosition, HoleCause, Marker, TabletPosition};
 use dkc_kv::Key;
 use dkc_kv::change::{Attributes, Change, Edit, Element, KeyValue, Kind, Slots};
 
@@ -303,5 +303,109 @@ fn a_moment_has_at_most_two_files_for_each_namespace() {
             let key = String::from_utf8_lossy(&record.key.to_bytes().unwrap()).into_owned();
             assert_eq!(namespace(key[3..].parse().unwrap()), chunk.namespace, "{key}");
         }
+    }
+}
+
+/// A segment with a step for each pair of a second and a log entry. The first pair is its start.
+fn timed_segment(chain: u32, markers: &[(u64, u64)]) -> Segment {
+    let at = |&(second, index): &(u64, u64)| Marker { time_ms: second * 1000, ..marker(index) };
+    let step = |pair: &[(u64, u64)]| {
+        let entry = |index| EntryChanges { tablet: TabletId(0), index, changes: vec![set("a")] };
+        Step { marker: at(&pair[1]), entries: (pair[0].1 + 1..=pair[1].1).map(entry).collect() }
+    };
+    let steps = markers.windows(2).map(step).collect();
+    Segment { chain, cluster_id: CLUSTER_ID.parse().unwrap(), start: at(&markers[0]), steps }
+}
+
+/// Writes a backup of one key that was taken in this second, after this log entry.
+fn timed_backup(place: &BackupLocation, second: u64, index: u64) -> Backup {
+    let records = records_of(b"k", vec![Edit::String(Attributes::default(), "v".into())]);
+    let page = SnapshotPage { namespace: Namespace::default(), records, next: None };
+    let mut written = backup(place, index, |writer| writer.take(&page).unwrap());
+    written.manifest.taken_at_ms = second * 1000;
+    written.manifest.write(&*place.open().unwrap()).unwrap();
+    written
+}
+
+/// The start, the end and the holes of a window, in seconds.
+type WindowSeconds = (u64, u64, Vec<(u64, u64, HoleCause)>);
+
+fn checked_window(checker: &mut Checker) -> Option<WindowSeconds> {
+    let window = restore_window(&checker.check(None).unwrap())?;
+    let holes = window.holes.iter().map(|hole| (hole.from_ms / 1000, hole.to_ms / 1000, hole.cause));
+    Some((window.from_ms / 1000, window.to_ms / 1000, holes.collect()))
+}
+
+fn checker(place: &BackupLocation) -> Checker {
+    Checker::new(place, &"c0".parse().unwrap(), CLUSTER_ID.parse().unwrap())
+}
+
+#[test]
+fn a_long_step_is_a_hole_only_if_it_has_changes() {
+    let directory = tempfile::tempdir().unwrap();
+    let place = BackupLocation::Directory(directory.path().into());
+    let store = place.join("c0.changes").open().unwrap();
+    for markers in [&[(1, 1), (86, 1)][..], &[(86, 1), (90, 1), (91, 2)], &[(91, 2), (176, 3)]] {
+        timed_segment(7, markers).write(&*store, &[]).unwrap();
+    }
+    timed_backup(&place.join("base"), 1, 1);
+    assert_eq!(checked_window(&mut checker(&place)), Some((1, 176, vec![(91, 176, HoleCause::NoMarkers)])));
+    let moments = [50_000, 89_000, 172_000].map(|at_ms| state_at(directory.path(), at_ms).1);
+    assert_eq!(moments, [50_000, 89_000, 91_000]);
+}
+
+#[test]
+fn two_histories_within_the_clock_margin_keep_their_own_bases() {
+    let directory = tempfile::tempdir().unwrap();
+    let place = BackupLocation::Directory(directory.path().into());
+    let store = place.join("c0.changes").open().unwrap();
+    timed_segment(7, &[(1, 1), (10, 5)]).write(&*store, &[]).unwrap();
+    timed_segment(8, &[(20, 1), (30, 5)]).write(&*store, &[]).unwrap();
+    timed_backup(&place.join("before"), 2, 3);
+    assert_eq!(checked_window(&mut checker(&place)), Some((2, 10, vec![])));
+    timed_backup(&place.join("after"), 21, 2);
+    assert_eq!(checked_window(&mut checker(&place)), Some((2, 30, vec![(10, 21, HoleCause::Recreated)])));
+}
+
+#[test]
+fn a_check_notices_lost_files_and_ignores_a_namesake() {
+    let directory = tempfile::tempdir().unwrap();
+    let place = BackupLocation::Directory(directory.path().into());
+    let store = place.join("c0.changes").open().unwrap();
+    let segments: Vec<_> = (1..=9).map(|after| segment(after, vec![set("a")])).collect();
+    segments.iter().for_each(|segment| segment.write(&*store, &[]).unwrap());
+    let cluster_id = "99999999-2222-4333-8444-555555555555".parse().unwrap();
+    Segment { cluster_id, ..timed_segment(8, &[(1, 1), (12, 2)]) }.write(&*store, &[]).unwrap();
+    let first = timed_backup(&place.join("first"), 1, 1);
+    let (mut checker, newest) = (checker(&place), segments[8].name());
+    let runs = checker.check(Some(newest)).unwrap();
+    assert!(runs.len() == 1 && can_restore(&runs, newest) && checker.probe().unwrap());
+
+    // Each check reads only four segments, so the second one finds this damage.
+    store.replace(&segments[4].name().to_string(), b"damaged").unwrap();
+    assert!(!can_restore(&checker.check(Some(newest)).unwrap(), newest));
+    timed_backup(&place.join("second"), 8, 8);
+    assert_eq!(checked_window(&mut checker), Some((1, 10, vec![(5, 8, HoleCause::MissingFiles)])));
+    store.remove(&segments[2].name().to_string()).unwrap();
+    assert_eq!(checked_window(&mut checker), Some((1, 10, vec![(3, 8, HoleCause::MissingFiles)])));
+
+    std::fs::remove_file(directory.path().join("first").join(&first.manifest.chunks[0].file)).unwrap();
+    assert_eq!(checked_window(&mut checker), Some((8, 10, vec![])));
+    std::fs::remove_dir_all(directory.path().join("c0.changes")).unwrap();
+    assert!(!checker.probe().unwrap());
+    assert_eq!(checked_window(&mut checker), None);
+}
+
+#[test]
+fn a_segment_records_its_history_and_keeps_format_1() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = BackupLocation::Directory(directory.path().into()).open().unwrap();
+    let written = segment(1, vec![set("a")]);
+    for history in [None, Some(FeedHistoryId(u64::MAX))] {
+        written.write_with_history(&*store, &[], history).unwrap();
+        assert_eq!(written.name().history(&*store).unwrap(), history);
+        assert_eq!(written.name().read(&*store, None).unwrap(), written);
+        let file = std::fs::read(store.path(&written.name().to_string())).unwrap();
+        assert!(file.starts_with(br#"{"format":1,"#));
     }
 }

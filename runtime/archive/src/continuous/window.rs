@@ -45,7 +45,8 @@ pub struct Run {
 }
 
 impl Run {
-    /// Returns the first and the last moment that can be restored, or `None` if the run has no base.
+    /// Returns the first and the last moment that can be restored, or `None` if the run has no base. There
+    /// may be holes between them.
     pub fn window(&self) -> Option<(u64, u64)> {
         let from_ms = self.bases.first()?.1.taken_at_ms;
         Some((from_ms, self.end.time_ms.max(from_ms)))
@@ -77,7 +78,8 @@ pub fn runs_of_listing(
 ) -> Result<Vec<Run>, ArchiveError> {
     let mut listings = 1;
     loop {
-        match join(names.clone()).into_iter().map(|segments| describe(store, segments, backups)).collect() {
+        let described = join(names.clone()).into_iter().map(|segments| describe(store, segments, backups));
+        match described.collect::<Result<Vec<_>, _>>().map(separate_histories) {
             Err(ArchiveError::Damaged { .. }) if listings < LISTINGS_MAX => {
                 (names, listings) = (list_segments(store)?, listings + 1)
             }
@@ -112,11 +114,40 @@ pub(super) fn join(mut names: Vec<SegmentName>) -> Vec<Vec<SegmentName>> {
     runs
 }
 
+/// A cluster that is destroyed and deployed again keeps its id and repeats its positions, so a backup from
+/// within the clock margin can seem to be a base in both histories. It is left to the run that is nearer in
+/// time. Each run comes with the position at its start.
+fn separate_histories(all: Vec<(Run, FeedPosition)>) -> Vec<Run> {
+    let times = |run: &Run| (run.segments[0].from_ms, run.end.time_ms);
+    let distance_ms = |(from_ms, to_ms): (u64, u64), at_ms: u64| at_ms.abs_diff(at_ms.clamp(from_ms, to_ms));
+    let repeats = |(earlier, _): &(Run, FeedPosition), (later, start): &(Run, FeedPosition)| {
+        earlier.cluster_id == later.cluster_id
+            && earlier.segments[0].chain != later.segments[0].chain
+            && earlier.end.time_ms < later.segments[0].from_ms
+            && (*start == earlier.end.position || !start.is_at_least(&earlier.end.position))
+    };
+    let rivals_of = |one: &(Run, FeedPosition)| -> Vec<(u64, u64)> {
+        let rivals = all.iter().filter(|&other| repeats(one, other) || repeats(other, one));
+        rivals.map(|(run, _)| times(run)).collect()
+    };
+    let rivals: Vec<_> = all.iter().map(rivals_of).collect();
+    let separate = |((mut run, _), rivals): ((Run, FeedPosition), Vec<(u64, u64)>)| {
+        let own = times(&run);
+        run.bases.retain(|(_, base)| {
+            let own_ms = distance_ms(own, base.taken_at_ms);
+            rivals.iter().all(|rival| own_ms <= distance_ms(*rival, base.taken_at_ms))
+        });
+        run
+    };
+    all.into_iter().zip(rivals).map(separate).collect()
+}
+
+/// Returns the run of these segments, and the position at its start.
 fn describe(
     store: &dyn Store,
     segments: Vec<SegmentName>,
     backups: &[BackupEntry],
-) -> Result<Run, ArchiveError> {
+) -> Result<(Run, FeedPosition), ArchiveError> {
     let (first, last) = (segments[0], segments[segments.len() - 1]);
     let (start, opened) = (first.open(store)?.start, last.open(store)?);
     let (cluster_id, end) = (opened.header.cluster_id, Marker { time_ms: last.to_ms, position: opened.end });
@@ -134,7 +165,7 @@ fn describe(
     let mut bases: Vec<_> =
         readable.filter(|(_, it)| is_base(it)).map(|(name, it)| (name.clone(), it.clone())).collect();
     bases.sort_by_key(|(_, base)| base.taken_at_ms);
-    Ok(Run { segments, cluster_id, end, bases })
+    Ok((Run { segments, cluster_id, end, bases }, start))
 }
 
 #[cfg(test)]
