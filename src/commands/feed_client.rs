@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::ids::{ClusterId, ClusterName, Namespace};
 use dkc_cluster::control::{ControlReply, ControlRequest, FeedHistoryId};
 use dkc_cluster::feed::{
     ChangeCursor, ChangesRequest, ConsumerReport, EntryChanges, FeedPosition, FeedReply, FeedRequest, Marker,
@@ -28,6 +28,8 @@ pub struct FeedClient<'s> {
     client: Option<ControlClient>,
     /// Selects the server for the next connection.
     turn: usize,
+    /// The id that the inventory had for the cluster at the last connection. `recover` changes it.
+    cluster_id: Option<ClusterId>,
 }
 
 /// A position in the feed, with the history that it belongs to.
@@ -94,7 +96,12 @@ impl Pages {
 
 impl<'s> FeedClient<'s> {
     pub fn new(session: &'s Session, cluster: &'s ClusterName) -> FeedClient<'s> {
-        FeedClient { session, cluster, client: None, turn: 0 }
+        FeedClient { session, cluster, client: None, turn: 0, cluster_id: None }
+    }
+
+    /// Returns the id of the cluster that gave the last reply.
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.cluster_id
     }
 
     pub async fn mark(&mut self, report: Option<ConsumerReport>) -> Result<Marked, CommandError> {
@@ -182,6 +189,7 @@ impl<'s> FeedClient<'s> {
                 let Some(node) = nodes.iter().cycle().nth(self.turn) else {
                     return Ok(Err("it has no servers".into()));
                 };
+                self.cluster_id = inventory.clusters.get(self.cluster).map(|cluster| cluster.id);
                 self.turn = (self.turn + 1) % nodes.len();
                 let open = async {
                     let (host, dir) = observe::home_of(&self.session.world, &inventory, node).await?;

@@ -1,6 +1,7 @@
 //! `backup follow` stores a cluster's change feed next to its backups, or installs a service that does so.
 
 mod base;
+mod evidence;
 mod stream;
 mod upload;
 
@@ -23,7 +24,8 @@ use crate::session::Session;
     after_help = "It runs until Ctrl-C, and stores the changes every few seconds, compressed and encrypted like other backups. \
                   It first makes an incremental backup as its base, and another one whenever it has missed changes. A \
                   restore replays the changes since the nearest earlier backup in the same place, so also use backup \
-                  schedule. backup list shows the moments that can be restored, and status shows the lag.\n\n\
+                  schedule. It keeps checking its files, and makes a full base if some are lost. backup list and status \
+                  show the moments that can be restored.\n\n\
                   --install writes the systemd service dkc-follow-CLUSTER on this machine, like backup schedule does.\n\n\
                   EXAMPLES\n  backup follow -n c0 --to /mnt/backups\n  \
                   backup follow -n c0 --to s3://backups/production --encrypt-to team.txt --install\n  \
@@ -58,14 +60,13 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     };
     let (place, recipients) = (location(session, args.how.to.as_ref())?, recipients(session, &args.how)?);
     let program = std::env::current_exe().map_err(|error| CommandError::bug(error.to_string()))?;
-    let command = |verb: &str, incremental| -> Result<Vec<String>, CommandError> {
+    let command = |verb: &str| -> Result<Vec<String>, CommandError> {
         let start = [&text_of(&program)?, "backup", verb, "-n", cluster.as_str(), "--yes"].map(str::to_owned);
-        Ok([start.to_vec(), HowArgs { incremental, ..args.how.clone() }.words(session)?].concat())
+        Ok([start.to_vec(), HowArgs { incremental: false, ..args.how.clone() }.words(session)?].concat())
     };
     if args.install {
         let units = Units::of(&args.units)?;
-        let text =
-            units::follow_service(&cluster, &inventory, &command("follow", false)?, units.is_of_system);
+        let text = units::follow_service(&cluster, &inventory, &command("follow")?, units.is_of_system);
         return install(session, &units, &service, text);
     }
     if session.ui.is_remote() {
@@ -80,11 +81,10 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     if args.how.to.is_none() {
         session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
     }
-    let base = base::Base::new(command("create", true)?, inventory, cluster.clone(), place.clone());
+    let base = base::Base::new(command("create")?, inventory, cluster.clone(), place.clone());
     let consumer = format!("backup to {place}");
-    let stream =
-        stream::Stream { session, cluster: &cluster, cluster_id, place: &place, how: &args.how, consumer };
-    stream.run(recipients, base).await.or_else(CommandError::ignore_interruption)
+    let stream = stream::Stream { session, cluster: &cluster, place: &place, how: &args.how, consumer };
+    stream.run(cluster_id, recipients, base).await.or_else(CommandError::ignore_interruption)
 }
 
 /// Refuses a service of the same name that belongs to another inventory.

@@ -4,17 +4,23 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use dkc_base::ids::ClusterName;
+use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_platform::clock::now_ms;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
-use crate::archive::{Backup, BackupLocation};
+use super::evidence::Verdict;
+use crate::archive::continuous::{Segment, SegmentName};
+use crate::archive::{self, Backup, BackupLocation};
 use crate::commands::backup::create::default_name;
 use crate::ui::Ui;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
+/// The pause doubles up to this limit while backups succeed but are useless, because each one takes space.
+const USELESS_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
 pub struct Base {
+    /// The command for a full backup.
     command: Vec<String>,
     inventory: String,
     cluster: ClusterName,
@@ -24,22 +30,40 @@ pub struct Base {
     state: State,
     /// The backup that is running. It is useless as a base if it was started before the last gap.
     child: Option<Child>,
+    /// Whether the next backup must be a full one, because files of its parent may be lost.
+    must_be_full: bool,
+    useless_pause: Duration,
+    /// The reason why there is no base, unless the first attempt since the start or a gap is still running.
+    pub problem: Option<String>,
+    /// When a check last found that the newest changes could no longer be restored.
+    pub lost_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Wanted(Instant),
     Running,
-    Complete,
+    /// The backup has ended. A check can find it once a marker after this time is stored.
+    Written(u64),
+    /// The last check has found a base for the newest changes.
+    Confirmed,
 }
 
 impl Base {
     pub fn new(command: Vec<String>, inventory: String, cluster: ClusterName, place: BackupLocation) -> Base {
-        Base { command, inventory, cluster, place, name: String::new(), state: State::Complete, child: None }
-    }
-
-    pub fn is_complete(&self) -> bool {
-        self.state == State::Complete
+        Base {
+            command,
+            inventory,
+            cluster,
+            place,
+            name: String::new(),
+            state: State::Confirmed,
+            child: None,
+            must_be_full: false,
+            useless_pause: RETRY_PAUSE,
+            problem: None,
+            lost_ms: None,
+        }
     }
 
     /// Asks for a backup that starts from now on.
@@ -47,14 +71,44 @@ impl Base {
         self.state = State::Wanted(Instant::now());
     }
 
-    /// Starts the backup or looks at its outcome, without waiting.
-    pub fn advance(&mut self, ui: &Ui) {
+    /// Returns whether a new base waits for a check, which can succeed now that this segment is stored.
+    pub fn awaits_check(&self, stored: SegmentName) -> bool {
+        matches!(self.state, State::Written(marker_ms) if marker_ms < stored.to_ms)
+    }
+
+    /// Acts on a check of a segment of the current chain.
+    pub fn judge(&mut self, ui: &Ui, verdict: &Verdict) {
+        match (self.awaits_check(verdict.segment), verdict.is_restorable) {
+            (true, true) => {
+                (self.state, self.problem) = (State::Confirmed, None);
+                (self.must_be_full, self.useless_pause) = (false, RETRY_PAUSE);
+                ui.say("the base backup is complete; every moment since it can be restored");
+            }
+            (true, false) => {
+                let pause = self.useless_pause;
+                (self.must_be_full, self.useless_pause) = (true, USELESS_PAUSE_MAX.min(pause * 2));
+                self.retry(ui, "the stored changes do not continue it, or it lacks files", pause);
+            }
+            (false, false) if self.state == State::Confirmed => {
+                let problem = format!("files in {} are missing or damaged", self.place);
+                ui.warn(&format!(
+                    "{problem}; the newest changes cannot be restored until a full backup is made"
+                ));
+                (self.problem, self.lost_ms, self.must_be_full) = (Some(problem), Some(now_ms()), true);
+                self.want();
+            }
+            (false, _) => {}
+        }
+    }
+
+    /// Starts the backup or looks at its outcome, without waiting. `open` is the unfinished segment.
+    pub fn advance(&mut self, ui: &Ui, open: &Segment) {
         let outcome = match (self.child.as_mut().map(Child::try_wait), self.state) {
             (Some(Ok(None)), _) => return,
             (Some(Ok(Some(status))), _) if status.success() => self.check(),
             (Some(Ok(Some(status))), _) => Err(status.to_string()),
             (Some(Err(error)), _) => Err(error.to_string()),
-            (None, State::Wanted(at)) if at <= Instant::now() => match self.spawn() {
+            (None, State::Wanted(at)) if at <= Instant::now() => match self.spawn(open.cluster_id) {
                 Ok(child) => {
                     (self.child, self.state) = (Some(child), State::Running);
                     return;
@@ -65,19 +119,16 @@ impl Base {
         };
         self.child = None;
         match outcome {
-            Ok(()) if self.state == State::Running => {
-                self.state = State::Complete;
-                ui.say("the base backup is complete; every moment since it can be restored");
-            }
+            Ok(()) if self.state == State::Running => self.state = State::Written(open.end().time_ms),
             Ok(()) => {}
-            Err(why) => {
-                self.state = State::Wanted(Instant::now() + RETRY_PAUSE);
-                ui.warn(&format!(
-                    "the base backup failed ({why}); it is retried in {} s",
-                    RETRY_PAUSE.as_secs()
-                ));
-            }
+            Err(why) => self.retry(ui, &why, RETRY_PAUSE),
         }
+    }
+
+    fn retry(&mut self, ui: &Ui, why: &str, pause: Duration) {
+        let problem = format!("the base backup failed ({why})");
+        ui.warn(&format!("{problem}; it is retried in {} s", pause.as_secs()));
+        (self.state, self.problem) = (State::Wanted(Instant::now() + pause), Some(problem));
     }
 
     /// A backup succeeds even if a server did not tell its position, but then it is no base.
@@ -86,18 +137,16 @@ impl Base {
         backup.manifest.position.map(drop).ok_or_else(|| "a server did not report its position".into())
     }
 
-    fn spawn(&mut self) -> std::io::Result<Child> {
-        // The suffix tells it from a scheduled backup of the same second.
+    fn spawn(&mut self, cluster_id: ClusterId) -> std::io::Result<Child> {
         let name = default_name(&self.cluster)
             .map_err(|_| std::io::Error::other("the cluster's name is too long"))?;
-        self.name = format!("{name}-base");
+        // The suffix distinguishes it from a scheduled backup of the same second, and from the base of
+        // another cluster with this name. A long name leaves no room for the id.
+        let with_id = archive::check_name(&format!("{name}-{:08x}-base", cluster_id.0.as_fields().0));
+        self.name = with_id.unwrap_or_else(|_| format!("{name}-base"));
         let mut command = Command::new(&self.command[0]);
-        command.args(&self.command[1..]).args([
-            "--name",
-            &self.name,
-            "--description",
-            "base of the continuous backup",
-        ]);
+        command.args(&self.command[1..]).args((!self.must_be_full).then_some("--incremental"));
+        command.args(["--name", &self.name, "--description", "base of the continuous backup"]);
         command.env("DKC_INVENTORY", &self.inventory).stdin(Stdio::null()).kill_on_drop(true).spawn()
     }
 }

@@ -7,21 +7,24 @@ use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_cluster::control::FeedHistoryId;
-use dkc_cluster::feed::{ConsumerKind, ConsumerReport};
+use dkc_cluster::feed::{BackupCheck, ConsumerKind, ConsumerReport, FeedRequest, Marker};
 use dkc_kv::change::ChangeForm;
 use tokio::time::Instant;
 
 use super::base::Base;
+use super::evidence::Evidence;
 use super::upload::Uploads;
-use crate::archive::continuous::{Segment, Step, directory_name};
-use crate::archive::{self, BackupLocation};
+use crate::archive::continuous::{Checker, MARKER_REACH_MS, Run, Segment, Step, directory_name};
+use crate::archive::store::Store;
+use crate::archive::{ArchiveError, BackupLocation};
+use crate::commands::backup::archive_error;
 use crate::commands::backup::create::{HowArgs, recipients};
 use crate::commands::backup::history::ChainHistory;
-use crate::commands::backup::{archive_error, windows};
 use crate::commands::feed_client::{Checkpoint, FeedClient, Marked, Page, Pages};
 use crate::error::{CommandError, codes};
 use crate::moment;
 use crate::session::Session;
+use crate::ui::Ui;
 
 /// A segment ends before it would span more than this time, or when it has this size.
 const SEGMENT_SPAN: Duration = Duration::from_millis(5_500);
@@ -29,11 +32,12 @@ const SEGMENT_BYTES: usize = 16 * 1024 * 1024;
 /// While the location fails, the feed is read until this much waits in memory.
 const WAITING_BYTES_MAX: usize = 256 * 1024 * 1024;
 const FULL_PAUSE: Duration = Duration::from_secs(1);
+/// An unchanged check is reported again after this time, for servers that have missed it.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 pub struct Stream<'a> {
     pub session: &'a Session,
     pub cluster: &'a ClusterName,
-    pub cluster_id: ClusterId,
     pub place: &'a BackupLocation,
     pub how: &'a HowArgs,
     /// The name under which the servers report the lag.
@@ -50,9 +54,11 @@ struct Progress {
     opened_at: Instant,
     uploads: Uploads,
     base: Base,
-    /// The last stored moment that can be restored.
-    restorable_ms: Option<u64>,
-    is_failing: bool,
+    evidence: Evidence,
+    /// The last check that was sent to the servers, and when it was sent.
+    reported: Option<(BackupCheck, Instant)>,
+    /// The reason why the last upload has failed.
+    upload_failure: Option<String>,
 }
 
 impl Progress {
@@ -68,6 +74,55 @@ impl Progress {
             self.uploads.push(ended, self.history, bytes);
         }
     }
+
+    /// Adds a step. A long one gets a segment of its own, whose name then shows the hole.
+    fn push(&mut self, step: Step, history: Option<FeedHistoryId>) {
+        let time_ms = step.marker.time_ms;
+        let is_too_long = |open: &Segment| time_ms - open.start.time_ms > MARKER_REACH_MS;
+        if is_too_long(&self.open) {
+            self.end_segment();
+        }
+        self.open_bytes += step.size_bytes();
+        self.open.steps.push(step);
+        self.history = history;
+        if is_too_long(&self.open) {
+            self.end_segment();
+        }
+    }
+
+    /// Starts a new chain at this marker, and asks for its base.
+    fn start_chain(&mut self, start: Marker, history: Option<FeedHistoryId>) {
+        self.end_segment();
+        (self.open.chain, self.open.start, self.history) = (new_chain(), start, history);
+        self.base.want();
+    }
+
+    /// Advances the base backup and the checks of the files, without waiting.
+    fn supervise(&mut self, ui: &Ui) {
+        let chain = self.open.chain;
+        if let Some(verdict) = self.evidence.finish().filter(|verdict| verdict.segment.chain == chain) {
+            self.base.judge(ui, &verdict);
+        }
+        self.base.advance(ui, &self.open);
+        let newest = self.uploads.newest().filter(|name| name.chain == chain);
+        self.evidence.start(newest, newest.is_some_and(|name| self.base.awaits_check(name)));
+    }
+
+    fn check(&self) -> BackupCheck {
+        let mut check = self.evidence.report();
+        check.problem = self.upload_failure.clone().or(check.problem).or_else(|| self.base.problem.clone());
+        check.lost_ms = self.base.lost_ms;
+        check.limited()
+    }
+}
+
+/// Returns the history to which the end of a run belongs, or `None` if release 0.2.0 has written it.
+fn history_of(run: &Run, store: &dyn Store) -> Result<Option<FeedHistoryId>, ArchiveError> {
+    let last = run.segments[run.segments.len() - 1];
+    if let Some(history) = last.history(store)? {
+        return Ok(Some(history));
+    }
+    Ok(ChainHistory::read(store)?.filter(|file| file.chain == last.chain).and_then(|file| file.history))
 }
 
 fn new_chain() -> u32 {
@@ -77,33 +132,40 @@ fn new_chain() -> u32 {
 impl Stream<'_> {
     /// Follows until an error, which is normally the operator's interruption. It then stores the changes that
     /// it has read, and returns that error.
-    pub async fn run(&self, recipients: Vec<String>, mut base: Base) -> Result<(), CommandError> {
+    pub async fn run(
+        &self,
+        mut cluster_id: ClusterId,
+        recipients: Vec<String>,
+        mut base: Base,
+    ) -> Result<(), CommandError> {
         let mut feed = FeedClient::new(self.session, self.cluster);
-        let backups = archive::list(self.place).map_err(archive_error)?;
-        let last = windows::runs(self.place, self.cluster, &backups).map_err(archive_error)?.pop();
-        let last = last.filter(|run| run.cluster_id == self.cluster_id && run.window().is_some());
+        let mut checker = Checker::new(self.place, self.cluster, cluster_id);
+        let mut runs = checker.check(None).map_err(archive_error)?;
         let store = self.place.join(&directory_name(self.cluster)).open().map_err(archive_error)?;
-        let stored = ChainHistory::read(&*store).map_err(archive_error)?;
-        // The file names another chain only if the last run has already ended with a gap.
-        let last = last.filter(|run| stored.is_none_or(|stored| stored.chain == run.segments[0].chain));
-        let restorable_ms = last.as_ref().map(|run| run.end.time_ms);
-        let (chain, start, history) = match last {
-            Some(run) => (run.segments[0].chain, run.end, stored.and_then(|stored| stored.history)),
+        let (chain, start, history) = match runs.last().filter(|run| run.window().is_some()) {
+            Some(run) => {
+                (run.segments[0].chain, run.end.clone(), history_of(run, &*store).map_err(archive_error)?)
+            }
             None => {
                 base.want();
                 let Marked { marker, history, .. } = feed.mark(self.report(None)).await?;
+                if let Some(new_id) = feed.cluster_id().filter(|id| *id != cluster_id) {
+                    (cluster_id, runs) = (new_id, Vec::new());
+                    checker = Checker::new(self.place, self.cluster, new_id);
+                }
                 (new_chain(), marker, history)
             }
         };
         let mut progress = Progress {
-            open: Segment { chain, cluster_id: self.cluster_id, start, steps: Vec::new() },
+            open: Segment { chain, cluster_id, start, steps: Vec::new() },
             history,
             open_bytes: 0,
             opened_at: Instant::now(),
             uploads: Uploads::new(Arc::from(store), recipients),
             base,
-            restorable_ms,
-            is_failing: false,
+            evidence: Evidence::new(checker, runs),
+            reported: None,
+            upload_failure: None,
         };
         let outcome = loop {
             if let Err(error) = self.step(&mut feed, &mut progress).await {
@@ -115,8 +177,8 @@ impl Stream<'_> {
             progress.uploads.start();
             progress.uploads.finish_one().await.map_err(archive_error)?;
         }
-        if let Some(stored_ms) = progress.uploads.stored_ms() {
-            self.session.ui.say(&format!("the changes up to {} are stored", moment::text(stored_ms)));
+        if let Some(newest) = progress.uploads.newest() {
+            self.session.ui.say(&format!("the changes up to {} are stored", moment::text(newest.to_ms)));
         }
         Err(outcome)
     }
@@ -128,19 +190,20 @@ impl Stream<'_> {
     /// Reads up to the next marker, and then waits until another one is due.
     async fn step(&self, feed: &mut FeedClient<'_>, progress: &mut Progress) -> Result<(), CommandError> {
         let began = Instant::now();
-        progress.base.advance(&self.session.ui);
-        if progress.base.is_complete() {
-            progress.restorable_ms = progress.uploads.stored_ms().or(progress.restorable_ms);
-        }
+        progress.supervise(&self.session.ui);
         let mut interval = FULL_PAUSE;
         if progress.uploads.waiting_bytes() < WAITING_BYTES_MAX {
-            let marked = feed.mark(self.report(progress.restorable_ms)).await?;
+            let marked = feed.mark(self.report(progress.evidence.restorable_ms())).await?;
             interval = marked.interval;
-            self.read_to(feed, marked, progress).await?;
+            match feed.cluster_id().filter(|id| *id != progress.open.cluster_id) {
+                Some(new_id) => self.follow_successor(new_id, marked, progress),
+                None => self.read_to(feed, marked, progress).await?,
+            }
         }
+        self.report_check(feed, progress).await?;
         // The first segment is stored at once, so that a location that fails is reported early.
         let is_due =
-            progress.uploads.stored_ms().is_none() || progress.opened_at.elapsed() + interval > SEGMENT_SPAN;
+            progress.uploads.newest().is_none() || progress.opened_at.elapsed() + interval > SEGMENT_SPAN;
         if progress.open_bytes >= SEGMENT_BYTES || is_due && progress.uploads.is_empty() {
             // The file of recipients may change at any time. While it is unreadable, the old keys apply.
             if let Ok(recipients) = recipients(self.session, self.how) {
@@ -150,6 +213,39 @@ impl Stream<'_> {
         }
         progress.uploads.start();
         self.wait(began + interval, progress).await
+    }
+
+    /// Sends the last check to the servers. A failure is ignored, because the report is repeated, and a
+    /// server of an earlier release refuses it.
+    async fn report_check(
+        &self,
+        feed: &mut FeedClient<'_>,
+        progress: &mut Progress,
+    ) -> Result<(), CommandError> {
+        let check = progress.check();
+        if progress
+            .reported
+            .as_ref()
+            .is_none_or(|(last, at)| *last != check || at.elapsed() > REPORT_INTERVAL)
+        {
+            let request = FeedRequest::ReportCheck(self.consumer.clone(), check.clone()).to_control();
+            let _ = feed.ask_once(&request).await?;
+            progress.reported = Some((check, Instant::now()));
+        }
+        Ok(())
+    }
+
+    /// Turns to the cluster that has taken over the name, for example after `recover`.
+    fn follow_successor(&self, new_id: ClusterId, marked: Marked, progress: &mut Progress) {
+        self.session.ui.warn(&format!(
+            "{} is now the cluster {new_id}; the moments of {} end at {}, and a new base backup follows",
+            self.cluster,
+            progress.open.cluster_id,
+            moment::text(progress.open.end().time_ms)
+        ));
+        progress.start_chain(marked.marker, marked.history);
+        progress.open.cluster_id = new_id;
+        progress.evidence = Evidence::new(Checker::new(self.place, self.cluster, new_id), Vec::new());
     }
 
     async fn read_to(
@@ -182,16 +278,10 @@ impl Stream<'_> {
                 self.cluster,
                 moment::text(reached.time_ms)
             ));
-            progress.end_segment();
-            (progress.open.chain, progress.open.start) = (new_chain(), marker);
-            progress.history = history;
-            progress.base.want();
+            progress.start_chain(marker, history);
             return Ok(());
         }
-        let step = Step { marker, entries };
-        progress.open_bytes += step.size_bytes();
-        progress.open.steps.push(step);
-        progress.history = history;
+        progress.push(Step { marker, entries }, history);
         Ok(())
     }
 
@@ -203,14 +293,17 @@ impl Stream<'_> {
                 stored = progress.uploads.finish_one() => stored,
                 () = tokio::time::sleep_until(until) => return Ok(()),
             };
-            match (&stored, progress.is_failing) {
+            match (&stored, progress.upload_failure.is_some()) {
                 (Err(error), false) => {
                     self.session.ui.warn(&format!("{error}; the changes are kept and retried"))
                 }
                 (Ok(()), true) => self.session.ui.say(&format!("{} accepts changes again", self.place)),
                 _ => {}
             }
-            progress.is_failing = stored.is_err();
+            if let Some(name) = progress.uploads.newest().filter(|_| stored.is_ok()) {
+                progress.evidence.note_stored(name);
+            }
+            progress.upload_failure = stored.err().map(|error| error.to_string());
         }
     }
 }

@@ -11,16 +11,13 @@ use tokio::task::JoinHandle;
 use crate::archive::ArchiveError;
 use crate::archive::continuous::{Segment, SegmentName};
 use crate::archive::store::Store;
-use crate::commands::backup::history::ChainHistory;
 
 pub struct Uploads {
     store: Arc<dyn Store>,
     /// The public keys for the next attempt.
     pub recipients: Arc<[String]>,
     /// The segments that are not stored yet, each with its history and its size.
-    waiting: VecDeque<(Arc<Segment>, ChainHistory, usize)>,
-    /// The history of the last segment that was stored.
-    stored_history: Option<ChainHistory>,
+    waiting: VecDeque<(Arc<Segment>, Option<FeedHistoryId>, usize)>,
     /// The attempt to store the first of them. It returns the stored name and the marker at its start.
     writing: Option<JoinHandle<Result<(SegmentName, Marker), ArchiveError>>>,
     /// The result of the last successful attempt.
@@ -29,18 +26,10 @@ pub struct Uploads {
 
 impl Uploads {
     pub fn new(store: Arc<dyn Store>, recipients: Vec<String>) -> Uploads {
-        Uploads {
-            store,
-            recipients: recipients.into(),
-            waiting: VecDeque::new(),
-            stored_history: None,
-            writing: None,
-            last: None,
-        }
+        Uploads { store, recipients: recipients.into(), waiting: VecDeque::new(), writing: None, last: None }
     }
 
     pub fn push(&mut self, segment: Segment, history: Option<FeedHistoryId>, bytes: usize) {
-        let history = ChainHistory { chain: segment.chain, history };
         self.waiting.push_back((Arc::new(segment), history, bytes));
         self.start();
     }
@@ -53,9 +42,9 @@ impl Uploads {
         self.waiting.iter().map(|(_, _, bytes)| bytes).sum()
     }
 
-    /// Returns the time of the last marker that is stored.
-    pub fn stored_ms(&self) -> Option<u64> {
-        self.last.as_ref().map(|(name, _)| name.to_ms)
+    /// Returns the last segment that is stored.
+    pub fn newest(&self) -> Option<SegmentName> {
+        self.last.as_ref().map(|(name, _)| *name)
     }
 
     /// Starts an attempt, unless one is running.
@@ -64,18 +53,18 @@ impl Uploads {
             return;
         };
         let (store, recipients, segment) = (self.store.clone(), self.recipients.clone(), segment.clone());
-        let new_history = Some(*history).filter(|history| self.stored_history != Some(*history));
+        let history = *history;
         // An idle segment replaces an idle one before it, so that an idle cluster does not fill the location.
         let name = segment.name();
         let replaced =
             self.last.clone().filter(|(last, _)| last.is_idle && name.is_idle && last.chain == name.chain);
         self.writing = Some(tokio::task::spawn_blocking(move || {
-            new_history.map_or(Ok(()), |history| history.write(&*store))?;
             let Some((replaced, start)) = replaced else {
-                return segment.write(&*store, &recipients).map(|()| (name, segment.start.clone()));
+                segment.write_with_history(&*store, &recipients, history)?;
+                return Ok((name, segment.start.clone()));
             };
             let longer = Segment { start, ..Segment::clone(&segment) };
-            longer.write(&*store, &recipients)?;
+            longer.write_with_history(&*store, &recipients, history)?;
             // Readers ignore the shorter segment if it stays.
             let _ = store.remove(&replaced.to_string());
             Ok((longer.name(), longer.start))
@@ -88,7 +77,7 @@ impl Uploads {
         let outcome = writing.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         self.writing = None;
         self.last = Some(outcome?);
-        self.stored_history = self.waiting.pop_front().map(|(_, history, _)| history);
+        self.waiting.pop_front();
         self.start();
         Ok(())
     }

@@ -1,0 +1,181 @@
+//! Keeps checking, in the background, which moments the files of a continuous backup can restore.
+//!
+//! *Invariant:* a moment counts as restorable only if a check has found a base and unbroken segments up to
+//! it, or up to segments that this process has stored since.
+
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use dkc_cluster::feed::BackupCheck;
+use dkc_platform::clock::now_ms;
+use tokio::time::Instant;
+
+use crate::archive::ArchiveError;
+use crate::archive::continuous::{Checker, Run, SegmentName, can_restore, restore_window};
+
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(3_600);
+/// The pause after a check is at least this many times as long as the check.
+const PAUSE_FACTOR: u32 = 50;
+/// A bucket lists a thousand names with one request. With this pause for each segment, the listings take no
+/// more requests than the uploads.
+const PAUSE_PER_SEGMENT: Duration = Duration::from_millis(5);
+/// The time between two probes, and before the retry of a check that has failed.
+const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// A check that takes longer is reported as a problem.
+const CHECK_MAX: Duration = Duration::from_secs(1_800);
+/// The limit on the segments that are noted during one check. The next check finds the others.
+const NOTED_MAX: usize = 10_000;
+
+/// The outcome of a check for the segment that was the newest when the check began.
+pub struct Verdict {
+    pub segment: SegmentName,
+    pub is_restorable: bool,
+}
+
+pub struct Evidence {
+    checker: Checker,
+    /// The runs that the last successful check found, with the segments that were stored since.
+    runs: Vec<Run>,
+    checked_ms: u64,
+    /// The reason why the last check or probe has failed.
+    failure: Option<String>,
+    running: Option<Running>,
+    check_at: Instant,
+    probe_at: Instant,
+}
+
+/// The checker, the runs unless a probe was enough, and the time that the work took.
+type Outcome = (Checker, Result<Option<Vec<Run>>, ArchiveError>, Duration);
+
+struct Running {
+    /// A thread and not a blocking task, so that a slow check does not delay the end of the program.
+    thread: JoinHandle<Outcome>,
+    began: Instant,
+    newest: Option<SegmentName>,
+    stored_since: Vec<SegmentName>,
+}
+
+fn pause_after(took: Duration, segments: usize) -> Duration {
+    let by_size = PAUSE_PER_SEGMENT.saturating_mul(segments.try_into().unwrap_or(u32::MAX));
+    by_size.max(took.saturating_mul(PAUSE_FACTOR)).clamp(PAUSE_MIN, PAUSE_MAX)
+}
+
+/// Adds a segment to the run that it continues, if there is one.
+fn extend(runs: &mut [Run], name: SegmentName) {
+    for run in runs {
+        let Some(last) = run.segments.last().copied() else { continue };
+        let is_replacement = last.is_idle && last.from_ms == name.from_ms && last.to_ms < name.to_ms;
+        if last.chain == name.chain && (is_replacement || last.to_ms == name.from_ms) {
+            run.segments.truncate(run.segments.len() - usize::from(is_replacement));
+            run.segments.push(name);
+            run.end.time_ms = name.to_ms;
+        }
+    }
+}
+
+impl Evidence {
+    /// Starts with the runs that this checker has just found.
+    pub fn new(checker: Checker, runs: Vec<Run>) -> Evidence {
+        let now = Instant::now();
+        let (check_at, probe_at) = (now + pause_after(Duration::ZERO, checker.listed), now + PROBE_INTERVAL);
+        Evidence { checker, runs, checked_ms: now_ms(), failure: None, running: None, check_at, probe_at }
+    }
+
+    pub fn note_stored(&mut self, name: SegmentName) {
+        extend(&mut self.runs, name);
+        if let Some(running) = self.running.as_mut().filter(|it| it.stored_since.len() < NOTED_MAX) {
+            running.stored_since.push(name);
+        }
+    }
+
+    /// Starts a check or a probe if one is due. `newest` is the last segment that was stored.
+    pub fn start(&mut self, newest: Option<SegmentName>, is_urgent: bool) {
+        let began = Instant::now();
+        let is_due = began >= self.check_at || is_urgent && self.failure.is_none();
+        let is_probe_due = began >= self.probe_at && self.failure.is_none();
+        if self.running.is_some() || !(is_due || is_probe_due) {
+            return;
+        }
+        let mut checker = self.checker.clone();
+        let thread = std::thread::spawn(move || {
+            let began = std::time::Instant::now();
+            let is_unchanged = !is_due && matches!(checker.probe(), Ok(true));
+            let runs = (!is_unchanged).then(|| checker.check(newest)).transpose();
+            (checker, runs, began.elapsed())
+        });
+        self.running = Some(Running { thread, began, newest, stored_since: Vec::new() });
+    }
+
+    /// Takes the result of a check that has ended, without waiting.
+    pub fn finish(&mut self) -> Option<Verdict> {
+        let Running { thread, newest, stored_since, .. } =
+            self.running.take_if(|it| it.thread.is_finished())?;
+        let (checker, runs, took) = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        let now = Instant::now();
+        (self.checker, self.probe_at) = (checker, now + PROBE_INTERVAL);
+        self.runs = match runs {
+            Ok(runs) => runs?,
+            Err(error) => {
+                (self.failure, self.check_at) = (Some(error.to_string()), now + PROBE_INTERVAL);
+                return None;
+            }
+        };
+        (self.failure, self.checked_ms) = (None, now_ms());
+        self.check_at = now + pause_after(took, self.checker.listed);
+        let verdict =
+            newest.map(|segment| Verdict { segment, is_restorable: can_restore(&self.runs, segment) });
+        for name in stored_since {
+            extend(&mut self.runs, name);
+        }
+        verdict
+    }
+
+    /// Returns the last moment that is known to be restorable.
+    pub fn restorable_ms(&self) -> Option<u64> {
+        self.runs.iter().filter_map(Run::window).map(|(_, to_ms)| to_ms).max()
+    }
+
+    /// Returns the report for the servers. It has no window while the files cannot be checked.
+    pub fn report(&self) -> BackupCheck {
+        let is_stuck = self.running.as_ref().is_some_and(|running| running.began.elapsed() > CHECK_MAX);
+        let failure = self.failure.as_deref().or(is_stuck.then_some("the location does not answer"));
+        BackupCheck {
+            checked_ms: self.checked_ms,
+            window: restore_window(&self.runs).filter(|_| failure.is_none()),
+            problem: failure.map(|why| format!("its files cannot be checked: {why}")),
+            lost_ms: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_base::ids::ClusterId;
+    use dkc_cluster::feed::Marker;
+
+    use super::*;
+
+    #[test]
+    fn a_large_or_slow_location_is_checked_less_often() {
+        let pause_s = |took_ms, segments| pause_after(Duration::from_millis(took_ms), segments).as_secs();
+        assert_eq!([pause_s(1, 10), pause_s(1, 120_000), pause_s(3_000, 10)], [5, 600, 150]);
+        assert_eq!(pause_s(u64::MAX, usize::MAX), 3_600);
+    }
+
+    #[test]
+    fn only_a_segment_that_continues_a_run_extends_it() {
+        let name = |chain, from_ms, to_ms, is_idle| SegmentName { chain, from_ms, to_ms, is_idle };
+        let mut runs = [Run {
+            segments: vec![name(1, 1, 3, true)],
+            cluster_id: ClusterId(uuid::Uuid::nil()),
+            end: Marker { time_ms: 3, position: Default::default() },
+            bases: Vec::new(),
+        }];
+        let (outdated, longer, next) = (name(1, 1, 2, true), name(1, 1, 4, true), name(1, 4, 5, false));
+        for stored in [outdated, longer, next, next, name(2, 5, 6, false), name(1, 6, 7, false)] {
+            extend(&mut runs, stored);
+        }
+        assert_eq!((&runs[0].segments[..], runs[0].end.time_ms), (&[longer, next][..], 5));
+    }
+}
