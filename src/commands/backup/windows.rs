@@ -1,11 +1,16 @@
 //! Finds the windows of continuous backups, for the commands that list, verify, prune and restore them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dkc_base::ids::ClusterName;
+use dkc_base::ids::{ClusterId, ClusterName};
+use dkc_cluster::feed::{Hole, HoleCause, RestoreWindow};
+use serde::Serialize;
 
 use super::{IdentityArgs, archive_error};
-use crate::archive::continuous::{self, Run, SegmentName, directory_name, list_segments, map_concurrently};
+use crate::archive::continuous::{
+    self, Run, SegmentName, directory_name, list_segments, map_concurrently, restore_window,
+};
 use crate::archive::seal::Identities;
 use crate::archive::{self, ArchiveError, BackupEntry, BackupLocation};
 use crate::error::{CommandError, codes};
@@ -15,6 +20,8 @@ use crate::ui::numbers::count;
 
 /// The number of damaged files that an error names.
 const DAMAGE_SHOWN: usize = 10;
+/// The number of holes that the description of a window names.
+const HOLES_SHOWN: usize = 3;
 
 /// Returns the runs of a cluster's continuous backup, oldest first. `backups` are those in `place`.
 pub fn runs(
@@ -30,6 +37,81 @@ pub fn cluster_of(place: &BackupLocation, name: &str) -> Result<Option<ClusterNa
     let Some(cluster) = continuous::cluster_of_directory(name) else { return Ok(None) };
     let followed = continuous::followed_clusters(place).map_err(archive_error)?;
     Ok(followed.contains(&cluster).then_some(cluster))
+}
+
+/// Returns the id of the inventory's cluster with this name. Backups must be usable without an inventory.
+pub fn registered_id(session: &Session, cluster: &ClusterName) -> Option<ClusterId> {
+    session.inventory().ok()?.clusters.get(cluster).map(|known| known.id)
+}
+
+/// Describes the moments of a window.
+pub fn describe(window: &RestoreWindow) -> String {
+    let (from, to) = (moment::text(window.from_ms), moment::text(window.to_ms));
+    format!("any moment from {from} to {to}{}", exceptions(window))
+}
+
+/// Describes the newest holes of a window. The text is empty if there are none.
+pub fn exceptions(window: &RestoreWindow) -> String {
+    let (earlier, shown) = window.holes.split_at(window.holes.len().saturating_sub(HOLES_SHOWN));
+    let text = |hole: &Hole| {
+        format!("between {} and {} ({})", moment::text(hole.from_ms), moment::text(hole.to_ms), hole.cause)
+    };
+    let mut parts: Vec<String> = shown.iter().map(text).collect();
+    parts.extend((!earlier.is_empty()).then(|| format!("in {}", count(earlier.len(), "earlier hole"))));
+    if parts.is_empty() { String::new() } else { format!(" except {}", parts.join(" and ")) }
+}
+
+/// A row of `backup list` for a continuous backup.
+#[derive(Default)]
+pub struct Row {
+    pub cluster_id: Option<ClusterId>,
+    /// The time of the last marker.
+    pub time_ms: Option<u64>,
+    pub description: String,
+    pub trouble: Option<String>,
+    pub window: Option<Window>,
+}
+
+/// The first and the last moment that a run can restore, and the periods between them that it cannot.
+#[derive(Serialize)]
+pub struct Window {
+    from: String,
+    to: String,
+    holes: Vec<ListedHole>,
+}
+
+#[derive(Serialize)]
+struct ListedHole {
+    from: String,
+    to: String,
+    cause: HoleCause,
+}
+
+/// Returns a row for each window, and one for each cluster of this name whose newest changes have no base.
+pub fn rows(place: &BackupLocation, cluster: &ClusterName, backups: &[BackupEntry]) -> Vec<Row> {
+    let checked = runs(place, cluster, backups)
+        .and_then(|mut runs| continuous::skip_incomplete_bases(place, &mut runs).map(|()| runs));
+    let runs = match checked {
+        Ok(runs) => runs,
+        Err(error) => return vec![Row { trouble: Some(error.to_string()), ..Row::default() }],
+    };
+    let newest: BTreeMap<ClusterId, u64> = runs.iter().map(|run| (run.cluster_id, run.end.time_ms)).collect();
+    let row = |run: &Run| {
+        let row = Row { cluster_id: Some(run.cluster_id), time_ms: Some(run.end.time_ms), ..Row::default() };
+        let Some(window) = restore_window([run]) else {
+            let is_newest = newest[&run.cluster_id] == run.end.time_ms;
+            return is_newest.then(|| Row { trouble: Some(without_base(run)), ..row });
+        };
+        let listed = |hole: &Hole| ListedHole {
+            from: moment::text(hole.from_ms),
+            to: moment::text(hole.to_ms),
+            cause: hole.cause,
+        };
+        let (from, to) = (moment::text(window.from_ms), moment::text(window.to_ms));
+        let holes = window.holes.iter().map(listed).collect();
+        Some(Row { description: describe(&window), window: Some(Window { from, to, holes }), ..row })
+    };
+    runs.iter().filter_map(row).collect()
 }
 
 /// Describes a run that has no base.
@@ -77,7 +159,9 @@ pub fn verify(
         };
         session.ui.data_line(&format!("{name}: whole, {}{contents}", count(found.files, "file")));
         let backups = archive::list(place).map_err(archive_error)?;
-        let runs = continuous::runs_of_listing(&*store, found.segments, &backups).map_err(archive_error)?;
+        let mut runs =
+            continuous::runs_of_listing(&*store, found.segments, &backups).map_err(archive_error)?;
+        continuous::skip_incomplete_bases(place, &mut runs).map_err(archive_error)?;
         return report_windows(session, cluster, &runs);
     }
     let missing = found.missing.iter().map(|(from_ms, to_ms)| {
@@ -90,15 +174,19 @@ pub fn verify(
     Err(error.next("make a backup in the same place now; moments after it do not need the damaged files"))
 }
 
-/// Prints the periods that can and cannot be restored. Fails if none can.
+/// Prints the periods that can and cannot be restored. Fails if none can. The windows of a namesake do not
+/// count if the inventory's cluster has changes here.
 fn report_windows(session: &Session, cluster: &ClusterName, runs: &[Run]) -> Result<(), CommandError> {
+    let own = registered_id(session, cluster).filter(|id| runs.iter().any(|run| run.cluster_id == *id));
+    let is_shared = runs.iter().any(|run| run.cluster_id != runs[0].cluster_id);
     for run in runs {
-        match run.window().map(|(from_ms, to_ms)| (moment::text(from_ms), moment::text(to_ms))) {
-            Some((from, to)) => session.ui.say(&format!("any moment from {from} to {to} can be restored")),
-            None => session.ui.warn(&without_base(run)),
+        let owner = if is_shared { format!("cluster {}: ", run.cluster_id) } else { String::new() };
+        match restore_window([run]) {
+            Some(window) => session.ui.say(&format!("{owner}{} can be restored", describe(&window))),
+            None => session.ui.warn(&format!("{owner}{}", without_base(run))),
         }
     }
-    if runs.iter().any(|run| run.window().is_some()) {
+    if restore_window(runs.iter().filter(|run| own.is_none_or(|id| id == run.cluster_id))).is_some() {
         return Ok(());
     }
     let what = format!("no moment of {cluster} can be restored, because its changes have no base backup");
@@ -106,18 +194,41 @@ fn report_windows(session: &Session, cluster: &ClusterName, runs: &[Run]) -> Res
         .next("make a backup in the same place while backup follow runs"))
 }
 
-/// Deletes all segments in a directory, and their history file. Other files stay.
+/// Deletes the segments of one cluster from a directory that namesakes may share: those of the inventory's
+/// cluster if it has any, and otherwise those of the cluster whose changes end first. Other files stay.
 pub fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(), CommandError> {
-    let all = list_segments(&*place.open().map_err(archive_error)?).map_err(archive_error)?;
-    session
-        .ui
-        .say(&format!("deletes {place}: {} of changes; its base backups stay", count(all.len(), "file")));
+    let store = place.open().map_err(archive_error)?;
+    let all = list_segments(&*store).map_err(archive_error)?;
+    let runs = continuous::runs_of_listing(&*store, all.clone(), &[]).map_err(archive_error)?;
+    let owners: BTreeMap<u32, ClusterId> =
+        runs.iter().map(|run| (run.segments[0].chain, run.cluster_id)).collect();
+    let ends: BTreeMap<ClusterId, u64> = runs.iter().map(|run| (run.cluster_id, run.end.time_ms)).collect();
+    let own = continuous::cluster_of_directory(name).and_then(|cluster| registered_id(session, &cluster));
+    let oldest = ends.iter().min_by_key(|(_, end_ms)| **end_ms).map(|(id, _)| *id);
+    let chosen = own.filter(|id| ends.contains_key(id)).or(oldest);
+    // A chain without a readable segment has no known owner, and is deleted together with the last cluster.
+    let (removed, kept): (Vec<SegmentName>, Vec<SegmentName>) =
+        all.into_iter().partition(|name| ends.len() <= 1 || owners.get(&name.chain).copied() == chosen);
+    let files = count(removed.len(), "file");
+    session.ui.say(&format!("deletes {place}: {files} of changes; its base backups stay"));
+    if !kept.is_empty() {
+        session.ui.say(&format!("keeps {} of other clusters with this name", count(kept.len(), "file")));
+    }
+    let foreign = chosen.filter(|id| own != Some(*id) && (own.is_some() || ends.len() > 1));
+    if let Some(id) = foreign {
+        session.ui.warn(&format!("these changes belong to the cluster {id}, which is not in this inventory"));
+    }
     if session.settings.dry_run {
         return Ok(());
     }
-    session.confirm_word("No moment between the backups can be restored afterwards.", name)?;
-    remove_segments(session, place, &all)?;
-    super::history::remove(&*place.open().map_err(archive_error)?).map_err(archive_error)?;
+    let word = foreign.map_or_else(|| name.to_owned(), |id| format!("{:08x}", id.0.as_fields().0));
+    session.confirm_word("No moment between the backups can be restored afterwards.", &word)?;
+    remove_segments(session, place, &removed)?;
+    if !kept.is_empty() {
+        session.ui.say(&format!("{files} of {name} deleted"));
+        return Ok(());
+    }
+    super::history::remove(&*store).map_err(archive_error)?;
     if let BackupLocation::Directory(path) = place {
         let _ = std::fs::remove_dir(path);
     }

@@ -1,9 +1,11 @@
 //! `restore --at` computes the state at a moment as a temporary backup next to the inventory. The rest of the
 //! restore then works as with any other backup.
 
+mod choice;
+
 use std::time::Duration;
 
-use dkc_base::ids::ClusterName;
+use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_base::text::quoted;
 use dkc_cluster::feed::LAG_WARNING_MS;
 use dkc_inventory::plan::ClusterAction;
@@ -12,7 +14,9 @@ use sha2::{Digest as _, Sha256};
 use super::Args;
 use crate::archive::continuous::{self, Fold, Folded, Run};
 use crate::archive::seal::Identities;
-use crate::archive::{self, ArchiveError, Backup, BackupLocation, Manifest, Selection, UnfinishedBackup};
+use crate::archive::{
+    self, ArchiveError, Backup, BackupEntry, BackupLocation, Manifest, Selection, UnfinishedBackup,
+};
 use crate::commands::backup::{DEFAULT_DIRECTORY, archive_error, location, windows};
 use crate::error::{CommandError, codes};
 use crate::moment::{self, Moment};
@@ -53,31 +57,49 @@ impl Computed {
 
 pub fn compute(session: &Session, args: &Args, moment: Moment) -> Result<Computed, CommandError> {
     let place = location(session, args.from.as_ref())?;
-    let cluster = source_cluster(&place, args)?;
-    let backups = archive::list(&place).map_err(archive_error)?;
-    let runs = windows::runs(&place, &cluster, &backups).map_err(archive_error)?;
-    let (run, at_ms) = choose(&runs, moment, &cluster)?;
+    let (cluster, runs) = source_runs(session, args, &place, moment)?;
+    let (run, at_ms) = choice::run(&runs, moment, &cluster)?;
     let identities = args.key.identity.as_deref().map(Identities::read).transpose().map_err(archive_error)?;
     session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
     let local = location(session, None)?;
     let replay = Replay { session, args, place: &place, local, cluster: &cluster, run, at_ms, identities };
     let computed = replay.on_newest_usable_base()?;
     let manifest = Backup::open(&computed.place).map_err(archive_error)?.manifest;
+    if let Err(error) = choice::check_age(run, at_ms, manifest.taken_at_ms, &cluster) {
+        computed.discard(session, false);
+        return Err(error);
+    }
     session
         .ui
         .say(&format!("chose the state of {cluster} at {}", moment::text_with_local(manifest.taken_at_ms)));
     if moment == Moment::Latest {
         warn_if_stale(session, &runs, manifest.taken_at_ms);
+        if let Some(end_ms) = choice::end_of_previous_history(&runs, at_ms) {
+            let end = moment::text(end_ms);
+            session.ui.warn(&format!("{cluster} was created again; for its earlier data, use --at {end}"));
+        }
     }
     manifest.recovered.iter().for_each(|missing| session.ui.warn(missing));
-    if manifest.records() == 0 && (args.live.into_live || args.namespace.is_some() || !args.prefix.is_empty())
-    {
+    if manifest.records() == 0 {
         computed.discard(session, false);
-        let what = format!("{cluster} had none of the selected keys at that moment");
-        let next = "if they were already deleted by then, choose an earlier moment";
-        return Err(CommandError::new(&codes::NO_BACKUP, what).now("nothing changed").next(next));
+        return Err(empty(args, &cluster, &runs, at_ms));
     }
     Ok(computed)
+}
+
+/// Returns the error for a moment without records.
+fn empty(args: &Args, cluster: &ClusterName, runs: &[Run], at_ms: u64) -> CommandError {
+    let is_selective = args.live.into_live || args.namespace.is_some() || !args.prefix.is_empty();
+    let keys = if is_selective { "none of the selected keys" } else { "no keys" };
+    let next = match runs.iter().filter_map(Run::window).map(|(_, to_ms)| to_ms).rfind(|to_ms| *to_ms < at_ms)
+    {
+        Some(end_ms) => {
+            format!("choose an earlier moment; the previous window ends at: --at {}", moment::text(end_ms))
+        }
+        None => "if they were already deleted by then, choose an earlier moment".into(),
+    };
+    let what = format!("{cluster} had {keys} at that moment");
+    CommandError::new(&codes::NO_BACKUP, what).now("nothing changed").next(next)
 }
 
 /// Warns if the latest moment that can be restored is not as recent as the operator may expect.
@@ -202,14 +224,26 @@ fn write(
     unfinished.finish(&Manifest { chunks, recovered, taken_at_ms: moment_ms, ..manifest })
 }
 
-/// Returns the cluster that was named, or else the target, or else the only one in the location.
-fn source_cluster(place: &BackupLocation, args: &Args) -> Result<ClusterName, CommandError> {
+/// Returns the name of the source cluster, and its id if `--of` names one. The source is the cluster that was
+/// named, or else the target, or else the only one in the location.
+fn source_cluster(
+    place: &BackupLocation,
+    args: &Args,
+    backups: &[BackupEntry],
+) -> Result<(ClusterName, Option<ClusterId>), CommandError> {
     let followed = continuous::followed_clusters(place).map_err(archive_error)?;
     let wanted = args.source.as_ref().unwrap_or(&args.of.name);
+    let manifests = backups.iter().filter_map(|(_, read)| read.as_ref().ok());
+    let mut of_followed = manifests.filter(|manifest| followed.contains(&manifest.cluster));
+    if let Ok(id) = wanted.as_str().parse::<ClusterId>()
+        && let Some(manifest) = of_followed.find(|manifest| manifest.cluster_id == id)
+    {
+        return Ok((manifest.cluster.clone(), Some(id)));
+    }
     let names: Vec<&str> = followed.iter().map(ClusterName::as_str).collect();
     let next = match &followed[..] {
-        all if all.contains(wanted) => return Ok(wanted.clone()),
-        [only] if args.source.is_none() && !args.live.into_live => return Ok(only.clone()),
+        all if all.contains(wanted) => return Ok((wanted.clone(), None)),
+        [only] if args.source.is_none() && !args.live.into_live => return Ok((only.clone(), None)),
         [] => "name its place with --from PLACE; backup follow makes one".into(),
         _ => format!("name the cluster with --of: {}", names.join(", ")),
     };
@@ -217,34 +251,27 @@ fn source_cluster(place: &BackupLocation, args: &Args) -> Result<ClusterName, Co
     Err(CommandError::new(&codes::NO_BACKUP, what).now("nothing changed").next(next))
 }
 
-/// Returns the run whose window has the moment.
-fn choose<'r>(
-    runs: &'r [Run],
+/// Returns the name of the source cluster, and its runs without those of its namesakes.
+fn source_runs(
+    session: &Session,
+    args: &Args,
+    place: &BackupLocation,
     moment: Moment,
-    cluster: &ClusterName,
-) -> Result<(&'r Run, u64), CommandError> {
-    let windows = || runs.iter().filter_map(|run| Some((run, run.window()?)));
-    let Some((_, (_, latest_ms))) = windows().next_back() else {
-        let what = format!("the continuous backup of {cluster} has no base backup");
-        return Err(CommandError::new(&codes::NO_BACKUP, what)
-            .now("nothing changed")
-            .next("backup follow makes one when it starts; see its output"));
+) -> Result<(ClusterName, Vec<Run>), CommandError> {
+    let backups = archive::list(place).map_err(archive_error)?;
+    let (cluster, named_id) = source_cluster(place, args, &backups)?;
+    let mut runs = windows::runs(place, &cluster, &backups).map_err(archive_error)?;
+    let wanted = choice::Wanted {
+        name: &cluster,
+        id: named_id.or_else(|| windows::registered_id(session, &cluster)),
+        // The keys of a cluster in use are replaced with another cluster's only if `--of` says so.
+        accepts_namesake: named_id.is_none() && (args.source.is_some() || !args.live.into_live),
     };
-    let at_ms = if let Moment::At(at_ms) = moment { at_ms } else { latest_ms };
-    if let Some((run, _)) = windows().rfind(|(_, (from_ms, to_ms))| (from_ms..=to_ms).contains(&&at_ms)) {
-        return Ok((run, at_ms));
+    if let Some(id) = choice::cluster_id(&runs, moment, &wanted)? {
+        runs.retain(|run| run.cluster_id == id);
+        if let Some(own) = wanted.id.filter(|own| *own != id) {
+            session.ui.warn(&format!("that moment is from another cluster named {cluster}: {id}, not {own}"));
+        }
     }
-    let what = format!("the continuous backup of {cluster} does not have {}", moment::text_with_local(at_ms));
-    let error = windows().fold(CommandError::new(&codes::NO_BACKUP, what), |error, (_, (from_ms, to_ms))| {
-        error.cause(format!(
-            "it has every moment from {} to {}",
-            moment::text_with_local(from_ms),
-            moment::text_with_local(to_ms)
-        ))
-    });
-    let next = match windows().map(|(_, (_, to_ms))| to_ms).rfind(|to_ms| *to_ms < at_ms) {
-        Some(before_ms) => format!("the last moment before it: --at {}", moment::text(before_ms)),
-        None => "choose a later moment, or an earlier backup: backup list".into(),
-    };
-    Err(error.now("nothing changed").next(next))
+    Ok((cluster, runs))
 }

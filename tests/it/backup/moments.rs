@@ -3,6 +3,7 @@
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use dkc::archive::continuous::MARKER_REACH_MS;
 use dkc::moment;
 use dkc_platform::clock::now_ms;
 use serde_json::{Value, json};
@@ -15,6 +16,7 @@ use crate::clients::runs;
 use crate::export::content;
 use crate::here::Here;
 use crate::other_hosts::word_after;
+use crate::recover::Ring;
 use crate::support::shared::free_port;
 use crate::support::{wait_for, wait_for_slowly};
 
@@ -203,6 +205,9 @@ fn consumers_continue_after_a_restart_and_get_a_gap_in_a_recreated_cluster() {
     here.ok("data set -n c0 after-restart v");
     let events = String::from_utf8(here.run(&watch(&start)).stdout).unwrap();
     assert!(events.contains("before-restart") && events.contains("after-restart"), "{events}");
+    // A file of an earlier version that names another chain must not cost a new base.
+    let stale = here.stage.inventory().join("backups/c0.changes/history.json");
+    std::fs::write(stale, r#"{"chain":1,"history":7}"#).unwrap();
     assert_eq!(follow(), 1);
 
     let old = position();
@@ -220,6 +225,115 @@ fn consumers_continue_after_a_restart_and_get_a_gap_in_a_recreated_cluster() {
     });
     assert!(here.exits(&watch(&old), 1).contains("no longer has all changes"));
     assert_eq!(follow(), 2);
+}
+
+/// Finds the check of the continuous backup in the JSON output of `status`.
+fn check_in(status: &Value) -> Option<&Value> {
+    match status {
+        Value::Object(fields) if fields.contains_key("consumers") => status["consumers"][0].get("check"),
+        Value::Object(fields) => fields.values().find_map(check_in),
+        Value::Array(items) => items.iter().find_map(check_in),
+        _ => None,
+    }
+}
+
+/// Waits until `status` reports a window that reaches past this call, in a check that `is_wanted` accepts.
+fn reported_check(here: &Here, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    let after_ms = now_ms() + 200;
+    wait_for_slowly(what, LIMIT, || {
+        let status: Value = serde_json::from_slice(&here.run("status cluster -n c0 -o json").stdout).ok()?;
+        let check = check_in(&status)?;
+        (check["window"]["to_ms"].as_u64()? > after_ms && is_wanted(check)).then(|| check.clone())
+    })
+}
+
+/// Returns the newest hole with this cause.
+fn hole<'c>(check: &'c Value, cause: &str) -> Option<&'c Value> {
+    check["window"]["holes"].as_array()?.iter().rfind(|hole| hole["cause"] == cause)
+}
+
+/// Restores the key `k` from a moment into the live cluster, and returns its value.
+fn restored_value(here: &Here, options: &str) -> String {
+    here.ok(&format!("restore -n c0 --into-live --key k {options} --yes"));
+    here.ok("data print -n c0 k")
+}
+
+#[test]
+fn status_shows_an_absent_follower_and_removed_files_and_the_follower_repairs_the_backup() {
+    let here = Here::running(1);
+    here.ok("data set -n c0 k early");
+    let follower = Follower::start(&here, "");
+    reported_check(&here, "the first window", |_| true);
+    assert!(here.ok("status cluster -n c0").contains("restorable"));
+    follower.stop();
+    here.ok("data set -n c0 k meanwhile");
+    std::thread::sleep(std::time::Duration::from_millis(MARKER_REACH_MS + 1_000));
+    let away_at = moment::text(now_ms());
+    let follower = Follower::start(&here, "");
+    let check = reported_check(&here, "the hole", |check| hole(check, "no_markers").is_some());
+    let said = here.exits(&format!("restore -n c0 --into-live --at {away_at} --yes"), 3);
+    let before = moment::text(hole(&check, "no_markers").unwrap()["from_ms"].as_u64().unwrap());
+    assert!(said.contains("backup follow was away") && said.contains(&before), "{said}");
+    assert!(list(&here).contains(&format!("except between {before}")));
+
+    let backups = here.stage.inventory().join("backups");
+    let files = std::fs::read_dir(backups.join("c0.changes")).unwrap().map(|it| it.unwrap().path());
+    let with_changes: Vec<_> = files.filter(|it| it.extension().is_some_and(|it| it == "changes")).collect();
+    stored_moment(&here);
+    with_changes.iter().for_each(|file| std::fs::remove_file(file).unwrap());
+    let check =
+        reported_check(&here, "a new base", |check| check["lost_ms"].is_u64() && check["problem"].is_null());
+    let first_loss_ms = check["lost_ms"].as_u64();
+    assert!(hole(&check, "missing_files").is_some(), "{check}");
+
+    let removed_ms = now_ms();
+    std::fs::rename(&backups, backups.with_extension("removed")).unwrap();
+    let check = reported_check(&here, "another base", |check| check["lost_ms"].as_u64() > first_loss_ms);
+    assert!(check["window"]["from_ms"].as_u64() > Some(removed_ms), "{check}");
+    follower.stop();
+    here.ok("data set -n c0 k late");
+    assert!(restored_value(&here, "--at latest").contains("meanwhile"));
+}
+
+#[test]
+fn a_running_follower_survives_destroy_and_recover_and_each_history_stays_restorable() {
+    let ring = Ring::started(2);
+    let here = &ring.here;
+    here.ok("data set -n c0 k destroyed");
+    // The old history must be longer than the new one at its base, so that the positions show the restart.
+    (0..8).for_each(|number| drop(here.ok(&format!("data set -n c0 filler{number} v"))));
+    let follower = Follower::start(here, "");
+    reported_check(here, "the first window", |_| true);
+    here.ok("stop cluster -n c0 --yes --confirm c0");
+    let plan = here.ok("destroy cluster -n c0 --dry-run");
+    here.ok(&format!("destroy cluster -n c0 --confirm {}", word_after(&plan, "to confirm: ")));
+    here.deploy();
+    here.ok("start cluster -n c0 --yes");
+    let check = reported_check(here, "the new history", |check| hole(check, "recreated").is_some());
+    let end = moment::text(hole(&check, "recreated").unwrap()["from_ms"].as_u64().unwrap());
+    let said = here.exits("restore -n c0 --at latest --yes", 3);
+    assert!(said.contains("c0 had no keys at that moment") && said.contains(&end), "{said}");
+    assert!(restored_value(here, &format!("--at {end}")).contains("destroyed"));
+
+    let old_id = rows(here, "backup list").pop().unwrap()["cluster_id"].as_str().unwrap().to_owned();
+    stored_moment(here);
+    ring.wait_until_alike(&[0, 1]);
+    ring.kill(&[0, 1]);
+    std::fs::remove_dir_all(ring.dir(1)).unwrap();
+    let plan = here.ok("recover -n c0 --dry-run");
+    here.ok(&format!("recover -n c0 --confirm {}", word_after(&plan, "to confirm: ")));
+    here.ok("data set -n c0 k recovered");
+    reported_check(here, "the window of the new cluster", |_| true);
+    follower.stop();
+    assert!(restored_value(here, &format!("--at latest --of {old_id}")).contains("destroyed"));
+    assert!(restored_value(here, "--at latest").contains("recovered"));
+
+    // The two clusters now share a name and a place.
+    assert!(here.ok("backup delete c0.changes --confirm c0.changes").contains("of other clusters"));
+    assert!(here.exits("restore -n c0 --into-live --at latest --yes", 3).contains(&old_id));
+    assert!(!here.run("backup delete c0.changes --confirm c0.changes").status.success());
+    here.ok(&format!("backup delete c0.changes --confirm {}", &old_id[..8]));
+    assert_eq!(windows(here), []);
 }
 
 #[test]
