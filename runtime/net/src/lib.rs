@@ -22,6 +22,8 @@
 //!   +------- Tls, kept valid by Certificates --------+
 //! ```
 //!
+//! Apart from that, `redis_client.rs` connects to the Redis or memcached from which data moves into dkc.
+//!
 //! The `simulation` feature replaces only the stream layer. Frames, Hello and timeouts stay the same.
 //!
 //! # Invariants
@@ -62,6 +64,8 @@ mod packets;
 pub mod peers;
 mod progress;
 pub mod quality;
+#[doc(hidden)]
+pub mod redis_client;
 mod script_sources;
 #[cfg(not(feature = "simulation"))]
 mod stream;

@@ -1,13 +1,33 @@
 //! Reads the answers in which a Sentinel or a node of a Redis Cluster names its primaries, and computes the
 //! slots of Redis Cluster. These are unrelated to the slots of dkc.
 
-use dkc_base::ids::{HostAddress, NodeAddress};
+use std::cmp::Reverse;
+use std::net::Ipv6Addr;
+
+use dkc_base::ids::{BadWord, HostAddress, NodeAddress};
 use dkc_cluster::ring::routing_part;
 
 use crate::reply::ServerReply;
 
 /// The number of slots in a Redis Cluster.
 pub const CLUSTER_SLOTS: u16 = 16_384;
+/// The most Sentinels or cluster nodes that are asked at once. This covers all Sentinels of a usual
+/// deployment.
+#[doc(hidden)]
+pub const ASKED_MAX: usize = 5;
+
+/// Parses `HOST` or `HOST:PORT` of a server that is not a node of dkc, so that the default port of nodes does
+/// not apply. An IPv6 address has a port only if it is in brackets.
+#[doc(hidden)]
+pub fn host_and_port(text: &str) -> Result<(HostAddress, Option<u16>), BadWord> {
+    let has_port = text.parse::<Ipv6Addr>().is_err()
+        && text.rsplit_once(':').is_some_and(|(_, port)| !port.contains(']'));
+    if has_port {
+        text.parse().map(|NodeAddress { host, port }| (host, Some(port)))
+    } else {
+        Ok((text.parse()?, None))
+    }
+}
 
 /// Returns the Redis Cluster slot of a key, which is based on the CRC-16/XMODEM of the key or its hash tag.
 pub fn cluster_slot(key: &[u8]) -> u16 {
@@ -46,6 +66,14 @@ impl Topology {
     /// primary.
     pub fn of_replies(replies: &[ServerReply], asked: &HostAddress) -> Option<Topology> {
         sentinel_topology(replies, asked).or_else(|| cluster_topology(replies, asked))
+    }
+
+    /// Chooses the view with the highest epoch, because a server that has missed a failover still names the
+    /// old primary. Among those it prefers a view that reports a failover in progress, of which the other
+    /// servers may not have heard yet, and then the first.
+    #[doc(hidden)]
+    pub fn newest(views: impl IntoIterator<Item = Topology>) -> Option<Topology> {
+        views.into_iter().min_by_key(|view| (Reverse(view.epoch), !view.is_failing_over))
     }
 }
 
@@ -99,4 +127,21 @@ fn cluster_topology(all: &[ServerReply], asked: &HostAddress) -> Option<Topology
     }
     let epoch = epoch.unwrap_or(0);
     (!primaries.is_empty()).then_some(Topology { epoch, primaries, is_failing_over: false, peers })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_highest_epoch_wins_and_then_a_failover_in_progress() {
+        let view = |epoch, is_failing_over| Topology {
+            epoch,
+            primaries: Vec::new(),
+            is_failing_over,
+            peers: Vec::new(),
+        };
+        assert_eq!(Topology::newest([view(1, true), view(2, false)]), Some(view(2, false)));
+        assert_eq!(Topology::newest([view(2, false), view(2, true)]), Some(view(2, true)));
+    }
 }

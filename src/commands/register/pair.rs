@@ -175,12 +175,8 @@ pub fn upstream(word: &str) -> Result<NodeAddress, String> {
     if word.contains(',') {
         return Err("give one address here, and more Sentinels or cluster nodes with --upstream-seed".into());
     }
-    let address: NodeAddress = word.parse().map_err(|error: dkc_base::ids::BadWord| error.to_string())?;
-    if word.ends_with(&format!(":{}", address.port)) {
-        Ok(address)
-    } else {
-        Err("name its port, too, as in 10.0.0.9:11211".into())
-    }
+    let (host, port) = dkc_resp::topology::host_and_port(word).map_err(|error| error.to_string())?;
+    Ok(NodeAddress { host, port: port.ok_or("name its port, too, as in 10.0.0.9:11211")? })
 }
 
 /// Returns the parser for `--upstream-writes`.

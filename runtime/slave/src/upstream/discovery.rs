@@ -9,15 +9,13 @@ use std::time::Duration;
 
 use dkc_base::ids::NodeAddress;
 use dkc_cluster::config::UpstreamAccess;
+use dkc_resp::topology::ASKED_MAX;
 use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::dialect::{Dialect, Topology};
 use super::link::Link;
 
-/// The most Sentinels or cluster nodes that one refresh asks. This covers all Sentinels of a usual
-/// deployment.
-const ASKED_MAX: usize = 5;
 /// The most addresses of Sentinels or cluster nodes that the slave keeps. It ignores further ones.
 const KNOWN_MAX: usize = 64;
 /// For this long after the last accepted answer, the slave rejects answers with a lower Redis configuration
@@ -99,10 +97,7 @@ impl Discovery {
             self.known.retain(|link| kept.iter().any(|list| list.contains(&link.address)));
             self.learn(&peers);
         }
-        // Among the answers with the highest epoch, prefer an answer that reports a failover in progress. The
-        // other Sentinels may not have heard of the failover yet.
-        let view = views.into_iter().min_by_key(|view| !view.is_failing_over);
-        let view = view.ok_or_else(|| error.unwrap_or_default())?;
+        let view = Topology::newest(views).ok_or_else(|| error.unwrap_or_default())?;
         self.accepted = Some((epoch, Instant::now()));
         Ok(view)
     }

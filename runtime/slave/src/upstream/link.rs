@@ -10,14 +10,13 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use dkc_base::ids::NodeAddress;
 use dkc_cluster::config::UpstreamAccess;
+use dkc_net::redis_client::{Stream, next_reply, send};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::access::open;
 use super::dialect::Dialect;
-use crate::stream::Stream;
 
 /// The timeout for one round trip to the upstream. Applications wait for it, so it is short.
 pub(super) const ANSWER_MAX: Duration = Duration::from_millis(250);
@@ -30,7 +29,6 @@ pub(super) const EXCHANGES_MAX: usize = 8;
 const FAILURES_MAX: u32 = 3;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-const READ_BYTES: usize = 16 * 1024;
 
 pub(super) struct Link {
     pub address: NodeAddress,
@@ -182,10 +180,10 @@ async fn exchange_on<T>(
     let (mut from, mut to) = tokio::io::split(stream);
     let reading = async {
         while answers.len() < count {
-            answers.push(next_answer(&mut from, &mut input, read).await?);
+            answers.push(next_reply(&mut from, &mut input, read).await?);
         }
         if let Some(dialect) = role_check
-            && !next_answer(&mut from, &mut input, &|input| dialect.is_primary(input)).await?
+            && !next_reply(&mut from, &mut input, &|input| dialect.is_primary(input)).await?
         {
             return Err("it is a replica, not the primary".to_owned());
         }
@@ -197,27 +195,10 @@ async fn exchange_on<T>(
         if let Some(dialect) = role_check {
             dialect.ask_role(&mut role);
         }
-        let written = to.write_all_buf(&mut Buf::chain(sent, role)).await;
-        written.and(to.flush().await).map_err(|error| error.to_string())
+        send(&mut to, Buf::chain(sent, role)).await
     };
     tokio::try_join!(writing, reading)?;
     if input.is_empty() { Ok(answers) } else { Err("it answered more than it was asked".into()) }
-}
-
-async fn next_answer<T>(
-    from: &mut (impl AsyncRead + Unpin),
-    input: &mut BytesMut,
-    read: &impl Fn(&mut BytesMut) -> Result<Option<T>, String>,
-) -> Result<T, String> {
-    loop {
-        if let Some(answer) = read(input)? {
-            return Ok(answer);
-        }
-        input.reserve(READ_BYTES);
-        if from.read_buf(input).await.map_err(|error| error.to_string())? == 0 {
-            return Err("it closed the connection".to_owned());
-        }
-    }
 }
 
 #[cfg(test)]
