@@ -75,6 +75,7 @@ pub struct SaveFile<'r> {
     version: u64,
     purpose: Purpose,
     database: u64,
+    stream_database: u64,
     unknown: Option<u8>,
     /// The number of function libraries that were skipped so far.
     pub libraries: u64,
@@ -89,6 +90,7 @@ impl<'r> SaveFile<'r> {
             version: 0,
             purpose: Purpose::Snapshot,
             database: 0,
+            stream_database: 0,
             unknown: None,
             libraries: 0,
         }
@@ -97,6 +99,13 @@ impl<'r> SaveFile<'r> {
     /// Returns the purpose of the file. It is valid after the first call of [`SaveFile::next_key`].
     pub fn purpose(&self) -> Purpose {
         self.purpose
+    }
+
+    /// Returns the database that the replication stream after this snapshot has selected. A replica passes on
+    /// its primary's stream, so it cannot begin with a `SELECT` of its own.
+    #[doc(hidden)]
+    pub fn stream_database(&self) -> u64 {
+        self.stream_database
     }
 
     /// Returns the number of bytes read so far, and the unread bytes. After the last key these are the
@@ -159,6 +168,9 @@ impl<'r> SaveFile<'r> {
                 AUX => match (&from.text()?[..], &from.text()?[..]) {
                     (b"aof-preamble", b"1") => self.purpose = Purpose::Preamble,
                     (b"aof-base", b"1") => self.purpose = Purpose::Base,
+                    (b"repl-stream-db", number) => {
+                        self.stream_database = parse_exact(number).map_or(0, |number| number.max(0) as u64)
+                    }
                     _ => {}
                 },
                 FREQUENCY => drop(from.byte()?),
