@@ -1,5 +1,6 @@
 //! `data migrate` from live servers of Redis and Valkey, and `data export --format rdb` back to them.
 
+use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -117,6 +118,7 @@ fn a_redis_under_writes_is_migrated_despite_a_kill_and_exported_again() {
 
     // The operator learns of a value that is too large before the downtime.
     tell(&redis, "setrange huge 9999999 x");
+    assert!(here.exits(&format!("{line} --dry-run"), 1).contains("\"huge\""));
     let said = here.exits(&line, 1);
     assert!(said.split("follow:").next().is_some_and(|early| early.contains("\"huge\"")), "{said}");
 }
@@ -152,6 +154,13 @@ fn a_cluster_a_sentinel_and_a_redis_without_psync_are_migrated() {
     assert!(here.exits(&migrate(&sentinel, "--namespace {watched}"), 1).contains("--sentinel"));
     here.ok(&migrate(&sentinel, "--namespace {watched} --sentinel main --idle 1s"));
     assert_equal(1, &watched, &[&old]);
+    // The first Sentinel has missed a failover, and still names the old master.
+    let outdated = Redis::with(&format!("sentinel monitor main 127.0.0.1 {} 1", managed.port));
+    let current =
+        Redis::with(&format!("sentinel monitor main 127.0.0.1 {} 1\nsentinel config-epoch main 7", old.port));
+    let both = format!("redis://127.0.0.1:{},127.0.0.1:{}", outdated.port, current.port);
+    let said = here.ok(&format!("data migrate -n c0 --from {both} --namespace x --sentinel main --dry-run"));
+    assert!(said.contains("would move"), "the old master is empty: {said}");
 
     let line = migrate(&managed, "--namespace scanned --idle 5s");
     let said = migrate_under_writes(&here, &line, vec![write(&managed, 1)], || {
@@ -174,11 +183,157 @@ fn a_cluster_a_sentinel_and_a_redis_without_psync_are_migrated() {
     assert_equal(1, &fetching, &[&old]);
 }
 
+/// A migration that runs in the background.
+struct Running {
+    process: Process,
+    log: PathBuf,
+}
+
+impl Running {
+    fn start(here: &Here, line: &str) -> Running {
+        let log = here.stage.state().join("migration.log");
+        let (file, mut program) = (File::create(&log).unwrap(), here.stage.program());
+        program.args(line.split(' ')).stdin(Stdio::null()).stdout(file.try_clone().unwrap()).stderr(file);
+        Running { process: Process(program.spawn().unwrap()), log }
+    }
+
+    #[track_caller]
+    fn says(&self, text: &str) {
+        wait_for(text, LIMIT, || fs::read_to_string(&self.log).unwrap().contains(text).then_some(()));
+    }
+
+    #[track_caller]
+    fn exits(mut self, status: i32) -> String {
+        let ended = wait_for("the end of the migration", LIMIT, || self.process.0.try_wait().unwrap());
+        let said = fs::read_to_string(&self.log).unwrap();
+        assert_eq!(ended.code(), Some(status), "{said}");
+        said
+    }
+}
+
+fn fill(redis: &Redis, keys: u32) {
+    tell(redis, &format!("eval \"for i=1,{keys} do redis.call('set','k'..i,i) end\" 0"));
+}
+
+#[test]
+fn the_copy_survives_a_source_that_loses_its_keys() {
+    let (here, redis, empty) = (Here::registered(1), Redis::with(SOURCE), Redis::with(SOURCE));
+    let [port] = slaves(&here, [("c0", "default")]);
+    assert!(here.exits(&migrate(&redis, "--idle 1s"), 1).contains("has no keys to move"));
+    for (options, is_flushed) in [("", true), ("", false), (" --scan", true)] {
+        fill(&redis, 100);
+        let line = migrate(&redis, &format!("--idle 1h --confirm c0{options}"));
+        let running = Running::start(&here, &format!("{line} --start-over"));
+        running.says("Stop the applications' writes now");
+        let running = if options.is_empty() {
+            running
+        } else {
+            // A scan would look again only after the idle time.
+            drop(running);
+            tell(&redis, "flushall");
+            Running::start(&here, &line)
+        };
+        if is_flushed {
+            tell(&redis, "flushall");
+        } else {
+            // Like a restart without persistence, this gives the source a new replication id and no keys.
+            tell(&redis, &format!("replicaof 127.0.0.1 {}", empty.port));
+            wait_for("the empty data", LIMIT, || (tell(&redis, "dbsize") == "0").then_some(()));
+            tell(&redis, "replicaof no one");
+        }
+        assert!(running.exits(1).contains("--start-over"));
+        tell(&redis, "set k1 later");
+        assert!(here.exits(&line, 1).contains("last copy"), "a confirmation is not enough");
+        assert_eq!((ask(&port, "dbsize").as_str(), ask(&port, "get k1").as_str()), ("100", "1"));
+    }
+    let said = here.ok(&migrate(&redis, "--idle 1s --confirm c0 --start-over"));
+    assert!(said.contains("both sides are equal: 1 key"), "{said}");
+    tell(&redis, "flushall");
+    assert!(here.exits(&migrate(&redis, "--confirm c0"), 1).contains("the source is empty"));
+    assert_eq!(ask(&port, "get k1"), "later");
+}
+
+#[test]
+fn a_replica_is_followed_in_its_database_and_refused_without_its_primary() {
+    let here = Here::registered(1);
+    let [port] = slaves(&here, [("c0", "default")]);
+    let primary = Redis::with(&format!("{SOURCE}\nrepl-ping-replica-period 1"));
+    let replica = Redis::with(&format!("{SOURCE}\nreplicaof 127.0.0.1 {}", primary.port));
+    wait_for("the link", LIMIT, || tell(&replica, "info replication").contains("status:up").then_some(()));
+    for line in
+        ["xgroup create s g 0 mkstream", "-r 10 xadd s * f v", "xreadgroup group g c count 1 streams s >"]
+    {
+        tell(&primary, &format!("-n 3 {line}"));
+    }
+    wait_for("the stream", LIMIT, || (tell(&replica, "-n 3 xlen s") == "10").then_some(()));
+    let line = format!("data migrate -n c0 --from redis://127.0.0.1:{}/3", replica.port);
+    let running = Running::start(&here, &format!("{line} --idle 1h"));
+    running.says("in step");
+    // The stream has selected database 3 before the snapshot, so no SELECT precedes this write.
+    tell(&primary, "-n 3 set later 1");
+    wait_for("the change", LIMIT, || (ask(&port, "get later") == "1").then_some(()));
+    drop(running);
+    assert!(here.ok(&format!("{line} --idle 1s --confirm c0")).contains("both sides are equal: 2 keys"));
+
+    tell(&replica, "config set masterauth outdated");
+    tell(&replica, "client kill type master");
+    let said = here.exits(&format!("{line} --scan --idle 1s --confirm c0"), 1);
+    assert!(said.contains("without a link to its primary"), "{said}");
+
+    // Redis 7.0 does not replicate how many entries a group has read.
+    let line = format!("data migrate -n c0 --from redis://127.0.0.1:{}/3 --confirm c0", primary.port);
+    let running = Running::start(&here, &format!("{line} --idle 1h"));
+    running.says("in step");
+    tell(&primary, "-n 3 xreadgroup group g c count 8 streams s >");
+    assert_eq!(primary.cli(&["-n", "3"], b"set last 1\nwait 1 1500\n"), "OK\n0", "WAIT does not count dkc");
+    wait_for("the change", LIMIT, || (ask(&port, "get last") == "1").then_some(()));
+    drop(running);
+    here.ok(&format!("{line} --idle 1s"));
+    assert!(ask(&port, "xinfo groups s").ends_with("entries-read\n9\nlag\n1"));
+}
+
+#[test]
+fn a_dry_run_finds_missing_certificates_permissions_and_room() {
+    let here = Here::registered(1);
+    here.ok("modify config -n c0 quotas=small:1MB:refuse");
+    let [port] = slaves(&here, [("c0", "default")]);
+    let (at, tls_port) = (here.stage.state().display().to_string(), free_port());
+    let certificate = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=old -keyout key -out crt \
+        -addext subjectAltName=IP:127.0.0.1";
+    runs("sh", &["-ec", &format!("cd {at}; {certificate}; echo word >password")]);
+    let redis = Redis::with(&format!(
+        "{SOURCE}\ntls-port {tls_port}\ntls-cert-file {at}/crt\ntls-key-file {at}/key\ntls-ca-cert-file {at}/crt
+        user mover on >word ~k* +@read +@connection +info +psync +replconf +role"
+    ));
+    fill(&redis, 10);
+    let anonymous = format!(
+        "data migrate -n c0 --from rediss://mover@127.0.0.1:{tls_port} --password-file {at}/password \
+         --ca-file {at}/crt --idle 1s"
+    );
+    assert!(here.exits(&format!("{anonymous} --dry-run"), 1).contains("--cert-file"));
+    let line = format!("{anonymous} --cert-file {at}/crt --key-file {at}/key");
+    let dry = format!("{line} --dry-run");
+    for line in [&dry, &line] {
+        assert!(here.exits(line, 1).contains("'multi'"));
+    }
+    tell(&redis, "acl setuser mover +multi +exec -psync");
+    assert!(here.ok(&dry).contains("would scan"));
+    tell(&redis, "set other x");
+    assert!(here.exits(&dry, 1).contains("NOPERM"), "one key is outside the user's pattern");
+    tell(&redis, "del other");
+    tell(&redis, "eval \"for i=1,4 do redis.call('setrange','big'..i,500000,'x') end\" 0");
+    tell(&redis, "acl setuser mover ~* +psync");
+    assert!(here.exits(&format!("{dry} --namespace small"), 1).contains("has a quota of"));
+    assert!(tell(&redis, "info stats").contains("sync_full:0\r"), "the source has not forked");
+    here.ok(&line);
+    assert_eq!(ask(&port, "dbsize"), "14");
+}
+
 #[test]
 #[ignore = "needs Redis 8 and Valkey 9 from tests/install"]
 fn data_moves_from_and_to_redis_8_and_valkey_9() {
     let here = Here::registered(1);
-    let ports = slaves(&here, [("c0", "redis"), ("c0", "valkey")]);
+    let ports = slaves(&here, [("c0", "redis"), ("c0", "valkey"), ("c0", "slots")]);
     for ((name, program), port) in [("redis", REDIS_8), ("valkey", VALKEY_9)].into_iter().zip(&ports) {
         let source = Redis::of(program, SOURCE, None);
         let expire = |key: &str| tell(&source, &format!("hsetex {key} exat 9000000000 fields 1 f v"));
@@ -197,4 +352,22 @@ fn data_moves_from_and_to_redis_8_and_valkey_9() {
         // The common format lacks the expiry of fields, which the exit status reports.
         assert_equal(1, port, &[&load(program, &export(&here, name, "rdb", 1))]);
     }
+
+    // dkc does not know this command, which deletes a key without naming it.
+    let node =
+        Redis::of(VALKEY_9, &format!("{SOURCE}\ncluster-enabled yes\ncluster-port {}", free_port()), None);
+    tell(&node, "cluster addslotsrange 0 16383");
+    wait_for("the cluster", LIMIT, || tell(&node, "cluster info").contains("state:ok").then_some(()));
+    tell(&node, "set gone 1");
+    let mut writes = Command::new("redis-cli");
+    writes
+        .args(["-p", &node.port.to_string(), "-r", "-1", "-i", "0.1", "incr", "busy"])
+        .stdout(Stdio::null());
+    let writer = Process(writes.spawn().unwrap());
+    let running = Running::start(&here, &migrate(&node, "--namespace slots --idle 5s"));
+    running.says("in step");
+    assert_eq!(tell(&node, &format!("cluster flushslot {}", tell(&node, "cluster keyslot gone"))), "OK");
+    drop(writer);
+    running.exits(0);
+    assert_eq!(ask(&ports[2], "exists gone"), "0");
 }

@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc as blocking;
 use std::time::Duration;
 
-use dkc_archive::migrate::{self, MigrateError, Options, Report, Shell, SourceUrl};
+use dkc_archive::migrate::{self, MigrateError, Options, Preview, Report, Settings, Shell, SourceUrl};
 use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::units::format_size;
 use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest};
 use tokio::sync::mpsc;
 
 use super::server::{self, Server, word};
@@ -28,7 +30,8 @@ const PASSWORD_FILE_MAX_BYTES: u64 = 4096;
 #[command(
     after_help = "The command copies all keys, follows the changes as a replica does, and compares both sides. When it says so, \
                   stop the applications' writes. It then ends by itself, and you can point the applications at dkc. If it is \
-                  interrupted, run it again to resume, unless applications have switched.\n\n\
+                  interrupted, run it again to resume, unless applications have switched. If the source loses its data, the \
+                  command stops and keeps the copy. --dry-run reads all keys, and reports what would fail later.\n\n\
                   Database N of the source becomes database N of the namespace. If the URL ends with /N, only that database \
                   moves, into the namespace itself. A Redis Cluster is recognised by any of its nodes.\n\n\
                   EXAMPLES\n  data migrate -n c0 --namespace {shop} --from redis://10.0.0.9\n  \
@@ -43,9 +46,15 @@ pub struct Args {
     /// File whose first line is the source's password
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// With rediss://, trust the CA certificates in this file instead of the system's
+    /// With rediss://, trust the CA or self-signed certificates in this file instead of the system's
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
+    /// With rediss://, present the client certificate in this file
+    #[arg(long, value_name = "FILE")]
+    cert_file: Option<PathBuf>,
+    /// File with the private key of the client certificate (default: the file of --cert-file)
+    #[arg(long, value_name = "FILE", requires = "cert_file")]
+    key_file: Option<PathBuf>,
     /// The URL names Sentinels, separated by commas: use their master of this name
     #[arg(long, value_name = "NAME")]
     sentinel: Option<String>,
@@ -61,6 +70,9 @@ pub struct Args {
     /// Copy only the keys that a pair with an upstream has not fetched, written or deleted yet
     #[arg(long, conflicts_with_all = ["scan", "idle"])]
     keep_existing: bool,
+    /// Delete the keys that the namespace has now, even if the source has lost them, and copy it again
+    #[arg(long, conflicts_with = "keep_existing")]
+    start_over: bool,
 }
 
 impl Args {
@@ -74,6 +86,7 @@ impl Args {
 enum Call {
     Ask(Box<ControlRequest>, blocking::SyncSender<Result<ControlReply, MigrateError>>),
     Confirm(String, blocking::SyncSender<Result<(), MigrateError>>),
+    KeepCopy(String),
     Begin(&'static str, u64),
     Advance(u64, String),
     End(String),
@@ -109,18 +122,12 @@ impl Shell for Channel {
     }
 
     fn confirm_loss(&self, keys: &[(Namespace, u64)], is_resuming: bool) -> Result<(), MigrateError> {
-        let has = |(namespace, keys): &(Namespace, u64)| {
-            format!("namespace {namespace} has {}", numbers::count(*keys, "key"))
-        };
-        let keys = keys.iter().map(has).collect::<Vec<_>>().join(", ");
-        let warning = if is_resuming {
-            format!(
-                "{keys} from an interrupted migration. Resume only if no application has switched to dkc, because its writes would be lost"
-            )
-        } else {
-            format!("{keys}, which the migration deletes")
-        };
-        self.wait_for(|answer| Call::Confirm(warning, answer))
+        self.wait_for(|answer| Call::Confirm(loss_warning(keys, is_resuming), answer))
+    }
+
+    fn keep_copy(&self, why: String) -> MigrateError {
+        self.tell(Call::KeepCopy(why));
+        MigrateError::Stopped
     }
 
     fn check_stop(&self) -> Result<(), MigrateError> {
@@ -152,23 +159,66 @@ impl Shell for Channel {
     }
 }
 
+fn loss_warning(keys: &[(Namespace, u64)], is_resuming: bool) -> String {
+    let has = |(namespace, keys): &(Namespace, u64)| {
+        format!("namespace {namespace} has {}", numbers::count(*keys, "key"))
+    };
+    let keys = keys.iter().map(has).collect::<Vec<_>>().join(", ");
+    if is_resuming {
+        format!(
+            "{keys} from an interrupted migration. Resume only if no application has switched to dkc, because its writes would be lost"
+        )
+    } else {
+        format!("{keys}, which the migration deletes")
+    }
+}
+
 pub async fn run(
     session: &Session,
     server: &mut Server,
     cluster: &ClusterName,
     args: Args,
 ) -> Result<(), CommandError> {
+    let client_certificate =
+        args.cert_file.clone().map(|chain| (chain.clone(), args.key_file.clone().unwrap_or(chain)));
+    let (starts_over, keeps_existing) = (args.start_over, args.keep_existing);
     let options = options(session, server, cluster, args)?;
     check_no_upstream(session, cluster, &options)?;
+    check_accepts_writes(server, cluster).await?;
+    let job = Job { options, client_certificate, starts_over };
     if session.settings.dry_run {
-        return show_dry(session, options).await;
+        let preview = serve(session, server, cluster, job, migrate::dry_run).await?;
+        return show_dry(session, cluster, preview);
     }
     let directory = session.store.dir().join(DIRECTORY);
     std::fs::create_dir_all(&directory).map_err(|error| cannot("create", &directory, &error))?;
     session.store.keep_out_of_git(DIRECTORY)?;
-    let (keeps_existing, (calls, mut called)) = (options.keeps_existing, mpsc::unbounded_channel());
+    let report = serve(session, server, cluster, job, migrate::run_with).await?;
+    finish(session, &server.namespace, report, keeps_existing)
+}
+
+/// The owned form of [`Settings`], which can move to the migration's thread.
+struct Job {
+    options: Options,
+    client_certificate: Option<(PathBuf, PathBuf)>,
+    starts_over: bool,
+}
+
+/// Runs the migration or its dry run on a thread, and serves its calls until it ends.
+async fn serve<T: Send + 'static>(
+    session: &Session,
+    server: &mut Server,
+    cluster: &ClusterName,
+    job: Job,
+    work: fn(&Settings<'_>, &dyn Shell) -> Result<T, MigrateError>,
+) -> Result<T, CommandError> {
+    let (calls, mut called) = mpsc::unbounded_channel();
     let channel = Channel { calls, interrupt: session.interrupt.clone() };
-    let thread = tokio::task::spawn_blocking(move || migrate::run(&options, &channel));
+    let thread = tokio::task::spawn_blocking(move || {
+        let mut settings = Settings::from(&job.options);
+        (settings.client_certificate, settings.starts_over) = (job.client_certificate, job.starts_over);
+        work(&settings, &channel)
+    });
     let mut requests =
         Requests { session, server, cluster, is_connected: true, has_begun: false, failure: None };
     let (progress, mut phase) = (session.ui.progress(session.settings.output), None);
@@ -177,6 +227,7 @@ pub async fn run(
         match call {
             Call::Ask(request, answer) => drop(answer.send(requests.ask(&request).await)),
             Call::Confirm(warning, answer) => drop(answer.send(requests.confirm(&warning))),
+            Call::KeepCopy(why) => requests.failure = Some(copy_kept(why)),
             Call::Begin(name, total) => {
                 phase.replace(name).inspect(|unfinished| progress.end(unfinished, "interrupted", false));
                 progress.begin(name, total);
@@ -189,10 +240,8 @@ pub async fn run(
         }
     }
     phase.inspect(|unfinished| progress.end(unfinished, "interrupted", false));
-    match thread.await.map_err(|error| CommandError::bug(error.to_string()))? {
-        Ok(report) => finish(session, &requests.server.namespace, report, keeps_existing),
-        Err(error) => Err(requests.failure.unwrap_or_else(|| failed(error))),
-    }
+    let outcome = thread.await.map_err(|error| CommandError::bug(error.to_string()))?;
+    outcome.map_err(|error| requests.failure.unwrap_or_else(|| failed(error, session.settings.dry_run)))
 }
 
 /// Serves the thread's requests for the cluster and for the operator.
@@ -239,19 +288,33 @@ impl Requests<'_> {
     }
 }
 
+const WOULD_FAIL: &str = "the migration would fail";
 const UNFINISHED: &str =
     "the source is unchanged, and the migration is not finished; do not switch the applications";
 
-fn failed(error: MigrateError) -> CommandError {
+fn failed(error: MigrateError, is_dry: bool) -> CommandError {
     let next = match error {
         MigrateError::Refused(_) => "remove the cause, and then run the command again",
+        _ if is_dry => "run the command again",
         _ => "run the same command again to resume, before any application switches",
     };
+    let (what, now) =
+        if is_dry { (WOULD_FAIL, "nothing changed") } else { ("the migration has failed", UNFINISHED) };
     let error = match error {
         MigrateError::Stopped => CommandError::new(&codes::INTERRUPTED, "interrupted"),
-        other => CommandError::new(&codes::MIGRATION, "the migration has failed").cause(other.to_string()),
+        other => CommandError::new(&codes::MIGRATION, what).cause(other.to_string()),
     };
-    error.now(UNFINISHED).next(next)
+    error.now(now).next(next)
+}
+
+fn copy_kept(why: String) -> CommandError {
+    CommandError::new(&codes::COPY_KEPT, "the source has lost keys, and dkc may hold their last copy")
+        .cause(why)
+        .now("dkc has kept its keys; they lack whatever the migration had not copied yet")
+        .next(
+            "to keep them, point the applications at dkc or run data export; to delete them and copy the source as it \
+             is now, run the command again with --start-over",
+        )
 }
 
 fn finish(
@@ -266,6 +329,10 @@ fn finish(
             .now("all other keys have moved; switch only if the applications do not need these");
         return Err(report.left_out.into_iter().fold(error, CommandError::cause));
     }
+    if report.keys == 0 && !keeps_existing {
+        session.ui.warn(&format!("the source has no keys to move, so namespace {namespace} is empty"));
+        return Ok(());
+    }
     session.ui.say(&if keeps_existing {
         format!("{keys} stored in namespace {namespace}. Its pairs no longer need their upstream: modify pair --reset upstream")
     } else {
@@ -277,30 +344,60 @@ fn finish(
     Ok(())
 }
 
-async fn show_dry(session: &Session, options: Options) -> Result<(), CommandError> {
-    let url = options.url.to_string();
-    let found = tokio::task::spawn_blocking(move || migrate::preview(&options))
-        .await
-        .map_err(|error| CommandError::bug(error.to_string()))?;
-    let unreadable = |error: MigrateError| {
-        CommandError::new(&codes::MIGRATION, format!("cannot read {url}"))
-            .cause(error.to_string())
+fn show_dry(session: &Session, cluster: &ClusterName, preview: Preview) -> Result<(), CommandError> {
+    let inventory = session.inventory()?;
+    let parameters = inventory.clusters.get(cluster).and_then(|known| inventory.parameters_of(known).ok());
+    let quotas = parameters.and_then(|parameters| parameters.quotas().ok()).unwrap_or_default();
+    let mut causes: Vec<String> = preview.left_out.iter().map(|line| format!("left out: {line}")).collect();
+    for database in &preview.databases {
+        let (keys, namespace) = (numbers::count(database.keys, "key"), &database.namespace);
+        session
+            .ui
+            .say(&format!("would move {keys} of database {} into namespace {namespace}", database.number));
+        if let Some(quota) = quotas.get(namespace).filter(|quota| database.bytes > quota.bytes_max) {
+            causes.push(format!(
+                "the keys need about {}, but namespace {namespace} has a quota of {}",
+                format_size(database.bytes),
+                format_size(quota.bytes_max)
+            ));
+        }
+    }
+    if !preview.at_risk.is_empty() {
+        let warning = loss_warning(&preview.at_risk, preview.is_resuming);
+        session.ui.warn(&format!("{warning}. In a script, confirm that with --confirm {cluster}"));
+    }
+    if !causes.is_empty() {
+        let error = CommandError::new(&codes::MIGRATION, WOULD_FAIL)
             .now("nothing changed")
-    };
-    let databases = found.map_err(unreadable)?;
-    for (database, namespace, keys) in &databases {
-        session.ui.say(&format!(
-            "would move {} of database {database} into namespace {namespace}",
-            numbers::count(*keys, "key")
-        ));
+            .next("remove the cause, and then run the command again");
+        return Err(causes.into_iter().fold(error, CommandError::cause));
     }
-    if databases.is_empty() {
-        session.ui.say(&format!("{url} has no keys to move"));
+    if preview.databases.is_empty() {
+        session.ui.warn("the source has no keys to move");
     }
-    if session.settings.exit_code && !databases.is_empty() {
+    if session.settings.exit_code && !(preview.databases.is_empty() && preview.at_risk.is_empty()) {
         Err(CommandError::silent(Exit::Pending))
     } else {
         Ok(())
+    }
+}
+
+/// Refuses a standby or a fenced cluster. A server that does not know the question belongs to neither.
+async fn check_accepts_writes(server: &mut Server, cluster: &ClusterName) -> Result<(), CommandError> {
+    let reply = server.ask_unchecked(&FeedRequest::Role.to_control(), REQUEST_TIMEOUT).await;
+    let reply = reply.map_err(|error| {
+        CommandError::new(&codes::NO_SERVER, format!("{cluster} does not answer: {error}"))
+            .now("nothing changed")
+            .next(format!("status cluster -n {cluster}"))
+    })?;
+    match FeedReply::of_control(reply) {
+        FeedReply::Role(view) if view.role != ClusterRole::Primary => Err(CommandError::new(
+            &codes::REFUSED,
+            format!("{cluster} is a standby or fenced, and accepts no writes"),
+        )
+        .now("nothing changed")
+        .next(format!("migrate into its primary, which standby status -n {cluster} shows"))),
+        _ => Ok(()),
     }
 }
 
@@ -360,8 +457,10 @@ fn options(
         url.user = url.user.or(url.password.filter(|_| !args.from.contains("//:")));
         url.password = Some(password(path)?);
     }
-    if args.ca_file.is_some() && !url.has_tls {
-        return Err(usage("--ca-file needs a URL that starts with rediss://".into()));
+    for (option, file) in [("--ca-file", &args.ca_file), ("--cert-file", &args.cert_file)] {
+        if file.is_some() && !url.has_tls {
+            return Err(usage(format!("{option} needs a URL that starts with rediss://")));
+        }
     }
     Ok(Options {
         url,

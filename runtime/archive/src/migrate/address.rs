@@ -6,6 +6,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use dkc_base::ids::NodeAddress;
+use dkc_resp::topology::host_and_port;
 
 const PORT_DEFAULT: u16 = 6379;
 
@@ -50,10 +51,8 @@ impl FromStr for SourceUrl {
 }
 
 fn address(text: &str) -> Result<NodeAddress, String> {
-    let text = text.trim();
-    let has_port = text.rsplit_once(':').is_some_and(|(_, port)| !port.contains(']'));
-    let parsed = if has_port { text.parse() } else { format!("{text}:{PORT_DEFAULT}").parse() };
-    parsed.map_err(|_| "its address is not HOST or HOST:PORT".into())
+    let (host, port) = host_and_port(text.trim()).map_err(|_| "its address is not HOST or HOST:PORT")?;
+    Ok(NodeAddress { host, port: port.unwrap_or(PORT_DEFAULT) })
 }
 
 /// Replaces each `%XX`. A percent sign without two hexadecimal digits stands for itself.
@@ -89,6 +88,8 @@ mod tests {
     fn urls_are_read_as_clients_write_them() {
         for (text, shown, user, password) in [
             ("redis://old", "redis://old:6379", None, None),
+            ("redis://::1", "redis://[::1]:6379", None, None),
+            ("redis://fd00::8020/2", "redis://[fd00::8020]:6379/2", None, None),
             (" old:7000/ ", "redis://old:7000", None, None),
             ("REDISS://:p%40ss%@[::1]/3", "rediss://[::1]:6379/3", None, Some("p@ss%")),
             ("valkey://ann:a/b@c@h1:1, h2:2", "redis://h1:1,h2:2", Some("ann"), Some("a/b@c")),

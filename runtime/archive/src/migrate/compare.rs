@@ -30,8 +30,9 @@ const SEEN_MAX: usize = 14_000_000;
 pub enum Finding {
     /// The source has another value.
     Differs(Box<FetchedKey>),
-    /// The cluster's value is too large to be read by name.
-    Unread(SourceKey),
+    /// The key needs a new copy, although no replay has failed. Either the cluster's value is too large to be
+    /// read by name, or only the read counter of a consumer group differs.
+    Unverified(SourceKey),
 }
 
 /// The recipient of the findings.
@@ -97,10 +98,14 @@ impl Comparison {
         source.fetch(ours.keys().cloned().collect::<Vec<_>>(), self.needs_moments, &mut |theirs| {
             let horizon_ms = now_ms() + EXPIRY_MARGIN_MS;
             let ours = ours.remove(&theirs.key).flatten();
-            if is_same(ours, theirs.value.clone(), horizon_ms, tolerance_ms) {
-                return Ok(());
+            let has_same_counters = read_counters(ours.as_ref()) == read_counters(theirs.value.as_ref());
+            if !is_same(ours, theirs.value.clone(), horizon_ms, tolerance_ms) {
+                found(target, Finding::Differs(Box::new(theirs)))
+            } else if has_same_counters {
+                Ok(())
+            } else {
+                found(target, Finding::Unverified(theirs.key))
             }
-            found(target, Finding::Differs(Box::new(theirs)))
         })?;
         Ok(true)
     }
@@ -162,10 +167,21 @@ fn read_by_name<'m>(
                     SavedKey { database: key.0, key: key.1.clone(), content, expires_at_ms, field_expiries };
                 ours.push((key, Some(saved)));
             }
-            _ => found(target, Finding::Unread(key))?,
+            _ => found(target, Finding::Unverified(key))?,
         }
     }
     Ok(ours)
+}
+
+/// Returns the number of entries that each consumer group of a stream has read, on which its lag depends.
+/// Redis 7.0 does not replicate these counters.
+fn read_counters(saved: Option<&SavedKey>) -> HashMap<Bytes, Option<u64>> {
+    let Some(SavedKey { content: Some(Content::Stream(parts)), .. }) = saved else { return HashMap::new() };
+    let counter = |part: &StreamPart<Bytes>| match part {
+        StreamPart::Group { group, entries_read, .. } => Some((group.clone(), *entries_read)),
+        _ => None,
+    };
+    parts.iter().filter_map(counter).collect()
 }
 
 fn is_same(mut ours: Option<SavedKey>, theirs: Option<SavedKey>, horizon_ms: u64, tolerance_ms: u64) -> bool {

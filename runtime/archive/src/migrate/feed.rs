@@ -1,17 +1,17 @@
 //! Receives the replication stream of one primary, as a replica does: after `PSYNC` comes a status line, then
 //! possibly a snapshot, and then commands.
 
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::NodeAddress;
 use dkc_kv::rdb::file::{SaveFile, SavedKey};
 use dkc_resp::reply::spoken;
 
-use super::interface::{MigrateError, Options, Shell};
+use super::interface::{MigrateError, Settings, Shell};
 use super::link::{Link, READ_BYTES, SILENCE_MAX, refusal};
 use super::spool::{Spool, SpoolReader};
 use super::state::Position;
@@ -24,8 +24,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const LINE_MAX_BYTES: u64 = 1024;
 /// The length of the marker that ends a snapshot of unknown size.
 const END_MARKER_BYTES: usize = 40;
-/// The acknowledged offset until the primary has answered `PSYNC`.
-const NO_OFFSET: u64 = u64::MAX;
 
 /// The primary's answer to `PSYNC`.
 #[derive(Debug, PartialEq, Eq)]
@@ -46,14 +44,15 @@ pub struct Feed {
     start: Position,
     /// The database that the stream has selected.
     pub database: u64,
-    acknowledged: Arc<AtomicU64>,
+    /// Whether the primary has accepted `PSYNC`, and so expects acknowledgements.
+    is_accepted: Arc<AtomicBool>,
 }
 
 impl Feed {
     /// Asks for the stream after `position`, or for a snapshot. [`Feed::sync_kind`] reads the answer.
     pub fn request(
         address: &NodeAddress,
-        options: &Options,
+        options: &Settings<'_>,
         position: Option<&Position>,
     ) -> Result<Feed, MigrateError> {
         let mut link = Link::open(address, options)?;
@@ -69,17 +68,15 @@ impl Feed {
         let spool = Spool::create(directory).map_err(|error| {
             MigrateError::Refused(format!("cannot write in {}: {error}", directory.display()))
         })?;
-        let acknowledged = Arc::new(AtomicU64::new(NO_OFFSET));
+        let is_accepted = Arc::new(AtomicBool::new(false));
         std::thread::spawn({
-            let (spool, acknowledged) = (spool.clone(), acknowledged.clone());
+            let (spool, is_accepted) = (spool.clone(), is_accepted.clone());
             move || {
-                spool.end(
-                    receive(link, &spool, &acknowledged).map_or_else(|error| error.to_string(), String::from),
-                )
+                spool.end(receive(link, &spool, &is_accepted).err().unwrap_or("the server is silent".into()))
             }
         });
         let commands = Commands::new(BufReader::with_capacity(READ_BYTES, SpoolReader(spool.clone())), 0);
-        Ok(Feed { address: address.clone(), spool, commands, database: start.database, start, acknowledged })
+        Ok(Feed { address: address.clone(), spool, commands, database: start.database, start, is_accepted })
     }
 
     /// Describes a failed read. It is temporary if the connection has ended.
@@ -136,7 +133,7 @@ impl Feed {
                 error => return Err(error),
             },
         };
-        self.acknowledge();
+        self.is_accepted.store(true, Ordering::Relaxed);
         Ok(kind)
     }
 
@@ -157,6 +154,7 @@ impl Feed {
                 end => break end,
             }
         };
+        self.database = file.stream_database();
         outcome.map_err(|why| self.failed(why))?;
         if head.starts_with("$EOF:") {
             let read = self.commands.input().read_exact(&mut [0; END_MARKER_BYTES]);
@@ -189,11 +187,6 @@ impl Feed {
             database: self.database,
         }
     }
-
-    /// Tells the primary that all commands so far are stored. Its `WAIT` counts this replica.
-    pub fn acknowledge(&self) {
-        self.acknowledged.store(self.offset(), Ordering::Relaxed);
-    }
 }
 
 impl Drop for Feed {
@@ -202,30 +195,22 @@ impl Drop for Feed {
     }
 }
 
-/// Copies the stream into the spool and sends acknowledgements, until the connection or the spool ends.
-fn receive(mut link: Link, spool: &Spool, acknowledged: &AtomicU64) -> io::Result<&'static str> {
-    link.socket.set_read_timeout(Some(POLL_INTERVAL))?;
-    let (mut buffer, mut heard, mut told) = (vec![0; READ_BYTES], Instant::now(), Instant::now());
+/// Copies the stream into the spool, until the connection or the spool ends or the server is silent.
+///
+/// Each acknowledgement names offset 0. That keeps the connection open, but the source's `WAIT` and
+/// `FAILOVER` never take dkc for a replica that has a write.
+fn receive(mut link: Link, spool: &Spool, is_accepted: &AtomicBool) -> Result<(), String> {
+    let (mut heard, mut acknowledged) = (Instant::now(), Instant::now());
     while spool.end_reason().is_none() && heard.elapsed() < SILENCE_MAX {
-        match link.stream.read(&mut buffer) {
-            Ok(0) => return Ok("the server has closed the connection"),
-            Ok(count) => {
-                spool.write(&buffer[..count])?;
-                heard = Instant::now();
-            }
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
-            Err(error) => return Err(error),
+        let bytes = link.receive(POLL_INTERVAL)?;
+        if !bytes.is_empty() {
+            spool.write(&bytes).map_err(|error| format!("cannot buffer it in a file: {error}"))?;
+            heard = Instant::now();
         }
-        let offset = acknowledged.load(Ordering::Relaxed);
-        if offset != NO_OFFSET && told.elapsed() >= ACKNOWLEDGE_INTERVAL {
-            link.stream.write_all(&dkc_resp::command(&[
-                b"REPLCONF",
-                b"ACK",
-                offset.to_string().as_bytes(),
-            ]))?;
-            link.stream.flush()?;
-            told = Instant::now();
+        if is_accepted.load(Ordering::Relaxed) && acknowledged.elapsed() >= ACKNOWLEDGE_INTERVAL {
+            link.send(&dkc_resp::command(&[b"REPLCONF", b"ACK", b"0"])).map_err(|error| error.to_string())?;
+            acknowledged = Instant::now();
         }
     }
-    Ok("the server is silent")
+    Ok(())
 }

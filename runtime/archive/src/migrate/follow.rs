@@ -148,7 +148,6 @@ impl Follower {
             self.repaired += u64::from(self.stale.insert(key));
         }
         self.copy_stale(migration)?;
-        self.feeds.iter().for_each(Feed::acknowledge);
         Ok(is_drained)
     }
 
@@ -176,10 +175,20 @@ impl Follower {
                     self.feeds[shard].database = number;
                     continue;
                 }
-                Step::FlushAll => return Err(emptied(&name)),
-                Step::FlushDatabase if moves(database) => return Err(emptied(&name)),
-                Step::Swap(one, other) if moves(one) || moves(other) => return Err(emptied(&name)),
-                Step::FlushDatabase | Step::Swap(..) | Step::LoadLibrary => continue,
+                Step::FlushAll => {
+                    self.take_flush(migration, &name, None)?;
+                    continue;
+                }
+                Step::FlushDatabase => {
+                    self.take_flush(migration, &name, Some(database))?;
+                    continue;
+                }
+                Step::Swap(one, other) if moves(one) || moves(other) => {
+                    return Err(MigrateError::StartOver(
+                        "an application has run SWAPDB on the source".into(),
+                    ));
+                }
+                Step::Swap(..) | Step::LoadLibrary => continue,
                 Step::Run(operation) => operation,
                 Step::SetFieldsKeepingExpiry { key, pairs } => Operation {
                     key,
@@ -190,7 +199,13 @@ impl Follower {
                     self.take_unknown(migration, (other, to), offset)?;
                     continue;
                 }
-                Step::Restore { key, .. } | Step::Unsupported { key } => {
+                Step::Unsupported { key } => {
+                    // The command may have changed any key, as `CLUSTER FLUSHSLOT` does.
+                    self.forget_changed();
+                    self.take_unknown(migration, (database, key), offset)?;
+                    continue;
+                }
+                Step::Restore { key, .. } => {
                     self.take_unknown(migration, (database, key), offset)?;
                     continue;
                 }
@@ -204,6 +219,27 @@ impl Follower {
                 );
             }
         }
+        Ok(())
+    }
+
+    /// Handles a flush of one database, or of all for `None`. It ends the migration if the cluster has keys
+    /// of such a database, because they are the last copy now.
+    fn take_flush(
+        &mut self,
+        migration: &mut Migration<'_>,
+        name: &str,
+        only: Option<u64>,
+    ) -> Result<(), MigrateError> {
+        self.replay(migration)?;
+        let is_flushed = |database: u64| only.is_none_or(|only| only == database);
+        for database in migration.state.get().claimed.iter().filter(|database| is_flushed(**database)) {
+            if migration.target.count(*database)? > 0 {
+                return Err(migration
+                    .shell
+                    .keep_copy(format!("an application has run {name} on the source")));
+            }
+        }
+        migration.target.left_out.retain(|(database, _), _| !is_flushed(*database));
         Ok(())
     }
 
@@ -341,7 +377,7 @@ impl Follower {
     }
 
     fn copy_stale(&mut self, migration: &mut Migration<'_>) -> Result<(), MigrateError> {
-        let (Migration { source, target, .. }, began) = (migration, Instant::now());
+        let (Migration { source, target, .. }, began) = (&mut *migration, Instant::now());
         if self.stale.is_empty() || began < self.next_copy {
             return Ok(());
         }
@@ -349,14 +385,10 @@ impl Follower {
             self.ahead.insert(fetched.key.clone(), fetched.moment);
             target.replace(fetched.key, fetched.value).map(drop)
         })?;
-        target.finish()?;
+        migration.finish()?;
         self.next_copy = Instant::now() + (began.elapsed() * COPY_PAUSE_FACTOR).min(COPY_PAUSE_MAX);
         Ok(())
     }
-}
-
-fn emptied(command: &str) -> MigrateError {
-    MigrateError::StartOver(format!("an application has run {command} on the source"))
 }
 
 /// Returns the read that must precede a deletion or a change of a key's expiry. It tells the previous expiry.

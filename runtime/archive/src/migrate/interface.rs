@@ -1,5 +1,6 @@
 //! Defines the input and the results of a migration, and the services that it needs from the shell.
 
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -46,6 +47,30 @@ impl Options {
     }
 }
 
+/// All settings of one migration. [`Options`] cannot get more fields, because programs construct it.
+#[doc(hidden)]
+pub struct Settings<'o> {
+    options: &'o Options,
+    /// The files with the client's certificate and with its private key.
+    pub client_certificate: Option<(PathBuf, PathBuf)>,
+    /// Delete the keys that the namespaces have now, even if the source no longer has them.
+    pub starts_over: bool,
+}
+
+impl<'o> From<&'o Options> for Settings<'o> {
+    fn from(options: &'o Options) -> Settings<'o> {
+        Settings { options, client_certificate: None, starts_over: false }
+    }
+}
+
+impl Deref for Settings<'_> {
+    type Target = Options;
+
+    fn deref(&self) -> &Options {
+        self.options
+    }
+}
+
 /// The reason why an attempt has ended early.
 #[derive(Debug, thiserror::Error)]
 pub enum MigrateError {
@@ -79,6 +104,10 @@ pub trait Shell {
     /// Asks the operator whether the keys in these namespaces may be lost. With `is_resuming`, the keys are
     /// from an interrupted migration, unless applications have switched in the meantime.
     fn confirm_loss(&self, keys: &[(Namespace, u64)], is_resuming: bool) -> Result<(), MigrateError>;
+    /// Returns the error that ends the migration because the cluster may hold the last copy of some keys.
+    fn keep_copy(&self, why: String) -> MigrateError {
+        MigrateError::Refused(why)
+    }
     /// Fails if the operator has interrupted the migration.
     fn check_stop(&self) -> Result<(), MigrateError>;
     /// Starts a phase that is expected to handle this number of keys.

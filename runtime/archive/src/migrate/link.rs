@@ -1,20 +1,20 @@
-//! Opens a blocking connection to a server of the source, with TLS and a login if they are configured.
+//! Gives the migration a blocking connection to a server of the source, on top of [`dkc_net::redis_client`].
 
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use dkc_base::ids::NodeAddress;
+use dkc_net::redis_client::{self, ClientTls, Stream};
+use dkc_platform::secrets;
 use dkc_resp::reply::{ServerReply, parse};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
+use tokio::runtime::{Builder, Runtime};
 
-use super::interface::{MigrateError, Options};
+use super::interface::{MigrateError, Settings};
 
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// The time for a connection with its TLS handshake, and for each answer of a Sentinel or another peer.
+pub const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// A server that sends nothing for this long counts as gone. It is the default of Redis's `repl-timeout`.
 pub const SILENCE_MAX: Duration = Duration::from_secs(60);
 pub const READ_BYTES: usize = 64 * 1024;
@@ -24,17 +24,29 @@ const SYSTEM_CA_FILES: [&str; 3] =
 /// The errors of a server that is starting, busy or changing its role.
 const TEMPORARY_ERRORS: [&str; 9] =
     ["LOADING", "BUSY", "MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "MASTERDOWN", "NOMASTERLINK", "EXECABORT"];
+/// The ACL rules that allow all commands of a migration.
+const PERMISSIONS: &str =
+    "~* +ping +info +select +scan +dump +pttl +pexpiretime +multi +exec +role +replconf +psync";
 
-pub trait Stream: Read + Write + Send {}
-impl<S: Read + Write + Send> Stream for S {}
+/// Drives the sockets of all links. The caller's runtime may be busy or absent.
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+    Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a thread can be started")
+});
+
+/// Runs a future on this thread. Returns `None` if it takes longer than `time`.
+fn within<T>(time: Duration, work: impl Future<Output = T>) -> Option<T> {
+    RUNTIME.block_on(async { tokio::time::timeout(time, work).await.ok() })
+}
 
 pub struct Link {
     pub address: NodeAddress,
-    pub stream: Box<dyn Stream>,
-    /// The socket under `stream`, for setting timeouts.
-    pub socket: TcpStream,
+    /// The longest time for which the server may be silent.
+    pub patience: Duration,
+    stream: Box<dyn Stream>,
     input: BytesMut,
-    buffer: Vec<u8>,
+    /// Explains a failure before the first reply. With TLS 1.3, a client learns only then that the server has
+    /// refused its certificate.
+    hint: &'static str,
 }
 
 /// Classifies an error reply.
@@ -45,42 +57,38 @@ pub fn refusal(address: &NodeAddress, why: &str) -> MigrateError {
         "NOAUTH" => {
             MigrateError::Refused(format!("{address} needs a password; give it with --password-file"))
         }
+        "NOPERM" => MigrateError::Refused(format!("{text}. The user needs these ACL rules: {PERMISSIONS}")),
         _ => MigrateError::Refused(text),
     }
 }
 
 impl Link {
     /// Connects without logging in.
-    pub fn connect(address: &NodeAddress, options: &Options) -> Result<Link, MigrateError> {
-        let failed = |error| MigrateError::Temporary(format!("cannot connect to {address}: {error}"));
-        let socket = connect(address).map_err(failed)?;
-        let plain = socket.try_clone().map_err(failed)?;
-        let stream: Box<dyn Stream> = if options.url.has_tls {
-            let mut tls = tls(address, options.ca_file.as_deref()).map_err(MigrateError::Refused)?;
-            // A Redis without TLS never answers the handshake.
-            socket.set_read_timeout(Some(CONNECT_MAX)).map_err(failed)?;
-            tls.complete_io(&mut &socket).map_err(|error| match error.kind() {
-                io::ErrorKind::WouldBlock => {
-                    failed(io::Error::other("no answer to TLS; if the port has no TLS, use redis://"))
-                }
-                _ => failed(error),
-            })?;
-            socket.set_read_timeout(Some(SILENCE_MAX)).map_err(failed)?;
-            Box::new(rustls::StreamOwned::new(tls, plain))
-        } else {
-            Box::new(plain)
+    pub fn connect(address: &NodeAddress, options: &Settings<'_>) -> Result<Link, MigrateError> {
+        let tls = options.url.has_tls.then(|| tls(options)).transpose().map_err(MigrateError::Refused)?;
+        let (silence, hint) = match (&tls, &options.client_certificate) {
+            (None, _) => ("no answer", ""),
+            (Some(_), certificate) => (
+                // A Redis without TLS never answers the handshake.
+                "no answer to TLS; if the port has no TLS, use redis://",
+                match certificate {
+                    Some(_) => "; check that the server trusts the certificate in --cert-file",
+                    None => "; if the server wants a client certificate, add --cert-file and --key-file",
+                },
+            ),
         };
-        Ok(Link {
-            address: address.clone(),
-            stream,
-            socket,
-            input: BytesMut::new(),
-            buffer: vec![0; READ_BYTES],
-        })
+        let stream = within(CONNECT_MAX, redis_client::connect(address, tls))
+            .unwrap_or_else(|| Err(silence.into()))
+            .map_err(|why| {
+                let why = why.trim_start_matches("cannot connect: ");
+                let hint = if why.contains("alert") { hint } else { "" };
+                MigrateError::Temporary(format!("cannot connect to {address}: {why}{hint}"))
+            })?;
+        Ok(Link { address: address.clone(), patience: SILENCE_MAX, stream, input: BytesMut::new(), hint })
     }
 
     /// Connects and logs in.
-    pub fn open(address: &NodeAddress, options: &Options) -> Result<Link, MigrateError> {
+    pub fn open(address: &NodeAddress, options: &Settings<'_>) -> Result<Link, MigrateError> {
         let mut link = Link::connect(address, options)?;
         if let Some(password) = &options.url.password {
             link.log_in(options.url.user.as_deref(), password)?;
@@ -89,47 +97,56 @@ impl Link {
     }
 
     pub fn log_in(&mut self, user: Option<&str>, password: &str) -> Result<(), MigrateError> {
-        let words: Vec<&[u8]> =
-            [Some("AUTH"), user, Some(password)].into_iter().flatten().map(str::as_bytes).collect();
-        // Show only the first word, because a server that does not know `AUTH` repeats the password.
-        match self.ask(&words)? {
-            ServerReply::Error(why) => Err(MigrateError::Refused(format!(
-                "{} refuses the password ({})",
-                self.address,
-                why.split(' ').next().unwrap_or_default()
-            ))),
-            _ => Ok(()),
+        let outcome =
+            within(self.patience, redis_client::log_in(&mut self.stream, user, password.as_bytes()));
+        match self.checked(outcome)? {
+            Some(word) => {
+                Err(MigrateError::Refused(format!("{} refuses the password ({word})", self.address)))
+            }
+            None => Ok(()),
         }
     }
 
-    fn failed(&self, why: impl std::fmt::Display) -> MigrateError {
-        MigrateError::Temporary(format!("the connection to {} has failed: {why}", self.address))
+    /// Turns a timeout or a failure of the connection into an error.
+    fn checked<T>(&self, outcome: Option<Result<T, String>>) -> Result<T, MigrateError> {
+        outcome.unwrap_or_else(|| Err("no answer".into())).map_err(|why| {
+            MigrateError::Temporary(format!(
+                "the connection to {} has failed: {why}{}",
+                self.address, self.hint
+            ))
+        })
     }
 
     pub fn send(&mut self, bytes: &[u8]) -> Result<(), MigrateError> {
-        self.stream.write_all(bytes).and_then(|()| self.stream.flush()).map_err(|error| self.failed(error))
+        let outcome = within(self.patience, redis_client::send(&mut self.stream, bytes));
+        self.checked(outcome)
+    }
+
+    /// Returns the bytes that arrive within `time`, which may be none.
+    pub fn receive(&mut self, time: Duration) -> Result<BytesMut, String> {
+        let all = |input: &mut BytesMut| Ok((!input.is_empty()).then(|| input.split()));
+        self.input.reserve(READ_BYTES);
+        within(time, redis_client::next_reply(&mut self.stream, &mut self.input, &all))
+            .unwrap_or_else(|| Ok(BytesMut::new()))
     }
 
     /// Reads the next reply, which may be an error reply.
     pub fn reply(&mut self) -> Result<ServerReply, MigrateError> {
-        loop {
-            let parsed = parse(&self.input, 0);
-            let parsed = parsed
-                .map_err(|why| MigrateError::Refused(format!("{} is no Redis: {why}", self.address)))?;
-            if let Some((reply, end)) = parsed {
-                self.input.advance(end);
-                return Ok(reply);
+        let take = |input: &mut BytesMut| Ok(parse(input, 0).transpose());
+        let parsed = loop {
+            let before = self.input.len();
+            let reading = redis_client::next_reply(&mut self.stream, &mut self.input, &take);
+            let outcome = within(self.patience, reading);
+            // A large value may take longer, as long as its bytes keep arriving.
+            if outcome.is_some() || self.input.len() == before {
+                break self.checked(outcome)?;
             }
-            match self.stream.read(&mut self.buffer) {
-                Ok(0) => return Err(self.failed("the server has closed it")),
-                Ok(count) => self.input.extend_from_slice(&self.buffer[..count]),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    return Err(self.failed("no answer"));
-                }
-                Err(error) => return Err(self.failed(error)),
-            }
-        }
+        };
+        let (reply, end) =
+            parsed.map_err(|why| MigrateError::Refused(format!("{} is no Redis: {why}", self.address)))?;
+        self.input.advance(end);
+        self.hint = "";
+        Ok(reply)
     }
 
     /// Reads the next reply, and fails if it is an error reply.
@@ -152,32 +169,15 @@ impl Link {
     }
 }
 
-fn connect(address: &NodeAddress) -> io::Result<TcpStream> {
-    let mut connected = Err(io::ErrorKind::NotFound.into());
-    for candidate in (address.host.as_str(), address.port).to_socket_addrs()? {
-        connected = connected.or_else(|_| TcpStream::connect_timeout(&candidate, CONNECT_MAX));
-    }
-    let socket = connected?;
-    socket.set_nodelay(true)?;
-    socket.set_read_timeout(Some(SILENCE_MAX))?;
-    socket.set_write_timeout(Some(SILENCE_MAX))?;
-    Ok(socket)
-}
-
-fn tls(address: &NodeAddress, ca_file: Option<&Path>) -> Result<rustls::ClientConnection, String> {
+fn tls(options: &Settings<'_>) -> Result<ClientTls, String> {
+    let read = |path: &Path| {
+        std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", secrets::file_name(path)))
+    };
     let of_system = || SYSTEM_CA_FILES.iter().map(PathBuf::from).find(|path| path.exists());
-    let path = ca_file.map(Path::to_owned).or_else(of_system);
+    let path = options.ca_file.clone().or_else(of_system);
     let path = path.ok_or("this machine has no CA certificates; name a file with --ca-file")?;
-    let certificates = CertificateDer::pem_file_iter(&path);
-    let certificates = certificates.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    let mut roots = rustls::RootCertStore::empty();
-    if roots.add_parsable_certificates(certificates.flatten()).0 == 0 {
-        return Err(format!("{} has no certificate in PEM format", path.display()));
-    }
-    let builder =
-        rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    let name = ServerName::try_from(address.host.as_str().to_owned()).map_err(|error| error.to_string())?;
-    let config = Arc::new(builder.with_root_certificates(roots).with_no_client_auth());
-    rustls::ClientConnection::new(config, name).map_err(|error| error.to_string())
+    let tls = ClientTls::trusting(&read(&path)?).map_err(|why| format!("{}: {why}", path.display()))?;
+    let Some((chain, key)) = &options.client_certificate else { return Ok(tls) };
+    tls.presenting(&read(chain)?, &read(key)?)
+        .map_err(|why| format!("cannot use --cert-file {} with --key-file: {why}", chain.display()))
 }

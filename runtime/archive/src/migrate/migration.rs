@@ -1,23 +1,51 @@
-//! Holds the two sides of one attempt, and decides which namespaces it may overwrite.
+//! Holds the two sides of one attempt, and decides which keys of the cluster it may delete.
 
 use std::collections::BTreeSet;
 
+use dkc_base::ids::Namespace;
 use dkc_base::text::count;
 
-use super::interface::{MigrateError, Options, Shell};
+use super::interface::{MigrateError, Settings, Shell};
 use super::source::Source;
 use super::state::StateFile;
 use super::target::Target;
 
+/// A source that lacks fewer keys than this has not lost its data, unless it is empty.
+const LOSS_MIN_KEYS: u64 = 20;
+
 pub struct Migration<'m> {
-    pub options: &'m Options,
+    pub options: &'m Settings<'m>,
     pub shell: &'m dyn Shell,
     pub source: Source,
     pub target: Target<'m>,
     pub state: &'m mut StateFile,
+    /// Whether this attempt has made the source fork for a snapshot.
+    pub has_forked: bool,
 }
 
-impl Migration<'_> {
+/// The namespaces that a migration is about to take over.
+pub struct Claims {
+    databases: BTreeSet<u64>,
+    /// The databases whose present keys are deleted.
+    emptied: Vec<u64>,
+    /// The keys for which the operator must confirm.
+    pub at_risk: Vec<(Namespace, u64)>,
+    /// Whether an earlier process has copied those keys.
+    pub is_resuming: bool,
+    /// The number of keys that move.
+    pub keys: u64,
+}
+
+impl<'m> Migration<'m> {
+    pub fn new(
+        options: &'m Settings<'m>,
+        shell: &'m dyn Shell,
+        source: Source,
+        state: &'m mut StateFile,
+    ) -> Migration<'m> {
+        Migration { options, shell, source, target: Target::new(options, shell), state, has_forked: false }
+    }
+
     /// Returns the databases that move and have keys, and the number of those keys.
     pub fn moving_databases(&mut self) -> Result<(Vec<u64>, u64), MigrateError> {
         let mut databases = self.source.databases()?;
@@ -39,31 +67,91 @@ impl Migration<'_> {
         Ok(true)
     }
 
-    /// Claims the first database and all others that have keys now. Returns the number of keys. It asks once
-    /// for all of them, and deletes nothing.
-    pub fn claim_all(&mut self) -> Result<u64, MigrateError> {
-        let (databases, keys) = self.moving_databases()?;
-        let mut wanted: BTreeSet<u64> =
-            databases.into_iter().chain([self.options.url.database.unwrap_or(0)]).collect();
-        let claimed = &self.state.get().claimed;
-        let is_resuming = !self.state.is_confirmed && !claimed.is_empty();
-        if is_resuming {
-            wanted.extend(claimed);
-        } else {
-            wanted.retain(|database| !claimed.contains(database));
+    /// Returns the claims for the first database and all others that have keys now. It changes nothing.
+    pub fn claims(&mut self) -> Result<Claims, MigrateError> {
+        let is_first = !self.state.is_confirmed;
+        let starts_over = is_first && self.options.starts_over;
+        if !starts_over {
+            self.protect_copy()?;
         }
-        let mut at_risk = Vec::new();
-        for database in &wanted {
-            if let keys @ 1.. = self.target.count(*database)? {
-                at_risk.push((self.target.namespace(*database), keys));
+        let (moving, keys) = self.moving_databases()?;
+        let mut databases: BTreeSet<u64> =
+            moving.into_iter().chain([self.options.url.database.unwrap_or(0)]).collect();
+        let claimed = &self.state.get().claimed;
+        if is_first {
+            databases.extend(claimed);
+        } else {
+            databases.retain(|database| !claimed.contains(database));
+        }
+        let (mut at_risk, mut emptied) = (Vec::new(), Vec::new());
+        for database in &databases {
+            if let ours @ 1.. = self.target.count(*database)? {
+                at_risk.push((self.target.namespace(*database), ours));
+                emptied.extend((starts_over || !claimed.contains(database)).then_some(*database));
             }
         }
+        // These keys may be from a migration that has finished, or that has used another address.
+        let ours: u64 = at_risk.iter().map(|(_, keys)| keys).sum();
+        if ours > 0 && keys == 0 && !starts_over {
+            return Err(self
+                .shell
+                .keep_copy(format!("the source is empty, but dkc has {}", count(ours, "key"))));
+        } else if has_lost_keys(ours, &[keys]) {
+            let keys = count(keys, "key");
+            self.shell
+                .warn(&format!("the source has only {keys}; check that dkc does not hold the last copy"));
+        }
+        let is_resuming = is_first && !starts_over && !claimed.is_empty();
+        Ok(Claims { databases, emptied, at_risk, is_resuming, keys })
+    }
+
+    /// Asks once for all claims, and deletes the keys that are no part of the copy. Returns the number of
+    /// keys that move.
+    pub fn claim_all(&mut self) -> Result<u64, MigrateError> {
+        let Claims { databases, emptied, at_risk, is_resuming, keys } = self.claims()?;
         if !at_risk.is_empty() {
             self.shell.confirm_loss(&at_risk, is_resuming)?;
         }
+        if self.options.starts_over && !self.state.is_confirmed {
+            self.state.change(|state| state.positions.clear())?;
+        }
+        emptied.into_iter().try_for_each(|database| self.target.empty(database))?;
         self.state.is_confirmed = true;
-        self.state.change(|state| state.claimed.extend(wanted))?;
+        self.state.change(|state| state.claimed.extend(databases))?;
         Ok(keys)
+    }
+
+    /// Ends the migration if the source has lost much of what was copied from it.
+    pub fn protect_copy(&mut self) -> Result<(), MigrateError> {
+        // The cluster is counted first, so that the source's count is at least as new.
+        let count_ours = |database: &u64| Ok((*database, self.target.count(*database)?));
+        let copied: Vec<(u64, u64)> =
+            self.state.get().claimed.iter().map(count_ours).collect::<Result<_, MigrateError>>()?;
+        let shards = self.source.keyspaces()?;
+        let is_empty =
+            copied.iter().all(|(database, _)| shards.iter().all(|all| !all.contains_key(database)));
+        for (database, ours) in copied {
+            let theirs: Vec<u64> =
+                shards.iter().map(|all| all.get(&database).copied().unwrap_or(0)).collect();
+            if ours > 0 && is_empty || has_lost_keys(ours, &theirs) {
+                return Err(self.shell.keep_copy(format!(
+                    "namespace {} has {}, but database {database} of the source has only {} now. The source may have \
+                     restarted without its data, been flushed, or failed over to an empty server",
+                    self.target.namespace(database),
+                    count(ours, "key"),
+                    theirs.iter().sum::<u64>()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the replacements that are still buffered. It deletes keys only if the source still has its data.
+    pub fn finish(&mut self) -> Result<(), MigrateError> {
+        if self.target.has_deletions() {
+            self.protect_copy()?;
+        }
+        self.target.finish()
     }
 
     /// Describes the data of the source that has not moved.
@@ -83,5 +171,26 @@ impl Migration<'_> {
             ));
         }
         Ok(lines)
+    }
+}
+
+/// Returns whether a shard seems to have lost its data, given the keys in the cluster and in each shard. Then
+/// the source lacks more than half of one shard's share, and some shard has less than half of its share.
+fn has_lost_keys(ours: u64, theirs: &[u64]) -> bool {
+    let (half_share, lacking) = (ours / (2 * theirs.len() as u64), ours.saturating_sub(theirs.iter().sum()));
+    lacking >= LOSS_MIN_KEYS && lacking > half_share && theirs.iter().any(|keys| *keys < half_share)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_emptied_shard_is_a_loss_and_ordinary_deletions_are_not() {
+        assert!(has_lost_keys(5000, &[0]) && has_lost_keys(5000, &[2000]));
+        assert!(has_lost_keys(9000, &[3000, 10, 3000]), "one of three shards has restarted");
+        assert!(!has_lost_keys(5000, &[3000]) && !has_lost_keys(10, &[1]) && !has_lost_keys(0, &[5000]));
+        assert!(!has_lost_keys(9000, &[2000, 2000, 2000]), "keys have expired in all shards");
+        assert!(!has_lost_keys(9000, &[8900, 0, 0]), "all keys have one hash tag");
     }
 }

@@ -13,8 +13,11 @@
 //! *Invariant:* a command is replayed at most once. After an interruption, each command that may have been
 //! applied already causes a copy of its keys.
 //!
-//! *Invariant:* the migration never writes to the source. It deletes keys only in namespaces that were empty
-//! when it began, or for which the operator has agreed to it.
+//! *Invariant:* the migration never writes to the source, and the source's `WAIT` never counts it. It deletes
+//! keys only in namespaces that were empty when it began, or for which the operator has agreed to it.
+//!
+//! *Invariant:* the migration never empties its own copy, which may be the last one. A later snapshot is
+//! stored on top of it. If the source has lost its data, the migration ends (`migration.rs`).
 //!
 //! All code here blocks. It runs on a thread of its own and reaches the cluster through a [`Shell`].
 
@@ -22,80 +25,88 @@ mod address;
 mod compare;
 mod feed;
 mod follow;
+mod health;
 mod interface;
 mod link;
 mod migration;
+mod preflight;
 mod remaining;
 mod replicate;
+mod retry;
 mod source;
 mod spool;
 mod state;
 mod target;
+mod verdict;
 
 use std::time::{Duration, Instant};
 
 pub use address::SourceUrl;
 use dkc_base::ids::Namespace;
-pub use interface::{MigrateError, Options, Report, Shell};
+pub use interface::{MigrateError, Options, Report, Settings, Shell};
 use migration::Migration;
+pub use preflight::{MovingDatabase, Preview};
+use retry::{Attempt, Retries};
 use source::Source;
 use state::StateFile;
-use target::Target;
 
-/// The migration gives up after failing for this long, or after this many separate outages.
-const RETRY_MAX: Duration = Duration::from_secs(120);
-const OUTAGES_MAX: u32 = 50;
-/// A failure after an attempt that has lasted this long begins a new outage.
-const RECOVERED_AFTER: Duration = Duration::from_secs(15);
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The most times that the copy starts over. A source that is flushed regularly would never be finished.
-const RESTARTS_MAX: u32 = 5;
+/// The interval at which a pause checks for an interruption.
+const STOP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Connects to the source, and returns the number of keys that would move into each namespace.
 pub fn preview(options: &Options) -> Result<Vec<(u64, Namespace, u64)>, MigrateError> {
-    let databases = Source::connect(options, &[])?.databases()?;
+    let databases = Source::connect(&options.into(), &[])?.databases()?;
     let moving = |(database, keys)| Some((database, options.namespace_of(database)?, keys));
     Ok(databases.into_iter().filter_map(moving).collect())
 }
 
+/// Checks everything that the migration needs, and changes nothing.
+#[doc(hidden)]
+pub fn dry_run(options: &Settings<'_>, shell: &dyn Shell) -> Result<Preview, MigrateError> {
+    let mut state = StateFile::peek(options)?;
+    preflight::dry_run(&mut Migration::new(options, shell, Source::connect(options, &[])?, &mut state))
+}
+
 /// Runs the migration to its end. It reconnects after temporary failures.
 pub fn run(options: &Options, shell: &dyn Shell) -> Result<Report, MigrateError> {
-    let mut state = StateFile::open(options)?;
-    let (mut peers, mut restarts, mut outages, mut failing_since) = (Vec::new(), 0, 0, None);
+    run_with(&options.into(), shell)
+}
+
+/// Like [`run`], with the settings that [`Options`] lacks.
+#[doc(hidden)]
+pub fn run_with(options: &Settings<'_>, shell: &dyn Shell) -> Result<Report, MigrateError> {
+    let (mut state, mut peers, mut retries) = (StateFile::open(options)?, Vec::new(), Retries::default());
     // The first connection is not retried, because the address is probably wrong.
     let mut connected = Some(Source::connect(options, &[])?);
     loop {
         let source = connected.take().map_or_else(|| Source::connect(options, &peers), Ok);
-        let began = Instant::now();
-        let attempt = source.and_then(|source| {
+        let (began, mut has_forked) = (Instant::now(), false);
+        let outcome = source.and_then(|source| {
             peers.clone_from(&source.peers);
-            let mut migration =
-                Migration { options, shell, source, target: Target::new(options, shell), state: &mut state };
+            let mut migration = Migration::new(options, shell, source, &mut state);
+            preflight::check_reading(&mut migration)?;
             if options.keeps_existing {
-                remaining::copy(&mut migration)
-            } else {
-                replicate::run(&mut migration)
+                return remaining::copy(&mut migration);
             }
+            let outcome = replicate::run(&mut migration);
+            has_forked = migration.has_forked;
+            outcome.map(verdict::Equal::into_report)
         });
-        match attempt {
+        let error = match outcome {
             Ok(report) => return Ok(report),
-            Err(MigrateError::StartOver(why)) if restarts < RESTARTS_MAX => {
-                restarts += 1;
-                shell.warn(&format!("{why}; the copy starts over"));
-                state.change(|state| state.positions.clear())?;
-            }
-            Err(MigrateError::Temporary(why)) => {
-                if began.elapsed() >= RECOVERED_AFTER || failing_since.is_none() {
-                    shell.warn(&format!("{why}; trying again"));
-                    (outages, failing_since) = (outages + 1, Some(Instant::now()));
-                }
-                if outages > OUTAGES_MAX || failing_since.is_some_and(|since| since.elapsed() > RETRY_MAX) {
-                    return Err(MigrateError::Temporary(why));
-                }
-                std::thread::sleep(RETRY_PAUSE);
-                shell.check_stop()?;
-            }
-            Err(error) => return Err(error),
+            Err(error) => error,
+        };
+        if matches!(error, MigrateError::StartOver(_)) {
+            state.change(|state| state.positions.clear())?;
+        }
+        let can_resume = !state.get().positions.is_empty();
+        let (pause, warning) =
+            retries.after(error, Attempt { duration: began.elapsed(), has_forked, can_resume })?;
+        warning.inspect(|warning| shell.warn(warning));
+        let until = Instant::now() + pause;
+        while Instant::now() < until {
+            std::thread::sleep(STOP_INTERVAL);
+            shell.check_stop()?;
         }
     }
 }

@@ -16,6 +16,7 @@ use super::interface::{MigrateError, Report, SourceKey};
 use super::migration::Migration;
 use super::source::KeyScan;
 use super::target::{Target, transaction};
+use super::verdict::require_keys;
 
 /// The values that were fetched are stored once they reach this size.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
@@ -36,7 +37,20 @@ pub fn copy(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
         migration.shell.advance(seen.min(total), format!("keys, {} stored", batch.stored));
     }
     migration.shell.end(format!("{}, {} stored", count(seen, "key"), batch.stored));
-    Ok(Report { keys: batch.stored, left_out: migration.left_out()? })
+    migration.source.health()?;
+    let left_out = migration.left_out()?;
+    if seen == 0 && left_out.is_empty() {
+        require_keys(migration)?;
+    }
+    Ok(Report { keys: batch.stored, left_out })
+}
+
+/// Returns why a key cannot be stored, as a phrase that can follow the word "keys".
+pub fn refusal(target: &Target<'_>, saved: &SavedKey) -> Option<String> {
+    match saved.content.as_ref().map_or(0, |content| content.size_bytes()) {
+        0..=RESTORE_MAX_BYTES => target.limits().records(saved.clone()).err(),
+        _ => Some(format!("of more than {RESTORE_MAX_BYTES} bytes, which cannot be stored in one step")),
+    }
 }
 
 fn mark_of(key: &[u8]) -> Option<Bytes> {
@@ -44,7 +58,7 @@ fn mark_of(key: &[u8]) -> Option<Bytes> {
 }
 
 /// Returns the keys for which the cluster has neither a value nor a mark.
-fn unsettled(target: &mut Target<'_>, keys: Vec<SourceKey>) -> Result<Vec<SourceKey>, MigrateError> {
+pub fn unsettled(target: &mut Target<'_>, keys: Vec<SourceKey>) -> Result<Vec<SourceKey>, MigrateError> {
     let (mut asked, mut looks) = (Vec::new(), Vec::new());
     for key in keys {
         let Some(mark) = mark_of(&key.1) else {
@@ -76,10 +90,7 @@ impl Batch {
     fn add(&mut self, target: &mut Target<'_>, saved: SavedKey) -> Result<(), MigrateError> {
         let key = (saved.database, saved.key.clone());
         let bytes = saved.content.as_ref().map_or(0, |content| content.size_bytes());
-        let refusal = match bytes {
-            0..=RESTORE_MAX_BYTES => target.limits().records(saved.clone()).err(),
-            _ => Some(format!("of more than {RESTORE_MAX_BYTES} bytes, which cannot be stored in one step")),
-        };
+        let refusal = refusal(target, &saved);
         let (None, Some(content)) = (&refusal, saved.content) else {
             target.left_out.extend(refusal.map(|why| (key, why)));
             return Ok(());

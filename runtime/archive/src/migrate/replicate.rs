@@ -8,9 +8,10 @@ use dkc_base::text::count;
 use super::compare::{Comparison, Finding};
 use super::feed::{Feed, SyncKind};
 use super::follow::Follower;
-use super::interface::{MigrateError, Report, SourceKey};
+use super::interface::{MigrateError, SourceKey};
 use super::migration::Migration;
-use super::source::Source;
+use super::preflight::replication_refusal;
+use super::verdict::{Equal, conclude, resharded};
 
 /// The interval at which the position is saved and the lag is measured.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500);
@@ -27,23 +28,13 @@ const SCAN_LIMITS: &str = "A scan reads each key at another moment and sees no l
 const STILL_DIFFERS: &str = "keys keep differing although the source is idle; check that no application writes \
     to the namespace, and that its quota evicts no keys";
 
-pub fn run(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
+pub fn run(migration: &mut Migration<'_>) -> Result<Equal, MigrateError> {
     let keys = migration.claim_all()?;
     let follower = if migration.options.scans { None } else { synchronise(migration, keys)? };
-    let mut report = match follower {
-        Some(follower) => Replication { follower, checked: Instant::now() }.follow(migration)?,
-        None => scan(migration)?,
-    };
-    let now = Source::connect(migration.options, &migration.source.peers)?;
-    if now.layout != migration.source.layout {
-        return Err(resharded());
-    } else if now.addresses() != migration.source.addresses() {
-        // The old primary is idle only because the applications have left it.
-        return Err(MigrateError::Temporary("the source has a new primary".into()));
+    match follower {
+        Some(follower) => Replication { follower, checked: Instant::now() }.follow(migration),
+        None => scan(migration),
     }
-    report.left_out = migration.left_out()?;
-    migration.state.remove()?;
-    Ok(report)
 }
 
 /// Names the keys that cannot move, before the operator stops the applications.
@@ -55,10 +46,6 @@ fn warn_of_left_out(migration: &Migration<'_>) {
         .for_each(|line| migration.shell.warn(&format!("left out: {line}")));
 }
 
-fn resharded() -> MigrateError {
-    MigrateError::StartOver("the slots of the source have moved".into())
-}
-
 /// Resumes the replication, or stores a snapshot of every shard. Returns `None` if the source accepts no
 /// replicas.
 fn synchronise(migration: &mut Migration<'_>, keys: u64) -> Result<Option<Follower>, MigrateError> {
@@ -66,26 +53,32 @@ fn synchronise(migration: &mut Migration<'_>, keys: u64) -> Result<Option<Follow
     if !saved.positions.is_empty() && saved.layout != migration.source.layout {
         return Err(resharded());
     }
+    let scan_instead = |why: &str| {
+        shell.warn(&format!("dkc cannot follow the source as a replica, and scans it instead: {why}"));
+        Ok(None)
+    };
+    if let Some(why) = replication_refusal(migration)? {
+        return scan_instead(&why);
+    }
     let addresses = migration.source.addresses();
     let request = |(shard, address)| Feed::request(address, migration.options, saved.positions.get(shard));
     let mut feeds = addresses.iter().enumerate().map(request).collect::<Result<Vec<_>, _>>()?;
-    let kinds = feeds.iter_mut().map(|feed| feed.sync_kind(shell)).collect::<Result<Vec<_>, _>>()?;
-    let offsets = migration.source.offsets();
-    let refusal =
-        kinds.iter().find_map(|kind| if let SyncKind::Refused(why) = kind { Some(why) } else { None });
-    let offsets = match (refusal, &offsets) {
-        (Some(why), _) | (None, Err(MigrateError::Refused(why))) => {
-            shell.warn(&format!("dkc cannot follow the source as a replica, and scans it instead: {why}"));
-            return Ok(None);
+    let mut kinds = Vec::new();
+    for feed in &mut feeds {
+        match feed.sync_kind(shell)? {
+            SyncKind::Refused(why) => return scan_instead(&why),
+            kind => kinds.push(kind),
         }
-        _ => offsets?,
-    };
+        migration.has_forked = kinds.contains(&SyncKind::Full);
+    }
+    let offsets = migration.source.offsets()?;
     if !kinds.contains(&SyncKind::Full) {
         shell.say("resuming the interrupted migration");
         return Ok(Some(Follower::new(feeds, offsets)));
     }
     if !saved.positions.is_empty() {
-        let why = "the source no longer has the changes since the interruption (raise its repl-backlog-size)";
+        let why = "the source no longer has the changes since the interruption (it has restarted, or its \
+                   repl-backlog-size is too small)";
         if kinds.contains(&SyncKind::Continued) {
             return Err(MigrateError::StartOver(why.into()));
         }
@@ -95,10 +88,11 @@ fn synchronise(migration: &mut Migration<'_>, keys: u64) -> Result<Option<Follow
     Ok(Some(Follower::new(feeds, vec![0; offsets.len()])))
 }
 
+/// Stores the snapshots on top of an earlier copy, which therefore survives if the source fails meanwhile.
+/// The first comparison deletes the keys that the source no longer has.
 fn store_snapshots(migration: &mut Migration<'_>, feeds: &mut [Feed], keys: u64) -> Result<(), MigrateError> {
     let (shell, layout, mut copied) = (migration.shell, migration.source.layout.clone(), 0);
     migration.state.change(|state| state.positions.clear())?;
-    migration.state.get().claimed.iter().try_for_each(|database| migration.target.empty(*database))?;
     shell.begin("copy", keys);
     for feed in feeds.iter_mut() {
         feed.read_snapshot(shell, &mut |saved| {
@@ -112,7 +106,7 @@ fn store_snapshots(migration: &mut Migration<'_>, feeds: &mut [Feed], keys: u64)
             Ok(())
         })?;
     }
-    migration.target.finish()?;
+    migration.finish()?;
     migration.state.change(|state| {
         (state.layout, state.positions) = (layout, feeds.iter().map(Feed::position).collect())
     })?;
@@ -127,7 +121,7 @@ struct Replication {
 }
 
 impl Replication {
-    fn follow(mut self, migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
+    fn follow(mut self, migration: &mut Migration<'_>) -> Result<Equal, MigrateError> {
         let (shell, idle) = (migration.shell, migration.options.idle);
         self.follower.take_changed();
         self.compare(migration, None)?;
@@ -146,18 +140,20 @@ impl Replication {
                 self.follower.wait(WAIT);
             }
             shell.end(format!("{}; the source is idle", count(self.follower.commands, "change")));
-            let (last_write, changed) = (self.follower.last_write, self.follower.take_changed());
-            let is_equal =
-                changed.as_ref().is_some_and(HashSet::is_empty) || self.compare(migration, changed)?;
-            let is_idle =
-                self.catches_up_without_writes(migration)? && self.follower.last_write == last_write;
-            repairs = if is_idle { repairs + 1 } else { 0 };
-            if is_idle && !is_equal && repairs == REPAIRS_MAX {
-                return Err(MigrateError::Refused(STILL_DIFFERS.into()));
-            } else if is_idle && is_equal {
-                let claimed = migration.state.get().claimed.iter();
-                let keys = claimed.map(|database| migration.target.count(*database)).sum::<Result<_, _>>()?;
-                return Ok(Report { keys, ..Report::default() });
+            let equal = conclude(migration, |migration| {
+                let (last_write, changed) = (self.follower.last_write, self.follower.take_changed());
+                let is_equal =
+                    changed.as_ref().is_some_and(HashSet::is_empty) || self.compare(migration, changed)?;
+                let is_idle =
+                    self.catches_up_without_writes(migration)? && self.follower.last_write == last_write;
+                repairs = if is_idle { repairs + 1 } else { 0 };
+                if is_idle && !is_equal && repairs == REPAIRS_MAX {
+                    return Err(MigrateError::Refused(STILL_DIFFERS.into()));
+                }
+                Ok(is_idle && is_equal)
+            })?;
+            if let Some(equal) = equal {
+                return Ok(equal);
             }
         }
     }
@@ -182,7 +178,7 @@ impl Replication {
             has_more = comparison.step(migration, &mut |_, finding| {
                 match finding {
                     Finding::Differs(theirs) => self.follower.suspect(theirs.key, theirs.moment),
-                    Finding::Unread(key) => self.follower.copy_again(key),
+                    Finding::Unverified(key) => self.follower.copy_again(key),
                 }
                 Ok(())
             })?;
@@ -211,7 +207,11 @@ impl Replication {
             migration
                 .state
                 .change(|state| state.positions = self.follower.feeds.iter().map(Feed::position).collect())?;
-            let ends = migration.source.offsets()?;
+            let (health, ends) = (migration.source.health()?, migration.source.offsets()?);
+            // A server delays its shutdown until its replicas report its offset or leave.
+            if health.iter().any(|health| health.is_shutting_down) && self.lag_bytes(&ends) == 0 {
+                return Err(MigrateError::Temporary("the source is shutting down".into()));
+            }
             let (changes, quiet_s) = (self.follower.commands, self.follower.last_write.elapsed().as_secs());
             let text = format!("changes, lag {} bytes, last write {quiet_s} s ago", self.lag_bytes(&ends));
             match compared {
@@ -240,38 +240,30 @@ impl Replication {
 
 /// Scans both sides repeatedly and copies each key that differs. Returns once the scans have found no
 /// difference for the duration of `--idle`.
-fn scan(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
+fn scan(migration: &mut Migration<'_>) -> Result<Equal, MigrateError> {
     let (shell, mut last_difference) = (migration.shell, Instant::now());
     migration.state.change(|state| state.positions.clear())?;
     shell.warn(SCAN_LIMITS);
     let mut is_first = true;
     loop {
-        let (total, mut copied) = (migration.claim_all()?, 0_u64);
-        shell.begin("scan", total);
-        let (mut comparison, began) = (Comparison::new(migration, None, false), Instant::now());
-        while comparison.step(migration, &mut |target, finding| {
-            let Finding::Differs(theirs) = finding else { return Ok(()) };
-            copied += u64::from(!target.replace(theirs.key, theirs.value)?);
-            Ok(())
-        })? {
-            migration.target.finish()?;
-            shell.check_stop()?;
-            shell.advance(comparison.compared.min(total), format!("keys, {copied} copied"));
-        }
-        shell.end(format!("{}, {copied} copied or deleted", count(comparison.compared, "key")));
-        if copied > 0 {
+        let is_equal = if last_difference.elapsed() < migration.options.idle {
+            scan_once(migration)?
+        } else if let Some(equal) = conclude(migration, scan_once)? {
+            return Ok(equal);
+        } else {
+            false
+        };
+        if !is_equal {
             last_difference = Instant::now();
-        } else if began.saturating_duration_since(last_difference) >= migration.options.idle {
-            return Ok(Report { keys: comparison.compared, ..Report::default() });
         }
         if std::mem::take(&mut is_first) {
             warn_of_left_out(migration);
             shell.say("the first copy is complete. Stop the applications' writes now; the scans repeat until nothing differs");
         }
-        let left = if copied > 0 {
-            Duration::ZERO
-        } else {
+        let left = if is_equal {
             migration.options.idle.saturating_sub(last_difference.elapsed())
+        } else {
+            Duration::ZERO
         };
         let until = Instant::now() + left.max(SCAN_PAUSE);
         while Instant::now() < until {
@@ -279,4 +271,22 @@ fn scan(migration: &mut Migration<'_>) -> Result<Report, MigrateError> {
             shell.check_stop()?;
         }
     }
+}
+
+/// Compares all keys, and copies or deletes those that differ. Returns whether none did.
+fn scan_once(migration: &mut Migration<'_>) -> Result<bool, MigrateError> {
+    let (shell, total, mut copied) = (migration.shell, migration.claim_all()?, 0_u64);
+    shell.begin("scan", total);
+    let mut comparison = Comparison::new(migration, None, false);
+    while comparison.step(migration, &mut |target, finding| {
+        let Finding::Differs(theirs) = finding else { return Ok(()) };
+        copied += u64::from(!target.replace(theirs.key, theirs.value)?);
+        Ok(())
+    })? {
+        migration.finish()?;
+        shell.check_stop()?;
+        shell.advance(comparison.compared.min(total), format!("keys, {copied} copied"));
+    }
+    shell.end(format!("{}, {copied} copied or deleted", count(comparison.compared, "key")));
+    Ok(copied == 0)
 }

@@ -7,16 +7,19 @@ use dkc_base::ids::NodeAddress;
 use dkc_kv::rdb::file::{SavedKey, decode_dump};
 use dkc_platform::clock::now_ms;
 use dkc_resp::reply::ServerReply;
-use dkc_resp::topology::{Topology, cluster_slot};
+use dkc_resp::topology::{ASKED_MAX, Topology, cluster_slot};
 
-use super::interface::{MigrateError, Options, SourceKey};
-use super::link::{Link, refusal};
+use super::health::Health;
+use super::interface::{MigrateError, Settings, SourceKey};
+use super::link::{CONNECT_MAX, Link, refusal};
 
 /// The most keys that one round trip reads. Their values wait in the source's memory, so a round trip has
 /// fewer keys if the previous values were large.
 const FETCH_KEYS: usize = 256;
 const FETCH_BYTES: usize = 16 * 1024 * 1024;
 const SCAN_COUNT: &[u8] = b"500";
+/// The search for the primaries ends once it has tried this many Sentinels or cluster nodes.
+const TRIED_MAX: usize = 20;
 
 pub struct Source {
     /// The primaries, called *shards*, in the order of their first slots.
@@ -53,25 +56,20 @@ pub struct FetchedKey {
 }
 
 /// Asks a server for the primaries. A server that is neither a Sentinel nor in a cluster names itself.
-fn topology(address: &NodeAddress, options: &Options) -> Result<Topology, MigrateError> {
-    let mut link = if options.sentinel.is_some() {
-        Link::connect(address, options)?
-    } else {
-        Link::open(address, options)?
-    };
+fn topology(address: &NodeAddress, options: &Settings<'_>) -> Result<Topology, MigrateError> {
+    let mut link = Link::connect(address, options)?;
+    link.patience = CONNECT_MAX;
     match (&options.sentinel, &options.sentinel_password, &options.url.password) {
         (Some(_), Some(password), _) => link.log_in(None, password)?,
         // A Sentinel need not have the password of its master.
         (Some(_), None, Some(password)) => drop(link.log_in(options.url.user.as_deref(), password)),
+        (None, _, Some(password)) => link.log_in(options.url.user.as_deref(), password)?,
         _ => {}
     }
     link.require(&[b"PING"])?;
     let queries = Topology::queries(options.sentinel.as_deref());
     let replies = queries.iter().map(|query| link.ask(query)).collect::<Result<Vec<_>, _>>()?;
     match (Topology::of_replies(&replies, &address.host), &options.sentinel) {
-        (Some(Topology { is_failing_over: true, .. }), _) => {
-            Err(MigrateError::Temporary("the Sentinels are replacing their master".into()))
-        }
         (Some(topology), _) => Ok(topology),
         (None, Some(name)) => {
             Err(MigrateError::Refused(format!("{address} is no Sentinel of a master named {name}")))
@@ -94,14 +92,50 @@ fn topology(address: &NodeAddress, options: &Options) -> Result<Topology, Migrat
     }
 }
 
-impl Source {
-    /// Connects to all primaries. It asks `peers` if no address of the URL answers.
-    pub fn connect(options: &Options, peers: &[NodeAddress]) -> Result<Source, MigrateError> {
-        let mut found = Err(MigrateError::Stopped);
-        for address in options.url.addresses.iter().chain(peers) {
-            found = found.or_else(|_| topology(address, options));
+/// Asks several Sentinels or cluster nodes, including those that the answers name, and returns the newest
+/// answer. A server that fails does not count towards [`ASKED_MAX`].
+fn newest_topology(options: &Settings<'_>, peers: &[NodeAddress]) -> Result<Topology, MigrateError> {
+    let mut waiting: Vec<NodeAddress> = options.url.addresses.iter().chain(peers).cloned().collect();
+    let (mut asked, mut views, mut failure) = (Vec::new(), Vec::new(), None);
+    while views.len() < ASKED_MAX && asked.len() < TRIED_MAX {
+        let first = asked.len();
+        for address in &waiting {
+            if asked.len() - first + views.len() < ASKED_MAX && !asked.contains(address) {
+                asked.push(address.clone());
+            }
         }
-        let Topology { mut primaries, peers, .. } = found?;
+        if asked.len() == first {
+            break;
+        }
+        let answers: Vec<_> = std::thread::scope(|scope| {
+            let threads: Vec<_> = asked[first..]
+                .iter()
+                .map(|address| scope.spawn(move || topology(address, options)))
+                .collect();
+            threads.into_iter().map(|thread| thread.join().expect("a query does not panic")).collect()
+        });
+        for answer in answers {
+            match answer {
+                Ok(view) => {
+                    waiting.extend_from_slice(&view.peers);
+                    views.push(view);
+                }
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+    }
+    match Topology::newest(views).ok_or(failure.unwrap_or(MigrateError::Stopped))? {
+        Topology { is_failing_over: true, .. } => {
+            Err(MigrateError::Temporary("the Sentinels are replacing their master".into()))
+        }
+        topology => Ok(topology),
+    }
+}
+
+impl Source {
+    /// Connects to all primaries. `peers` are the Sentinels or cluster nodes from an earlier attempt.
+    pub fn connect(options: &Settings<'_>, peers: &[NodeAddress]) -> Result<Source, MigrateError> {
+        let Topology { mut primaries, peers, .. } = newest_topology(options, peers)?;
         primaries.sort();
         let (mut shards, mut layout) = (Vec::<Shard>::new(), Vec::new());
         for (last_slot, address) in primaries {
@@ -114,7 +148,21 @@ impl Source {
         // Only a server that knows the command complains about its arguments.
         let probe = shards[0].link.ask(&[b"PEXPIRETIME"])?;
         let has_exact_expiry = matches!(probe, ServerReply::Error(why) if why.contains("wrong number"));
-        Ok(Source { shards, layout, has_exact_expiry, peers, fetch_keys: 1 })
+        let mut source = Source { shards, layout, has_exact_expiry, peers, fetch_keys: 1 };
+        source.health()?;
+        Ok(source)
+    }
+
+    /// Returns the state of each shard. Fails if one is a replica that has lost its primary.
+    pub fn health(&mut self) -> Result<Vec<Health>, MigrateError> {
+        let health = |Shard { link, .. }: &mut Shard| {
+            let ServerReply::Text(Some(info)) = link.require(&[b"INFO"])? else {
+                return Err(refusal(&link.address, "an invalid reply to INFO"));
+            };
+            Health::of_info(&String::from_utf8_lossy(&info))
+                .map_err(|why| MigrateError::Temporary(format!("{} {why}", link.address)))
+        };
+        self.shards.iter_mut().map(health).collect()
     }
 
     pub fn addresses(&self) -> Vec<NodeAddress> {
@@ -128,16 +176,24 @@ impl Source {
 
     /// Returns the number of keys in each database that has any.
     pub fn databases(&mut self) -> Result<BTreeMap<u64, u64>, MigrateError> {
+        let mut all = BTreeMap::new();
+        for (database, keys) in self.keyspaces()?.into_iter().flatten() {
+            *all.entry(database).or_default() += keys;
+        }
+        Ok(all)
+    }
+
+    /// Like [`Source::databases`], but for each shard.
+    pub fn keyspaces(&mut self) -> Result<Vec<BTreeMap<u64, u64>>, MigrateError> {
         let counts = |line: &str| {
             let (database, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
             Some((database.parse().ok()?, rest.split(',').next()?.parse::<u64>().ok()?))
         };
-        let mut all = BTreeMap::new();
+        let mut all = Vec::new();
         for shard in &mut self.shards {
             let info = shard.link.require(&[b"INFO", b"keyspace"])?;
-            for (database, keys) in info.text().unwrap_or_default().lines().filter_map(counts) {
-                *all.entry(database).or_default() += keys;
-            }
+            let databases = info.text().unwrap_or_default().lines().filter_map(counts);
+            all.push(databases.filter(|(_, keys)| *keys > 0).collect());
         }
         Ok(all)
     }

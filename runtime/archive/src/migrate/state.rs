@@ -39,16 +39,28 @@ pub struct StateFile {
     state: State,
     /// Whether this process has asked the operator about the namespaces that an earlier one has claimed.
     pub is_confirmed: bool,
-    _lock: File,
+    lock: Option<File>,
 }
 
 impl StateFile {
     /// Locks and reads the file. The state of a migration from another source is ignored.
     pub fn open(options: &Options) -> Result<StateFile, MigrateError> {
+        StateFile::read(options, File::create(options.state_file.with_extension("lock")).map(Some))
+    }
+
+    /// Reads the file for a dry run, which creates no file and keeps no lock.
+    pub fn peek(options: &Options) -> Result<StateFile, MigrateError> {
+        let mut file =
+            StateFile::read(options, Ok(File::open(options.state_file.with_extension("lock")).ok()))?;
+        drop(file.lock.take());
+        Ok(file)
+    }
+
+    fn read(options: &Options, lock: io::Result<Option<File>>) -> Result<StateFile, MigrateError> {
         let path = options.state_file.clone();
         let failed = |error| MigrateError::Refused(format!("cannot use {}: {error}", path.display()));
-        let lock = File::create(path.with_extension("lock")).map_err(failed)?;
-        if lock.try_lock().is_err() {
+        let lock = lock.map_err(failed)?;
+        if lock.as_ref().is_some_and(|lock| lock.try_lock().is_err()) {
             return Err(MigrateError::Refused(format!(
                 "another migration into {} is running",
                 options.namespace
@@ -63,7 +75,7 @@ impl StateFile {
         let state = saved
             .filter(|saved: &State| saved.source == source)
             .unwrap_or(State { source, ..State::default() });
-        Ok(StateFile { path, state, is_confirmed: false, _lock: lock })
+        Ok(StateFile { path, state, is_confirmed: false, lock })
     }
 
     pub fn get(&self) -> &State {

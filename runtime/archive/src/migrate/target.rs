@@ -124,7 +124,7 @@ impl<'m> Target<'m> {
     }
 
     /// Replaces a key, or deletes it for `None` or for a value that the cluster cannot store. Returns whether
-    /// the key is left out. Call [`Target::finish`] before the key is used or replaced again.
+    /// the key is left out. Call `Migration::finish` before the key is used or replaced again.
     pub fn replace(&mut self, key: SourceKey, value: Option<SavedKey>) -> Result<bool, MigrateError> {
         let records = match value.map(|saved| self.limits().records(saved)) {
             Some(Ok(records)) => records,
@@ -162,7 +162,11 @@ impl<'m> Target<'m> {
         self.shell.ask(ControlRequest::Import { namespace, records, keeps_existing: false }).map(drop)
     }
 
-    /// Sends the replacements that are still buffered.
+    pub fn has_deletions(&self) -> bool {
+        !self.deletions.is_empty()
+    }
+
+    /// Sends the replacements that are still buffered. Only `Migration::finish` may call this.
     pub fn finish(&mut self) -> Result<(), MigrateError> {
         self.send_records()?;
         let (keys, delete) =
