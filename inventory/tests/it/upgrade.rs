@@ -308,9 +308,9 @@ fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
         "cannot open server 0 of c0: the state on disk has format 2, and 0.2.0 reads 3 to 4",
     );
     check(
-        says(|versions| versions.wire = VersionRange::new(17, 18)),
+        says(|versions| versions.wire = VersionRange::new(18, 19)),
         &observed,
-        "would be unable to communicate: 0.2.0 speaks wire version 17 to 18, and 0.1.0 speaks 1 to 16",
+        "would be unable to communicate: 0.2.0 speaks wire version 18 to 19, and 0.1.0 speaks 1 to 17",
     );
     let UpgradeTarget::Program { program, versions, .. } = new_program() else { unreachable!() };
     let foreign = Program { architecture: "aarch64".into(), ..program };

@@ -5,8 +5,8 @@
 //! keeps_a_directory` made `tests/formats/node-9`: a server's data after writes, a split, a token (from
 //! `node-4` on), a stale record (5), a script with a stream (6), a user and a field that expires (7), a page
 //! of enrolled slaves (8), a planned merge (9), collections as trees (10), a changed number of replicas
-//! (11), a reusable token (12), stopped by `kill -9`. A release that changes a format keeps one more, and
-//! leaves these as they are.
+//! (11), a reusable token (12), a changed zone (13), stopped by `kill -9`. A release that changes a format
+//! keeps one more, and leaves these as they are.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -35,6 +35,8 @@ const ZEROS_KEPT: usize = 1024;
 const KEYS: usize = 30;
 /// The label of the token that the cluster knows.
 const TOKEN: &str = "for the rack";
+/// The zone that the server was given while it ran.
+const ZONE: &str = "east";
 
 /// Leaves an entry of a stream that its consumer has not acknowledged.
 const SCRIPT: &str = "redis.call('xadd', 's', '1-1', 'f', 'v') redis.call('xgroup', 'create', 's', 'g', 0) \
@@ -137,6 +139,14 @@ fn plan_a_merge(lab: &mut Lab) {
     others.iter().for_each(|other| remove(server, other));
 }
 
+/// Leaves the merge of the change running, because `plan_a_merge` has suspended automerge. The state then
+/// contains the previous zone.
+fn set_zone(server: &Server) {
+    let zones = vec![(server.entry.node_id, Some(ZONE.into()))];
+    assert_eq!(server.change(MemberChange::SetZones { zones }), ControlReply::Ok);
+    assert!(server.meta().merge.is_some());
+}
+
 fn issue_token(server: &Server, uses: u32) {
     let token = NewToken {
         id: TokenId(Uuid::new_v4()),
@@ -203,6 +213,7 @@ fn keeps_a_directory_of_the_present_format() {
     plan_a_merge(&mut lab);
     assert_eq!(lab.servers[0].change(MemberChange::SetReplicas { replicas: 5 }), ControlReply::Ok);
     issue_token(&lab.servers[0], TOKEN_USES_UNLIMITED);
+    set_zone(&lab.servers[0]);
     lab.kill_all();
     let to = kept(&name);
     assert!(!to.exists(), "{} is there: what is landed stays as it is", to.display());
@@ -223,6 +234,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         ("node-10", DiskFormats { state: 7, log: 1, meta: 6 }, vec![TOKEN, "test", "test"]),
         ("node-11", DiskFormats { state: 7, log: 1, meta: 7 }, vec![TOKEN, "test", "test"]),
         ("node-12", DiskFormats { state: 7, log: 1, meta: 8 }, vec![TOKEN, TOKEN, "test", "test"]),
+        ("node-13", DiskFormats { state: 7, log: 1, meta: 9 }, vec![TOKEN, TOKEN, "test", "test"]),
     ];
     for (name, formats, labels) in landed {
         let mut lab = server_of(&kept(name));
@@ -239,6 +251,12 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         wait_for("the collections are converted", || formats_of(server).state >= state);
         assert_eq!(formats_of(server), DiskFormats { state, ..formats }, "{name}");
         assert_eq!(server.meta().ring.replicas == 5, formats.meta >= 7, "{name}");
+        if formats.meta >= 9 {
+            let zone = || server.meta().ring.nodes[0].zone.clone();
+            assert_eq!(zone().as_deref(), Some(ZONE), "{name}");
+            assert_eq!(server.change(MemberChange::AbortMerge), ControlReply::Ok, "{name}");
+            assert_eq!(zone(), None, "{name}: the abort restores the previous zone");
+        }
         let (known, enrolled) = tokens(server);
         assert_eq!(known, labels, "{name}");
         assert_eq!(enrolled, if formats.meta >= 5 { 1030 } else { 0 }, "{name}");

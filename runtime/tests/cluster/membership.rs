@@ -9,9 +9,12 @@ use dkc_base::ids::NodeId;
 use dkc_cluster::config::layout;
 use dkc_cluster::control::ControlReply;
 use dkc_cluster::meta::MemberChange;
+use dkc_cluster::wire::WIRE_VERSION_ZONES;
 use dkc_kv::Reply;
 
+use crate::formats::formats_of;
 use crate::lab::{Lab, Server, wait_for};
+use crate::rolling_upgrade::start_with_wire;
 
 /// Between two writes of the writer: all of them are read back at the end.
 const WRITE_PACE: Duration = Duration::from_millis(10);
@@ -152,6 +155,17 @@ fn the_meta_voters_spread_over_zones_and_follow_the_number_of_replicas() {
     let voters = |lab: &Lab| lab.servers[0].status().meta_voters.iter().map(|it| it.0).collect::<Vec<_>>();
     wait_for("a voter in each zone", || matches!(voters(&lab)[..], [_, 4, 5]));
 
+    // The first two servers become the only ones in their zones.
+    let zones = lab.servers.iter().zip(["a", "b", "c", "c", "c"]);
+    let zones = Vec::from_iter(zones.map(|(server, zone)| (server.entry.node_id, Some(zone.to_owned()))));
+    let rezone = MemberChange::SetZones { zones: zones.clone() };
+    wait_for("the zones are accepted", || lab.servers[0].change(rezone.clone()) == ControlReply::Ok);
+    wait_for("a voter in each new zone", || matches!(voters(&lab)[..], [1, 2, _]));
+    wait_for("the merge has ended", || lab.servers[0].meta().merge.is_none());
+    let ring = lab.servers[0].meta().ring;
+    assert!(ring.has_zones(&zones));
+    assert!(ring.tablets.iter().all(|place| place.voters[1].0 == 2 && place.voters[2].0 >= 3), "{ring:?}");
+
     let five = MemberChange::SetReplicas { replicas: 5 };
     wait_for("the change is accepted", || lab.servers[0].change(five.clone()) == ControlReply::Ok);
     wait_for("five voters", || voters(&lab).len() == 5);
@@ -159,4 +173,31 @@ fn the_meta_voters_spread_over_zones_and_follow_the_number_of_replicas() {
     lab.servers[4].kill();
     let leader = || lab.servers[0].status().meta_leader.filter(|leader| leader.0 <= 3);
     wait_for("the meta group has a leader without two servers", || leader().is_some());
+}
+
+#[test]
+fn zones_change_only_after_the_last_server_is_upgraded() {
+    let mut lab = Lab::new(3, 1, |_| ());
+    start_with_wire(&mut lab.servers[2], WIRE_VERSION_ZONES - 1);
+    lab.servers[..2].iter_mut().for_each(Server::start);
+    lab.servers.iter().for_each(Server::wait_until_it_answers);
+    lab.found();
+    let zones = vec![(lab.servers[0].entry.node_id, Some("east".to_owned()))];
+    let rezone = MemberChange::SetZones { zones: zones.clone() };
+    let refusal = format!("{:?}", lab.servers[0].change(rezone.clone()));
+    assert!(refusal.contains("run `upgrade`"), "{refusal}");
+    assert!(lab.servers.iter().all(|server| formats_of(server).meta < 9), "the log has no such command");
+
+    lab.servers[2].stop();
+    lab.servers[2].start();
+    lab.servers[2].wait_until_it_answers();
+    wait_for("the change is accepted", || lab.servers[0].change(rezone.clone()) == ControlReply::Ok);
+    wait_for("the new format", || lab.servers.iter().all(|server| formats_of(server).meta == 9));
+
+    // The server's file has no zone, and a restart does not bring that into the ring.
+    lab.servers[0].stop();
+    lab.servers[0].start();
+    lab.servers[0].wait_until_it_answers();
+    lab.wait_for_leaders();
+    wait_for("the zone in every ring map", || lab.servers.iter().all(|it| it.meta().ring.has_zones(&zones)));
 }

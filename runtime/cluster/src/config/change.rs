@@ -9,6 +9,8 @@ use super::{Change, MovedAddresses, NodeConfig, PARAMETERS, Pair, Role, ServerEn
 const PAIRS: &str = "pairs";
 /// The name under which it lists a change of the number of replicas.
 const REPLICAS: &str = "replicas";
+/// The name under which it lists a change of the zone of a server or of the servers in its seed list.
+const ZONES: &str = "zones";
 
 /// The names of the settings that differ between two configurations, grouped by when they take effect.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -40,6 +42,18 @@ impl ConfigChange {
         self.with_fixed(REPLICAS)
     }
 
+    /// Adjusts the result for a server of an earlier release, which refuses to reload other zones.
+    #[doc(hidden)]
+    pub fn with_fixed_zones(self) -> ConfigChange {
+        self.with_fixed(ZONES)
+    }
+
+    /// Returns whether the settings that a reload applies include the zones of servers.
+    #[doc(hidden)]
+    pub fn reloads_zones(&self) -> bool {
+        self.dynamic.contains(&ZONES)
+    }
+
     fn with_fixed(mut self, setting: &str) -> ConfigChange {
         self.restart_needed.extend(self.dynamic.extract_if(.., |name| *name == setting));
         self
@@ -47,12 +61,22 @@ impl ConfigChange {
 }
 
 impl NodeConfig {
+    /// Returns the seed list with the addresses in `moved`, and without zones.
     fn servers_after(&self, moved: &MovedAddresses) -> Vec<ServerEntry> {
         let after = |server: &ServerEntry| ServerEntry {
             address: moved.get(&server.node_uuid).unwrap_or(&server.address).clone(),
+            zone: None,
             ..server.clone()
         };
         self.servers.iter().map(after).collect()
+    }
+
+    /// Returns whether a server's own zone or the zone of one of its seeds differs in `wanted`. A server uses
+    /// these zones only at bootstrap. Afterwards, the ring map has the zones that count.
+    fn has_other_zones(&self, wanted: &NodeConfig) -> bool {
+        let (Role::Server(now), Role::Server(then)) = (&self.role, &wanted.role) else { return false };
+        let mut seeds = self.servers.iter().zip(&wanted.servers);
+        now.zone != then.zone || seeds.any(|(now, then)| now.node_id == then.node_id && now.zone != then.zone)
     }
 
     /// Returns the settings that change when a node that runs with `self` is given `wanted`.
@@ -82,6 +106,9 @@ impl NodeConfig {
         if self.replicas().zip(wanted.replicas()).is_some_and(|(now, wanted)| now != wanted) {
             change.dynamic.push(REPLICAS);
         }
+        if self.has_other_zones(wanted) {
+            change.dynamic.push(ZONES);
+        }
         if self.pairs() != wanted.pairs() {
             if can_open(wanted.pairs(), self.pairs()) {
                 change.dynamic.push(PAIRS)
@@ -108,7 +135,7 @@ fn is_same_at_runtime(now: &Role, wanted: &Role) -> bool {
             SlaveRole { pairs: wanted.pairs.clone(), ..*now } == *wanted
         }
         (Role::Server(now), Role::Server(wanted)) => {
-            ServerRole { replicas: wanted.replicas, ..now.clone() } == *wanted
+            ServerRole { replicas: wanted.replicas, zone: wanted.zone.clone(), ..now.clone() } == *wanted
         }
         _ => false,
     }

@@ -87,7 +87,8 @@ pub struct ServerRole {
     /// The address on which the node port listens, and to which other nodes connect.
     pub listen: NodeAddress,
     /// The failure domain that the operator assigned. Replicas are spread across zones. With `None`, the host
-    /// counts as its own zone.
+    /// counts as its own zone. The ring map has the zone that placement uses. This field tells the shells of
+    /// other operators which zone is wanted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
     /// The initial number of tablets. It is used only at bootstrap.

@@ -49,8 +49,10 @@ impl MetaState {
             MetaCommand::BeginOperation { id, holder, what } => self.begin_operation(*id, holder, what),
             MetaCommand::EndOperation { id } => self.end_operation(*id),
             MetaCommand::Change { operation, change } => {
-                if matches!(change, MemberChange::SetReplicas { .. }) {
-                    self.note_replica_command();
+                match change {
+                    MemberChange::SetReplicas { .. } => self.note_replica_command(),
+                    MemberChange::SetZones { .. } => self.note_zone_command(),
+                    _ => {}
                 }
                 self.check_operation(*operation)?;
                 self.change(change)
@@ -116,6 +118,7 @@ impl MetaState {
             MemberChange::RemoveNode { node } => self.remove_node(*node),
             MemberChange::SplitTablet { tablet, child } => self.split_tablet(*tablet, *child),
             MemberChange::SetReplicas { replicas } => self.set_replicas(*replicas),
+            MemberChange::SetZones { zones } => self.set_zones(zones),
         }
     }
 

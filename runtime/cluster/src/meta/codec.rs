@@ -37,8 +37,11 @@ const STATE_WITH_REPLICA_CHANGE: u8 = 7;
 /// The state version that has a reusable token. The change of the number of replicas becomes optional.
 const STATE_WITH_REUSABLE_TOKENS: u8 = 8;
 
+/// The state version that also appends the zones that ABORTMERGE restores.
+const STATE_WITH_ZONES: u8 = 9;
+
 /// The newest version of the encoded meta state that this program reads and writes.
-pub const META_STATE_NEWEST: u8 = STATE_WITH_REUSABLE_TOKENS;
+pub const META_STATE_NEWEST: u8 = STATE_WITH_ZONES;
 
 /// The key of the row in group 0 that stores the meta state. The row takes about twenty bytes per tablet.
 pub const META_ROW: &[u8] = b"meta";
@@ -100,7 +103,9 @@ impl MetaState {
     /// Returns the lowest format version that can represent this state. Earlier releases can therefore read
     /// the state until a newer feature is used.
     pub fn format_version(&self) -> u8 {
-        if self.has_reusable_tokens {
+        if self.zones_before.is_some() {
+            STATE_WITH_ZONES
+        } else if self.has_reusable_tokens {
             STATE_WITH_REUSABLE_TOKENS
         } else if self.replica_change.is_some() {
             STATE_WITH_REPLICA_CHANGE
@@ -142,6 +147,9 @@ impl MetaState {
             bytes = append(&self.replica_change, bytes);
         } else if let Some(change) = &self.replica_change {
             bytes = append(change, bytes);
+        }
+        if let Some(zones) = &self.zones_before {
+            bytes = append(zones, bytes);
         }
         bytes
     }
@@ -195,6 +203,11 @@ impl MetaState {
             let change;
             (change, rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
             state.replica_change = Some(change);
+        }
+        if version >= STATE_WITH_ZONES {
+            let zones;
+            (zones, rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
+            state.zones_before = Some(zones);
         }
         if !rest.is_empty() {
             return Err(BadBytes::Damaged { what, why: format!("{} bytes too many", rest.len()) });

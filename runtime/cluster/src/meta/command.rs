@@ -286,8 +286,8 @@ pub enum MemberChange {
     /// Switches to the target placement (COMPMERGE). It is refused until every new replica has caught up, and
     /// cannot be aborted.
     CompleteMerge,
-    /// Cancels the merge, every pending SERVICEOUT and a pending change of the number of replicas. It drops
-    /// the new replicas and pauses automerge. It is refused after COMPMERGE.
+    /// Cancels the merge, every pending SERVICEOUT, and a change of zones or of the number of replicas. It
+    /// drops the new replicas and pauses automerge. It is refused after COMPMERGE.
     AbortMerge,
     /// Pauses automerge until NOSUSPENDMERGE.
     SuspendMerge,
@@ -311,6 +311,13 @@ pub enum MemberChange {
     SetReplicas {
         /// The new number, from 1 to `REPLICAS_MAX`.
         replicas: u32,
+    },
+    /// Sets the zones of members, and starts the merge that places the replicas by them. It is refused during
+    /// a merge or a split, and while another change is waiting for its merge. Idempotent. All servers must
+    /// support `WIRE_VERSION_ZONES`.
+    SetZones {
+        /// The members with their new zones. `None` removes a zone. Other members keep their zones.
+        zones: Vec<(NodeId, Option<String>)>,
     },
 }
 
@@ -340,6 +347,7 @@ impl MemberChange {
             MemberChange::RemoveNode { .. } => "removing a node",
             MemberChange::SplitTablet { .. } => "splitting a tablet",
             MemberChange::SetReplicas { .. } => "changing the number of replicas",
+            MemberChange::SetZones { .. } => "changing zones",
         }
     }
 }

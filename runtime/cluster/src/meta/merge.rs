@@ -137,11 +137,16 @@ impl MetaState {
             };
             return illegal("MERGE", merge.describe(), next);
         }
-        let needs_merge = self.needs_merge();
-        let ring = self.founded_ring_mut()?;
-        if !needs_merge {
+        self.founded_ring()?;
+        if !self.needs_merge() {
             return illegal("MERGE", "no member is [Pending]".into(), "SERVICEIN or SERVICEOUT");
         }
+        self.begin_merge(plan)
+    }
+
+    /// Lists the moves towards the planned or computed placement. No merge or split may be running.
+    pub(super) fn begin_merge(&mut self, plan: Option<&MergePlan>) -> Outcome {
+        let ring = self.founded_ring_mut()?;
         let target = match plan {
             Some(plan) => plan.target(ring)?,
             None => placement_after(ring, &[], &[]),
@@ -284,6 +289,7 @@ impl MetaState {
         }
         let Some(merge) = self.merge.take() else { return Ok(MetaReply::Done) };
         self.settle_replicas();
+        self.settle_zones();
         let ring = self.founded_ring_mut()?;
         for (place, assigned) in ring.tablets.iter_mut().zip(&merge.target.tablets) {
             place.preferred_leader = assigned.preferred_leader;
@@ -300,7 +306,7 @@ impl MetaState {
 
     /// Cancels the merge and pauses automerge. Joining members return to `[Pending]`. Leaving members return
     /// to `[n/a]` and stay in service, because they still have all their data. Without a merge, this cancels
-    /// a pending SERVICEOUT. A pending change of the number of replicas is undone in both cases.
+    /// a pending SERVICEOUT. A change of zones or of the number of replicas is undone too.
     pub(super) fn abort_merge(&mut self) -> Outcome {
         if let Some(merge) = self.merge.as_ref().filter(|merge| merge.is_completing) {
             return illegal("ABORTMERGE", merge.describe(), "wait until COMPMERGE has ended");
@@ -312,9 +318,10 @@ impl MetaState {
         }
         self.merge = None;
         self.is_automerge_held = true;
-        let replicas_before = self.settle_replicas();
+        let (replicas_before, zones_before) = (self.settle_replicas(), self.settle_zones());
         let ring = self.founded_ring_mut()?;
         ring.replicas = replicas_before.unwrap_or(ring.replicas);
+        ring.set_zones(&zones_before);
         let mut given_up = Vec::new();
         for place in &mut ring.tablets {
             given_up.extend(std::mem::take(&mut place.learners).into_iter().map(|node| (place.tablet, node)));

@@ -42,8 +42,11 @@ mod tests_replicas;
 mod tests_split;
 #[cfg(test)]
 mod tests_tokens;
+#[cfg(test)]
+mod tests_zones;
 mod tokens;
 mod view;
+mod zones;
 
 pub use bootstrap::first_nodes;
 pub use codec::{BadBytes, META_FORMAT_VERSION, META_ROW, META_STATE_NEWEST};
@@ -62,6 +65,7 @@ pub use tokens::{
     TOKEN_TTL_MAX_MS, TOKEN_USES_MAX, TOKEN_USES_UNLIMITED, TOKENS_MAX, TokenEnd, TokenView, Tokens,
 };
 pub use view::MetaView;
+pub use zones::MemberZones;
 
 /// The replicated state of the meta group (Raft group 0). Every Raft snapshot of that group contains it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +112,11 @@ pub struct MetaState {
     /// Present once the log may contain a `SetReplicas`. It is appended to the encoded state from then on.
     #[serde(skip)]
     replica_change: Option<ReplicaChange>,
+    /// The zones that ABORTMERGE restores. The list is empty unless a `SetZones` started the running merge.
+    /// It is present once the log may contain that command, and is appended to the encoded state from then
+    /// on.
+    #[serde(skip)]
+    zones_before: Option<MemberZones>,
 }
 
 impl Default for MetaState {
@@ -129,6 +138,7 @@ impl Default for MetaState {
             has_planned_merge: false,
             has_reusable_tokens: false,
             replica_change: None,
+            zones_before: None,
         }
     }
 }

@@ -531,7 +531,7 @@ fn bytes_of_another_version_or_kind_are_refused_in_words() {
         assert_eq!(MetaState::decode(bytes).unwrap_err().to_string(), want);
     };
     check(&[], "the meta snapshot is empty");
-    check(&[9, 1, 2], "the meta snapshot has format version 9; this program knows 1 to 1");
+    check(&[10, 1, 2], "the meta snapshot has format version 10; this program knows 1 to 1");
     let mut long = founded(1).encode();
     long.push(0);
     check(&long, "the meta snapshot is damaged: 1 bytes too many");
@@ -555,6 +555,8 @@ mod random {
             Just(MemberChange::AbortMerge),
             Just(MemberChange::SuspendMerge),
             Just(MemberChange::NoSuspendMerge),
+            (node.clone(), prop::option::of("[a-c]"))
+                .prop_map(|(n, zone)| MemberChange::SetZones { zones: vec![(NodeId(n), zone)] }),
             node.prop_map(|n| MemberChange::RemoveNode { node: NodeId(n) }),
         ]
     }
@@ -579,6 +581,8 @@ mod random {
             assert!(place.learners.iter().all(|node| !place.voters.contains(node)));
         }
         assert!(ring.nodes.iter().all(|node| state.removed(node.uuid).is_none()));
+        let can_restore_zones = state.zones_before.as_ref().is_some_and(|zones| !zones.is_empty());
+        assert!(state.merge().is_some() || !can_restore_zones, "a change of zones outlasts its merge");
         if let Some(old) = before.and_then(MetaState::ring) {
             assert!(ring.version >= old.version);
             assert!(ring.version > old.version || ring == old, "the map changed without a new version");
@@ -600,7 +604,11 @@ mod random {
         ) {
             let mut state = founded(members);
             for (command, is_driven) in commands {
-                let before = state.clone();
+                let mut before = state.clone();
+                if matches!(command, MetaCommand::Change { change: MemberChange::SetZones { .. }, .. }) {
+                    // This command raises the format version even if it is refused.
+                    before.note_zone_command();
+                }
                 let reply = state.apply(&command);
                 if matches!(reply, MetaReply::Refused(_)) {
                     prop_assert_eq!(&state, &before, "a refusal changed something");

@@ -83,6 +83,8 @@ impl From<&MetaView> for MetaState {
             has_planned_merge: false,
             has_reusable_tokens: false,
             replica_change: ReplicaChange::pending_in(ring),
+            // A view lacks the previous zones, so a predicted ABORTMERGE keeps the new ones.
+            zones_before: None,
         }
     }
 }

@@ -30,7 +30,7 @@ pub use body::{
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
 /// The newest version of the protocol. The version covers frames, bodies and the meaning of each kind.
-pub const WIRE_VERSION: u8 = 16;
+pub const WIRE_VERSION: u8 = 17;
 /// The oldest supported version. It must include the previous release, so that a cluster can be upgraded one
 /// node at a time.
 pub const WIRE_VERSION_OLDEST: u8 = 1;
@@ -78,6 +78,8 @@ pub const WIRE_VERSION_COMPOUND: u8 = WIRE_VERSION_REUSABLE_TOKENS;
 pub const WIRE_VERSION_FEED: u8 = 15;
 /// The first version with `FeedRequest::ChangesIn` and `Feature::Swaps`.
 pub const WIRE_VERSION_SWAPS: u8 = 16;
+/// The first version with `MemberChange::SetZones`.
+pub const WIRE_VERSION_ZONES: u8 = 17;
 /// The largest number of writes in one `Run`.
 pub const RUN_MAX: usize = 128;
 /// The largest number of reads in one `Reads`. Each value is at most `REPLY_BOUNDED_MAX_BYTES`, so the answer

@@ -10,7 +10,7 @@ use dkc_cluster::member::ControlWord;
 use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, NewToken, OperationId};
 use dkc_cluster::ring::ServiceState;
 use dkc_cluster::token::TokenId;
-use dkc_cluster::wire::{WIRE_VERSION_REPLICAS, WIRE_VERSION_REUSABLE_TOKENS};
+use dkc_cluster::wire::{WIRE_VERSION_REPLICAS, WIRE_VERSION_REUSABLE_TOKENS, WIRE_VERSION_ZONES};
 use dkc_raft::ProposeError;
 use tokio::time::Instant;
 
@@ -78,6 +78,15 @@ impl MetaGroup {
             return ControlReply::refusal(
                 "the number of replicas can change only if all servers run and support that; see `status`, and \
                  run `upgrade`",
+            );
+        }
+        // Only the first command needs the check, so that a change can be resumed while a server is down.
+        if matches!(change, MemberChange::SetZones { .. })
+            && !self.state().has_zone_command()
+            && !self.all_are_known_to_speak(WIRE_VERSION_ZONES).await
+        {
+            return ControlReply::refusal(
+                "zones can change only if all servers run and support that; see `status`, and run `upgrade`",
             );
         }
         self.propose_change(MetaCommand::Change { operation, change }).await
