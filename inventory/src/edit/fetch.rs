@@ -75,6 +75,7 @@ pub fn fetch(inventory: &Inventory, request: &Fetch) -> Result<EditOutcome, Edit
         add_slaves(&mut after, name, nodes, &mut lines)?;
     }
     add_hosts(&mut after, request, &found, &mut lines);
+    add_zones(&mut after, inventory, &by_cluster);
     if found.is_empty() {
         lines.push("no node was found".into());
     }
@@ -394,17 +395,39 @@ fn add_slaves(
     Ok(())
 }
 
+/// Sets the zones of the hosts that had no server in the inventory `before`. The zone of any other host may
+/// be an edit that is not applied yet, so only `catch_up` changes it.
+///
+/// A member's zone comes from the ring if a server reported one, because a file may be out of date.
+fn add_zones(
+    after: &mut Inventory,
+    before: &Inventory,
+    found: &BTreeMap<&ClusterName, Vec<&FetchedNode<'_>>>,
+) {
+    let servers = before.clusters.values().flat_map(|cluster| &cluster.servers);
+    let known: BTreeSet<&HostAddress> = servers.map(|server| &server.address.host).collect();
+    // A later entry replaces an earlier one of the same host.
+    let mut zones: BTreeMap<&HostAddress, &Option<String>> = BTreeMap::new();
+    for is_removed in [true, false] {
+        let nodes = found.values().flatten().filter(|node| node.view.is_removed == is_removed);
+        zones.extend(nodes.filter_map(|node| node.server()).map(|role| (&role.listen.host, &role.zone)));
+    }
+    let members = found.values().filter_map(|nodes| newest_ring(nodes)).flat_map(|view| &view.ring.nodes);
+    zones.extend(members.map(|member| (&member.address.host, &member.zone)));
+    for (address, zone) in zones.into_iter().filter(|(address, _)| !known.contains(address)) {
+        let Some(host) = after.hosts.get_mut(address) else { continue };
+        // If the server has no zone, the host keeps the zone with which the operator registered it.
+        host.zone = zone.clone().or_else(|| before.hosts.get(address)?.zone.clone());
+    }
+}
+
 /// Registers the hosts of all nodes. A server's host is registered under the address that other servers use,
 /// with the login settings that reached it.
 fn add_hosts(after: &mut Inventory, request: &Fetch, found: &[FetchedNode<'_>], lines: &mut Vec<String>) {
     for node in found {
         let Some(login) = request.hosts.get(node.host) else { continue };
-        let (address, zone) = match node.server() {
-            Some(role) => (&role.listen.host, role.zone.clone()),
-            None => (node.host, None),
-        };
-        let host = after.hosts.entry(address.clone()).or_insert_with(|| login.clone());
-        host.zone = zone.or(host.zone.take());
+        let address = node.server().map_or(node.host, |role| &role.listen.host);
+        after.hosts.entry(address.clone()).or_insert_with(|| login.clone());
     }
     let Some(login) = request.hosts.values().next() else { return };
     let login = Host { host_key: Vec::new(), zone: None, data_dir: None, local: false, ..login.clone() };

@@ -161,7 +161,7 @@ pub fn modify_host(inventory: &Inventory, request: &ModifyHost) -> Result<EditOu
         return Err(EditError::Nothing { noun: "host" });
     }
     let mut after = inventory.clone();
-    let mut lines = Vec::new();
+    let (mut lines, mut rezoned) = (Vec::new(), BTreeSet::new());
     for address in &request.hosts {
         let in_use = !after.nodes_on(address).is_empty();
         let Some(host) = after.hosts.get_mut(address) else {
@@ -173,16 +173,22 @@ pub fn modify_host(inventory: &Inventory, request: &ModifyHost) -> Result<EditOu
         if in_use {
             lines.extend(kept_settings(address, &before, host));
         }
+        if before.zone != host.zone {
+            let servers = inventory.nodes_on(address).into_iter().filter(NodeName::is_server);
+            rezoned.extend(servers.map(|server| server.cluster().clone()));
+        }
     }
+    rezoned.retain(|name| inventory.clusters.get(name).is_some_and(|cluster| cluster.founded));
+    lines.extend(
+        rezoned.iter().map(|name| format!("to move the replicas to match the zones: apply config -c {name}")),
+    );
     Ok(EditOutcome::from(inventory, after, lines))
 }
 
 /// Returns a message for each changed setting that does not reach the nodes that are already on the host.
 pub(crate) fn kept_settings(address: &HostAddress, before: &Host, after: &Host) -> Vec<String> {
-    let directory = (before.data_dir != after.data_dir).then_some("installed nodes keep their directory");
-    let zone = (before.zone != after.zone).then_some("servers that have joined keep their zone");
-    let kept = directory.into_iter().chain(zone);
-    kept.map(|what| format!("host {address}: {what} until they are replaced")).collect()
+    let directory = format!("host {address}: installed nodes keep their directory until they are replaced");
+    Vec::from_iter((before.data_dir != after.data_dir).then_some(directory))
 }
 
 pub(crate) fn apply(host: &mut Host, request: &ModifyHost) {

@@ -6,7 +6,7 @@
 //! *Invariant:* every action is idempotent, so that an interrupted step can be repeated.
 
 use dkc_base::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeId, NodeUuid, SlaveId, TabletId};
-use dkc_cluster::meta::{MemberChange, NewToken, OperationId};
+use dkc_cluster::meta::{MemberChange, MemberZones, NewToken, OperationId};
 use dkc_cluster::salvage::SalvagePart;
 use dkc_cluster::token::TokenId;
 use serde::{Deserialize, Serialize};
@@ -362,6 +362,13 @@ pub enum ClusterAction {
         /// The number that the operation has set.
         replicas: u32,
     },
+    /// Waits until a merge has moved the replicas to match new zones.
+    MergeZones {
+        /// The operation that holds the ring's lock.
+        operation: OperationId,
+        /// The zones that the operation has set.
+        zones: MemberZones,
+    },
     /// Revokes a slave's earlier certificates after it has lost access to namespaces. This covers every copy
     /// and renewal of them. The slave keeps its identity.
     TakeBack {
@@ -669,7 +676,12 @@ impl HostAction {
 impl ClusterAction {
     /// Returns whether the action waits for a merge.
     pub(super) fn is_merge(&self) -> bool {
-        matches!(self, ClusterAction::Merge { .. } | ClusterAction::MergeReplicas { .. })
+        matches!(
+            self,
+            ClusterAction::Merge { .. }
+                | ClusterAction::MergeReplicas { .. }
+                | ClusterAction::MergeZones { .. }
+        )
     }
 
     fn words(&self, endpoints: &[Endpoint]) -> String {
@@ -752,6 +764,7 @@ impl ClusterAction {
             ClusterAction::Canary => format!("write and read back a key of every tablet through {first}"),
             ClusterAction::Merge { .. } => "merge: move data to its new replicas".into(),
             ClusterAction::MergeReplicas { .. } => "merge: add or remove replicas".into(),
+            ClusterAction::MergeZones { .. } => "merge: move replicas to match the zones".into(),
             ClusterAction::WaitHealthy { failures: 0 } => "wait until every replica is complete".into(),
             ClusterAction::WaitHealthy { failures } => {
                 format!("wait until every replica is complete and {} tolerated", are(*failures))

@@ -6,6 +6,7 @@ use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
 use dkc_cluster::meta::{HOLDER_SILENT_MS, MembershipOperation};
 
 use crate::ring_facts::{RingFacts, is_replica_change};
+use crate::zones::is_zone_change;
 
 /// A membership change, as described by the text that the ring's lock stores.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -63,7 +64,7 @@ impl MembershipChange {
 
 /// Returns the command that starts or continues the operation with this text.
 pub(super) fn command_for(what: &str, cluster: &ClusterName) -> String {
-    if is_replica_change(what) {
+    if is_replica_change(what) || is_zone_change(what) {
         format!("apply config -c {cluster}")
     } else {
         MembershipChange::parse(what).command(cluster)

@@ -5,6 +5,7 @@ use dkc_cluster::ring::Node;
 
 use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::divergence::{self, divergences, fetch_command, unlisted_members};
+use crate::zones::{self, zone_differences};
 
 pub(super) fn out_of_date(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let fetch = || fetch_command(look.cluster);
@@ -23,16 +24,20 @@ pub(super) fn out_of_date(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
         let what = format!("differs from this inventory: {}", divergence::summary(&differences));
         found.push(HealthProblem::new(Severity::Notice, "", what).advise(fetch()));
     } else {
-        found.extend(unapplied_replicas(look));
+        found.extend(unapplied_edits(look));
     }
     found
 }
 
-/// Reports a number of replicas that is in the inventory but not yet in the ring.
-fn unapplied_replicas(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+/// Reports zones and a number of replicas that are in the inventory but not yet in the ring.
+fn unapplied_edits(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     let (view, wanted) = (look.ring.as_ref()?.view, look.inventory.clusters.get(look.cluster)?.replicas);
-    let what = format!("keeps {} replicas, but this inventory asks for {wanted}", view.ring.replicas);
-    (view.ring.replicas != wanted && view.operation.is_none()).then(|| {
+    let replicas = (view.ring.replicas != wanted)
+        .then(|| format!("keeps {} replicas, but this inventory asks for {wanted}", view.ring.replicas));
+    let moved = zone_differences(look.inventory, look.cluster, &view.ring);
+    let moved = (!moved.is_empty()).then(|| format!("has not yet moved {}", zones::summary(&moved)));
+    let what = replicas.into_iter().chain(moved).reduce(|first, second| format!("{first}; it {second}"))?;
+    view.operation.is_none().then(|| {
         HealthProblem::new(Severity::Notice, "", what).advise(format!("apply config -c {}", look.cluster))
     })
 }

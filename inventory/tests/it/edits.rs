@@ -354,16 +354,17 @@ fn what_is_in_use_stays() {
 }
 
 #[test]
-fn a_zone_asks_for_a_deploy_only_where_nodes_are() {
+fn a_changed_zone_asks_for_apply_only_on_a_host_of_a_founded_cluster() {
     let request = ModifyHost {
         hosts: lab::hosts("10.77.0.11"),
         zone: Change::Set("a".into()),
         ..ModifyHost::default()
     };
-    let mut inventory = three_servers();
+    assert!(edit::modify_host(&three_servers(), &request).unwrap().lines.is_empty());
+    let mut inventory = edit::record_founded(&three_servers(), &"c0".parse().unwrap()).inventory;
     assert_eq!(
         edit::modify_host(&inventory, &request).unwrap().lines,
-        ["host 10.77.0.11: servers that have joined keep their zone until they are replaced"]
+        ["to move the replicas to match the zones: apply config -c c0"]
     );
     inventory.clusters.clear();
     inventory.slaves.clear();

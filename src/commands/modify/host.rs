@@ -36,7 +36,7 @@ pub struct Args {
     /// Data directory on the host
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Failure domain
+    /// Failure domain; apply config then moves the replicas of a running cluster to match
     #[arg(long, value_name = "ZONE")]
     pub zone: Option<String>,
     /// This is the local machine: run steps without SSH

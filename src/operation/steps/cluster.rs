@@ -91,6 +91,9 @@ impl Servers<'_> {
                 };
                 self.merge(*operation, &is_done).await
             }
+            ClusterAction::MergeZones { operation, zones } => {
+                self.merge(*operation, &|view| view.merge.is_none() && view.ring.has_zones(zones)).await
+            }
             ClusterAction::SaveReplaced { records, cluster, name, directory, encrypt_to } => {
                 self.save_replaced(records, cluster, (name, directory), encrypt_to).await
             }
