@@ -97,6 +97,7 @@ pub mod troubles;
 mod undeployed;
 pub mod yaml;
 mod yaml_limits;
+mod zones;
 
 /// The longest list of hosts, servers or slaves that a terminal shows in full. For longer lists it shows the
 /// unusual entries and counts the rest.

@@ -1,12 +1,13 @@
 //! Plans `apply FILE` for a running cluster: one plan that makes it match its description.
 //!
-//! The plan joins up to five stages, in this order:
+//! The plan joins up to six stages, in this order:
 //!
 //! 1. Roll out parameters and pairs to the nodes that stay.
 //! 2. Install and start new slaves.
 //! 3. Remove and revoke the slaves that are no longer listed.
 //! 4. Add and remove servers, in one merge.
-//! 5. Change the number of replicas, in another merge.
+//! 5. Change the zones of servers, in another merge.
+//! 6. Change the number of replicas, in another merge.
 //!
 //! The ring changes last, so the health checks of the other stages run on the ring that was observed, and
 //! `ring abortmerge` undoes only the running merge.
@@ -115,7 +116,7 @@ pub fn converge(
     });
     let lock = Lock { id: continued.unwrap_or(request.lock.id), ..request.lock.clone() };
     let replicas = ReplicaChange { operation: &request.operation, lock: &lock, cluster: name, members };
-    if let Some(stage) = replicas.plan(inventory, observed)? {
+    if let Some(stage) = replicas.plan_with_zones(inventory, observed)? {
         plan.append(stage);
     } else if let Some(running) = ring.view.operation.as_ref().filter(|_| members.is_none()) {
         plan.impact.push(format!("{} still holds the ring's lock: {}", running.holder, running.what));

@@ -411,12 +411,23 @@ fn reloads(inventory: &Inventory, plan: &Plan, places: &[ObservedNode<'_>]) -> V
         "the number of replicas is only written to the files; apply config adds or removes replicas"
             .to_owned()
     });
+    let writes_zones =
+        |place: &ObservedNode<'_>| change_of(inventory, place).is_some_and(|change| change.reloads_zones());
+    let zones = reloaded()
+        .any(writes_zones)
+        .then(|| "the zones are only written to the files; apply config moves replicas to match".to_owned());
     let line = |(parameters, nodes): (String, Vec<String>)| {
         format!("reload, no restart: {parameters} on {}", nodes.join(", "))
     };
     let closed =
         |place: &ObservedNode<'_>| closed_by_reload(inventory, &place.node, &place.facts.node(&place.node));
-    by_parameters.into_iter().map(line).chain(replicas).chain(reloaded().filter_map(closed)).collect()
+    by_parameters
+        .into_iter()
+        .map(line)
+        .chain(replicas)
+        .chain(zones)
+        .chain(reloaded().filter_map(closed))
+        .collect()
 }
 
 fn actions_of<'a>(plan: &'a Plan, node: &NodeName) -> impl Iterator<Item = &'a HostAction> {

@@ -6,6 +6,8 @@
 //! *Invariant:* all remaining servers are up when the plan is made. The placement does not know which servers
 //! are down, so it could otherwise keep the only replica of a tablet on one of them.
 
+mod zones;
+
 use dkc_base::ids::{ClusterName, MemberNo};
 use dkc_cluster::meta::{MemberChange, MembershipOperation, OperationId};
 
@@ -25,7 +27,7 @@ use crate::ring_facts::{RingFacts, amount, replica_change_words};
 /// The failures that the meta group survives in every release. Up to 0.2.0 it always had three voters.
 const META_TOLERATES: u32 = 1;
 
-/// Plans `apply config`: the steps of [`super::apply()`], and then each cluster's change of the number of replicas.
+/// Plans `apply config`: the steps of [`super::apply()`], and then the changes of zones and replicas.
 pub fn apply_with_replicas(
     inventory: &Inventory,
     observed: &ObservedState,
@@ -35,7 +37,7 @@ pub fn apply_with_replicas(
     let mut plan = draft_apply(inventory, observed, request)?;
     for cluster in &request.clusters {
         let change = ReplicaChange { operation: &request.operation, lock, cluster, members: None };
-        if let Some(stage) = change.plan(inventory, observed)? {
+        if let Some(stage) = change.plan_with_zones(inventory, observed)? {
             plan.append(stage);
         }
     }
@@ -53,11 +55,7 @@ pub(super) struct ReplicaChange<'a> {
 
 impl ReplicaChange<'_> {
     /// Returns `None` if the ring already has the inventory's number, and no interrupted change is left.
-    pub fn plan(
-        &self,
-        inventory: &Inventory,
-        observed: &ObservedState,
-    ) -> Result<Option<Draft>, PlanRefusals> {
+    fn plan(&self, inventory: &Inventory, observed: &ObservedState) -> Result<Option<Draft>, PlanRefusals> {
         let name = self.cluster;
         let (Some(facts), Some(cluster)) =
             (RingFacts::of(inventory, observed, name), inventory.clusters.get(name))

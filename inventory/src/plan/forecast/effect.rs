@@ -106,7 +106,7 @@ fn on_cluster(action: &ClusterAction) -> Effect<'_> {
             if rebalances(change) { Effect::Rebalances(command) } else { Effect::Submits(command) }
         }
         WaitSplit { .. } => Effect::CompletesSplits,
-        Merge { .. } | MergeReplicas { .. } => Effect::CompletesMerge,
+        Merge { .. } | MergeReplicas { .. } | MergeZones { .. } => Effect::CompletesMerge,
         // A live restore also replaces values, but `SaveReplaced` has saved them.
         Restore(_) | RestoreSalvaged { .. } | RestoreLive(_) => Effect::Restores,
         BecomeStandby { primary, .. } => Effect::Follows(primary),

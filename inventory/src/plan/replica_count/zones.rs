@@ -15,7 +15,8 @@ use crate::edit::plural;
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, ObservedState};
-use crate::plan::{ClusterAction, Danger, Lock, Plan, PlanRefusals, Refusal, take_over};
+use crate::plan::forecast::Draft;
+use crate::plan::{ClusterAction, Danger, Lock, PlanRefusals, Refusal, take_over};
 use crate::ring_facts::{RingFacts, amount, is_replica_change};
 use crate::zones::{self, ZoneDifference, can_change_zones, zone_change_words, zone_differences};
 
@@ -26,7 +27,7 @@ impl ReplicaChange<'_> {
         &self,
         inventory: &Inventory,
         observed: &ObservedState,
-    ) -> Result<Option<Plan>, PlanRefusals> {
+    ) -> Result<Option<Draft>, PlanRefusals> {
         let (Some(facts), Some(cluster)) =
             (RingFacts::of(inventory, observed, self.cluster), inventory.clusters.get(self.cluster))
         else {
@@ -64,7 +65,7 @@ impl ReplicaChange<'_> {
         stage: Stage,
         inventory: &Inventory,
         observed: &ObservedState,
-    ) -> Result<Option<Plan>, PlanRefusals> {
+    ) -> Result<Option<Draft>, PlanRefusals> {
         match stage {
             Stage::Zones { replicas } => self.plan_zones(inventory, observed, replicas),
             Stage::Replicas => self.plan(inventory, observed),
@@ -77,7 +78,7 @@ impl ReplicaChange<'_> {
         inventory: &Inventory,
         observed: &ObservedState,
         replicas: u32,
-    ) -> Result<Option<Plan>, PlanRefusals> {
+    ) -> Result<Option<Draft>, PlanRefusals> {
         let name = self.cluster;
         let Some(facts) = RingFacts::of(inventory, observed, name) else { return Ok(None) };
         let (ring, what) = (&facts.view.ring, zone_change_words(name));
@@ -102,7 +103,7 @@ impl ReplicaChange<'_> {
 
         let (_, copies) = self.copies(&facts, replicas);
         let (id, mut actions) = self.lock_actions(begun.zip(continuation), what, copies);
-        let mut plan = Plan::new(inventory, self.operation, Danger::Disruptive);
+        let mut plan = Draft::new(inventory, self.operation, Danger::Disruptive);
         // A running merge has already chosen its placement, and must end before zones can change again.
         if begun.is_some() && facts.view.merge.is_some() {
             let zones = ring.nodes.iter().map(|node| (node.node_id, node.zone.clone())).collect();
