@@ -1,9 +1,12 @@
 //! `replace` on real hosts while an application writes: a member that runs, one that is stopped, one that is
-//! gone.
+//! gone. On loopback, `replace` of a cluster's only server.
 
+use crate::cuts::cut_after_each_step;
+use crate::here::Here;
 use crate::support::cluster::{founded_for_both_protocols, preinstall_on};
 use crate::support::elastic::{ends_well, writes_go_on};
 use crate::support::load::Load;
+use crate::support::shared::free_port;
 use crate::support::writer::{start_writer, wait_until_acknowledged};
 
 #[test]
@@ -35,4 +38,17 @@ fn every_founder_is_replaced_one_alive_one_stopped_one_dead_with_its_host() {
     lab.dkc("replace -n c0 --no 3 --address 10.77.0.11:8021 --yes").exits(4).says("start cluster -n c0");
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.wait_until_running();
+}
+
+#[test]
+fn the_only_server_is_replaced_with_and_without_interruptions() {
+    let here = Here::running(1);
+    here.ok("data set -n c0 key value");
+    let replace =
+        |number: u32| format!("replace -n c0 --no {number} --address 127.0.0.1:{} --yes", free_port());
+    assert!(here.ok(&replace(0)).contains("c0: running, 1 server"));
+    // The journal lists only the leaving server as an endpoint, like a journal of release 0.2.0.
+    cut_after_each_step(&here, &replace(1));
+    assert!(here.ok("data print -n c0 key").contains("value"));
+    assert!(!here.ok("status").contains("replace No."), "the ring's lock is free");
 }

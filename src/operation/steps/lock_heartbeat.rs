@@ -9,6 +9,7 @@ use dkc_cluster::control::ControlRequest;
 use dkc_cluster::meta::{HOLDER_SPEAKS_MS, OperationId};
 use dkc_inventory::plan::{ClusterAction, HolderState};
 
+use super::joined_servers::with_joined;
 use super::servers::{ANSWER_LIMIT, Servers};
 use super::{Execution, StepError};
 
@@ -43,11 +44,12 @@ impl Execution<'_> {
     /// Sends heartbeats for the plan's locks, if it has any. The future never completes, so the caller drops
     /// it when the plan ends.
     pub(super) async fn hold_lock(&self) {
+        // Joining servers get heartbeats too, because they may soon be the only servers.
         let begins = self.plan.steps.iter().filter_map(|step| match &step.action {
             dkc_inventory::plan::Action::Cluster {
                 endpoints,
                 action: ClusterAction::BeginOperation { id, .. },
-            } => Some((endpoints, *id)),
+            } => Some((with_joined(self.plan, u32::MAX, endpoints), *id)),
             _ => None,
         });
         let begins: Vec<_> = begins.collect();

@@ -15,6 +15,7 @@ mod certificates;
 mod cluster;
 mod feed_wait;
 mod host;
+mod joined_servers;
 mod live_restore;
 mod lock_heartbeat;
 mod revocation;
@@ -141,6 +142,7 @@ impl Execution<'_> {
             Action::Cluster { endpoints, action } => {
                 let Execution { inventory, world, interrupt, authority_dir, .. } = self;
                 let operation = self.plan.operation.as_str();
+                let endpoints = &joined_servers::with_joined(self.plan, step.number, endpoints);
                 let cluster = servers::Servers {
                     operation,
                     endpoints,
