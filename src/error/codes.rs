@@ -237,6 +237,9 @@ codes! {
     PORT_TAKEN = inventory, Refused,
         "Another program on the host already listens on the port. Stop it, or register another port.",
         "ホスト上の別のプログラムがそのポートを使用しています。停止するか、別のポートを登録してください。";
+    UNRESOLVED_NAME = 485, Refused,
+        "A host of the cluster cannot resolve the name of a server, so the nodes could not connect to it. An alias in your SSH configuration is known only to your own machine. Register the server under an address that every host can resolve, or add the name to DNS or to /etc/hosts on every host.",
+        "クラスタのホストがサーバの名前を解決できないため、ノードが接続できません。SSH 設定の別名は手元のマシンでしか使えません。すべてのホストが解決できるアドレスでサーバを登録するか、DNS または各ホストの /etc/hosts に名前を追加してください。";
     NOT_INSTALLED = inventory, Refused,
         "The node is not installed on its host yet. `deploy` installs it.",
         "ノードがホストに配置されていません。`deploy` で配置してください。";

@@ -90,3 +90,4 @@ mod upgrade;
 mod watch;
 mod web;
 mod words;
+mod zones;

@@ -31,3 +31,4 @@ mod tls;
 mod tokens;
 mod troubles;
 mod upgrade;
+mod zones;
