@@ -17,6 +17,7 @@ use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::store::holder;
+use crate::world::names::with_alias_users;
 
 /// The servers that join (`come`) and leave a cluster in one operation.
 #[derive(Debug, Clone)]
@@ -76,7 +77,7 @@ pub async fn prepare(
     let edited = if wanted.come.is_empty() {
         EditOutcome::nothing(&before)
     } else {
-        edit::add_members(&before, name, &wanted.come, &mut Uuid::new_v4)?
+        with_alias_users(edit::add_members(&before, name, &wanted.come, &mut Uuid::new_v4)?)
     };
     let leave = still_there(&edited.inventory, wanted);
     let (edited, observed) = observe_with(session, verb, edited, name, &wanted.come).await?;

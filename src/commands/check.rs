@@ -1,23 +1,25 @@
 //! `check` inspects hosts and clusters and reports problems. It changes nothing unless `--fix` is given.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_cluster::certificate::ISSUER_RENEW_DAYS;
 use dkc_inventory::check::{self, Finding, Grade};
 use dkc_inventory::cross_check::{self, ServerCrossCheck};
 use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, RepairRequest};
 
 use super::{deploy, repair};
 use crate::arguments::{Noun, OnlyCluster};
 use crate::authority;
 use crate::error::{CommandError, Exit, codes};
-use crate::observe::Scope;
+use crate::observe::{self, Scope};
 use crate::operation::{self, InventoryChanges};
 use crate::selector::SelectorMatches;
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
+use crate::world::names;
 
 /// Check that hosts are ready: login, host key, disk, clock, ports, connections between members
 ///
@@ -77,6 +79,10 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
     let mut findings = check::check(&inventory, &observed, &hosts, &deploy::own_program()?);
+    for finding in unresolved_names(session, &inventory, &observed).await {
+        let last = findings.iter().rposition(|other| other.host == finding.host);
+        findings.insert(last.map_or(findings.len(), |last| last + 1), finding);
+    }
     let clusters = clusters(&inventory, &hosts, &args);
     let now_s = time::OffsetDateTime::now_utc().unix_timestamp();
     findings.extend(clusters.iter().flat_map(|name| check::joined(&inventory, &observed, name, now_s)));
@@ -95,6 +101,31 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Grade::Ok | Grade::Warn if !is_seen_well || !is_data_equal => Err(CommandError::silent(Exit::Failed)),
         Grade::Ok | Grade::Warn => Ok(()),
     }
+}
+
+/// Warns of hosts without nodes that could not take a server, because their names do not resolve. The host of
+/// a server looks the names up. If no such host was checked, each host looks up its own name.
+async fn unresolved_names(
+    session: &Session,
+    inventory: &Inventory,
+    observed: &ObservedState,
+) -> Vec<Finding> {
+    let answered = || observed.hosts.keys().filter(|host| observed.facts(host).is_some());
+    let server = answered().find(|host| inventory.nodes_on(host).iter().any(NodeName::is_server));
+    let mut asked: BTreeMap<&HostAddress, BTreeSet<HostAddress>> = BTreeMap::new();
+    for name in answered().filter(|host| host.ip().is_none() && inventory.nodes_on(host).is_empty()) {
+        asked.entry(server.unwrap_or(name)).or_default().insert(name.clone());
+    }
+    let mut findings = Vec::new();
+    for (address, asked) in asked {
+        let Ok(host) = observe::open(&session.world, inventory, address).await else { continue };
+        for name in names::unknown_to(&host, &asked).await {
+            let what = format!("cannot take a server: its name is unknown on {address}");
+            let advice = Some(names::advice(inventory, &name));
+            findings.push(Finding { host: name, grade: Grade::Warn, topic: "mesh", what, advice });
+        }
+    }
+    findings
 }
 
 /// Compares the replicas of the selected clusters, and returns whether all were compared and are equal. The

@@ -20,6 +20,7 @@ pub mod local;
 pub mod login;
 pub mod master;
 mod mux;
+pub(crate) mod names;
 mod owner;
 pub mod program;
 mod root_access;

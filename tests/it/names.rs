@@ -1,10 +1,14 @@
 //! Names that only a module of the system's name service knows, as with LDAP, SSSD and systemd: of the user
 //! who runs `dkc`, and of hosts. The module is a real one, made here; the program, which is linked
-//! statically, must not load it.
+//! statically, must not load it. Also names that only the operator's SSH configuration knows.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Command, Output};
+
+use crate::here::Here;
+use crate::support::Ran;
 
 /// Users and hosts that are in no file.
 const MODULE: &str = r#"
@@ -132,4 +136,46 @@ fn a_server_whose_host_only_a_module_knows_is_founded_and_takes_data() {
     );
     let said = machine.ok(0, &lines);
     assert!(said.contains("\"k\" => \"v\""), "{said}");
+}
+
+#[test]
+fn an_ssh_alias_gives_its_user_and_is_refused_as_the_name_of_a_server() {
+    let here = Here::running(1);
+    let home = tempfile::tempdir().unwrap();
+    let config = "Host db4.invalid db5.invalid db6.invalid\n  HostName 127.0.0.4\n\
+                  Host db5.invalid db6.invalid plain.invalid\n  User ann\n";
+    fs::create_dir(home.path().join(".ssh")).unwrap();
+    fs::write(home.path().join(".ssh/config"), config).unwrap();
+    fs::set_permissions(home.path().join(".ssh/config"), fs::Permissions::from_mode(0o600)).unwrap();
+    // This `getent` knows no name, so that the test does not wait for a DNS server.
+    fs::write(home.path().join("getent"), "#!/bin/sh\nexit 2\n").unwrap();
+    fs::set_permissions(home.path().join("getent"), fs::Permissions::from_mode(0o755)).unwrap();
+    let path = format!("{}:{}", home.path().display(), std::env::var("PATH").unwrap());
+    let dkc = |line: &str| {
+        let mut program = here.stage.program();
+        let output =
+            program.env("HOME", home.path()).env("PATH", &path).args(line.split(' ')).output().unwrap();
+        Ran::of(format!("dkc {line}"), &output)
+    };
+
+    // The host is local, so the shell reaches it without resolving its name, as it does through an alias.
+    dkc(&format!("register host --local --data-dir {}-2 db4.invalid", here.data())).ok();
+    dkc("check host").says("cannot take a server: its name is unknown on 127.0.0.1");
+    let advice = "modify host db4.invalid --address 127.0.0.4";
+    let port = crate::support::shared::free_port();
+    for verb in ["grow -n c0 --dry-run", "replace -n c0 --no 0 --yes --address"] {
+        let line = format!("{verb} db4.invalid:{port}");
+        dkc(&line).exits(4).says("the name db4.invalid is unknown on 127.0.0.1").says(advice);
+    }
+    assert_eq!(here.ok("status cluster --short").trim(), "c0: running");
+    dkc("register cluster -n c1 --replicas 1 db4.invalid").ok();
+    dkc("deploy -n c1 --yes").exits(4).says(advice);
+    dkc(advice).ok();
+    dkc("deploy -n c1 --dry-run").ok();
+
+    dkc("register host db5.invalid plain.invalid").ok().says("db5.invalid: registered with user ann");
+    dkc("register host --user dkc db6.invalid").ok();
+    let of_ann = here.ok("list host --user ann");
+    let found = ["db5.invalid", "db6.invalid", "plain.invalid"].map(|host| of_ann.contains(host));
+    assert_eq!(found, [true, false, false], "{of_ann}");
 }

@@ -8,6 +8,7 @@ use super::parse_config;
 use crate::arguments::{NewCluster, NewShape};
 use crate::error::CommandError;
 use crate::session::Session;
+use crate::world::names::with_alias_users;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -30,5 +31,7 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         config,
         parameters,
     };
-    session.edit(|inventory| edit::register_cluster(inventory, &request, &mut Uuid::new_v4))
+    session.edit(|inventory| {
+        edit::register_cluster(inventory, &request, &mut Uuid::new_v4).map(with_alias_users)
+    })
 }

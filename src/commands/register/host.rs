@@ -5,13 +5,14 @@ use dkc_inventory::edit::{self, RegisterHosts};
 
 use crate::error::CommandError;
 use crate::session::Session;
+use crate::world::names::with_alias_users;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Host names or IP addresses
     #[arg(required = true, value_name = "HOST")]
     pub hosts: Vec<HostAddress>,
-    /// Login user (default: dkc)
+    /// Login user (default: the User of an alias in ~/.ssh/config, or else dkc)
     #[arg(short = 'u', long, value_name = "USER")]
     pub user: Option<String>,
     /// SSH port (default: 22)
@@ -53,5 +54,8 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         zone: args.zone,
         local: args.local,
     };
-    session.edit(|inventory| edit::register_hosts(inventory, &request))
+    session.edit(|inventory| {
+        let edited = edit::register_hosts(inventory, &request)?;
+        Ok(if request.user.is_none() { with_alias_users(edited) } else { edited })
+    })
 }

@@ -20,6 +20,7 @@ mod live_restore;
 mod lock_heartbeat;
 mod revocation;
 mod salvage;
+mod server_names;
 mod servers;
 mod service;
 mod standby;
@@ -36,6 +37,7 @@ use dkc_inventory::plan::{Action, Plan, Step};
 use futures::StreamExt;
 pub use host::StepError;
 use parking_lot::Mutex;
+pub(super) use server_names::check_server_names;
 pub use service::{log_anywhere as log, stop as stop_service};
 
 use super::journal::Journal;

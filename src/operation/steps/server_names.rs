@@ -1,0 +1,68 @@
+//! Checks, before the first step of a plan, that the hosts can resolve the names of the servers that it adds.
+//! The plan would otherwise fail only when a new server starts or joins.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dkc_base::ids::HostAddress;
+use dkc_inventory::check::wanted_reaches;
+use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::plan::{HostAction, Plan, Step};
+use futures::StreamExt;
+
+use super::WIDTH;
+use crate::error::{CommandError, codes};
+use crate::observe;
+use crate::session::Session;
+use crate::world::names;
+
+/// Refuses the plan if a host cannot resolve a new server's name, or if a new server's host cannot resolve
+/// the name of another server. `edited` is the inventory that the plan saves before its first step, if any.
+pub async fn check_server_names(
+    session: &Session,
+    plan: &Plan,
+    edited: Option<&Inventory>,
+) -> Result<(), CommandError> {
+    let new: BTreeSet<&HostAddress> =
+        plan.steps.iter().filter(|it| adds_server(it)).map(|it| &it.host).collect();
+    if new.is_empty() {
+        return Ok(());
+    }
+    let saved = session.inventory()?;
+    let (inventory, world) = (edited.unwrap_or(&saved), &session.world);
+    // Only the plan's own hosts are asked, because they are known to answer.
+    let mut hosts: BTreeSet<HostAddress> = plan.steps.iter().map(|step| step.host.clone()).collect();
+    hosts.extend(plan.endpoints().into_iter().map(|endpoint| endpoint.host));
+    let mut lookups = Vec::new();
+    for address in hosts {
+        let servers = wanted_reaches(inventory, &address).into_iter().map(|server| server.host);
+        let is_needed = |name: &HostAddress| new.contains(name) || new.contains(&address);
+        let asked: BTreeSet<HostAddress> = servers.filter(|it| it.ip().is_none() && is_needed(it)).collect();
+        if !asked.is_empty() {
+            lookups.push(async move {
+                let host = observe::open(world, inventory, &address).await.ok()?;
+                Some((address, names::unknown_to(&host, &asked).await))
+            });
+        }
+    }
+    let answers: Vec<_> = futures::stream::iter(lookups).buffered(WIDTH).collect().await;
+    let mut unknown: BTreeMap<HostAddress, Vec<String>> = BTreeMap::new();
+    for (address, found) in answers.into_iter().flatten() {
+        found.into_iter().for_each(|name| unknown.entry(name).or_default().push(address.to_string()));
+    }
+    let Some(first) = unknown.keys().next() else { return Ok(()) };
+    let what = format!("{}: the nodes could not connect to {first}", plan.command);
+    let refusal = CommandError::new(&codes::UNRESOLVED_NAME, what)
+        .now("nothing changed")
+        .next(names::advice(&saved, first));
+    Err(unknown.iter().fold(refusal, |refusal, (name, hosts)| {
+        refusal.cause(format!("the name {name} is unknown on {}", hosts.join(", ")))
+    }))
+}
+
+fn adds_server(step: &Step) -> bool {
+    let is_new = matches!(
+        step.action.on_host(),
+        Some(HostAction::InitialiseData { .. } | HostAction::WaitJoined { .. })
+    );
+    is_new && step.node.as_ref().is_some_and(NodeName::is_server)
+}

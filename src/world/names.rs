@@ -1,0 +1,129 @@
+//! Finds out what a host's name means: to other hosts, and to the operator's SSH configuration.
+//!
+//! The shell can log in to a name that only `~/.ssh/config` knows, but no node can connect to it.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use dkc_base::ids::HostAddress;
+use dkc_inventory::edit::{self, Change, EditOutcome, ModifyHost};
+use dkc_inventory::model::{DEFAULT_USER, Inventory};
+
+use super::ssh_options::MASTER_LIMIT;
+use super::{Host, Input, Script};
+
+/// The timeout for all lookups on one host. With the defaults of `resolv.conf`, unreachable DNS servers alone
+/// take 10 s for each of the two lookups of a name.
+const LOOKUP_LIMIT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The user that ssh reports if the operator's configuration sets none.
+const NO_USER: &str = "dkc.no-user";
+
+/// A script that prints each argument that the host cannot resolve. It looks up 16 names at a time. Only
+/// status 2 of `getent` means "not found", so a host without `getent` prints nothing.
+const UNKNOWN_NAMES: &str = r#"is_unknown() { getent "$1" "$2" >/dev/null 2>&1 </dev/null; [ $? = 2 ]; }
+count=0
+for name in "$@"; do
+  { is_unknown ahosts "$name" && is_unknown hosts "$name" && printf '%s\n' "$name"; } &
+  count=$((count + 1))
+  [ $((count % 16)) != 0 ] || wait
+done
+wait
+true"#;
+
+/// Returns the names that `host` cannot resolve. A name counts as known if the host gives no answer about it.
+pub async fn unknown_to(host: &Host, names: &BTreeSet<HostAddress>) -> BTreeSet<HostAddress> {
+    let arguments = Vec::from_iter(names.iter().map(HostAddress::as_str));
+    let script = Script {
+        what: "the lookup of names",
+        text: UNKNOWN_NAMES,
+        arguments: &arguments,
+        input: Input::Nothing,
+        limit: LOOKUP_LIMIT,
+    };
+    let text = host.must(script).await.map(|output| output.text()).unwrap_or_default();
+    names.iter().filter(|name| text.lines().any(|line| line == name.as_str())).cloned().collect()
+}
+
+/// Returns the advice for a server's name that other hosts cannot resolve. `saved` is the inventory on disk.
+pub fn advice(saved: &Inventory, name: &HostAddress) -> String {
+    let alias = SshAlias::of(name);
+    let address = alias.as_ref().map_or("IP-ADDRESS", |alias| &alias.host_name);
+    let command = if saved.hosts.contains_key(name) {
+        format!("modify host {name} --address {address}")
+    } else {
+        let user = alias.as_ref().and_then(|alias| alias.user.as_ref());
+        format!("register host{} {address}", user.map(|user| format!(" --user {user}")).unwrap_or_default())
+    };
+    let settings = match alias {
+        Some(_) => format!(" (add it to the line `Host {name}` in ~/.ssh/config to keep those settings)"),
+        None => String::new(),
+    };
+    format!("{command}, and use that address{settings}; or add {name} to DNS or to /etc/hosts on every host")
+}
+
+/// Gives each host that the edit registers with the default user the `User` of its SSH alias, if it has one.
+///
+/// The user is stored in the inventory, so that a later change of the SSH configuration cannot change the
+/// owner of installed nodes.
+pub fn with_alias_users(mut edited: EditOutcome) -> EditOutcome {
+    let new = edited.inventory.hosts.iter().filter(|(name, host)| {
+        !edited.before.hosts.contains_key(*name) && !host.local && host.user == DEFAULT_USER
+    });
+    let users = new.filter_map(|(name, _)| Some((name.clone(), SshAlias::of(name)?.user?)));
+    for (name, user) in Vec::from_iter(users) {
+        let line = format!("host {name}: registered with user {user}, from ~/.ssh/config");
+        let request = ModifyHost { hosts: vec![name.clone()], user: Change::Set(user), ..Default::default() };
+        // The edit refuses a user name that the inventory cannot store. The default user then stays.
+        let Ok(modified) = edit::modify_host(&edited.inventory, &request) else { continue };
+        edited.inventory.hosts = modified.inventory.hosts;
+        edited.lines.retain(|line| !line.starts_with(&format!("host {name}: registered with user")));
+        edited.lines.push(line);
+    }
+    edited
+}
+
+/// A name for which `~/.ssh/config` gives another `HostName`.
+struct SshAlias {
+    host_name: String,
+    /// The `User`, if the configuration sets one.
+    user: Option<String>,
+}
+
+impl SshAlias {
+    /// Returns `None` if the name is no alias, or if ssh gives no answer.
+    fn of(name: &HostAddress) -> Option<SshAlias> {
+        let file = dkc_platform::names::home()?.join(".ssh/config");
+        if name.ip().is_some() || !file.is_file() {
+            return None;
+        }
+        // ssh reports the local user if none is set. It keeps the first value that it reads, so a last entry
+        // shows whether the operator has set one.
+        let config = format!("Include \"{}\"\nHost *\n  User {NO_USER}\n", file.display());
+        let settings = evaluated(&config, name)?;
+        let value = |key: &str| settings.lines().find_map(|line| line.strip_prefix(key));
+        let host_name = value("hostname ").filter(|found| !found.eq_ignore_ascii_case(name.as_str()))?;
+        let user = value("user ").filter(|user| *user != NO_USER).map(str::to_owned);
+        Some(SshAlias { host_name: host_name.to_owned(), user })
+    }
+}
+
+/// Returns the settings that ssh derives from `config` for this name. ssh does not connect to the host.
+fn evaluated(config: &str, name: &HostAddress) -> Option<String> {
+    let mut command = Command::new("ssh");
+    command.args(["-G", "-F", "/dev/stdin", "--", name.as_str()]);
+    let mut ssh = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
+    // Both texts are far smaller than a pipe's buffer, so neither process waits for the other.
+    let _ = ssh.stdin.take().map(|mut input| input.write_all(config.as_bytes()));
+    let until = Instant::now() + MASTER_LIMIT;
+    while matches!(ssh.try_wait(), Ok(None)) {
+        if Instant::now() >= until {
+            let _ = (ssh.kill(), ssh.wait());
+            return None;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Some(String::from_utf8_lossy(&ssh.wait_with_output().ok()?.stdout).into_owned())
+}
