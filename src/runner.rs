@@ -17,7 +17,7 @@ use dkc_inventory::generation::Generation;
 
 use crate::cli::Command;
 use crate::dispatch::{Effect, dispatch};
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, Exit, changes, codes};
 use crate::interrupt::Interrupt;
 use crate::session::Session;
 use crate::shorthand::Names;
@@ -80,6 +80,10 @@ fn meant(session: &Session, words: &[String]) -> Option<Vec<String>> {
 
 /// Runs one command, prints its error and records it in the audit log. `line` must already be redacted.
 pub async fn run_command(session: &mut Session, command: Command, line: String) -> Exit {
+    changes::tracked(run_and_report(session, command, line)).await
+}
+
+async fn run_and_report(session: &mut Session, command: Command, line: String) -> Exit {
     session.interrupt.reset();
     session.line = line.clone();
     session.ui.allow_questions();

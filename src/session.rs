@@ -12,7 +12,7 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{Detail, Plan, Screen, Target};
 
 use crate::arguments::{ConfigTarget, NodeTarget, OfConfig, Settings};
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, Exit, changes, codes};
 use crate::interrupt::Interrupt;
 use crate::store::{InventoryGuard, Store};
 use crate::ui::{Answer, Format, Listing, Ui};
@@ -152,9 +152,10 @@ impl Session {
         }
     }
 
-    /// Prints an error in this line's format.
+    /// Prints an error in this line's format. It says "nothing changed" only if that is true of the whole
+    /// command.
     pub fn report(&self, error: &CommandError) {
-        self.ui.error(error, self.settings.output);
+        self.ui.error(&changes::corrected(error), self.settings.output);
     }
 
     /// Prints a listing in the requested output format, or in `usual` if none was requested.

@@ -3,6 +3,7 @@
 //!
 //! *Invariant:* every error has a stable id from [`codes`], which `explain` describes in two languages.
 
+pub(crate) mod changes;
 pub mod codes;
 mod language;
 
@@ -162,7 +163,8 @@ impl CommandError {
         self
     }
 
-    /// Sets the description of the state after the failure.
+    /// Sets the description of the state after the failure. "nothing changed" describes only the caller's
+    /// part. The session replaces it if the command has changed something before.
     pub fn now(mut self, now: impl Into<String>) -> CommandError {
         self.now = Some(now.into());
         self

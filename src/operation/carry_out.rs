@@ -12,6 +12,7 @@ use super::observe::ring_version_now;
 use super::record::InventoryChanges;
 use super::report::{journal_error, judge};
 use super::steps::{Execution, Report};
+use crate::error::changes::{self, Change};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 
@@ -22,11 +23,11 @@ pub async fn carry_out(
     plan: Plan,
     record: InventoryChanges,
 ) -> Result<(), CommandError> {
-    let changes = !plan.is_empty() || !plan.leaves.is_empty();
-    session.ui.note_change(changes);
+    let is_change = !plan.is_empty() || !plan.leaves.is_empty();
+    session.ui.note_change(is_change);
     if session.settings.dry_run {
         show_dry(session, &plan);
-        let is_pending = session.settings.exit_code && changes;
+        let is_pending = session.settings.exit_code && is_change;
         return if is_pending { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) };
     }
     if session.shows_plans {
@@ -111,6 +112,7 @@ async fn execute(
         interrupt: &session.interrupt,
         authority_dir: &authority_dir,
     };
+    changes::note(Change::Steps);
     let report = execution.run(journal, done).await;
     if report.is_complete(plan) {
         let mut warnings = Vec::from_iter(execution.remove_temporary_key());

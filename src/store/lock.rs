@@ -12,12 +12,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use dkc_inventory::model::Inventory;
+use dkc_inventory::plan::InventoryDigest;
 use dkc_inventory::yaml;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
 use super::{Store, files};
+use crate::error::changes::{self, Change};
 use crate::error::{CommandError, codes};
 
 const LOCK_FILE: &str = "lock";
@@ -83,6 +85,7 @@ impl InventoryGuard {
         self.still_held()?;
         check_readable(inventory)?;
         let path = self.store.inventory_file();
+        let present = self.load().ok();
         let text = match files::read(&path)? {
             Some(before) => {
                 self.store.keep(&before)?;
@@ -91,6 +94,8 @@ impl InventoryGuard {
             None => yaml::to_text(inventory),
         };
         files::replace(&path, &text)?;
+        let is_same = present.is_some_and(|it| InventoryDigest::of(&it) == InventoryDigest::of(inventory));
+        changes::note(if is_same { Change::HostKeys } else { Change::Inventory });
         self.store.keep_saved(&text);
         Ok(())
     }
@@ -105,6 +110,7 @@ impl InventoryGuard {
             .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "copy", &path, &e))?;
         let text = yaml::to_text(inventory);
         files::replace(&path, &text)?;
+        changes::note(Change::Inventory);
         self.store.keep_saved(&text);
         Ok(aside)
     }

@@ -1,6 +1,8 @@
 //! Implements the client of a daemon's control socket. Each request and each reply is one line of JSON.
 //! [`super::ssh`] and [`super::local`] open the connection.
 
+mod writes;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ use super::WorldError;
 use super::control_line::{decode, encode, exchange, no_daemon};
 use super::local::LocalHost;
 use super::ssh::SshHost;
+use crate::error::changes::{self, Change};
 
 pub struct ControlClient {
     host: HostAddress,
@@ -57,13 +60,21 @@ impl ControlClient {
         limit: Duration,
     ) -> Result<ControlReply, WorldError> {
         let line = encode(request).map_err(|reason| self.failed(&reason))?;
+        let is_write = writes::is_write(request);
+        if is_write {
+            changes::note(Change::Write);
+        }
         let answer = match &mut self.transport {
             Transport::Program(host) => host.ask_there(&self.dir, &line, limit).await?,
             Transport::Stream(stream) => {
                 exchange(stream, &line, limit).await.map_err(|reason| self.failed(&reason))?
             }
         };
-        decode(&answer).map_err(|reason| self.failed(&reason))
+        let reply = decode(&answer).map_err(|reason| self.failed(&reason))?;
+        if is_write && writes::had_no_effect(request, &reply) {
+            changes::retract(Change::Write);
+        }
+        Ok(reply)
     }
 
     fn failed(&self, reason: &str) -> WorldError {
@@ -98,5 +109,16 @@ mod tests {
         let error = check("{]\n").await.unwrap_err();
         assert!(error.starts_with("the daemon in /d on h does not answer: invalid reply"), "{error}");
         assert_eq!(check("").await.unwrap_err(), "the daemon in /d on h does not answer: connection closed");
+    }
+
+    #[tokio::test]
+    async fn a_write_without_a_reply_counts_as_a_change() {
+        let made = async |answer| {
+            let _ = check(answer).await;
+            changes::made()
+        };
+        assert_eq!(changes::tracked(made("")).await, [Change::Write]);
+        let refusal = "{\"error\":{\"message\":\"no\",\"is_outcome_unknown\":false}}\n";
+        assert_eq!(changes::tracked(made(refusal)).await, []);
     }
 }

@@ -87,3 +87,13 @@ fn many_slaves_of_no_inventory_are_counted_on_a_screen_and_listed_for_scripts() 
     status.expect("46 unknown slaves").expect("(-o table lists them)").ends();
     bench.type_text("\x03").ends();
 }
+
+#[test]
+fn an_interrupted_fill_reports_its_writes() {
+    let here = Here::running(1);
+    let mut bench = here.terminal(&["bench", "--fill", "--keys", "100000000", "--clients", "1"]);
+    let has_written = || here.ok("data keys -n c0 --limit 1").contains("bench:");
+    wait_for("the first key", LIMIT, || has_written().then_some(()));
+    assert_eq!(bench.type_text("\x03").expect("writes were sent").ends(), 130);
+    assert!(!bench.text().contains("nothing changed"), "{}", bench.text());
+}

@@ -15,6 +15,7 @@ use place::{LoadLocation, run_on_host};
 use serde::Serialize;
 
 use crate::arguments::OfCluster;
+use crate::error::changes::{self, Change};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
@@ -127,6 +128,10 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
         }
         None => Vec::new(),
     };
+    // The load generator has its own connections, possibly on another host, so its writes are noted here.
+    if args.fill || args.remove || args.reads < 100 {
+        changes::note(Change::Write);
+    }
     let (target, ran) = match place {
         LoadLocation::Here { target, protocol } => {
             let load = args.load(target.clone(), protocol);
