@@ -15,6 +15,7 @@ use crate::arguments::OfCluster;
 use crate::authority::{AuthorityCopy, COPY_MAX_BYTES, CopyError, Opener, Readers};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
+use crate::store::Claim;
 use crate::world::{Input, STEP_LIMIT, Script, Secret, World, WorldError};
 use crate::{observe, operation, passphrase};
 
@@ -140,7 +141,7 @@ async fn import(session: &mut Session, args: &ImportArgs) -> Result<(), CommandE
         session.ui.say(&format!("would import the certificate authority of {name}; {}", trust.words()));
         return Ok(());
     }
-    let _locked = session.lock()?;
+    let _claimed = session.store.claim([Claim::Cluster(name.clone())].into(), &session.line)?;
     copy.place(&root, trust.other.as_deref())?;
     session.ui.say(&format!("{name}: its certificate authority is imported; {}", trust.words()));
     if trust.other.is_some() {

@@ -1,4 +1,5 @@
-//! `lock` shows who holds the inventory lock, or breaks the lock of an operation that hangs.
+//! `lock` shows who holds the inventory lock or a claim on a cluster, and breaks them for an operation that
+//! hangs.
 
 use crate::error::CommandError;
 use crate::session::Session;
@@ -18,22 +19,27 @@ pub enum Args {
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let mut listing = Listing::new(&["who", "from", "process", "since", "what"]);
-    let Some(owner) = session.store.lock_owner()? else {
+    let mut owners = session.store.claim_owners()?;
+    let editor = session.store.lock_owner()?;
+    owners.extend(editor.filter(|editor| owners.iter().all(|owner| owner.process != editor.process)));
+    if owners.is_empty() {
         session.ui.note_change(false);
         match (args, session.settings.output) {
             (Args::Show, Some(format)) => session.ui.show(format, &listing),
             _ => session.ui.say("the lock is free"),
         }
         return Ok(());
-    };
+    }
     match args {
         Args::Show => {
-            let row = [&owner.who, &owner.from, &owner.process.to_string(), &owner.since, &owner.what];
-            listing.push(row.map(|cell| cell.to_owned()).to_vec(), &owner);
+            for owner in &owners {
+                let row = [&owner.who, &owner.from, &owner.process.to_string(), &owner.since, &owner.what];
+                listing.push(row.map(|cell| cell.to_owned()).to_vec(), owner);
+            }
             session.show(Format::Table, &listing);
         }
         Args::Break => {
-            session.ui.say(&format!("held by {owner}"));
+            owners.iter().for_each(|owner| session.ui.say(&format!("held by {owner}")));
             session.confirm_word("Its operation may be left half done.", "break")?;
             session.store.break_lock()?;
             session.ui.say("lock broken");

@@ -132,8 +132,8 @@ fn role_of(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterNam
     RingFacts::of(inventory, observed, cluster)?.standby().cloned()
 }
 
-/// Cancels an open planned promotion. This has no plan, because the command that is being cancelled may hold
-/// the inventory's lock.
+/// Cancels an open planned promotion. This has no plan, because the command that is being cancelled has
+/// claimed the promotion.
 async fn cancel(session: &mut Session, cluster: &ClusterName) -> Result<(), CommandError> {
     let hosts = operation::cluster_hosts("standby", &session.inventory()?, cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;

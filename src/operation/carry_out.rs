@@ -1,20 +1,29 @@
-//! Carries out a new plan, or resumes one from its journal, while holding the inventory's lock. This is the
+//! Carries out a new plan, or resumes one from its journal, while holding the plan's claims. This is the
 //! third stage of an operation.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Plan;
 
+use super::claims::{claims_of, steps_before_release};
 use super::confirm::{confirm, show_dry};
-use super::journal::{Journal, JournalContent};
+use super::journal::{self, Journal};
 use super::observe::ring_version_now;
 use super::record::InventoryChanges;
 use super::report::{journal_error, judge};
+use super::roles::{changes_roles, outdated, pair_generation};
 use super::steps::{Execution, Report};
 use crate::error::changes::{self, Change};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
+use crate::store::{Claim, HeldClaims, InventoryGuard};
+
+/// How long an operation waits for the inventory's lock. Other shells hold it only for one edit, unless they
+/// are of release 0.2.0 or earlier.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Shows the plan, asks for confirmation, runs the steps and records the result in the inventory. A dry run
 /// only shows the plan.
@@ -30,38 +39,53 @@ pub async fn carry_out(
         let is_pending = session.settings.exit_code && is_change;
         return if is_pending { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) };
     }
+    let none = BTreeSet::new();
+    let before = session.inventory()?;
+    let generation = pair_generation(session, &before, &plan).await;
     if session.shows_plans {
         session.ui.say(session.plan_text(&plan).trim_end());
     }
     if !plan.is_empty() {
         confirm(session, &plan)?;
     }
-    let locked = session.lock()?;
-    let inventory = locked.load()?;
-    // Query the ring again, because it may have changed while the operator was confirming.
-    let ring_version = ring_version_now(session, &inventory, &plan).await;
-    plan.check_fresh(inventory.generation, ring_version).map_err(super::refused(&plan.command))?;
-    let inventory = record.begin(&locked, &plan, inventory)?;
+    let claims = claims_of(&plan, &before, &none);
+    let needs_lock = record.first.is_some() || claims_a_cluster(&claims);
+    let mut held = session.store.claim(claims, &session.line)?;
+    // Query the servers again, because the ring and the roles may have changed while the operator was
+    // confirming.
+    let ring_version = ring_version_now(session, &before, &plan).await;
+    if pair_generation(session, &before, &plan).await != generation {
+        return Err(outdated(&plan.command, &plan));
+    }
+    let inventory = {
+        let locked = if needs_lock { Some(lock(session, &held).await?) } else { None };
+        let now = session.store.load()?;
+        plan.check_fresh(now.generation, ring_version).map_err(super::refused(&plan.command))?;
+        match &locked {
+            Some(locked) => record.begin(locked, &plan, now)?,
+            None => plan.check_content(&now).map(|()| now).map_err(super::refused(&plan.command))?,
+        }
+    };
     if !plan.is_empty() {
-        let journal = Journal::create(&session.store.journal_dir(), &plan).map_err(journal_error)?;
-        let report = execute(session, &inventory, &plan, journal, BTreeSet::new()).await;
+        let dir = session.store.journal_dir();
+        if changes_roles(&plan, &none) {
+            // Pairing and separating clusters do not advance the pair's generation.
+            journal::mark_outdated(&dir, |earlier| changes_roles(&earlier.plan, &earlier.done));
+        }
+        let journal = Journal::create(&dir, &plan).map_err(journal_error)?;
+        journal.note_pair_generation(generation).map_err(journal_error)?;
+        let report = execute(session, &inventory, &plan, journal, none, &mut held).await;
         if !session.shows_plans && !report.is_complete(&plan) {
             session.ui.say(session.plan_text(&plan).trim_end());
         }
-        judge(&plan, &report)?;
+        judge(&plan, &report, is_resumable(session, &plan))?;
     }
-    record.end(&locked, &inventory)
+    finish(session, &record, &inventory, &held).await
 }
 
 /// Resumes an operation from its journal, with the steps as originally planned. Completed steps are skipped,
 /// except where [`Plan::still_done`] requires a repetition.
 pub async fn resume(session: &mut Session, operation: &str) -> Result<(), CommandError> {
-    if JournalContent::is_past_promotion(&session.store.journal_dir(), operation) {
-        let what = format!("resume {operation}: other operations have followed this promotion");
-        return Err(CommandError::new(&codes::STALE_RING, what)
-            .now("nothing changed")
-            .next("standby status"));
-    }
     let (journal, recorded) =
         Journal::reopen(&session.store.journal_dir(), operation).map_err(journal_error)?;
     let done = recorded.plan.still_done(recorded.done);
@@ -78,6 +102,7 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
         }
     } else {
         plan.check_resumable(session.inventory()?.generation).map_err(super::refused(&refused))?;
+        check_roles(session, &plan, &done).await?;
         session.ui.say(session.plan_text(&plan).trim_end());
         session.ui.say(&format!("{} of {} steps done, {left} left", done.len(), plan.steps.len()));
         if session.settings.dry_run {
@@ -85,14 +110,73 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
         }
         confirm(session, &plan)?;
     }
-    let locked = session.lock()?;
-    let inventory = locked.load()?;
+    let claims = claims_of(&plan, &session.inventory()?, &done);
+    let needs_lock = claims_a_cluster(&claims);
+    let mut held = session.store.claim(claims, &session.line)?;
+    check_roles(session, &plan, &done).await?;
+    let inventory = {
+        let _locked = if needs_lock { Some(lock(session, &held).await?) } else { None };
+        session.store.load()?
+    };
     plan.check_resumable(inventory.generation)
         .and_then(|()| plan.check_content(&inventory))
         .map_err(super::refused(&refused))?;
-    let report = execute(session, &inventory, &plan, journal, done).await;
-    judge(&plan, &report)?;
-    InventoryChanges::of_plan(&plan).end(&locked, &inventory)
+    let report = execute(session, &inventory, &plan, journal, done, &mut held).await;
+    judge(&plan, &report, is_resumable(session, &plan))?;
+    finish(session, &InventoryChanges::of_plan(&plan), &inventory, &held).await
+}
+
+/// Returns whether the plan depends on a cluster's part of the inventory. It must then read the inventory
+/// under the lock, because an edit that began before the claim may still be running.
+fn claims_a_cluster(claims: &BTreeSet<Claim>) -> bool {
+    claims.iter().any(|claim| matches!(claim, Claim::Cluster(_)))
+}
+
+/// Returns false if an edit of the inventory has made the plan stale while it ran.
+fn is_resumable(session: &Session, plan: &Plan) -> bool {
+    !session.store.load().is_ok_and(|now| plan.check_resumable(now.generation).is_err())
+}
+
+/// Refuses to resume a change of roles after the pair has moved on. `resume` then no longer offers the plan.
+async fn check_roles(session: &Session, plan: &Plan, done: &BTreeSet<u32>) -> Result<(), CommandError> {
+    if !changes_roles(plan, done) {
+        return Ok(());
+    }
+    let dir = session.store.journal_dir();
+    let now = pair_generation(session, &session.inventory()?, plan).await;
+    if journal::pair_generation(&dir, &plan.operation) == Some(now) {
+        return Ok(());
+    }
+    if !session.settings.dry_run {
+        journal::mark_outdated(&dir, |recorded| recorded.plan.operation == plan.operation);
+    }
+    Err(outdated(&format!("resume {}", plan.operation), plan))
+}
+
+/// Takes the inventory's lock for the operation that holds these claims.
+async fn lock(session: &Session, held: &HeldClaims) -> Result<InventoryGuard, CommandError> {
+    let until = Instant::now() + LOCK_WAIT_MAX;
+    loop {
+        match session.lock() {
+            Err(error) if error.code == &codes::LOCK_HELD && Instant::now() < until => {
+                tokio::time::sleep(LOCK_POLL_INTERVAL).await;
+            }
+            locked => return locked?.with_claims(held),
+        }
+    }
+}
+
+/// Records the plan's result. It takes the lock only if there is something to record.
+async fn finish(
+    session: &Session,
+    record: &InventoryChanges,
+    planned: &Inventory,
+    held: &HeldClaims,
+) -> Result<(), CommandError> {
+    if record.apply(planned).generation == planned.generation {
+        return Ok(());
+    }
+    record.end(&lock(session, held).await?, planned)
 }
 
 async fn execute(
@@ -101,6 +185,7 @@ async fn execute(
     plan: &Plan,
     journal: Journal,
     done: BTreeSet<u32>,
+    held: &mut HeldClaims,
 ) -> Report {
     let progress = session.ui.progress(session.settings.output);
     let authority_dir = session.store.authority_dir();
@@ -112,8 +197,23 @@ async fn execute(
         interrupt: &session.interrupt,
         authority_dir: &authority_dir,
     };
+    let mut completed = journal.completed();
+    let awaited = steps_before_release(plan, inventory).map(|steps| &steps - &done);
+    let releasing = async {
+        if let Some(awaited) = awaited
+            && completed.wait_for(|completed| awaited.is_subset(completed)).await.is_ok()
+        {
+            // After a failure, the claims only last until the end of the plan.
+            let _ = held.release_clusters();
+        }
+        std::future::pending::<Report>().await
+    };
     changes::note(Change::Steps);
-    let report = execution.run(journal, done).await;
+    let report = tokio::select! {
+        biased;
+        report = execution.run(journal, done) => report,
+        report = releasing => report,
+    };
     if report.is_complete(plan) {
         let mut warnings = Vec::from_iter(execution.remove_temporary_key());
         warnings.extend(execution.revocation_warnings().await);

@@ -1,5 +1,5 @@
 //! Writes and reads the journal of an operation, `operations/<operation>.jsonl`. The first line is the plan.
-//! Each further line records a finished step or the end of a run.
+//! Most further lines record a finished step or the end of a run. Unknown lines are ignored.
 //!
 //! *Invariant:* every line is synced before the host's next step begins, so the journal shows which steps may
 //! have run even if the shell is killed. Only the last line can be torn, and a torn line is ignored.
@@ -11,9 +11,10 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use dkc_inventory::generation::Generation;
-use dkc_inventory::plan::{ClusterAction, PastPlan, Plan};
+use dkc_inventory::plan::{PastPlan, Plan};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use crate::error::{CommandError, Exit};
 
@@ -34,14 +35,25 @@ pub enum JournalError {
 #[serde(rename_all = "snake_case")]
 enum Line {
     Plan(Box<Plan>),
-    Step { number: u32, error: Option<String> },
-    End { is_complete: bool },
+    Step {
+        number: u32,
+        error: Option<String>,
+    },
+    End {
+        is_complete: bool,
+    },
+    /// The generation of the pair whose roles the plan changes. It is left out if it is 0.
+    PairGeneration(u64),
+    /// Other changes of roles have followed the plan.
+    Outdated,
 }
 
 /// A journal that is open for appending.
 pub struct Journal {
     path: PathBuf,
     file: Mutex<File>,
+    /// The steps that were completed since the journal was opened.
+    completed: watch::Sender<BTreeSet<u32>>,
 }
 
 /// The content of a journal.
@@ -55,6 +67,10 @@ pub struct JournalContent {
 }
 
 impl Journal {
+    fn of(path: PathBuf, file: File) -> Journal {
+        Journal { path, file: Mutex::new(file), completed: watch::Sender::new(BTreeSet::new()) }
+    }
+
     /// Creates the journal of a new operation with its plan. Nothing may change before this returns.
     pub fn create(dir: &Path, plan: &Plan) -> Result<Self, JournalError> {
         let path = path_of(dir, &plan.operation)?;
@@ -64,7 +80,7 @@ impl Journal {
         let file = OpenOptions::new().append(true).create_new(true).mode(0o600).open(&path);
         let file =
             file.map_err(|source| JournalError::File { what: "create", path: path.clone(), source })?;
-        let journal = Journal { path, file: Mutex::new(file) };
+        let journal = Journal::of(path, file);
         journal.write(&Line::Plan(Box::new(plan.clone())))?;
         let synced = File::open(dir).and_then(|dir| dir.sync_all());
         synced.map_err(|source| JournalError::File { what: "sync", path: dir.into(), source })?;
@@ -82,12 +98,25 @@ impl Journal {
         if !text.ends_with(b"\n") {
             file.write_all(b"\n").map_err(failed)?;
         }
-        Ok((Journal { path, file: Mutex::new(file) }, recorded))
+        Ok((Journal::of(path, file), recorded))
     }
 
     /// Records a step's success or error.
     pub fn step(&self, number: u32, error: Option<String>) -> Result<(), JournalError> {
-        self.write(&Line::Step { number, error })
+        let is_done = error.is_none();
+        self.write(&Line::Step { number, error })?;
+        self.completed.send_if_modified(|completed| is_done && completed.insert(number));
+        Ok(())
+    }
+
+    /// Watches the steps that are completed from now on.
+    pub fn completed(&self) -> watch::Receiver<BTreeSet<u32>> {
+        self.completed.subscribe()
+    }
+
+    /// Records the generation of the pair whose roles the plan changes.
+    pub fn note_pair_generation(&self, generation: u64) -> Result<(), JournalError> {
+        if generation == 0 { Ok(()) } else { self.write(&Line::PairGeneration(generation)) }
     }
 
     /// Records the end of the operation. If this line is lost, `resume` finds nothing left to do.
@@ -134,16 +163,7 @@ impl JournalContent {
     /// inventory. An operation that ended without completing any step does not count.
     pub fn last_open(dir: &Path, now: Generation) -> Option<String> {
         let is_open = |name: &String| read(dir, name).is_ok_and(|recorded| recorded.is_open(now));
-        newest_first(dir)
-            .into_iter()
-            .find(|name| is_open(name) && !JournalContent::is_past_promotion(dir, name))
-    }
-
-    /// Returns whether this operation is an unfinished promotion that other operations have followed. The
-    /// roles may have changed since, which the inventory's generation does not show.
-    pub fn is_past_promotion(dir: &Path, name: &str) -> bool {
-        read(dir, name).is_ok_and(|recorded| !recorded.is_complete && is_promotion(&recorded.plan))
-            && newest_first(dir).first().is_some_and(|newest| newest != name)
+        newest_first(dir).into_iter().find(|name| is_open(name) && pair_generation(dir, name).is_some())
     }
 
     /// Returns the plan of the newest operation that matches `is_about`, if it can be resumed. Older matches
@@ -169,8 +189,35 @@ impl JournalContent {
     }
 }
 
-pub(super) fn is_promotion(plan: &Plan) -> bool {
-    plan.steps.iter().any(|step| matches!(step.action.on_cluster(), Some(ClusterAction::Promote { .. })))
+/// Returns the pair's generation at the time of the plan, or `None` if the plan is outdated. Earlier releases
+/// did not record it, so their plans are valid only for a pair that has never had a promotion.
+pub fn pair_generation(dir: &Path, operation: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(path_of(dir, operation).ok()?).ok()?;
+    let mut generation = 0;
+    for line in text.lines().skip(1).filter_map(|line| serde_json::from_str::<Line>(line).ok()) {
+        match line {
+            Line::PairGeneration(recorded) => generation = recorded,
+            Line::Outdated => return None,
+            Line::Plan(_) | Line::Step { .. } | Line::End { .. } => {}
+        }
+    }
+    Some(generation)
+}
+
+/// Marks the unfinished operations that match `is_meant`, so that they cannot be resumed. The journals keep
+/// their times, which give the order of the operations.
+pub fn mark_outdated(dir: &Path, is_meant: impl Fn(&JournalContent) -> bool) {
+    for name in newest_first(dir) {
+        let is_open = read(dir, &name).is_ok_and(|recorded| !recorded.is_complete && is_meant(&recorded));
+        if is_open
+            && pair_generation(dir, &name).is_some()
+            && let Ok((journal, _)) = Journal::reopen(dir, &name)
+            && let Ok(modified) = journal.path.metadata().and_then(|file| file.modified())
+            && journal.write(&Line::Outdated).is_ok()
+        {
+            let _ = journal.file.lock().set_modified(modified);
+        }
+    }
 }
 
 fn newest_first(dir: &Path) -> Vec<String> {
@@ -208,18 +255,18 @@ fn path_of(dir: &Path, operation: &str) -> Result<PathBuf, JournalError> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
-    use dkc_inventory::plan::{Danger, HostAction, Step};
+    use dkc_inventory::plan::{Action, Danger, HostAction, Step};
 
     fn plan(operation: &str) -> Plan {
-        let step = |number| Step {
-            number,
-            phase: 1,
-            host: "h".parse().unwrap(),
-            node: None,
-            action: HostAction::MakeRoot { root: "/r".into() }.into(),
-        };
+        plan_of(operation, vec![HostAction::MakeRoot { root: "/r".into() }.into(); 2])
+    }
+
+    /// Returns a plan with one phase for each action.
+    pub fn plan_of(operation: &str, actions: Vec<Action>) -> Plan {
+        let step =
+            |(number, action)| Step { number, phase: number, host: "h".parse().unwrap(), node: None, action };
         Plan {
             operation: operation.into(),
             command: "deploy".into(),
@@ -232,7 +279,7 @@ mod tests {
             confirm: None,
             impact: Vec::new(),
             undo: String::new(),
-            steps: vec![step(1), step(2)],
+            steps: (1..).zip(actions).map(step).collect(),
             leaves: Vec::new(),
         }
     }
@@ -277,6 +324,19 @@ mod tests {
         let recorded = read(dir.path(), "op-00000001").unwrap();
         assert_eq!((recorded.done, recorded.is_complete), (BTreeSet::from([1, 2]), true));
         assert_eq!(JournalContent::last_open(dir.path(), Generation::new(1)), None);
+    }
+
+    #[test]
+    fn an_outdated_plan_is_not_offered_and_a_journal_without_a_pair_generation_has_the_first() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        Journal::create(dir, &plan("op-00000001")).unwrap();
+        Journal::create(dir, &plan("op-00000002")).unwrap().note_pair_generation(3).unwrap();
+        let generations = || ["op-00000001", "op-00000002"].map(|name| pair_generation(dir, name));
+        assert_eq!(generations(), [Some(0), Some(3)]);
+        mark_outdated(dir, |recorded| recorded.plan.operation == "op-00000002");
+        assert_eq!(generations(), [Some(0), None]);
+        assert_eq!(JournalContent::last_open(dir, Generation::new(1)).as_deref(), Some("op-00000001"));
     }
 
     #[test]

@@ -4,13 +4,18 @@
 //! Between the first two, a pure function in [`dkc_inventory::plan`] makes the plan. The `steps` module
 //! executes the individual steps.
 //!
-//! *Invariant:* a plan is carried out only under the inventory's lock, and only if the inventory and the ring
-//! have not changed since it was made.
+//! *Invariant:* a plan is carried out only if the inventory, the ring and the roles that it changes are the
+//! same as when it was made.
+//!
+//! *Invariant:* while a plan runs, no other operation changes what it has claimed, and no edit changes the
+//! inventory's part of a claimed cluster. The inventory's lock is held only to read and to write the file, so
+//! a long plan excludes nothing else.
 //!
 //! *Invariant:* the operator always learns which steps were completed and how to continue.
 
 mod activity;
 mod carry_out;
+mod claims;
 mod confirm;
 mod each_host;
 mod journal;
@@ -18,6 +23,7 @@ mod observe;
 mod recall;
 mod record;
 mod report;
+mod roles;
 mod steps;
 
 use std::collections::BTreeSet;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::{ClusterName, HostAddress, RingVersion};
-use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus};
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{HostView, ObservedState, Silence};
@@ -141,23 +141,27 @@ pub async fn observe_provisional(
 pub async fn ring_version_now(session: &Session, inventory: &Inventory, plan: &Plan) -> Option<RingVersion> {
     plan.ring_version?;
     let asked = plan.endpoints().into_iter().map(|endpoint| async move {
-        let asking = ring_version_of(session, inventory, &endpoint);
-        tokio::time::timeout(RING_VERSION_TIMEOUT, asking).await.ok().flatten()
+        Some(status_of(session, inventory, &endpoint, RING_VERSION_TIMEOUT).await?.ring_version)
     });
     futures::future::join_all(asked).await.into_iter().flatten().max()
 }
 
-async fn ring_version_of(
+/// Returns a server's status, or `None` if it does not answer within `limit`.
+pub(super) async fn status_of(
     session: &Session,
     inventory: &Inventory,
     endpoint: &Endpoint,
-) -> Option<RingVersion> {
-    let host = observe::open(&session.world, inventory, &endpoint.host).await.ok()?;
-    let mut control = host.control(&endpoint.dir).await.ok()?;
-    match control.ask(&ControlRequest::STATUS, RING_VERSION_TIMEOUT).await.ok()? {
-        ControlReply::Status(status) => Some(status.ring_version),
-        _ => None,
-    }
+    limit: Duration,
+) -> Option<Box<NodeStatus>> {
+    let asking = async {
+        let host = observe::open(&session.world, inventory, &endpoint.host).await.ok()?;
+        let mut control = host.control(&endpoint.dir).await.ok()?;
+        match control.ask(&ControlRequest::STATUS, limit).await.ok()? {
+            ControlReply::Status(status) => Some(status),
+            _ => None,
+        }
+    };
+    tokio::time::timeout(limit, asking).await.ok().flatten()
 }
 
 fn supervised(session: &Session, scope: Scope) -> Scope {

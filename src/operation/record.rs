@@ -53,8 +53,8 @@ impl InventoryChanges {
 
     /// Saves the changes after the last step. `planned` is the inventory that the steps used.
     ///
-    /// The lock excludes other shells, but not an editor or `git pull`. Changes that these have made in the
-    /// meantime are preserved.
+    /// Other operations, an editor or `git pull` may have changed the inventory in the meantime. Their
+    /// changes are preserved.
     pub fn end(&self, locked: &InventoryGuard, planned: &Inventory) -> Result<(), CommandError> {
         let (recorded, now) = (self.apply(planned), locked.load()?);
         if recorded.generation == planned.generation {
@@ -64,7 +64,7 @@ impl InventoryChanges {
             return locked.save(&recorded);
         }
         let generation = now.generation.max(recorded.generation).next();
-        locked.save(&Inventory { generation, ..edit::keep_recorded(now, &recorded) })
+        locked.save(&Inventory { generation, ..merged(now, planned, recorded) })
     }
 
     /// Returns the inventory with the changes applied. Its generation advances only if something changed.
@@ -90,10 +90,53 @@ impl InventoryChanges {
     }
 }
 
+/// Returns `now` with the differences between `planned` and `recorded`. The records of all other clusters and
+/// slaves stay as they are in `now`, because other operations may have written them.
+fn merged(mut now: Inventory, planned: &Inventory, mut recorded: Inventory) -> Inventory {
+    now.slaves.retain(|id, slave| {
+        let is_planned = planned.slaves.get(id).is_some_and(|planned| planned.node_uuid == slave.node_uuid);
+        !is_planned || recorded.slaves.contains_key(id)
+    });
+    recorded.clusters.retain(|name, cluster| planned.clusters.get(name) != Some(&*cluster));
+    recorded.slaves.retain(|id, slave| planned.slaves.get(id) != Some(&*slave));
+    edit::keep_recorded(now, &recorded)
+}
+
 /// Writes the inventory unless it is unchanged.
 pub fn save(locked: &InventoryGuard, inventory: &Inventory) -> Result<(), CommandError> {
     if locked.load()?.generation == inventory.generation {
         return Ok(());
     }
     locked.save(inventory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::Store;
+
+    #[test]
+    fn two_operations_that_overlap_keep_the_records_of_each_other() {
+        let mut planned = Inventory::empty();
+        for (name, server) in [("c0", "h:8020"), ("c1", "h:8021")] {
+            let request = edit::RegisterCluster {
+                name: name.parse().unwrap(),
+                servers: vec![server.parse().unwrap()],
+                replicas: None,
+                tablets: None,
+                config: None,
+                parameters: Default::default(),
+            };
+            planned = edit::register_cluster(&planned, &request, &mut uuid::Uuid::new_v4).unwrap().inventory;
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let locked = Store::at(dir.path().into()).lock("test").unwrap();
+        locked.save(&planned).unwrap();
+        for name in planned.clusters.keys() {
+            let (deployed, founded) = (planned.servers_of(name), vec![name.clone()]);
+            InventoryChanges { deployed, founded, ..Default::default() }.end(&locked, &planned).unwrap();
+        }
+        let clusters = locked.load().unwrap().clusters;
+        assert!(clusters.values().all(|it| it.founded && it.servers[0].deployed.is_some()), "{clusters:?}");
+    }
 }

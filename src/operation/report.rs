@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use dkc_base::ids::HostAddress;
 use dkc_inventory::plan::{ClusterAction, Plan};
 
-use super::journal::{JournalError, is_promotion};
+use super::journal::JournalError;
 use super::steps::{Report, StepError};
 use crate::error::{CommandError, Exit, codes};
 use crate::world::WorldError;
 
 /// Returns `Ok` if all steps completed. Otherwise, returns an error with the failures, each host's progress
-/// and the command to resume.
-pub fn judge(plan: &Plan, report: &Report) -> Result<(), CommandError> {
+/// and the command that continues the operation.
+pub fn judge(plan: &Plan, report: &Report, is_resumable: bool) -> Result<(), CommandError> {
     if report.is_complete(plan) {
         return Ok(());
     }
@@ -36,12 +36,13 @@ pub fn judge(plan: &Plan, report: &Report) -> Result<(), CommandError> {
         ),
     };
     let error = if done > 0 { error.exit(Exit::PartlyApplied) } else { error.exit(exit_of(report)) };
+    let again = if is_resumable { format!("resume {}", plan.operation) } else { plan.command.clone() };
     let resume = if is_promotion(plan) {
         format!("standby status; to try again: {}", plan.command)
     } else if report.failures.is_empty() {
-        format!("resume {}", plan.operation)
+        again
     } else {
-        format!("fix the cause, then: resume {}", plan.operation)
+        format!("fix the cause, then: {again}")
     };
     let back = plan.steps.iter().find_map(|step| {
         match (step.action.on_cluster(), report.done.contains(&step.number)) {
@@ -52,6 +53,11 @@ pub fn judge(plan: &Plan, report: &Report) -> Result<(), CommandError> {
         }
     });
     Err(error.now(standing(plan, report)).next(resume + &back.unwrap_or_default()))
+}
+
+/// A failed promotion may have advanced the pair's generation itself, so it is planned again.
+fn is_promotion(plan: &Plan) -> bool {
+    plan.steps.iter().any(|step| matches!(step.action.on_cluster(), Some(ClusterAction::Promote { .. })))
 }
 
 fn failed(error: CommandError, step: &StepError, place: Option<String>) -> CommandError {

@@ -1,4 +1,5 @@
-//! Implements the inventory's lock, and the writes that only its holder may make.
+//! Implements the inventory's lock, and the writes that only its holder may make. A command holds the lock
+//! only for one edit. While a plan runs, its claims (`claims.rs`) protect its clusters instead.
 //!
 //! *Invariant:* the lock is an `flock`, so the kernel releases it when its process ends and it is never
 //! stale. The text in the lock file only describes the holder to other operators.
@@ -16,38 +17,21 @@ use dkc_inventory::plan::InventoryDigest;
 use dkc_inventory::yaml;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
-use serde::{Deserialize, Serialize};
 
+use super::claims::HeldClaims;
+use super::owner::Owner;
 use super::{Store, files};
 use crate::error::changes::{self, Change};
 use crate::error::{CommandError, codes};
 
 const LOCK_FILE: &str = "lock";
 
-/// The user, process and command that hold the lock.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Owner {
-    pub who: String,
-    pub from: String,
-    pub process: u32,
-    pub what: String,
-    pub since: String,
-}
-
-impl std::fmt::Display for Owner {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "{} on {} (process {}) since {}: {}",
-            self.who, self.from, self.process, self.since, self.what
-        )
-    }
-}
-
 /// Exclusive access to the inventory. Dropping it releases the lock.
 pub struct InventoryGuard {
     store: Store,
     file: Flock<File>,
+    /// The file with the holder's own claims, which do not hinder its writes.
+    claims: Option<PathBuf>,
 }
 
 impl InventoryGuard {
@@ -64,10 +48,19 @@ impl InventoryGuard {
         };
         write_owner(&mut file, what)
             .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "write", &path, &e))?;
-        let locked = InventoryGuard { store, file };
+        let locked = InventoryGuard { store, file, claims: None };
         // Another operator may have broken the lock since the file was opened.
         locked.still_held()?;
         Ok(locked)
+    }
+
+    /// Allows writes that concern the clusters of these claims. Fails if `lock break` has taken them away.
+    pub(crate) fn with_claims(mut self, held: &HeldClaims) -> Result<InventoryGuard, CommandError> {
+        if held.is_broken() {
+            return Err(lost());
+        }
+        self.claims = Some(held.path().to_owned());
+        Ok(self)
     }
 
     pub(super) fn store(&self) -> &Store {
@@ -80,12 +73,15 @@ impl InventoryGuard {
     }
 
     /// Saves the inventory and keeps the previous generation. Refuses an inventory that could not be loaded
-    /// again.
+    /// again, and a change to a cluster on which another operation is working.
     pub fn save(&self, inventory: &Inventory) -> Result<(), CommandError> {
         self.still_held()?;
         check_readable(inventory)?;
         let path = self.store.inventory_file();
         let present = self.load().ok();
+        if let Some(present) = &present {
+            self.store.check_unclaimed(present, inventory, self.claims.as_deref())?;
+        }
         let text = match files::read(&path)? {
             Some(before) => {
                 self.store.keep(&before)?;
@@ -120,9 +116,7 @@ impl InventoryGuard {
         let same = |a: &std::fs::Metadata, b: &std::fs::Metadata| (a.dev(), a.ino()) == (b.dev(), b.ino());
         match (std::fs::metadata(&path), self.file.metadata()) {
             (Ok(in_dir), Ok(ours)) if same(&in_dir, &ours) => Ok(()),
-            _ => Err(CommandError::new(&codes::LOCK_LOST, "another operator broke this operation's lock")
-                .now("the inventory was not written")
-                .next("check the inventory with show, then run the command again")),
+            _ => Err(lost()),
         }
     }
 }
@@ -149,8 +143,9 @@ impl Store {
         }
     }
 
-    /// Breaks the lock: its holder can no longer write the inventory.
+    /// Breaks the lock and the claims on clusters. Their holders can no longer write the inventory.
     pub fn break_lock(&self) -> Result<(), CommandError> {
+        self.break_claims()?;
         files::replace(&lock_path(self), "")
     }
 }
@@ -168,6 +163,12 @@ fn lock_path(store: &Store) -> PathBuf {
     store.dir().join(LOCK_FILE)
 }
 
+fn lost() -> CommandError {
+    CommandError::new(&codes::LOCK_LOST, "another operator broke this operation's lock")
+        .now("the inventory was not written")
+        .next("check the inventory with show, then run the command again")
+}
+
 fn held(store: &Store) -> CommandError {
     let error = CommandError::new(&codes::LOCK_HELD, "another process is changing the inventory")
         .now("nothing changed")
@@ -179,13 +180,7 @@ fn held(store: &Store) -> CommandError {
 }
 
 fn write_owner(file: &mut File, what: &str) -> std::io::Result<()> {
-    let owner = Owner {
-        who: super::state::user_name(),
-        from: super::state::machine_name(),
-        process: std::process::id(),
-        what: what.to_owned(),
-        since: super::state::now_text(),
-    };
+    let owner = Owner::this_process(what);
     file.set_len(0)?;
     file.rewind()?;
     file.write_all(serde_json::to_string(&owner).unwrap_or_default().as_bytes())
@@ -206,7 +201,10 @@ fn read_owner(file: &mut File) -> Owner {
 
 #[cfg(test)]
 mod tests {
+    use dkc_inventory::edit::{self, RegisterCluster};
+
     use super::*;
+    use crate::store::Claim;
 
     fn store() -> (tempfile::TempDir, Store) {
         let dir = tempfile::tempdir().unwrap();
@@ -224,6 +222,30 @@ mod tests {
         drop(first);
         assert_eq!(store.lock_owner().unwrap(), None);
         store.lock("register host a").unwrap();
+    }
+
+    #[test]
+    fn a_claimed_cluster_is_edited_only_by_its_operation_and_other_clusters_by_everyone() {
+        let (_dir, store) = store();
+        let register = |locked: InventoryGuard, name: &str, server: &str| {
+            let request = RegisterCluster {
+                name: name.parse().unwrap(),
+                servers: vec![server.parse().unwrap()],
+                replicas: None,
+                tablets: None,
+                config: None,
+                parameters: Default::default(),
+            };
+            let edited = edit::register_cluster(&locked.load()?, &request, &mut uuid::Uuid::new_v4)?;
+            locked.save(&edited.inventory)
+        };
+        let lock = || store.lock("register").unwrap();
+        let held = store.claim([Claim::Cluster("c0".parse().unwrap())].into(), "launch").unwrap();
+        assert_eq!(register(lock(), "c0", "h:8020").unwrap_err().code, &codes::LOCK_HELD);
+        register(lock().with_claims(&held).unwrap(), "c0", "h:8020").unwrap();
+        register(lock(), "c1", "h:8021").unwrap();
+        store.break_lock().unwrap();
+        assert_eq!(lock().with_claims(&held).err().unwrap().code, &codes::LOCK_LOST);
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Manages the inventory directory, which holds the inventory, its lock, earlier generations and the audit
-//! log.
+//! Manages the inventory directory, which holds the inventory, its lock, the claims of running operations,
+//! earlier generations and the audit log.
 //!
 //! *Invariant:* only the holder of the lock writes `inventory.yaml`. It saves the previous generation first,
 //! and then replaces the whole file.
@@ -7,14 +7,17 @@
 //! *Invariant:* an unreadable inventory is an error. dkc never silently falls back to an older copy.
 
 pub mod audit;
+mod claims;
 mod files;
 mod generations;
 mod lock;
+mod owner;
 mod staged;
 mod state;
 
 use std::path::{Path, PathBuf};
 
+pub(crate) use claims::{Claim, HeldClaims};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::yaml;
 pub use generations::GENERATIONS_MAX;

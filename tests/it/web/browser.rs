@@ -92,7 +92,7 @@ impl Playground {
         }
     }
 
-    /// By hand: `grow` holds the inventory's lock.
+    /// By hand: `grow` has claimed the cluster.
     fn lift_the_limit_of_merges(&self) {
         for number in 0..4 {
             let dir = format!("{}/data/c0-{number}", self.directory);
@@ -136,7 +136,10 @@ impl Playground {
         self.page.click("Apply");
         self.ends("failed").shows("DKC-E0601").call("/back", json!({}));
         self.page.click("Continue").shows("Apply?").press(&format!("{TAB}{TAB}{TAB}{ENTER}")).has("progress");
-        self.here.exits(&format!("--inventory {}/inventory unregister cluster -n other", self.directory), 6);
+        self.here.exits(
+            &format!("--inventory {}/inventory modify config -c c0 merge_bytes_per_s=131072", self.directory),
+            6,
+        );
         assert!(self.dkc("data set -n c1 k meanwhile; data print -n c1 k").contains("meanwhile"));
         self.view("cluster/c0").has(".replica.moves").shows("Data moves");
         self.picture("ring");

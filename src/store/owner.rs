@@ -1,0 +1,37 @@
+//! Describes the holder of a lock or of a claim to other operators.
+
+use serde::{Deserialize, Serialize};
+
+use super::state;
+
+/// The user, process and command that hold the lock.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Owner {
+    pub who: String,
+    pub from: String,
+    pub process: u32,
+    pub what: String,
+    pub since: String,
+}
+
+impl Owner {
+    pub(super) fn this_process(what: &str) -> Owner {
+        Owner {
+            who: state::user_name(),
+            from: state::machine_name(),
+            process: std::process::id(),
+            what: what.to_owned(),
+            since: state::now_text(),
+        }
+    }
+}
+
+impl std::fmt::Display for Owner {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "{} on {} (process {}) since {}: {}",
+            self.who, self.from, self.process, self.since, self.what
+        )
+    }
+}
