@@ -13,7 +13,8 @@ use crate::error::CommandError;
 use crate::operation;
 use crate::session::Session;
 
-/// Observes a cluster's servers, and the servers and slaves of its partner if it has one.
+/// Observes a cluster's servers, and the servers and slaves of its partner if it has one. A silent cluster
+/// cannot name its partner, so the servers of all other clusters are observed then.
 pub async fn observe_pair(
     session: &mut Session,
     verb: &str,
@@ -21,9 +22,21 @@ pub async fn observe_pair(
 ) -> Result<(Inventory, ObservedState), CommandError> {
     let hosts = operation::cluster_hosts(verb, &session.inventory()?, cluster)?;
     let (inventory, mut observed) = operation::observe(session, hosts).await?;
-    let partner = RingFacts::of(&inventory, &observed, cluster).and_then(|facts| facts.partner(&inventory));
-    let Some(partner) = partner else { return Ok((inventory, observed)) };
-    let hosts = unobserved_hosts(&inventory, &observed, partner);
+    let serving = RingFacts::of(&inventory, &observed, cluster)
+        .filter(|facts| facts.standby().is_some() || !facts.lacks_leader());
+    let hosts = match serving.map(|facts| facts.partner(&inventory)) {
+        Some(Some(partner)) => unobserved_hosts(&inventory, &observed, partner),
+        Some(None) => BTreeSet::new(),
+        None => {
+            let founded = inventory.clusters.iter().filter(|(_, other)| other.founded).map(|(name, _)| name);
+            let mut hosts = server_hosts(&inventory, &founded.collect::<Vec<_>>());
+            hosts.retain(|host| !observed.hosts.contains_key(host));
+            hosts
+        }
+    };
+    if hosts.is_empty() {
+        return Ok((inventory, observed));
+    }
     let (inventory, of_partner) = operation::observe(session, hosts).await?;
     observed.hosts.extend(of_partner.hosts);
     Ok((inventory, observed))

@@ -1,5 +1,7 @@
 //! `standby` creates, shows, promotes and removes a second cluster that follows every change of the first.
 
+use std::collections::BTreeSet;
+
 use dkc_base::ids::{ClusterName, NodeAddress};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, StandbyStatus};
 use dkc_cluster::promotion::OrderStage;
@@ -267,6 +269,7 @@ async fn status(session: &mut Session, only: Option<&ClusterName>) -> Result<(),
     };
     let (mut listing, mut is_empty) =
         (Listing::new(&["cluster", "role", "partner", "lag", "moment", "state"]), true);
+    let mut advice = BTreeSet::new();
     for cluster in inventory.clusters.keys() {
         let is_wanted =
             |status: &StandbyStatus| only.is_none_or(|only| only == cluster || *only == status.partner);
@@ -290,8 +293,10 @@ async fn status(session: &mut Session, only: Option<&ClusterName>) -> Result<(),
             vec![cluster.to_string(), role.into(), status.partner.to_string(), lag, moment, state(&status)];
         listing.push(row, RoleRow { cluster, status: &status });
         is_empty = false;
+        advice.extend(observed.pair_advice(&inventory, cluster));
     }
     session.show(Format::Table, &listing);
+    advice.iter().for_each(|advice| session.ui.say(&format!("try: {advice}")));
     if is_empty {
         session.ui.say("no cluster that answers is paired with another; see: help standby create");
     }

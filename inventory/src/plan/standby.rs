@@ -3,6 +3,8 @@
 //! The clusters themselves store who follows whom, so the inventory does not change and a plan holds no
 //! token.
 
+mod advice;
+
 use dkc_base::ids::ClusterName;
 use dkc_cluster::feed::{ClusterRole, StandbyStatus};
 use dkc_cluster::promotion::{PAUSE_MAX, WIRE_VERSION_BOUNDED_PROMOTION};
@@ -42,6 +44,24 @@ fn refuse(what: String, advice: String) -> PlanRefusals {
     Refusal::new(error_ids::STANDBY, what).advise([advice]).into()
 }
 
+/// Adds the next step for a cluster's pair to a refusal. It replaces the advice to look at `standby status`,
+/// which would only print the same.
+fn with_way_out(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    cluster: &ClusterName,
+    mut refused: PlanRefusals,
+) -> PlanRefusals {
+    let Some(way_out) = observed.pair_advice(inventory, cluster) else { return refused };
+    for reason in &mut refused.reasons {
+        let mut advice = reason.advice();
+        advice.retain(|line| !line.starts_with("standby status"));
+        *reason = reason.clone().advise(advice);
+    }
+    refused.instead.push(way_out);
+    refused
+}
+
 /// Adds a step in a phase of its own.
 fn append(plan: &mut Plan, endpoints: &[Endpoint], action: ClusterAction) {
     let Some(host) = endpoints.first().map(|endpoint| endpoint.host.clone()) else { return };
@@ -56,6 +76,15 @@ fn is_partner(inventory: &Inventory, status: &StandbyStatus, cluster: &ClusterNa
 
 /// Plans to make a new cluster, an empty one or a former primary the standby.
 pub fn create_standby(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &StandbyRequest,
+) -> Result<Plan, PlanRefusals> {
+    pairing(inventory, observed, request)
+        .map_err(|refused| with_way_out(inventory, observed, &request.primary, refused))
+}
+
+fn pairing(
     inventory: &Inventory,
     observed: &ObservedState,
     request: &StandbyRequest,
@@ -190,11 +219,12 @@ pub fn promote_standby(
     cluster: &ClusterName,
     is_forced: bool,
 ) -> Result<Plan, PlanRefusals> {
-    let status = paired(inventory, observed, cluster)?;
+    let way_out = |refused| with_way_out(inventory, observed, cluster, refused);
+    let status = paired(inventory, observed, cluster).map_err(way_out)?;
     if status.role == ClusterRole::Primary {
         return Draft::new(inventory, operation, Danger::Read).check(inventory, observed);
     }
-    check_promotion(cluster, status, is_forced)?;
+    check_promotion(cluster, status, is_forced).map_err(way_out)?;
     let partner = &status.partner;
     let mut plan = Draft::new(inventory, operation, Danger::Disruptive);
     if is_forced {
@@ -227,7 +257,7 @@ fn check_promotion(
         _ if is_forced => return Ok(()),
         (ClusterRole::Fenced, ..) => (
             format!("{cluster} is fenced, and lacks the writes that {partner} has accepted since"),
-            format!("let it catch up first: standby create -n {partner} --as {cluster}"),
+            format!("standby status -n {cluster}"),
         ),
         (_, _, None) if status.copied_percent.is_some() => (
             format!("{cluster} is still comparing its keys with those of {partner}"),
@@ -307,7 +337,8 @@ pub fn remove_standby(
     operation: &Operation,
     cluster: &ClusterName,
 ) -> Result<Plan, PlanRefusals> {
-    let own = paired(inventory, observed, cluster)?;
+    let own = paired(inventory, observed, cluster)
+        .map_err(|refused| with_way_out(inventory, observed, cluster, refused))?;
     let partner = &own.partner;
     let other = paired(inventory, observed, partner).ok();
     let other =

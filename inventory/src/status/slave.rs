@@ -58,6 +58,8 @@ impl SlaveReport {
         let NodeCondition { state, why, notice, said, restarts } =
             NodeCondition::of(inventory, observed, &node);
         let links = said.as_ref().and_then(|status| match &status.role {
+            // After a promotion, a slave does not need the servers of its own cluster.
+            RoleStatus::Slave(slave) if observed.uses_partner(&node) && !slave.listeners.is_empty() => None,
             RoleStatus::Slave(slave) => link_trouble(inventory, observed, &entry.cluster, slave),
             RoleStatus::Server(_) => None,
         });

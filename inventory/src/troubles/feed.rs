@@ -40,33 +40,30 @@ fn behind(look: &DiagnosisContext<'_>, consumer: &ConsumerStatus) -> Option<Heal
 fn of_role(look: &DiagnosisContext<'_>, status: &StandbyStatus) -> Option<HealthProblem> {
     let (cluster, partner) = (look.cluster, &status.partner);
     let why = status.trouble.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-    if let Some(order) = status.order.filter(|order| order.stage != OrderStage::ChangingRole) {
-        let advice = match order.stage {
-            OrderStage::CatchingUp => format!("wait, or cancel it: standby promote -n {cluster} --cancel"),
-            _ => format!("standby status -n {cluster}"),
-        };
-        let what = format!("{cluster} is {order}{why}");
-        return Some(HealthProblem::new(Severity::Notice, "", what).advise(advice));
-    }
-    let (what, advice) = match (status.role, status.lag_ms) {
-        (ClusterRole::Fenced, _) => (
-            format!("{cluster} refuses all requests, because {partner} was promoted"),
-            format!("standby create -n {partner} --as {cluster}"),
-        ),
-        (ClusterRole::Primary, _) if status.must_fence => (
-            format!("the former primary {partner} is not fenced yet, and accepts writes if it runs{why}"),
-            format!("stop {partner}, or let the servers of {cluster} reach it"),
-        ),
-        (ClusterRole::Standby, Some(lag_ms)) if lag_ms > LAG_WARNING_MS => (
-            format!("{cluster} is {} behind {partner}{why}", duration(lag_ms / 1000)),
-            format!("standby status -n {cluster}"),
-        ),
-        (ClusterRole::Standby, None) if status.trouble.is_some() => {
-            (format!("{cluster} cannot copy {partner}{why}"), format!("standby status -n {cluster}"))
+    let order = status.order.filter(|order| order.stage != OrderStage::ChangingRole);
+    let what = match (order, status.role, status.lag_ms) {
+        (Some(order), ..) => format!("{cluster} is {order}{why}"),
+        (None, ClusterRole::Fenced, _) => {
+            format!("{cluster} refuses all requests, because the promotion of {partner} has fenced it")
+        }
+        (None, ClusterRole::Primary, _) if status.must_fence => {
+            format!("the former primary {partner} is not fenced yet, and accepts writes if it runs{why}")
+        }
+        (None, ClusterRole::Standby, Some(lag_ms)) if lag_ms > LAG_WARNING_MS => {
+            format!("{cluster} is {} behind {partner}{why}", duration(lag_ms / 1000))
+        }
+        (None, ClusterRole::Standby, None) if status.trouble.is_some() => {
+            format!("{cluster} cannot copy {partner}{why}")
         }
         _ => return None,
     };
-    Some(HealthProblem::new(Severity::Notice, "", what).advise(advice))
+    Some(HealthProblem::new(Severity::Notice, "", what).advise(pair_advice(look)))
+}
+
+/// Returns the next step for the cluster's pair.
+fn pair_advice(look: &DiagnosisContext<'_>) -> String {
+    let advice = look.observed.pair_advice(look.inventory, look.cluster);
+    advice.unwrap_or_else(|| format!("standby status -n {}", look.cluster))
 }
 
 /// Describes a slave that has followed a promotion.
@@ -76,7 +73,11 @@ pub(super) fn switched(look: &DiagnosisContext<'_>, subject: String, link: Partn
     let (severity, silent) =
         if link.is_reached { (Severity::Notice, "") } else { (Severity::Outage, ", which does not answer") };
     let what = format!("sends its commands to {partner} since a promotion{silent}");
-    let advice =
-        format!("it returns when {} is promoted; to reset it, destroy and deploy the slave", look.cluster);
+    let advice = if link.is_reached {
+        format!("it returns when {} is promoted; to reset it, destroy and deploy the slave", look.cluster)
+    } else {
+        let pair = look.observed.pair_advice(look.inventory, look.cluster);
+        pair.unwrap_or_else(|| format!("allow connections from this slave to the servers of {partner}"))
+    };
     HealthProblem::new(severity, subject, what).advise(advice)
 }

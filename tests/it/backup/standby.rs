@@ -1,8 +1,11 @@
 //! A standby cluster: its copy, its reads, and promotions with and without the primary.
 
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use dkc_cluster::feed::{FeedReply, FeedRequest, Order};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::Value;
 
 use super::client::{Client, words};
@@ -204,6 +207,68 @@ fn a_link_survives_an_interruption_and_new_authorities_and_protects_the_only_cop
     here.deploy();
     here.ok("start cluster -n c1 --yes");
     assert!(here.exits("standby create -n c1 --as c0 --yes", 4).contains("c0 has the only copy"));
+}
+
+/// A shell that is paused in the middle of a backup. Dropping the value kills it.
+struct HangingBackup(Child);
+
+impl HangingBackup {
+    /// Returns `None` if the backup ended before it could be paused.
+    fn start(here: &Here, name: &str) -> Option<HangingBackup> {
+        let is_open = || {
+            let journals = std::fs::read_dir(here.stage.inventory().join("journal")).unwrap();
+            let mut texts = journals.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap());
+            texts.any(|text| text.contains(name) && text.lines().count() == 1)
+        };
+        let mut program = here.stage.program();
+        program.args(["backup", "create", "-n", "c0", "--name", name, "--yes"]).stderr(Stdio::null());
+        let mut backup = HangingBackup(program.spawn().unwrap());
+        while !is_open() {
+            if let Some(status) = backup.0.try_wait().unwrap() {
+                assert!(status.success(), "the backup failed");
+                return None;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        kill(Pid::from_raw(backup.0.id() as i32), Signal::SIGSTOP).unwrap();
+        is_open().then_some(backup)
+    }
+}
+
+impl Drop for HangingBackup {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+#[test]
+fn a_hanging_backup_blocks_no_emergency_command_and_the_advice_restores_the_pair() {
+    let here = Here::registered(2);
+    let [(first, _), (second, _)] = two_clusters(&here);
+    here.ok("standby create -n c0 --as c1 --yes");
+    pass(&first, &second, "copied");
+    let mut attempts = 0;
+    let _backup = wait_for("a paused backup", LIMIT, || {
+        attempts += 1;
+        HangingBackup::start(&here, &format!("hanging-{attempts}"))
+    });
+    assert!(here.ok("lock show").contains("the lock is free"));
+    here.ok("register config -n meanwhile log_level=info");
+    here.ok("stop cluster -n c0 --yes");
+    let said = here.ok("standby status -n c0");
+    assert!(said.contains("if c0 is lost: standby promote -n c1 --force"), "{said}");
+    let plan = here.ok("standby promote -n c1 --force --dry-run");
+    here.ok(&format!("standby promote -n c1 --force --confirm {}", word_after(&plan, "to confirm: ")));
+    let said = here.ok("status");
+    assert!(said.contains("start cluster -n c0") && !said.contains("stop c0"), "{said}");
+    here.ok("start cluster -n c0 --yes");
+    wait_for_slowly("the fence", LIMIT, || {
+        here.ok("standby status").contains("try: standby create -n c1 --as c0").then_some(())
+    });
+    here.ok("standby create -n c1 --as c0 --yes");
+    wait_for("a pair that needs nothing", LIMIT, || {
+        (!here.ok("standby status").contains("try:")).then_some(())
+    });
 }
 
 /// Waits until the standby's status has this text.

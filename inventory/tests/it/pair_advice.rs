@@ -1,0 +1,313 @@
+//! Follows the advice for a primary and its standby from each of their states. The reports and the plans are
+//! the real ones, and a small model plays the servers.
+
+use dkc_base::ids::{ClusterName, SlaveId};
+use dkc_cluster::control::{RoleStatus, ServerLink};
+use dkc_cluster::feed::ClusterRole::{self, Fenced, Primary, Standby};
+use dkc_cluster::feed::{PartnerLink, StandbyStatus};
+use dkc_cluster::meta::{InitialMember, MetaCommand, MetaState, MetaView};
+use dkc_cluster::promotion::OrderStage::{CatchingUp, ChangingRole, Paused, TakingOver};
+use dkc_cluster::promotion::{OpenOrder, OrderStage};
+use dkc_inventory::edit;
+use dkc_inventory::model::Inventory;
+use dkc_inventory::observed::{ObservedState, RunState};
+use dkc_inventory::plan::{self, ClusterAction, Plan, PlanRefusals, StandbyRequest};
+use dkc_inventory::status::{SlaveReport, State};
+use dkc_inventory::troubles::troubles_of;
+
+use crate::lab;
+
+/// The longest way out: two starts, a wait, a repaired link, a promotion and a new link, with some reserve.
+const STEPS_MAX: usize = 8;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Power {
+    Up,
+    Stopped,
+    /// The cluster never returns.
+    Lost,
+}
+
+/// The role that a cluster has stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Note {
+    role: ClusterRole,
+    generation: u64,
+    must_fence: bool,
+    has_copy: bool,
+    order: Option<OrderStage>,
+}
+
+fn note(role: ClusterRole, generation: u64) -> Note {
+    Note { role, generation, must_fence: false, has_copy: true, order: None }
+}
+
+/// The clusters `c0` and `c1`. A cluster without a note has no partner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Pair {
+    notes: [Option<Note>; 2],
+    power: [Power; 2],
+    is_cut: bool,
+}
+
+fn name(side: usize) -> ClusterName {
+    format!("c{side}").parse().unwrap()
+}
+
+fn inventory() -> Inventory {
+    let (mut inventory, mut uuids) = (Inventory::empty(), lab::counter());
+    for side in 0..2 {
+        let request = lab::cluster_request(&format!("c{side}"), &format!("h{side}:8020"));
+        inventory = edit::register_cluster(&inventory, &request, &mut uuids).unwrap().inventory;
+        inventory = edit::record_founded(&inventory, &name(side)).inventory;
+    }
+    edit::register_slave(&inventory, &lab::slave_request("c0", Some("h0")), &mut uuids).unwrap().inventory
+}
+
+impl Pair {
+    fn is_linked(&self) -> bool {
+        self.power == [Power::Up; 2] && !self.is_cut && self.notes.iter().all(Option::is_some)
+    }
+
+    /// Returns whether the clusters that are left form a pair that follows, or accept writes on their own.
+    fn is_healthy(&self) -> bool {
+        let mut left = (0..2).filter(|side| self.power[*side] != Power::Lost);
+        let roles = self.notes.map(|it| it.filter(|it| it.order.is_none() && !it.must_fence).map(|it| it.role));
+        let follows = matches!(roles, [Some(Primary), Some(Standby)] | [Some(Standby), Some(Primary)]);
+        follows && self.is_linked()
+            || left.all(|side| self.power[side] == Power::Up && self.notes[side].is_none())
+    }
+
+    fn observed(&self, inventory: &Inventory) -> ObservedState {
+        let mut observed = lab::bare_hosts(inventory);
+        for side in 0..2 {
+            let (cluster, node) = (name(side), inventory.servers_of(&name(side)).remove(0));
+            let view = lab::facts_mut(&mut observed, &format!("h{side}")).nodes.entry(node.clone()).or_default();
+            (view.exists, view.run) = (true, RunState::Stopped);
+            if self.power[side] != Power::Up {
+                continue;
+            }
+            let nodes = inventory.server_entries(&cluster).iter().map(InitialMember::from).collect();
+            let mut meta = MetaState::default();
+            let id = inventory.clusters[&cluster].id;
+            meta.apply(&MetaCommand::Found { cluster: id, nodes, tablets: 1, replicas: 1 });
+            let mut status = lab::server_status(inventory, &node, &[0], 1);
+            let RoleStatus::Server(server) = &mut status.role else { unreachable!() };
+            server.feed.standby = self.notes[side].map(|note| self.status(inventory, side, note));
+            view.run = RunState::Running { pid: 100 };
+            (view.status, view.meta) = (Some(Box::new(status)), MetaView::of(&meta).map(Box::new));
+        }
+        observed
+    }
+
+    fn status(&self, inventory: &Inventory, side: usize, note: Note) -> StandbyStatus {
+        let (partner, is_standby) = (name(1 - side), note.role == Standby);
+        let has_trouble = !self.is_linked() && (is_standby || note.must_fence);
+        StandbyStatus {
+            role: note.role,
+            generation: note.generation,
+            partner_id: inventory.clusters[&partner].id,
+            partner,
+            moment_ms: (is_standby && note.has_copy).then_some(1),
+            lag_ms: (is_standby && note.has_copy).then_some(if has_trouble { 3_600_000 } else { 1 }),
+            copied_percent: (is_standby && !note.has_copy).then_some(0),
+            must_fence: note.must_fence,
+            was_forced: false,
+            trouble: has_trouble.then(|| "no answer".into()),
+            order: note.order.map(|stage| OpenOrder { stage, ends_in_ms: None }),
+        }
+    }
+
+    /// Does what the servers do without an operator.
+    fn settle(&mut self) {
+        let is_linked = self.is_linked();
+        for side in [0, 1, 0] {
+            let (Some(mut own), mut other) = (self.notes[side], self.notes[1 - side]) else { continue };
+            if self.power[side] != Power::Up {
+                continue;
+            }
+            let partner = other.as_mut().filter(|_| is_linked);
+            match (own.order, partner) {
+                (Some(Paused), _) => (own.role, own.order) = (Primary, None),
+                (Some(TakingOver), None) => {}
+                (Some(TakingOver), Some(partner)) if partner.role == Fenced => {
+                    (own, partner.order) = (note(Primary, own.generation), None);
+                }
+                (Some(_), _) => own.order = None,
+                (None, Some(partner)) if own.must_fence => {
+                    if partner.role == Primary && partner.generation < own.generation {
+                        *partner = note(Fenced, own.generation);
+                    }
+                    own.must_fence = partner.role == Primary;
+                }
+                (None, _) => {}
+            }
+            own.has_copy |= is_linked;
+            (self.notes[side], self.notes[1 - side]) = (Some(own), other);
+        }
+    }
+
+    /// Returns the first command of the advice that the operator can carry out.
+    fn choice<'a>(&self, advice: &'a str) -> &'a str {
+        let mut commands = advice.split("; ").map(|part| part.rsplit(": ").next().unwrap());
+        let is_lost = |side: usize, command: &str| {
+            self.power[side] == Power::Lost && command == format!("start cluster -n c{side}")
+        };
+        commands.find(|command| !is_lost(0, command) && !is_lost(1, command)).expect(advice)
+    }
+
+    fn plan(&self, inventory: &Inventory, command: &str) -> Result<Plan, PlanRefusals> {
+        let (observed, operation) = (self.observed(inventory), lab::operation(command));
+        match command.split(' ').collect::<Vec<_>>()[..] {
+            ["standby", "promote", "-n", cluster, ref flags @ ..] => {
+                let is_forced = flags == ["--force"];
+                plan::promote_standby(inventory, &observed, &operation, &cluster.parse().unwrap(), is_forced)
+            }
+            ["standby", "remove", "-n", cluster] => {
+                plan::remove_standby(inventory, &observed, &operation, &cluster.parse().unwrap())
+            }
+            ["standby", "create", "-n", primary, "--as", standby] => {
+                let (primary, standby) = (primary.parse().unwrap(), standby.parse().unwrap());
+                let (holder, backup) = (String::new(), ClusterAction::Canary);
+                let request = StandbyRequest { operation, primary, standby, holder, launch: None, backup };
+                plan::create_standby(inventory, &observed, &request)
+            }
+            _ => panic!("the advice is no command: {command}"),
+        }
+    }
+
+    fn run(&mut self, inventory: &Inventory, command: &str) {
+        let side = usize::from(command.contains("-n c1"));
+        match command.split(' ').next().unwrap() {
+            "wait" => {}
+            "allow" => self.is_cut = false,
+            "start" => self.power[side] = Power::Up,
+            "destroy" => (self.power[side], self.notes[side]) = (Power::Lost, None),
+            "recover" => (self.power[side], self.notes[side]) = (Power::Up, None),
+            _ => {
+                let plan = self.plan(inventory, command).unwrap_or_else(|why| panic!("{self:?}: {why:?}"));
+                plan.steps.iter().for_each(|step| self.step(side, step.action.on_cluster().unwrap()));
+            }
+        }
+        self.settle();
+    }
+
+    fn step(&mut self, side: usize, action: &ClusterAction) {
+        let generation = self.notes[side].map_or(0, |it| it.generation);
+        match action {
+            ClusterAction::Promote { is_forced } => {
+                self.notes[side] = Some(Note { must_fence: *is_forced, ..note(Primary, generation + 1) });
+                if !is_forced {
+                    assert!(self.is_linked(), "{self:?}");
+                    self.notes[1 - side] = Some(note(Fenced, generation + 1));
+                }
+            }
+            ClusterAction::BecomeStandby { .. } => self.notes[1 - side] = Some(note(Standby, generation)),
+            ClusterAction::Unpair { cluster } => self.notes[usize::from(*cluster == name(1))] = None,
+            _ => {}
+        }
+    }
+
+    /// Returns the advice of `standby status`, after checking that `status` and the refusals agree with it.
+    fn advice(&self, inventory: &Inventory) -> String {
+        let observed = self.observed(inventory);
+        let [first, second] = [0, 1].map(|side| observed.pair_advice(inventory, &name(side)));
+        assert_eq!(first, second, "{self:?}");
+        let Some(advice) = first else {
+            // Only `status` can say something about a cluster that no partner names.
+            let stopped = self.power.iter().position(|power| *power == Power::Stopped);
+            return stopped.map_or("wait".into(), |side| format!("start cluster -n c{side}"));
+        };
+        for side in 0..2 {
+            let troubles = troubles_of(inventory, &observed, &name(side));
+            for said in troubles.iter().filter_map(|trouble| trouble.advice.as_ref()) {
+                let is_about_pair = said.contains("standby") || said.starts_with("stop");
+                assert!(!is_about_pair || *said == advice, "{self:?}: {said}, but {advice}");
+            }
+            let other = 1 - side;
+            for command in [format!("standby promote -n c{side}"), format!("standby create -n c{side} --as c{other}")] {
+                let Err(refused) = self.plan(inventory, &command) else { continue };
+                let said = refused.problem("standby").advice;
+                assert!(said.contains(&advice), "{self:?}: {command}: {said:?} lacks {advice}");
+            }
+        }
+        advice
+    }
+
+    /// Follows the advice until the pair is healthy, and returns the commands.
+    fn way_out(mut self, inventory: &Inventory) -> Vec<String> {
+        let (start, mut commands) = (self, Vec::new());
+        while !self.is_healthy() {
+            let command = self.choice(&self.advice(inventory)).to_owned();
+            self.run(inventory, &command);
+            commands.push(command);
+            assert!(commands.len() <= STEPS_MAX, "{start:?} ends at {self:?} after {commands:?}");
+        }
+        commands
+    }
+}
+
+/// Returns every role with every order that it can have open.
+fn notes(generation: u64) -> [Option<Note>; 10] {
+    let [primary, standby, fenced] = [Primary, Standby, Fenced].map(|role| note(role, generation));
+    let with = |note: Note, stage| Some(Note { order: Some(stage), ..note });
+    [
+        None,
+        Some(primary),
+        Some(Note { must_fence: true, ..primary }),
+        with(primary, ChangingRole),
+        Some(standby),
+        Some(Note { has_copy: false, ..standby }),
+        with(standby, CatchingUp),
+        with(standby, TakingOver),
+        Some(fenced),
+        with(fenced, Paused),
+    ]
+}
+
+#[test]
+fn the_advice_leads_from_every_state_of_a_pair_to_a_healthy_one() {
+    use Power::{Lost, Stopped, Up};
+    let inventory = inventory();
+    let powers = [[Up, Up], [Up, Stopped], [Stopped, Up], [Up, Lost], [Lost, Up]];
+    for first in notes(1) {
+        for second in notes(1).into_iter().chain(notes(2)) {
+            for (power, is_cut) in powers.map(|power| (power, false)).into_iter().chain([([Up, Up], true)]) {
+                Pair { notes: [first, second], power, is_cut }.way_out(&inventory);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_primary_that_a_lost_standby_has_fenced_is_promoted_by_force() {
+    let notes = [Some(note(Fenced, 1)), Some(Note { order: Some(TakingOver), ..note(Standby, 1) })];
+    let pair = Pair { notes, power: [Power::Up, Power::Lost], is_cut: false };
+    assert_eq!(pair.way_out(&inventory()), ["standby promote -n c0 --force", "standby remove -n c0"]);
+}
+
+#[test]
+fn after_a_forced_promotion_the_old_primary_is_started_and_its_slave_is_not_degraded() {
+    let inventory = inventory();
+    let notes = [Some(note(Primary, 0)), Some(Note { must_fence: true, ..note(Primary, 1) })];
+    let pair = Pair { notes, power: [Power::Stopped, Power::Up], is_cut: false };
+    assert_eq!(pair.way_out(&inventory), ["start cluster -n c0", "standby create -n c1 --as c0"]);
+
+    let (mut observed, node) = (pair.observed(&inventory), inventory.slave_node(SlaveId(0)).unwrap());
+    let mut state = |is_reached| {
+        let mut status = lab::slave_status(&inventory, &node);
+        let RoleStatus::Slave(slave) = &mut status.role else { unreachable!() };
+        let server = &inventory.clusters[&name(0)].servers[0];
+        let (number, address) = (server.number, server.address.clone());
+        slave.servers = vec![ServerLink { number, address, is_connected: false, error: None, relayed: 0, is_relayed: false }];
+        slave.listeners = vec!["127.0.0.1:11211 (memcache)".into()];
+        slave.partner = Some(PartnerLink { cluster: inventory.clusters[&name(1)].id, is_reached, is_used: true });
+        let view = lab::facts_mut(&mut observed, "h0").nodes.entry(node.clone()).or_default();
+        (view.exists, view.run, view.status) = (true, RunState::Running { pid: 100 }, Some(Box::new(status)));
+        view.certificate_days = Some(365);
+        SlaveReport::all(&inventory, &observed, &[SlaveId(0)]).remove(0)
+    };
+    let report = state(true);
+    assert_eq!(report.status, State::Running, "{report:?}");
+    assert_eq!(state(false).status, State::Degraded);
+}
