@@ -383,8 +383,8 @@ codes! {
         "dkc could not write the inventory. The existing file is unchanged. Check free space and permissions of the inventory directory.",
         "インベントリを書き込めませんでした。元のファイルは変更されていません。空き容量と権限を確認してください。";
     LOCK_HELD = 810, Busy,
-        "Another process holds the inventory lock; the error shows who, what and since when. Nothing was changed. Wait until it finishes. A dead process releases its lock automatically; use `lock break` only if the process hangs.",
-        "他の操作がこのインベントリを変更中です。誰が、何を、いつから行っているかが表示されます。何も変更されていません。終了を待ってください。終了したプロセスのロックは自動的に解放されます。`lock break` は停止したままのプロセスに対してのみ使用してください。";
+        "Another process holds the inventory lock, or is working on the same cluster, node or backup; the error shows who, what and since when. Wait until it finishes, or interrupt it and resume it later. A dead process releases its lock automatically; use `lock break` only if the process hangs.",
+        "他の操作がこのインベントリ、または同じクラスタ、ノード、バックアップを変更中です。誰が、何を、いつから行っているかが表示されます。終了を待つか、その操作を中断して後で再開してください。終了したプロセスのロックは自動的に解放されます。`lock break` は停止したままのプロセスに対してのみ使用してください。";
     LOCK_LOST = 811, Busy,
         "Another operator broke this operation's lock, so it can no longer write the inventory. Earlier writes remain.",
         "この操作のロックが他の操作者によって解除されたため、インベントリへの書き込みを中止しました。それ以前の書き込みは有効です。";

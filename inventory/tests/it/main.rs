@@ -17,6 +17,7 @@ mod launch;
 mod left;
 mod live;
 mod mend;
+mod pair_advice;
 mod plans;
 mod programs;
 mod properties;

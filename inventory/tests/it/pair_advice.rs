@@ -72,7 +72,8 @@ impl Pair {
     /// Returns whether the clusters that are left form a pair that follows, or accept writes on their own.
     fn is_healthy(&self) -> bool {
         let mut left = (0..2).filter(|side| self.power[*side] != Power::Lost);
-        let roles = self.notes.map(|it| it.filter(|it| it.order.is_none() && !it.must_fence).map(|it| it.role));
+        let roles =
+            self.notes.map(|it| it.filter(|it| it.order.is_none() && !it.must_fence).map(|it| it.role));
         let follows = matches!(roles, [Some(Primary), Some(Standby)] | [Some(Standby), Some(Primary)]);
         follows && self.is_linked()
             || left.all(|side| self.power[side] == Power::Up && self.notes[side].is_none())
@@ -82,7 +83,8 @@ impl Pair {
         let mut observed = lab::bare_hosts(inventory);
         for side in 0..2 {
             let (cluster, node) = (name(side), inventory.servers_of(&name(side)).remove(0));
-            let view = lab::facts_mut(&mut observed, &format!("h{side}")).nodes.entry(node.clone()).or_default();
+            let view =
+                lab::facts_mut(&mut observed, &format!("h{side}")).nodes.entry(node.clone()).or_default();
             (view.exists, view.run) = (true, RunState::Stopped);
             if self.power[side] != Power::Up {
                 continue;
@@ -225,7 +227,9 @@ impl Pair {
                 assert!(!is_about_pair || *said == advice, "{self:?}: {said}, but {advice}");
             }
             let other = 1 - side;
-            for command in [format!("standby promote -n c{side}"), format!("standby create -n c{side} --as c{other}")] {
+            for command in
+                [format!("standby promote -n c{side}"), format!("standby create -n c{side} --as c{other}")]
+            {
                 let Err(refused) = self.plan(inventory, &command) else { continue };
                 let said = refused.problem("standby").advice;
                 assert!(said.contains(&advice), "{self:?}: {command}: {said:?} lacks {advice}");
@@ -299,9 +303,17 @@ fn after_a_forced_promotion_the_old_primary_is_started_and_its_slave_is_not_degr
         let RoleStatus::Slave(slave) = &mut status.role else { unreachable!() };
         let server = &inventory.clusters[&name(0)].servers[0];
         let (number, address) = (server.number, server.address.clone());
-        slave.servers = vec![ServerLink { number, address, is_connected: false, error: None, relayed: 0, is_relayed: false }];
+        slave.servers = vec![ServerLink {
+            number,
+            address,
+            is_connected: false,
+            error: None,
+            relayed: 0,
+            is_relayed: false,
+        }];
         slave.listeners = vec!["127.0.0.1:11211 (memcache)".into()];
-        slave.partner = Some(PartnerLink { cluster: inventory.clusters[&name(1)].id, is_reached, is_used: true });
+        slave.partner =
+            Some(PartnerLink { cluster: inventory.clusters[&name(1)].id, is_reached, is_used: true });
         let view = lab::facts_mut(&mut observed, "h0").nodes.entry(node.clone()).or_default();
         (view.exists, view.run, view.status) = (true, RunState::Running { pid: 100 }, Some(Box::new(status)));
         view.certificate_days = Some(365);
