@@ -126,6 +126,7 @@ fn rebalances(change: &MemberChange) -> bool {
         ServiceIn { .. }
         | ServiceOut { .. }
         | SetReplicas { .. }
+        | SetZones { .. }
         | Merge
         | CompleteMerge
         | NoSuspendMerge => true,
