@@ -208,7 +208,7 @@ pub fn parse_size(word: &str) -> Result<u64, String> {
 
 /// Parses a duration such as `5s`, `500ms`, `2m` or `1h 30m`, or a plain number of seconds.
 pub fn parse_duration(word: &str) -> Result<Duration, String> {
-    units::parse_time(word, Duration::from_secs(1)).map_err(|error| error.to_string())
+    units::parse_unambiguous_time(word, Duration::from_secs(1)).map_err(|error| error.to_string())
 }
 
 /// Parses a key's time to live. Zero is refused: it means "never" in memcached, but here the key would expire
@@ -232,6 +232,12 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_capital_m_is_refused_with_the_spellings_of_minutes_and_months() {
+        let refusal = parse_time_to_live("5M").unwrap_err();
+        assert!(refusal.contains("5m)") && refusal.contains("5months"), "{refusal}");
+    }
+
     /// Flags of earlier releases were parsed by `humantime`.
     #[test]
     fn every_time_that_humantime_accepts_keeps_its_meaning() {
@@ -242,7 +248,8 @@ mod tests {
         let mut compared = 0;
         for word in terms.flat_map(|term| ["", " ", "30s", " 2M 1ns"].map(|rest| format!("{term}{rest}"))) {
             if let Ok(before) = humantime::parse_duration(&word) {
-                assert_eq!(parse_duration(&word), Ok(before), "{word}");
+                assert_eq!(parse_duration(&word.replace('M', "months")), Ok(before), "{word}");
+                assert_eq!(parse_duration(&word).is_err(), word.contains('M'), "{word}");
                 compared += 1;
             }
         }

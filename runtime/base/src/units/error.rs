@@ -15,8 +15,8 @@ pub enum UnitError {
     /// A time was expected, but the text is a size.
     #[error("this is a size, but a time such as 5s is expected")]
     SizeForTime,
-    /// A parameter uses a capital `M`. Users probably mean minutes, but in flags it means months.
-    #[error("M is ambiguous: write m for minutes, or months")]
+    /// The time has the unit `M`, which may mean minutes or months.
+    #[error("M is ambiguous: write m for minutes (5m), or months (5months)")]
     AmbiguousMonth,
     /// The value is not a whole number of the named unit.
     #[error("expected a whole number of {0}")]

@@ -40,6 +40,15 @@ pub fn parse_time(text: &str, plain_unit: Duration) -> Result<Duration, UnitErro
     })
 }
 
+/// Like [`parse_time`], but refuses a capital `M`, which means minutes to some people and months to others.
+/// Options, parameters and descriptions all read their times with this function.
+#[doc(hidden)]
+pub fn parse_unambiguous_time(text: &str, plain_unit: Duration) -> Result<Duration, UnitError> {
+    let time = parse_time(text, plain_unit)?;
+    let is_ambiguous = text.split(|c: char| !c.is_alphabetic()).any(|name| name == "M");
+    if is_ambiguous { Err(UnitError::AmbiguousMonth) } else { Ok(time) }
+}
+
 /// The unit in which a size or time is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
@@ -68,10 +77,7 @@ impl Unit {
     /// Parses a text into a whole number of this unit. A plain number is already in this unit.
     pub fn parse(self, text: &str) -> Result<u64, UnitError> {
         let whole = |unit: Duration, name| {
-            let (ns, unit_ns) = (parse_time(text, unit)?.as_nanos(), unit.as_nanos());
-            if text.split(|c: char| !c.is_alphabetic()).any(|name| name == "M") {
-                return Err(UnitError::AmbiguousMonth);
-            }
+            let (ns, unit_ns) = (parse_unambiguous_time(text, unit)?.as_nanos(), unit.as_nanos());
             if ns % unit_ns != 0 {
                 return Err(UnitError::Fraction(name));
             }
