@@ -1,16 +1,22 @@
 //! Parses a moment in the past as people type it. It uses chrono, which reads the system's time zone safely
 //! in a program with threads.
 
+mod zone;
+
 use std::time::{Duration, UNIX_EPOCH};
 
-use chrono::{DateTime, Days, Local, LocalResult, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
+use chrono::{
+    DateTime, Datelike, Days, Local, LocalResult, Month, NaiveDate, NaiveDateTime, NaiveTime, Offset,
+    TimeZone, Weekday,
+};
 
 const FORMS: &str = "expected a time such as '10 minutes ago', 14:30, 'yesterday 2:30pm', '2026-12-24 14:30:05', \
                      2026-12-24T13:30:05Z or latest";
-/// A number from here on is a Unix time in milliseconds. As seconds, it would be in the year 5138.
-const MILLISECONDS_FROM: f64 = 1e11;
-/// A smaller number, such as 1430 or 20261224, is not meant as a Unix time.
-const SECONDS_FROM: f64 = 1e9;
+/// The digits of a Unix time in seconds, from 2001 to 2286. A shorter number, such as 1430 or 20261224, is not
+/// meant as a Unix time.
+const SECONDS_DIGITS: usize = 10;
+/// The start of a line in Redis's log, after the process id. The letter is the role of the process.
+const REDIS_ROLES: [&str; 4] = [":m", ":s", ":c", ":x"];
 
 /// The end of the year 9999, which is the last moment that RFC 3339 can express.
 const LAST_MS: u64 = 253_402_300_799_999;
@@ -25,7 +31,7 @@ pub enum Moment {
 }
 
 pub fn parse(text: &str) -> Result<Moment, String> {
-    parse_at(text, &Local::now())
+    parse_at(text, &Local::now(), zone::unknown_in_environment().as_deref())
 }
 
 /// Formats a moment in UTC with milliseconds. [`parse`] accepts the result.
@@ -42,43 +48,113 @@ pub fn text_with_local(ms: u64) -> String {
     }
 }
 
-fn parse_at<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<Moment, String> {
+/// `unknown_zone` is the value of `TZ` if it names no time zone. The zone of `now` is then only a guess.
+fn parse_at<Zone: TimeZone>(
+    text: &str,
+    now: &DateTime<Zone>,
+    unknown_zone: Option<&str>,
+) -> Result<Moment, String> {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
     if matches!(text.as_str(), "latest" | "now") {
         return Ok(Moment::Latest);
     }
     let ms = if let Some(span) = text.strip_suffix("ago").or_else(|| text.strip_prefix('-')) {
-        let span = span
-            .strip_prefix("an ")
-            .or_else(|| span.strip_prefix("a "))
-            .map_or(span.into(), |unit| format!("1{unit}"));
-        let span = humantime::parse_duration(span.replace(" and ", " ").replace(',', " ").trim())
-            .map_err(|_| FORMS)?;
+        let span = duration(span).ok_or(FORMS)?;
         now.timestamp_millis().saturating_sub(i64::try_from(span.as_millis()).unwrap_or(i64::MAX))
-    } else if let Some(number) =
-        text.trim_start_matches('@').parse().ok().filter(|it| (SECONDS_FROM..1e14).contains(it))
-    {
-        (if number >= MILLISECONDS_FROM { number } else { number * 1000.0 }).round() as i64
+    } else if let Some(ms) = unix_time_ms(&text) {
+        ms
     } else {
-        on_calendar(&text, now)?
+        on_calendar(&text, now, unknown_zone)?
     };
     u64::try_from(ms).map(|ms| Moment::At(ms.min(LAST_MS))).map_err(|_| "that is before 1970".into())
 }
 
-fn on_calendar<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, String> {
+/// Reads a duration in lower case, such as `an hour` or `1 h and 5 min`. It must have a unit.
+fn duration(text: &str) -> Option<Duration> {
+    let article = text.strip_prefix("an ").or_else(|| text.strip_prefix("a "));
+    let text = article.map_or(text.into(), |unit| format!("1{unit}")).replace(" and ", " ").replace(',', " ");
+    let parsed = dkc_base::units::parse_unambiguous_time(&text, Duration::from_secs(1));
+    parsed.ok().filter(|_| text.contains(char::is_alphabetic))
+}
+
+/// Reads a Unix time in seconds, milliseconds, microseconds or nanoseconds. The number of digits gives the
+/// unit. A number of any other length, such as 20261224143005, may be a date with a time.
+fn unix_time_ms(text: &str) -> Option<i64> {
+    let text = text.trim_start_matches('@');
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let digits = format!("{whole}{fraction}000");
+    let is_unix = matches!(whole.len().checked_sub(SECONDS_DIGITS), Some(0 | 3 | 6 | 9));
+    let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
+    digits.get(..SECONDS_DIGITS + 3).filter(|_| is_unix && is_number)?.parse().ok()
+}
+
+fn on_calendar<Zone: TimeZone>(
+    text: &str,
+    now: &DateTime<Zone>,
+    unknown_zone: Option<&str>,
+) -> Result<i64, String> {
+    let text = &with_numeric_date(text, now.date_naive()).ok_or(FORMS)?;
     if let Some(utc) = ["z", "utc", "gmt"].iter().find_map(|zone| text.strip_suffix(zone)) {
         return in_zone(utc.trim(), &now.to_utc());
     }
+    if let Some((rest, name)) = text.rsplit_once(' ')
+        && let Some(offsets) = zone::offsets_named(name)
+    {
+        for offset in &offsets {
+            let ms = in_zone(rest, &now.with_timezone(offset))?;
+            // Of several zones with one abbreviation, only the local one can be meant.
+            let local = now.timezone().timestamp_millis_opt(ms).single();
+            if offsets.len() == 1 || local.is_some_and(|local| local.offset().fix() == *offset) {
+                return Ok(ms);
+            }
+        }
+        let offsets: Vec<String> = offsets.iter().map(ToString::to_string).collect();
+        return Err(format!("{} is ambiguous; write {}", name.to_uppercase(), offsets.join(" or ")));
+    }
     // A sign after the first colon starts an offset. Those before it belong to the date.
-    match text.rfind(['+', '-']).filter(|sign| text[..*sign].contains(':')) {
-        Some(sign) => {
+    match (text.rfind(['+', '-']).filter(|sign| text[..*sign].contains(':')), unknown_zone) {
+        (Some(sign), _) => {
             let (rest, offset) = text.split_at(sign);
             let offset = Some(offset).filter(|it| it.len() > 2).ok_or(FORMS)?;
             let offset: chrono::FixedOffset = format!("{offset:0<5}").parse().map_err(|_| FORMS)?;
             in_zone(rest.trim(), &now.with_timezone(&offset))
         }
-        None => in_zone(text, now),
+        (None, Some(name)) => Err(format!(
+            "TZ={name} is not a time zone that this machine knows; correct TZ, or add an offset such as +01:00"
+        )),
+        (None, None) => in_zone(text, now),
     }
+}
+
+/// Rewrites the forms that `date`, journalctl and Redis's log print, such as `thu dec 24 14:30:05 utc 2026`,
+/// so that they begin with `2026-12-24`. A date without a year is the last such day up to `today`.
+fn with_numeric_date(text: &str, today: NaiveDate) -> Option<String> {
+    let mut words: Vec<&str> = text.split(' ').map(|word| word.trim_end_matches(',')).collect();
+    let is_of_redis = REDIS_ROLES.iter().any(|role| words[0].ends_with(role));
+    let weekday = words[0].parse::<Weekday>().ok();
+    if is_of_redis || weekday.is_some() {
+        words.remove(0);
+    }
+    let month = words.iter().enumerate().find_map(|(at, word)| Some((at, word.parse::<Month>().ok()?)));
+    let Some((at, month)) = month else {
+        // A weekday without a date would otherwise mean today.
+        let has_date = || words.first().is_some_and(|word| word.parse::<NaiveDate>().is_ok());
+        return (weekday.is_none() || has_date()).then(|| words.join(" "));
+    };
+    words.remove(at);
+    let mut take_number = |digits: std::ops::RangeInclusive<usize>| {
+        let is_meant =
+            |word: &&str| digits.contains(&word.len()) && word.bytes().all(|it| it.is_ascii_digit());
+        let at = words.iter().position(is_meant)?;
+        words.remove(at).parse::<u16>().ok()
+    };
+    let (day, year) = (take_number(1..=2)?, take_number(4..=4));
+    let in_year = |year| NaiveDate::from_ymd_opt(year, month.number_from_month(), day.into());
+    let date = match year {
+        Some(year) => in_year(year.into())?,
+        None => in_year(today.year()).filter(|date| *date <= today).or_else(|| in_year(today.year() - 1))?,
+    };
+    weekday.is_none_or(|weekday| weekday == date.weekday()).then(|| format!("{date} {}", words.join(" ")))
 }
 
 fn in_zone<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Result<i64, String> {
@@ -108,7 +184,12 @@ fn date_and_time(text: &str, now: NaiveDateTime) -> Option<NaiveDateTime> {
         return Some(if time <= now.time() { now.date() } else { yesterday }.and_time(time));
     };
     let rest = rest.trim_start_matches([' ', ',', 't', '_']).trim_start_matches("at ");
-    Some(date.and_time(if rest.is_empty() { NaiveTime::MIN } else { time_of_day(rest)? }))
+    let time = match rest.len() {
+        0 => NaiveTime::MIN,
+        4 if rest.bytes().all(|byte| byte.is_ascii_digit()) => time_of_day(&format!("{rest}00"))?,
+        _ => time_of_day(rest)?,
+    };
+    Some(date.and_time(time))
 }
 
 fn time_of_day(text: &str) -> Option<NaiveTime> {
@@ -127,7 +208,7 @@ mod tests {
 
     fn parsed(typed: &str) -> Result<String, String> {
         let now = DateTime::parse_from_rfc3339("2026-12-24T15:00:00+01:00").unwrap();
-        Ok(match parse_at(typed, &now)? {
+        Ok(match parse_at(typed, &now, None)? {
             Moment::At(ms) => text(ms),
             Moment::Latest => "latest".into(),
         })
@@ -153,9 +234,52 @@ mod tests {
     }
 
     #[test]
+    fn timestamps_of_date_journalctl_and_redis_are_read() {
+        for printed in [
+            "20261224143000",
+            "202612241430",
+            "Thu Dec 24 13:30:00 UTC 2026",
+            "Thu Dec 24 02:30:00 PM CET 2026",
+            "Thu 24 Dec 2026 08:30:00 AM EST",
+            "Thu Dec 24 16:30:00 +03 2026",
+            "Thu, 24 Dec 2026 13:30:00 +0000",
+            "Dec 24 14:30:00",
+            "Thu 2026-12-24 22:30:00 JST",
+            "24 Dec 2026 14:30:00.000",
+            "812:M 24 Dec 2026 14:30:00.000",
+            "December 24, 2026 2:30 pm",
+            "14:30 CET",
+            "1798119000000000",
+        ] {
+            assert_eq!(parsed(printed).as_deref(), Ok("2026-12-24T13:30:00.000Z"), "{printed}");
+        }
+        assert_eq!(parsed("Dec 31 14:30:00").as_deref(), Ok("2025-12-31T13:30:00.000Z"));
+        for unclear in ["Mon 14:30", "Mon Dec 24 13:30:00 UTC 2026", "20261399043712", "Dec 14:30"] {
+            assert_eq!(parsed(unclear), Err(FORMS.into()), "{unclear}");
+        }
+    }
+
+    #[test]
+    fn a_shared_zone_abbreviation_is_read_only_in_one_of_its_zones() {
+        assert_eq!(parsed("2026-12-24 07:30 CST"), Err("CST is ambiguous; write -06:00 or +08:00".into()));
+        let in_chicago = DateTime::parse_from_rfc3339("2026-12-24T08:00:00-06:00").unwrap();
+        assert_eq!(parse_at("2026-12-24 07:30 CST", &in_chicago, None), Ok(Moment::At(1_798_119_000_000)));
+    }
+
+    #[test]
+    fn an_unknown_tz_refuses_only_local_times() {
+        let now = DateTime::parse_from_rfc3339("2026-12-24T15:00:00Z").unwrap();
+        let read = |typed| parse_at(typed, &now, Some("Europe/Berln"));
+        assert!(read("14:30").unwrap_err().contains("TZ=Europe/Berln"));
+        for typed in ["13:30 UTC", "14:30+01:00", "90 min ago", "@1798119000"] {
+            assert_eq!(read(typed), Ok(Moment::At(1_798_119_000_000)), "{typed}");
+        }
+    }
+
+    #[test]
     fn an_unclear_time_is_refused_with_examples() {
         for unclear in
-            ["", "ago", "10 minutes", "1430", "12/11/10", "25:00", "2026-02-30", "14:30 CET", "14:30+", "ém"]
+            ["", "ago", "10 minutes", "1430", "12/11/10", "25:00", "2026-02-30", "14:30 XYT", "14:30+", "ém"]
         {
             assert_eq!(parsed(unclear), Err(FORMS.into()), "{unclear}");
         }
