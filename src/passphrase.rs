@@ -7,7 +7,6 @@ use std::path::Path;
 use zeroize::Zeroizing;
 
 use crate::error::{CommandError, codes};
-use crate::saved_text;
 use crate::session::Session;
 use crate::world::Secret;
 
@@ -62,8 +61,8 @@ fn ask(session: &Session, is_new: bool) -> Result<Secret, CommandError> {
 
 /// Returns the first line of a file as an editor would show it, without a byte-order mark.
 fn from_file(file: &Path) -> Result<Secret, CommandError> {
-    let text = read(file)?;
-    let plain = Zeroizing::new(saved_text::plain(text.to_vec()));
+    let read = dkc_platform::secrets::read_file(file, PASSPHRASE_MAX_BYTES);
+    let plain = Zeroizing::new(read.map_err(|error| cannot(file, error.to_string()))?);
     let why = format!("its first line must be text of 1 to {PASSPHRASE_MAX_BYTES} bytes");
     first_line(&plain).ok_or_else(|| cannot(file, why))
 }

@@ -57,10 +57,8 @@ pub fn read_recipients(path: &Path) -> Result<Vec<String>, ArchiveError> {
 /// Reads a file of keys. An error calls the file `shown`.
 fn read_key_file(path: &Path, shown: &Path) -> Result<Zeroizing<String>, ArchiveError> {
     let bad = |why: &str| ArchiveError::BadKeys { path: shown.into(), why: why.into() };
-    let mut bytes = Zeroizing::new(Vec::new());
-    let opened = fs::File::open(path);
-    let read = opened.and_then(|file| file.take(KEY_FILE_MAX_BYTES + 1).read_to_end(&mut bytes));
-    read.map_err(|error| bad(&error.to_string()))?;
+    let read = secrets::read_file(path, KEY_FILE_MAX_BYTES as usize);
+    let bytes = Zeroizing::new(read.map_err(|error| bad(&error.to_string()))?);
     if bytes.len() as u64 > KEY_FILE_MAX_BYTES {
         return Err(bad("it is too large"));
     }
@@ -256,6 +254,8 @@ mod tests {
         check(&format!("\n{}x\n", secret), "line 2");
         check("age-encryption.org/v1\n-> scrypt", "encrypted itself");
         check(&" ".repeat(70_000), "too large");
+        fs::write(&path, format!("\u{feff}{secret}\r\n")).unwrap();
+        assert_eq!(Identities::read(&path).unwrap().recipients(), [recipient.as_str()]);
         fs::write(&path, format!("# team\n{recipient}\n\n  {recipient}  \n")).unwrap();
         assert_eq!(read_recipients(&path).unwrap(), [recipient.clone(), recipient]);
     }

@@ -39,5 +39,7 @@
 
 pub mod ids;
 pub mod mutant;
+#[doc(hidden)]
+pub mod saved_text;
 pub mod text;
 pub mod units;

@@ -1,10 +1,31 @@
-//! Keeps a secret out of messages when somebody has put it where the name of its file belongs.
+//! Reads the small files that hold secrets. It also keeps a secret out of messages when somebody has put it
+//! where the name of its file belongs.
 
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 /// The prefixes of the secrets that can be recognised: tokens, and the private keys of backups.
 pub const PREFIXES: [&str; 2] = [dkc_cluster::token::PREFIX, "AGE-SECRET-KEY-"];
 const HIDDEN_NAME: &str = "the given file (its name is hidden, because it may be the secret itself)";
+
+/// Reads a token, a password or a key as an editor shows it: in UTF-8, without a byte-order mark, and with
+/// `\n` line ends. It reads a bounded amount. The result is longer than `max_bytes` only if the text is.
+#[doc(hidden)]
+pub fn read_text(from: impl Read, max_bytes: usize) -> io::Result<Vec<u8>> {
+    // UTF-16 doubles a text, and CRLF can double it again. The rest is for the mark and one more character.
+    let limit = 4 * max_bytes + 8;
+    // A vector that grows would leave copies of the secret in freed memory.
+    let mut bytes = Vec::with_capacity(limit);
+    from.take(limit as u64).read_to_end(&mut bytes)?;
+    Ok(dkc_base::saved_text::plain(bytes))
+}
+
+/// Opens a file and reads it with [`read_text`].
+#[doc(hidden)]
+pub fn read_file(path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
+    read_text(File::open(path)?, max_bytes)
+}
 
 /// Returns true if the value is evidently a path: the file exists, or one of the directories that it names.
 /// The root does not count, because a random password may begin with a slash.
@@ -44,6 +65,15 @@ mod tests {
         for secret in ["correct horse", "/3q2+7w==", "3q2/7w==", "dkc-token-1.AAAA", "", &"A".repeat(5000)] {
             assert_eq!(file_name(Path::new(secret)), HIDDEN_NAME);
         }
+    }
+
+    #[test]
+    fn a_secret_is_read_from_any_encoding_and_an_endless_file_is_cut() {
+        let utf16: Vec<u8> = "\u{feff}secret\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for saved in ["\u{feff}secret\r\n".as_bytes(), &utf16[..]] {
+            assert_eq!(read_text(saved, 7).unwrap(), b"secret\n");
+        }
+        assert!((8..100).contains(&read_text(io::repeat(b'x'), 7).unwrap().len()));
     }
 
     #[test]

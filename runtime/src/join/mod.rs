@@ -14,7 +14,6 @@ mod directory;
 mod enrolment;
 mod key;
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 pub use directory::join_directory;
@@ -155,13 +154,23 @@ fn config_of(token: &JoinToken, enrolment: Enrolment, wanted: &WantedPair) -> Re
 pub fn read_token(from: &Path) -> Result<JoinToken, JoinError> {
     let is_input = from.as_os_str() == "-";
     let place = if is_input { "standard input".to_owned() } else { secrets::file_name(from) };
-    let mut text = Vec::new();
-    let limit = TOKEN_TEXT_MAX_BYTES as u64 + 2;
     let read = if is_input {
-        std::io::stdin().lock().take(limit).read_to_end(&mut text)
+        secrets::read_text(std::io::stdin().lock(), TOKEN_TEXT_MAX_BYTES)
     } else {
-        std::fs::File::open(from).and_then(|file| file.take(limit).read_to_end(&mut text))
+        secrets::read_file(from, TOKEN_TEXT_MAX_BYTES)
     };
-    read.map_err(JoinError::file("read", Path::new(&place)))?;
+    let text = read.map_err(JoinError::file("read", Path::new(&place)))?;
     JoinToken::decode(&String::from_utf8_lossy(&text)).map_err(|source| JoinError::Token { place, source })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_byte_order_mark_does_not_hide_the_prefix_of_a_token() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, format!("\u{feff}{}AAAA\r\n", dkc_cluster::token::PREFIX)).expect("written");
+        assert!(matches!(read_token(file.path()), Err(JoinError::Token { source: BadToken::Damaged, .. })));
+    }
 }

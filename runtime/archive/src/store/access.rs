@@ -63,7 +63,7 @@ impl Access {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let file = |path: &str| {
             let bytes = Path::new(path).exists().then(|| std::fs::read(path)).transpose()?;
-            Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+            Ok(bytes.map(|bytes| String::from_utf8_lossy(&dkc_base::saved_text::plain(bytes)).into_owned()))
         };
         Access::of(&variable, &file)
     }
