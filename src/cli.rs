@@ -8,6 +8,7 @@
 
 use std::path::PathBuf;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 use crate::arguments::{EVERYWHERE, Settings};
@@ -147,7 +148,42 @@ pub enum Command {
 
 /// Returns the parser for the program's arguments, including the sections that every help page has.
 pub fn program() -> clap::Command {
-    help::with_sections(CommandLine::command())
+    help::with_sections(without_empty_variables(CommandLine::command()))
+}
+
+/// Returns the value of an argument's environment variable. An empty one counts as not set, because Compose
+/// and Helm write an empty value for a setting that was left out.
+fn variable_of(argument: &clap::Arg) -> Option<std::ffi::OsString> {
+    std::env::var_os(argument.get_env()?).filter(|value| !value.is_empty())
+}
+
+/// Detaches the arguments from their variables where these are empty. clap would take the empty value.
+fn without_empty_variables(command: clap::Command) -> clap::Command {
+    let detach = |argument: clap::Arg| {
+        let is_set = argument.get_env().is_some_and(|name| std::env::var_os(name).is_some());
+        if is_set && variable_of(&argument).is_none() { argument.env(None::<&str>) } else { argument }
+    };
+    command.mut_args(detach).mut_subcommands(without_empty_variables)
+}
+
+/// Names the variable from which an invalid value came. clap names only the option, which was not typed.
+fn with_variable(mut error: clap::Error) -> clap::Error {
+    let (Some(ContextValue::String(option)), Some(ContextValue::String(value))) =
+        (error.get(ContextKind::InvalidArg), error.get(ContextKind::InvalidValue))
+    else {
+        return error;
+    };
+    let program = CommandLine::command();
+    let commands = std::iter::once(&program).chain(program.get_subcommands());
+    let source = commands.flat_map(clap::Command::get_arguments).find(|argument| {
+        argument.get_long().is_some_and(|long| option.starts_with(&format!("--{long} ")))
+            && variable_of(argument).is_some_and(|given| given == value.as_str())
+    });
+    if let Some(name) = source.and_then(clap::Arg::get_env) {
+        let named = format!("{option} (from {})", name.to_string_lossy());
+        error.insert(ContextKind::InvalidArg, ContextValue::String(named));
+    }
+    error
 }
 
 /// Returns the parser for one line of the prompt or of a batch.
@@ -163,7 +199,7 @@ pub fn parse_line(words: &[String]) -> Result<Line, clap::Error> {
 
 /// Parses the program's arguments. The first argument is the program's name.
 pub fn parse_program(arguments: Vec<std::ffi::OsString>) -> Result<CommandLine, clap::Error> {
-    let mut matches = program().try_get_matches_from(arguments)?;
+    let mut matches = program().try_get_matches_from(arguments).map_err(with_variable)?;
     CommandLine::from_arg_matches_mut(&mut matches)
 }
 

@@ -73,7 +73,8 @@ pub fn use_directory(dir: PathBuf) {
 /// Loads the inventory to complete from. Returns `None` if it is unreadable.
 pub fn inventory() -> Option<Inventory> {
     let given = DIRECTORY.with(|slot| slot.borrow().clone());
-    let given = given.or_else(|| std::env::var_os("DKC_INVENTORY").map(PathBuf::from));
+    let given =
+        given.or_else(|| std::env::var_os("DKC_INVENTORY").filter(|dir| !dir.is_empty()).map(PathBuf::from));
     Store::choose(given).ok()?.load().ok()
 }
 

@@ -293,3 +293,20 @@ fn explain_answers_in_the_language_of_the_locale_and_with_a_word_in_either() {
     let listed = explained("ja_JP.UTF-8", "explain");
     assert!(listed.lines().count() > 50 && listed.contains("登録されていません"), "{listed}");
 }
+
+#[test]
+fn empty_variables_count_as_unset_and_an_invalid_one_is_named() {
+    let stage = Stage::empty();
+    let check = |verb: &str, variables: &[(&str, &str)]| {
+        let mut program = stage.program();
+        program.args([verb, "--check", "--dir"]).arg(stage.state().join("absent"));
+        let output = program.envs(variables.iter().copied()).output().expect("the program runs");
+        (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    let names = "DKC_INVENTORY DKC_REDIS_LISTEN DKC_MEMCACHED_LISTEN DKC_BIND DKC_EMULATE DKC_ANNOUNCE";
+    let empty: Vec<_> = names.split(' ').map(|name| (name, "")).collect();
+    let (status, said) = check("serve", &empty);
+    assert_eq!(status, Some(1), "only not ready: {said}");
+    let (status, said) = check("serve", &[("DKC_REDIS_LISTEN", "many")]);
+    assert!(status == Some(2) && said.contains("from DKC_REDIS_LISTEN"), "{said}");
+}
