@@ -173,8 +173,8 @@ async fn revocation(
 /// Revokes a slave that is about to be unregistered. Otherwise anyone with a copy of its directory could keep
 /// using the cluster unnoticed.
 ///
-/// A serving slave is revoked only after a confirmation. In a script without `--yes` it keeps serving, as it
-/// did in the releases that had no revocation. If the revocation fails, this only warns and prints the
+/// At a terminal, the operator confirms the revocation of a serving slave. A script is not asked, because
+/// `--forget` already says that the slave is to go. If the revocation fails, this only warns and prints the
 /// command to run later.
 pub async fn cut_off(session: &mut Session, slave: SlaveId) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
@@ -184,19 +184,15 @@ pub async fn cut_off(session: &mut Session, slave: SlaveId) -> Result<(), Comman
     if !inventory.clusters.get(&cluster).is_some_and(|cluster| cluster.founded && installed(cluster)) {
         return Ok(());
     }
+    if session.settings.dry_run {
+        session.ui.say(&format!("would revoke slave {slave} in {cluster} permanently"));
+        return Ok(());
+    }
     let revoked = match revocation(session, cluster.clone(), NamedSlave::Id(slave), false).await {
         Ok((plan, _)) if plan.is_empty() => Ok(()),
-        Ok((_, true)) if !session.settings.yes && !session.is_interactive => {
-            session.ui.warn(&format!(
-                "slave {slave} keeps serving, because nobody confirmed its revocation. To disconnect it \
-                 permanently: tls revoke -n {cluster} --slave {identity}"
-            ));
-            Ok(())
-        }
         Ok((plan, is_serving)) => {
-            // Only the revocation of a serving slave needs a confirmation.
             let given = session.settings.yes;
-            session.settings.yes |= !is_serving;
+            session.settings.yes |= !is_serving || !session.is_interactive;
             let revoked = operation::carry_out(session, plan, InventoryChanges::default()).await;
             session.settings.yes = given;
             revoked

@@ -38,8 +38,8 @@ pub enum Args {
     },
     /// Unregister a slave, and revoke its identity in the cluster
     ///
-    /// The revocation is permanent. For a slave that still serves, dkc asks first. In a script, such a slave
-    /// is revoked only with --yes, and otherwise keeps serving.
+    /// The revocation is permanent. At a terminal, dkc asks before it revokes a slave that still serves. To
+    /// remove only the inventory's entry, add --keep-serving.
     #[command(alias = "memcache")]
     Slave {
         /// Slave id
@@ -48,6 +48,9 @@ pub enum Args {
         /// Unregister it although it is installed on its host; you clean up there
         #[arg(long)]
         forget: bool,
+        /// Do not revoke it, so that it keeps serving
+        #[arg(long, requires = "forget")]
+        keep_serving: bool,
     },
     /// Unregister a pair of a slave
     Pair {
@@ -78,10 +81,10 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             session.current_cluster.take_if(|current| is_gone && *current == request.name);
             Ok(())
         }
-        Args::Slave { id, forget } => {
+        Args::Slave { id, forget, keep_serving } => {
             let request = UnregisterSlave { id, forget };
             edit::unregister_slave(&session.inventory()?, &request)?;
-            if !session.settings.dry_run {
+            if !keep_serving {
                 tls::cut_off(session, id).await?;
             }
             session.edit(|inventory| edit::unregister_slave(inventory, &request))

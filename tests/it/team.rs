@@ -91,11 +91,11 @@ fn every_operator_sees_the_truth_after_the_changes_of_the_others() {
         lab.dkc("show cluster --spec").ok().stdout
     );
 
-    // A script that forgets a serving slave does not cut it off, unless it confirms that.
-    with(&lab, MONITOR, "unregister slave --id 0 --forget").ok().says("slave 0 keeps serving");
+    // A script that forgets a serving slave cuts it off, unless it asks to keep it.
+    with(&lab, MONITOR, "unregister slave --id 0 --forget --keep-serving").ok();
     assert_eq!(talk(&lab, "h4", 11211, "set k 0 0 1\r\nv\r\nquit\r\n"), "STORED\r\n");
     assert_eq!(follow_advice(&lab, MONITOR), ["fetch -n c0"]);
-    with(&lab, MONITOR, "unregister slave --id 0 --forget --yes").ok();
+    with(&lab, MONITOR, "unregister slave --id 0 --forget").ok();
     lab.dkc("status").ok().says("was revoked by").never_says("firewall");
     assert_eq!(follow_advice(&lab, COLLEAGUE), ["destroy slave --id 0"]);
     assert_eq!(follow_advice(&lab, COLLEAGUE), ["unregister slave --id 0"]);
