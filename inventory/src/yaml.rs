@@ -4,11 +4,16 @@
 //! never repaired silently. Retired parameters from the previous release are the exception: the parser drops
 //! them.
 
+mod lenient;
+mod tree;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, SlaveId};
 use dkc_cluster::config::{Parameters, RetiredParameter};
+pub(crate) use lenient::truth;
 use serde::de::DeserializeOwned;
+use tree::Node;
 
 use crate::document::Document;
 use crate::edit::{self, EditError};
@@ -43,8 +48,6 @@ impl YamlError {
     }
 }
 
-/// YAML's merge key, which copies fields from another part of the file.
-const MERGE: &str = "<<:";
 /// The first line of every file.
 const HEAD: &str = "# dkc inventory. dkc rewrites this file; edit it by hand only while no dkc runs.\n";
 
@@ -65,15 +68,17 @@ pub fn to_text_after(inventory: &Inventory, before: &str) -> String {
 
 /// Parses and validates a whole file. `file_name` is used only in error messages.
 pub fn parse(text: &str, file_name: &str) -> Result<Inventory, YamlError> {
-    let at = Source { text, file: file_name };
-    let mut value = at.value()?;
+    let at = Source::new(text, file_name);
+    let value = at.value()?;
     check_version(&at, &value)?;
     // Generators often write the version as "1" or 1.0.
     let is_respelled = value.get("version").is_some_and(|version| !version.is_u64());
-    if let Some(version) = value.get_mut("version") {
-        *version = INVENTORY_VERSION.into();
-    }
-    let mut inventory: Inventory = at.typed(value, is_respelled)?;
+    // The library's own conversion is faster, and suffices for the files that dkc writes.
+    let mut inventory: Inventory = if is_respelled || text.contains(tree::MERGE) {
+        at.tree(value)?.typed()?
+    } else {
+        serde_yaml::from_str(at.text).map_err(|error| at.yaml_error(&error))?
+    };
     // Retired parameters have no effect. Drop them, so that upgrading dkc does not make the inventory
     // unreadable.
     let of_clusters = inventory.clusters.values_mut().map(|cluster| &mut cluster.parameters);
@@ -103,8 +108,8 @@ fn check_version(at: &Source, value: &serde_yaml::Value) -> Result<(), YamlError
             let message = format!("unknown format version {version}; this dkc supports {INVENTORY_VERSION}");
             Err(at.error(at.find(&["version:"]), message))
         }
-        found => Err(match at.odd_blank() {
-            Some((place, what)) => at.error(place, what.into()),
+        found => Err(match at.odd_space() {
+            Some(error) => error,
             None if found.is_some() => at.error(
                 at.find(&["version:"]),
                 format!("the version is not a number; write 'version: {INVENTORY_VERSION}'"),
@@ -115,12 +120,58 @@ fn check_version(at: &Source, value: &serde_yaml::Value) -> Result<(), YamlError
 }
 
 /// The text of a YAML file that a person may have written, with its name for error messages.
+#[derive(Clone, Copy)]
 pub(crate) struct Source<'a> {
-    pub text: &'a str,
-    pub file: &'a str,
+    text: &'a str,
+    file: &'a str,
 }
 
-impl Source<'_> {
+/// A parsed file that knows the lines of its values.
+pub(crate) struct Tree<'a> {
+    source: Source<'a>,
+    shape: serde_yaml::Value,
+    root: Node,
+}
+
+impl Tree<'_> {
+    /// Removes the top-level fields whose names begin with `prefix`.
+    pub fn remove_fields(&mut self, prefix: &str) {
+        self.root.remove_fields(prefix);
+    }
+
+    /// Converts the file to its type, and accepts the spellings that people use for its values.
+    pub fn typed<T: DeserializeOwned>(&self) -> Result<T, YamlError> {
+        lenient::typed(&self.root).map_err(|mismatch| {
+            let exact = || self.error_at(mismatch.ordinal.unwrap_or_default(), mismatch.message);
+            self.source.odd_space().unwrap_or_else(exact)
+        })
+    }
+
+    /// Returns an error at the value that these keys and list indexes lead to.
+    pub fn error(&self, path: &[impl AsRef<str>], message: String) -> YamlError {
+        self.error_at(self.root.find(path).ordinal, message)
+    }
+
+    fn error_at(&self, ordinal: usize, message: String) -> YamlError {
+        self.source.error(tree::place(self.source.text, &self.shape, ordinal), message)
+    }
+}
+
+impl<'a> Source<'a> {
+    /// Leaves out a last line `---`. Templates end with it, and YAML takes it for a second document.
+    pub fn new(text: &'a str, file: &'a str) -> Source<'a> {
+        let (mut start, mut end) = (text.len(), text.len());
+        for line in text.split_inclusive('\n').rev() {
+            start -= line.len();
+            match line.split('#').next().unwrap_or_default().trim_end() {
+                "---" => end = start,
+                "" | "..." => {}
+                _ => break,
+            }
+        }
+        Source { text: &text[..end], file }
+    }
+
     /// Parses the text into a plain value. Only this form of parsing detects duplicate keys.
     pub fn value(&self) -> Result<serde_yaml::Value, YamlError> {
         if self.text.trim().is_empty() {
@@ -129,58 +180,53 @@ impl Source<'_> {
         if let Some((place, message)) = yaml_limits::violation(self.text) {
             return Err(self.error(place, message));
         }
-        serde_yaml::from_str(self.text).map_err(|error| self.yaml_error(&error))
-    }
-
-    /// Converts the result of [`Source::value`] to its type. Unless the value was edited or has merge keys,
-    /// the text is parsed again, because only then do errors have a position.
-    pub fn typed<T: DeserializeOwned>(
-        &self,
-        mut value: serde_yaml::Value,
-        is_edited: bool,
-    ) -> Result<T, YamlError> {
-        let read = if is_edited || self.text.contains(MERGE) {
-            value.apply_merge().and_then(|()| serde_yaml::from_value(value))
-        } else {
-            serde_yaml::from_str(self.text)
-        };
-        read.map_err(|error| self.yaml_error(&error))
-    }
-
-    /// Finds the first tab in an indentation, or non-ASCII space, outside comments. Returns its position and
-    /// a message.
-    fn odd_blank(&self) -> Option<((usize, usize), &'static str)> {
-        self.text.lines().enumerate().find_map(|(index, line)| {
-            let text = line.split(" #").next().filter(|text| !text.trim_start().starts_with('#'))?;
-            let indent = text.len() - text.trim_start_matches([' ', '\t']).len();
-            let tab = text[..indent].find('\t').map(|at| (at, "a tab in the indentation; YAML wants spaces"));
-            let other = text.find(|c: char| c.is_whitespace() && !c.is_ascii());
-            let (at, what) = tab.or(other.map(|at| (at, "a no-break space; YAML wants an ordinary one")))?;
-            Some(((index + 1, text[..at].chars().count() + 1), what))
+        serde_yaml::from_str(self.text).map_err(|error| {
+            let tab = error.location().and_then(|at| self.indenting_tab(at.line()));
+            tab.unwrap_or_else(|| self.yaml_error(&error))
         })
     }
 
-    pub fn error(&self, (line, column): (usize, usize), message: String) -> YamlError {
+    /// Reads the text again, given the result of [`Source::value`].
+    pub fn tree(&self, shape: serde_yaml::Value) -> Result<Tree<'a>, YamlError> {
+        let root = Node::read(self.text, &shape).map_err(|error| self.yaml_error(&error))?;
+        Ok(Tree { source: *self, shape, root })
+    }
+
+    /// Reports a tab in the indentation of a line that has a syntax error. JSON may be indented with tabs.
+    fn indenting_tab(&self, number: usize) -> Option<YamlError> {
+        let is_json = self.text.trim_start().starts_with('{');
+        let line = self.text.lines().nth(number.checked_sub(1)?).filter(|_| !is_json)?;
+        let at = line.chars().take_while(|c| matches!(c, ' ' | '\t')).position(|c| c == '\t')?;
+        Some(self.error((number, at + 1), "a tab in the indentation; YAML wants spaces".into()))
+    }
+
+    /// Reports the first non-ASCII space outside comments.
+    fn odd_space(&self) -> Option<YamlError> {
+        self.text.lines().enumerate().find_map(|(index, line)| {
+            let text = line.split(" #").next().filter(|text| !text.trim_start().starts_with('#'))?;
+            let at = text.chars().position(|c| c.is_whitespace() && !c.is_ascii())?;
+            Some(self.error((index + 1, at + 1), "a no-break space; YAML wants an ordinary one".into()))
+        })
+    }
+
+    fn error(&self, (line, column): (usize, usize), message: String) -> YamlError {
         YamlError { file: self.file.into(), line, column, message }
     }
 
     fn yaml_error(&self, error: &serde_yaml::Error) -> YamlError {
-        if let Some((place, what)) = self.odd_blank() {
-            return self.error(place, what.into());
-        }
         let whole = error.to_string();
-        // After merge keys are expanded, errors have no position. Search for the word that the message
-        // quotes.
-        let quoted = || self.find(&Vec::from_iter(whole.split(['`', '"']).nth(1)));
-        let place = error.location().map_or_else(quoted, |l| (l.line(), l.column()));
+        // The error about a second document has no position.
+        let separator = || self.text.lines().skip(1).position(|line| line.starts_with("---"));
+        let place = error.location().map(|at| (at.line(), at.column()));
+        let place = place.or_else(|| Some((separator()? + 2, 1))).unwrap_or((1, 1));
         // Strip the position from the message, because `YamlError` already prints it.
         let message = whole.split(" at line ").next().unwrap_or(&whole);
-        self.error(place, message.to_owned())
+        self.odd_space().unwrap_or_else(|| self.error(place, message.to_owned()))
     }
 
     /// Searches for `words` in order, each on a later line, for example a section, a name and a value.
     /// Returns the line and column of the last word found.
-    pub fn find(&self, words: &[impl AsRef<str>]) -> (usize, usize) {
+    fn find(&self, words: &[impl AsRef<str>]) -> (usize, usize) {
         let mut found = (1, 1);
         let mut lines = self.text.lines().enumerate();
         for word in words {

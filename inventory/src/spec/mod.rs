@@ -8,26 +8,31 @@
 
 mod describe;
 mod edit;
+mod locate;
 mod pair;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use describe::describe;
 use dkc_base::ids::{ClusterName, HostAddress, NodeAddress};
-use dkc_cluster::config::{Parameters, Setting};
+use dkc_cluster::config::{Parameter, Parameters, Range, Setting};
 pub use edit::{SpecEdit, match_spec, spec_hosts};
+#[doc(hidden)]
+pub use locate::locate;
 pub use pair::PairSpec;
 use serde::{Deserialize, Deserializer};
 
 use crate::error_ids;
 use crate::model::Overrides;
 use crate::problem::{Problem, ProblemKind};
-use crate::yaml::{Source, YamlError};
+use crate::yaml::{Source, Tree, YamlError, truth};
 
 /// The largest description, in bytes.
 pub const SPEC_MAX_BYTES: usize = 4 << 20;
 /// The parameter that holds all quotas in one string.
 const QUOTAS: &str = "quotas";
+/// The start of the top-level fields that are ignored. As in Compose files, they hold anchors.
+const EXTENSION: &str = "x-";
 
 /// The description of one cluster.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -98,7 +103,7 @@ impl ClusterSpec {
 
 /// Parses and validates a description. `file` is used only in error messages.
 pub fn parse(text: &str, file: &str) -> Result<ClusterSpec, Problem> {
-    parse_source(&Source { text, file }).map_err(|error| Problem {
+    parse_source(&Source::new(text, file)).map_err(|error| Problem {
         code: error_ids::SPEC_INVALID,
         kind: ProblemKind::Usage,
         what: format!("{}:{}:{}: invalid description", error.file, error.line, error.column),
@@ -109,38 +114,73 @@ pub fn parse(text: &str, file: &str) -> Result<ClusterSpec, Problem> {
 
 fn parse_source(at: &Source<'_>) -> Result<ClusterSpec, YamlError> {
     let value = at.value()?;
-    if value.get("generation").is_some() {
+    let is_inventory = value.get("generation").is_some();
+    let mut tree = at.tree(value)?;
+    if is_inventory {
         let message = "this is an inventory; show cluster NAME --spec prints the description of a cluster";
-        return Err(at.error(at.find(&["generation"]), message.into()));
+        return Err(tree.error(&["generation"], message.into()));
     }
-    let mut spec: ClusterSpec = at.typed(value, false)?;
-    let refuse = |near: &[&str], message: String| Err(at.error(at.find(near), message));
+    tree.remove_fields(EXTENSION);
+    let mut spec: ClusterSpec = tree.typed()?;
+    let refuse = |path: &[&str], message: String| Err(tree.error(path, message));
     let mut seen = BTreeSet::new();
-    if let Some(twice) = spec.servers.iter().find(|address| !seen.insert(*address)) {
-        return refuse(&["servers"], format!("the server {twice} is listed twice"));
+    if let Some((index, twice)) = spec.servers.iter().enumerate().find(|(_, address)| !seen.insert(*address))
+    {
+        return refuse(&["servers", &index.to_string()], format!("the server {twice} is listed twice"));
     }
     if spec.servers.is_empty() {
         return refuse(&["servers"], "a cluster needs a server; destroy cluster removes a cluster".into());
     }
-    if spec.slaves.iter().any(|slave| slave.pairs.is_empty() || slave.hosts.is_empty()) {
-        return refuse(&["slaves"], "a slave needs a host and at least one pair".into());
+    if let Some(index) = spec.slaves.iter().position(|slave| slave.pairs.is_empty() || slave.hosts.is_empty())
+    {
+        return refuse(&["slaves", &index.to_string()], "a slave needs a host and at least one pair".into());
     }
-    if !spec.quotas.is_empty() {
-        let entry = |(name, quota): (&String, &QuotaSpec)| format!("{name}:{}:{}", quota.size, quota.policy);
-        let all = spec.quotas.iter().map(entry).collect::<Vec<_>>().join(",");
-        if spec.parameters.insert(QUOTAS.into(), Setting::Text(all)).is_some() {
-            return refuse(&[QUOTAS], "quotas are also set under parameters; keep one of the two".into());
-        }
+    spec.parameters.iter_mut().for_each(|(name, value)| respell(name, value));
+    if let Some(all) = joined_quotas(&tree, &spec)?
+        && spec.parameters.insert(QUOTAS.into(), Setting::Text(all)).is_some()
+    {
+        return refuse(&[QUOTAS], "quotas are also set under parameters; keep one of the two".into());
     }
     if let Err(message) =
         Parameters::with_overrides(&spec.parameters).and(Parameters::check_new(&spec.parameters))
     {
         let named = spec.parameters.keys().filter(|name| message.contains(*name));
         let near = named.min_by_key(|name| message.find(*name)).map_or(QUOTAS, String::as_str);
-        return refuse(&[near], message);
+        let is_section = near == QUOTAS && !spec.quotas.is_empty();
+        return if is_section { refuse(&[QUOTAS], message) } else { refuse(&["parameters", near], message) };
     }
     Parameters::normalize(&mut spec.parameters);
     Ok(spec)
+}
+
+/// Converts a value to the kind that its parameter has. A parameter has no Rust type that could decide this
+/// while the file is read.
+fn respell(name: &str, value: &mut Setting) {
+    let Some(parameter) = Parameter::named(name) else { return };
+    *value = match (parameter.range, &*value) {
+        (Range::Number { .. }, Setting::Text(text)) => text.parse().map_or(value.clone(), Setting::Number),
+        (Range::Text { .. }, Setting::Number(number)) => Setting::Text(number.to_string()),
+        (Range::Words(words), Setting::Text(text)) => {
+            let is_meant = |word: &&&str| {
+                word.eq_ignore_ascii_case(text) || truth(text).is_some_and(|it| truth(word) == Some(it))
+            };
+            words.iter().find(is_meant).map_or(value.clone(), |word| Setting::Text((*word).to_owned()))
+        }
+        _ => return,
+    };
+}
+
+/// Validates each entry under `quotas`, and returns them as the value of the parameter.
+fn joined_quotas(tree: &Tree<'_>, spec: &ClusterSpec) -> Result<Option<String>, YamlError> {
+    let mut entries = Vec::new();
+    for (name, quota) in &spec.quotas {
+        let entry = format!("{name}:{}:{}", quota.size, quota.policy);
+        let alone = Overrides::from([(QUOTAS.to_owned(), Setting::Text(entry.clone()))]);
+        Parameters::with_overrides(&alone)
+            .map_err(|message| tree.error(&[QUOTAS, name.as_str()], message))?;
+        entries.push(entry);
+    }
+    Ok((!entries.is_empty()).then(|| entries.join(",")))
 }
 
 /// Reads a section that has a heading but no entries as an empty one.

@@ -67,15 +67,69 @@ fn other_spellings_mean_the_same() {
 }
 
 #[test]
+fn spellings_of_ansible_and_compose_files_are_read() {
+    let plain = r#"{cluster: c0, replicas: 3, servers: [a, b],
+        hosts: {a: {zone: "1.10", port: 2222, accept_new: true}, b: {zone: "1", port: 2222, accept_new: false}},
+        parameters: {automerge: "off", connections_max: 100, leader_zone: "1", log_format: json},
+        quotas: {"{jobs}": {size: 1GiB, policy: lru}},
+        slaves: [{host: c, pairs: [{protocol: redis, namespace: jobs, one_slot: true}]}]}"#;
+    let written = "\
+x-common: &common {port: '2222', accept_new: yes}
+cluster: c0
+replicas: \"3\"
+servers: [a, b]
+hosts:
+  a: {<<: *common, zone: 1.10}
+  b: {<<: *common, zone: 1, accept_new: No}
+parameters: {automerge: no, connections_max: '100', leader_zone: 1, log_format: JSON}
+quotas:
+  {jobs}: {size: 1GiB, policy: lru}
+slaves: [{host: c, pairs: [{protocol: Redis, namespace: jobs, one_slot: on}]}]
+---
+";
+    assert_eq!(parse(written), parse(plain));
+}
+
+#[test]
+fn tabs_in_json_are_not_blamed_for_a_typo() {
+    for (last, cause) in
+        [("\"server\": [\"a\"]", "unknown field `server`"), ("\"servers\" [\"a\"]", "expected")]
+    {
+        let problem = spec::parse(&format!("{{\n\t\"cluster\": \"c0\",\n\t{last}\n}}\n"), "f").unwrap_err();
+        assert!(problem.what.starts_with("f:3:") && problem.cause[0].contains(cause), "{problem:?}");
+    }
+}
+
+#[test]
+fn an_error_after_parsing_is_traced_to_its_line() {
+    for (rest, line) in [
+        ("tablets: 2\nreplicas: 9\nslaves: [{host: b, pairs: [{}]}]", 4),
+        ("hosts:\n  a: {zone: x}\n  b: {user: 'two words'}\n  c: {zone: y}", 5),
+        ("slaves:\n- host: b\n  pairs:\n  - listen: 1\n  - listen: '0.0.0.0:2'\n  - listen: 3", 7),
+        ("slaves:\n- host: b\n  pairs:\n  - listen: 1\n  - listen: 2\n  - listen: 1", 8),
+    ] {
+        let (text, empty) = (format!("cluster: c0\nservers: [a]\n{rest}\n"), Inventory::empty());
+        let spec = parse(&text);
+        let error = spec::match_spec(&empty, &spec, &mut lab::counter(), &mut |_, _| PasswordHash::of(b""))
+            .unwrap_err();
+        assert_eq!(spec::locate(&text, &spec, &empty, &error).map(|place| place.0), Some(line), "{error}");
+    }
+}
+
+#[test]
 fn a_mistake_is_named_with_its_line() {
     for (rest, line, cause) in [
         ("servers: [a]\nserver: [b]", 3, "unknown field `server`"),
         ("servers: []", 2, "a cluster needs a server"),
         ("servers: [a, 'a:8020']", 2, "a:8020 is listed twice"),
         ("servers: [a]\nparameters:\n  log_level: info\n  memory_bytes: 2s", 5, "memory_bytes"),
-        ("servers: [a]\nquotas:\n  x: {size: 1GiB, policy: drop}", 3, "lru, ttl or refuse"),
+        ("servers: [a]\nquotas:\n  x: {size: 1GiB, policy: drop}", 4, "lru, ttl or refuse"),
         ("servers: [a]\nquotas:\n  x: 1GiB", 4, "{size: 2GiB, policy: lru}"),
-        ("servers: [a]\nslaves:\n- {host: b, pairs: []}", 3, "at least one pair"),
+        ("servers: [a]\nslaves:\n- {host: b, pairs: []}", 4, "at least one pair"),
+        ("# servers\nservers:\n- a\n- b\n- a", 6, "listed twice"),
+        ("servers: [a]\nhosts:\n  a:\n    <<: {zone: b}\n    port: many", 6, "\"many\""),
+        ("servers: [a]\nhosts:\n  a: {local: perhaps}", 4, "a boolean"),
+        ("servers: [a]\n---\ncluster: c1", 3, "more than one document"),
         ("servers: [a]\ngeneration: 4", 3, "this is an inventory"),
         ("servers:\n\t- a", 3, "a tab"),
         (&format!("servers: {}", "[".repeat(200_000)), 2, "nested more than 64 deep"),

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use dkc_base::ids::{ClusterName, SlaveId};
 use dkc_cluster::config::PasswordHash;
-use dkc_inventory::edit::{self, EditOutcome};
+use dkc_inventory::edit::{self, EditError, EditOutcome};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, ConvergeRequest};
 use dkc_inventory::ring_facts::RingFacts;
@@ -41,7 +41,14 @@ struct PairPassword {
 }
 
 pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result<(), CommandError> {
-    let spec = read(path)?;
+    let (spec, text) = read(path)?;
+    let located = |inventory: &Inventory, error: EditError| {
+        let place = spec::locate(&text, &spec, inventory, &error);
+        let place = place.map(|(line, column)| format!("see {}:{line}:{column}", path.display()));
+        place.into_iter().fold(CommandError::from(error), CommandError::cause)
+    };
+    let inventory = session.inventory()?;
+    spec::spec_hosts(&inventory, &spec).map_err(|error| located(&inventory, error))?;
     let Adopted { saved, inventory: adopted, lines } = adopt(session, &spec).await?;
     let (mut passwords, mut failure) = (Vec::new(), None);
     let mut new_password = |id, listen: &str| {
@@ -51,7 +58,8 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
         passwords.push(PairPassword { id, listen: listen.to_owned(), password });
         hash
     };
-    let matched = spec::match_spec(&adopted, &spec, &mut Uuid::new_v4, &mut new_password)?;
+    let matched = spec::match_spec(&adopted, &spec, &mut Uuid::new_v4, &mut new_password)
+        .map_err(|error| located(&adopted, error))?;
     failure.map_or(Ok(()), Err)?;
     let mut edited = matched.outcome;
     edited.inventory.generation = saved.generation;
@@ -68,7 +76,8 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
     result
 }
 
-fn read(path: &Path) -> Result<ClusterSpec, CommandError> {
+/// Returns the description and its text.
+fn read(path: &Path) -> Result<(ClusterSpec, String), CommandError> {
     let name = path.display().to_string();
     let invalid = |cause: String| {
         CommandError::new(&codes::SPEC_INVALID, format!("{name}: invalid description")).cause(cause)
@@ -89,7 +98,7 @@ fn read(path: &Path) -> Result<ClusterSpec, CommandError> {
     }
     let text =
         String::from_utf8(saved_text::plain(bytes)).map_err(|_| invalid("it is not UTF-8 text".into()))?;
-    Ok(spec::parse(&text, &name)?)
+    Ok((spec::parse(&text, &name)?, text))
 }
 
 /// The starting point of the comparison with a description.
