@@ -14,6 +14,7 @@ mod host;
 mod launch;
 mod pair;
 mod parameters;
+mod quotas;
 mod record;
 mod recover;
 mod server;
@@ -45,6 +46,7 @@ pub(crate) use pair::{
     PROTECTED, ROTATING, check_free, check_own, is_same_listener, near_words, upstream_word,
 };
 pub(crate) use parameters::check_parameters;
+pub(crate) use quotas::MisnamedQuota;
 pub use record::{forget_deployed, keep_recorded, record_deployed, record_founded};
 pub use recover::{RecoverCluster, recover_cluster};
 pub use server::{add_members, remove_members};
@@ -76,10 +78,16 @@ pub struct EditOutcome {
 
 impl EditOutcome {
     /// Increments the generation if something changed. Every edit returns through this function.
-    pub(crate) fn from(before: &Inventory, mut after: Inventory, lines: Vec<String>) -> EditOutcome {
+    pub(crate) fn from(before: &Inventory, mut after: Inventory, mut lines: Vec<String>) -> EditOutcome {
         let is_changed = *before != after;
         if is_changed {
             after.generation = before.generation.next();
+            for note in quotas::notes(before, &after) {
+                // An edit that is composed of others already has their notes.
+                if !lines.contains(&note) {
+                    lines.push(note);
+                }
+            }
         }
         EditOutcome { before: before.clone(), inventory: after, is_changed, lines }
     }

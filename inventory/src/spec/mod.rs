@@ -22,6 +22,7 @@ pub use locate::locate;
 pub use pair::PairSpec;
 use serde::{Deserialize, Deserializer};
 
+use crate::edit::MisnamedQuota;
 use crate::error_ids;
 use crate::model::Overrides;
 use crate::problem::{Problem, ProblemKind};
@@ -149,8 +150,25 @@ fn parse_source(at: &Source<'_>) -> Result<ClusterSpec, YamlError> {
         let is_section = near == QUOTAS && !spec.quotas.is_empty();
         return if is_section { refuse(&[QUOTAS], message) } else { refuse(&["parameters", near], message) };
     }
+    if let Some(quota) = quota_missed_by_one_slot(&spec) {
+        let message = format!("{quota} because of one_slot; name the quota {}", quota.used);
+        let section =
+            if spec.quotas.is_empty() { ["parameters", QUOTAS] } else { [QUOTAS, quota.named.as_str()] };
+        return refuse(&section, message);
+    }
     Parameters::normalize(&mut spec.parameters);
     Ok(spec)
+}
+
+/// Finds a quota that has the name written in a pair, where `one_slot` gives the pair another namespace. The
+/// quota is not moved silently, because it could then evict keys. Other misnamed quotas only get a note, so
+/// that every description that [`describe()`] prints can be applied.
+fn quota_missed_by_one_slot(spec: &ClusterSpec) -> Option<MisnamedQuota> {
+    let limited = Parameters::with_overrides(&spec.parameters).ok()?.quotas().ok()?.into_keys().collect();
+    let pairs = || spec.slaves.iter().flat_map(|slave| &slave.pairs);
+    let used = pairs().filter_map(|pair| Some(pair.pair().ok()?.namespace)).collect();
+    let found = MisnamedQuota::among(&limited, &used);
+    found.into_iter().find(|quota| pairs().any(|pair| pair.namespace == quota.named))
 }
 
 /// Converts a value to the kind that its parameter has. A parameter has no Rust type that could decide this

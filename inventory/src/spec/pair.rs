@@ -16,7 +16,7 @@ pub struct PairSpec {
     listen: Option<Setting>,
     protocol: Option<Protocol>,
     #[serde(default, deserialize_with = "namespace")]
-    namespace: Namespace,
+    pub(super) namespace: Namespace,
     #[serde(default)]
     one_slot: bool,
     #[serde(default)]

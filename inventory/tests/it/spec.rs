@@ -91,6 +91,43 @@ slaves: [{host: c, pairs: [{protocol: Redis, namespace: jobs, one_slot: on}]}]
 }
 
 #[test]
+fn a_quota_that_one_slot_would_bypass_is_refused() {
+    let text = "cluster: c0\nservers: [a]\nquotas:\n  jobs: {size: 1GiB, policy: lru}\n\
+                slaves: [{host: b, pairs: [{protocol: redis, namespace: jobs, one_slot: true}]}]";
+    let problem = spec::parse(text, "f").unwrap_err();
+    assert!(problem.what.starts_with("f:4:") && problem.cause[0].contains("the quota {jobs}"), "{problem:?}");
+    parse(&text.replace("  jobs:", "  {jobs}:"));
+    parse(&text.replace("pairs: [", "pairs: [{namespace: jobs}, "));
+}
+
+#[test]
+fn a_quota_without_the_braces_of_its_pair_is_named_by_the_edit_and_by_status() {
+    let (mut stage, c0) = (Stage::three(), "c0".parse().unwrap());
+    stage.inventory.slaves.get_mut(&SlaveId(0)).unwrap().pairs[0].namespace = "{jobs}".parse().unwrap();
+    let set = |quotas: &str| {
+        let set = [("quotas".to_owned(), quotas.parse().unwrap())].into();
+        let request = edit::ModifyCluster {
+            name: "c0".parse().unwrap(),
+            replicas: None,
+            tablets: None,
+            config: edit::Change::Keep,
+            set,
+            unset: Vec::new(),
+        };
+        let edited = edit::modify_cluster(&stage.inventory, &request).unwrap();
+        let problems = dkc_inventory::troubles::troubles_of(&edited.inventory, &stage.observed, &c0);
+        let problem = problems.into_iter().find(|problem| problem.what.contains("quota"));
+        (edited, problem.and_then(|problem| problem.advice))
+    };
+    let (edited, advice) = set("a:2GiB:lru,jobs:1GiB:refuse");
+    assert!(edited.lines.concat().contains("jobs does not limit {jobs}"), "{:?}", edited.lines);
+    assert_eq!(advice.unwrap(), "modify config -c c0 quotas='a:2GiB:lru,{jobs}:1GiB:refuse'");
+    assert!(!matched(&edited.inventory, &described(&edited.inventory)).outcome.is_changed);
+    let (edited, advice) = set("a:2GiB:lru,{jobs}:1GiB:refuse");
+    assert_eq!((advice, edited.lines.concat().contains("does not limit")), (None, false));
+}
+
+#[test]
 fn tabs_in_json_are_not_blamed_for_a_typo() {
     for (last, cause) in
         [("\"server\": [\"a\"]", "unknown field `server`"), ("\"servers\" [\"a\"]", "expected")]

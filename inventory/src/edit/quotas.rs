@@ -1,0 +1,64 @@
+//! Finds quotas that miss their namespace because of braces. `jobs` and `{jobs}` are two namespaces, and
+//! `--one-slot` turns the first into the second without the operator typing any braces.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::units::Unit;
+
+use crate::model::Inventory;
+
+/// A quota for a namespace that no pair uses, whose name differs only in braces from one without a quota.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct MisnamedQuota {
+    /// The namespace that the quota names.
+    pub named: Namespace,
+    /// The namespace that a pair uses.
+    pub used: Namespace,
+}
+
+impl fmt::Display for MisnamedQuota {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the quota for {} does not limit {}, which a pair uses", self.named, self.used)
+    }
+}
+
+impl MisnamedQuota {
+    /// Compares the namespaces that have a quota with those that pairs use.
+    pub fn among(limited: &BTreeSet<Namespace>, used: &BTreeSet<Namespace>) -> Vec<MisnamedQuota> {
+        let bare = |namespace: &Namespace| namespace.as_str().replace(['{', '}'], "");
+        let twin = |named: &Namespace| {
+            let used = used.difference(limited).find(|used| bare(used) == bare(named))?;
+            Some(MisnamedQuota { named: named.clone(), used: used.clone() })
+        };
+        limited.difference(used).filter_map(twin).collect()
+    }
+
+    /// Returns the misnamed quotas of a cluster, and the command that corrects all of them.
+    pub fn of_cluster(inventory: &Inventory, name: &ClusterName) -> Option<(Vec<MisnamedQuota>, String)> {
+        let quotas = inventory.parameters_of(inventory.clusters.get(name)?).ok()?.quotas().ok();
+        let quotas = quotas.filter(|quotas| !quotas.is_empty())?;
+        let pairs = inventory.slaves.values().filter(|slave| slave.cluster == *name).flat_map(|it| &it.pairs);
+        let used = pairs.map(|pair| pair.namespace.clone()).collect();
+        let found = MisnamedQuota::among(&quotas.keys().cloned().collect(), &used);
+        let entries = quotas.iter().map(|(namespace, quota)| {
+            let meant = found.iter().find(|it| it.named == *namespace).map_or(namespace, |it| &it.used);
+            format!("{meant}:{}:{}", Unit::Bytes.spell(quota.bytes_max), quota.policy)
+        });
+        let command = format!("modify config -c {name} quotas='{}'", entries.collect::<Vec<_>>().join(","));
+        (!found.is_empty()).then_some((found, command))
+    }
+}
+
+/// Returns a note for each quota that is misnamed in `after` and was not in `before`.
+pub(super) fn notes(before: &Inventory, after: &Inventory) -> Vec<String> {
+    let mut notes = Vec::new();
+    for name in after.clusters.keys() {
+        let Some((found, command)) = MisnamedQuota::of_cluster(after, name) else { continue };
+        let known = MisnamedQuota::of_cluster(before, name).unwrap_or_default().0;
+        let new = found.iter().filter(|quota| !known.contains(quota));
+        notes.extend(new.map(|quota| format!("note: {quota}; to correct it: {command}")));
+    }
+    notes
+}
