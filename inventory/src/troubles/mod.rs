@@ -9,6 +9,7 @@ mod distance;
 mod feed;
 mod node;
 mod out_of_date;
+mod quotas;
 mod replicas;
 mod risks;
 mod screen;
@@ -189,6 +190,7 @@ pub fn troubles_of(
         }
     };
     found.extend(slave::strangers(&look));
+    found.extend(quotas::misnamed(&look));
     // Skip a measured problem if the same server already has a problem of equal or higher severity.
     let is_told = |slow: &HealthProblem| {
         found.iter().any(|known| known.subject == slow.subject && known.severity <= slow.severity)
