@@ -33,7 +33,9 @@ pub enum ConfigAction {
 impl ConfigAction {
     /// Chooses the action from the node's configuration file and reported status. `view` must be up to date.
     pub fn of(inventory: &Inventory, node: &NodeName, view: &NodeView) -> ConfigAction {
-        let Some(wanted) = render::node_config(inventory, node) else { return ConfigAction::NotInstalled };
+        let Some(wanted) = render::installed_config(inventory, node, view) else {
+            return ConfigAction::NotInstalled;
+        };
         if view.identity.is_none() || !view.files.contains_key(layout::CONFIG) {
             return ConfigAction::NotInstalled;
         }
@@ -148,24 +150,25 @@ fn rows_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> 
         None => return whole("unknown: not queried".into(), "a host that answers", true),
     };
     let view = facts.node(node);
+    let wanted = render::installed_config(inventory, node, &view);
     match ConfigAction::of(inventory, node, &view) {
         ConfigAction::Nothing => Vec::new(),
         ConfigAction::NotInstalled => whole("not installed".into(), "deploy", false),
         ConfigAction::Restart(None) => {
             whole("runs and does not report its configuration".into(), "restart", false)
         }
-        ConfigAction::Reload(change) => changed(inventory, node, in_use(&view), &change),
-        ConfigAction::Restart(Some(change)) => changed(inventory, node, in_use(&view), &change),
+        ConfigAction::Reload(change) => changed(node, in_use(&view), wanted, &change),
+        ConfigAction::Restart(Some(change)) => changed(node, in_use(&view), wanted, &change),
         ConfigAction::Write => {
             let written = view.config_text.as_deref().and_then(|text| NodeConfig::parse(text, "").ok());
-            let wanted = render::node_config(inventory, node);
-            match (written, wanted) {
-                (Some(written), Some(wanted)) if !view.is_running() => {
-                    let change = written.change_to(&wanted);
-                    let rows = changed(inventory, node, Some(written), &change);
+            let change =
+                written.as_ref().zip(wanted.as_ref()).map(|(written, wanted)| written.change_to(wanted));
+            match change.filter(|change| !view.is_running() && *change != ConfigChange::default()) {
+                Some(change) => {
+                    let rows = changed(node, written, wanted, &change);
                     rows.into_iter().map(|row| DiffRow { takes: "its next start", ..row }).collect()
                 }
-                _ => {
+                None => {
                     let by = foreign_author(inventory, node, &view).map_or("hand", |author| &author.who);
                     whole(format!("{} was changed by {by}", layout::CONFIG), "writing it", false)
                 }
@@ -176,12 +179,11 @@ fn rows_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> 
 
 /// Returns one row for each parameter or section, such as the pairs, that differs.
 fn changed(
-    inventory: &Inventory,
     node: &NodeName,
     now: Option<NodeConfig>,
+    wanted: Option<NodeConfig>,
     change: &ConfigChange,
 ) -> Vec<DiffRow> {
-    let wanted = render::node_config(inventory, node);
     let value = |config: &Option<NodeConfig>, name: &str| match (config, Parameter::named(name)) {
         (Some(config), Some(parameter)) => parameter.value_in(&config.parameters).to_string(),
         (Some(config), None) if name == "replicas" => config.replicas().unwrap_or_default().to_string(),

@@ -48,7 +48,7 @@ impl<'a> ForeignSettings<'a> {
     fn of(inventory: &Inventory, node: &NodeName, view: &'a NodeView) -> Option<ForeignSettings<'a>> {
         let author = foreign_author(inventory, node, view)?;
         let written = NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok()?;
-        let wanted = render::as_read(&render::node_config(inventory, node)?, view);
+        let wanted = render::as_read(&render::installed_config(inventory, node, view)?, view);
         let is_same_node = written.node_uuid == wanted.node_uuid;
         let settings = ForeignSettings { node: node.clone(), author, written, wanted };
         (is_same_node && !settings.changes().is_empty()).then_some(settings)

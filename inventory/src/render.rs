@@ -68,6 +68,23 @@ pub fn node_config(inventory: &Inventory, node: &NodeName) -> Option<NodeConfig>
     })
 }
 
+/// Like [`node_config`], for a node that keeps its installed program. A parameter that the inventory does not
+/// set keeps the default of that program, so a changed default is no difference until the node is upgraded.
+pub(crate) fn installed_config(
+    inventory: &Inventory,
+    node: &NodeName,
+    view: &NodeView,
+) -> Option<NodeConfig> {
+    let mut config = node_config(inventory, node)?;
+    let present = view.config_text.as_deref().filter(|_| view.vocabulary() < Vocabulary::NEWEST);
+    if let Some(present) = present.and_then(|text| NodeConfig::parse(text, layout::CONFIG).ok()) {
+        let chosen = inventory.overrides_of(inventory.clusters.get(node.cluster())?);
+        let is_chosen = |name: &str| chosen.contains_key(name);
+        config.parameters.keep_former_defaults(view.vocabulary(), &present.parameters, &is_chosen);
+    }
+    Some(config)
+}
+
 /// Returns a server's seed list: all initial members for an initial member, and otherwise the members that it
 /// joined. The list ignores later membership changes, which would needlessly change every server's
 /// configuration.
@@ -97,7 +114,23 @@ fn contacts_of_slave(cluster: &Cluster, slave: NodeUuid) -> Vec<&Server> {
 
 /// Returns the text of `node.yaml` for a program of this release.
 pub fn config_text(config: &NodeConfig) -> String {
-    file_text(serde_yaml::to_value(config).expect("a configuration is plain data"))
+    brief_text(config, content_of(config))
+}
+
+/// Returns the text with every parameter, as 0.2.0 writes it. Such a file is not rewritten only for its form.
+fn full_text(config: &NodeConfig) -> String {
+    file_text(content_of(config))
+}
+
+fn content_of(config: &NodeConfig) -> serde_yaml::Value {
+    serde_yaml::to_value(config).expect("a configuration is plain data")
+}
+
+fn brief_text(config: &NodeConfig, mut content: serde_yaml::Value) -> String {
+    if let Some(serde_yaml::Value::Mapping(parameters)) = content.get_mut("parameters") {
+        parameters.retain(|name, _| name.as_str().is_none_or(|name| !config.parameters.is_implied(name)));
+    }
+    file_text(content)
 }
 
 fn file_text(content: serde_yaml::Value) -> String {
@@ -113,13 +146,14 @@ pub fn config_text_for(
     present: Option<&str>,
 ) -> Result<String, String> {
     if vocabulary == Vocabulary::NEWEST {
-        return Ok(config_text(config));
+        let text = config_text(config);
+        return Ok(present.filter(|it| *it != text && *it == full_text(config)).map_or(text, str::to_owned));
     }
     let present = present.and_then(|text| Some((text, NodeConfig::parse(text, layout::CONFIG).ok()?)));
     let mut config = config.clone();
     config.parameters.retired_cache_bytes =
         present.as_ref().and_then(|(_, present)| present.parameters.retired_cache_bytes);
-    let text = file_text(config.in_words_of(vocabulary)?);
+    let text = brief_text(&config, config.in_words_of(vocabulary)?);
     // Keep the existing file if it differs only in form, such as another release's header comment.
     let is_same = |present: &NodeConfig| NodeConfig::parse(&text, layout::CONFIG).as_ref() == Ok(present);
     Ok(match present {
@@ -141,6 +175,12 @@ pub fn is_written(config: &NodeConfig, view: &NodeView) -> bool {
     let Some(present) = view.files.get(layout::CONFIG) else { return false };
     let wanted = config_text_for(config, view.vocabulary(), view.config_text.as_deref());
     wanted.is_ok_and(|wanted| *present == digest(&wanted))
+        || (view.config_text.is_none() && *present == digest(&full_text(config)))
+}
+
+/// Returns whether `recorded` is the digest of this configuration's file, as this release or 0.2.0 writes it.
+pub(crate) fn is_digest_of(config: &NodeConfig, recorded: &str) -> bool {
+    recorded == config_digest(config) || recorded == digest(&full_text(config))
 }
 
 /// Returns the SHA-256 of `node.yaml`, in hex.

@@ -113,7 +113,7 @@ fn record_files(inventory: &mut Inventory, observed: &ObservedState, name: &Clus
             || is_member(uuid)
             || (!node.is_server() && view.is_running());
         let is_written =
-            render::node_config(inventory, &node).is_some_and(|it| render::is_written(&it, view));
+            render::installed_config(inventory, &node, view).is_some_and(|it| render::is_written(&it, view));
         let is_adopted = foreign_author(inventory, &node, view).is_some();
         if is_adopted || (is_installed && is_written) {
             set_deployed(inventory, &node, view.files.get(layout::CONFIG).cloned());

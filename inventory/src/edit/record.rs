@@ -11,7 +11,10 @@ use crate::render;
 pub fn record_deployed(inventory: &Inventory, nodes: &[NodeName]) -> EditOutcome {
     let mut after = inventory.clone();
     for node in nodes {
-        let digest = render::node_config(inventory, node).map(|config| render::config_digest(&config));
+        let digest = render::node_config(inventory, node).map(|config| {
+            let kept = inventory.deployed_of(node).filter(|recorded| render::is_digest_of(&config, recorded));
+            kept.map_or_else(|| render::config_digest(&config), str::to_owned)
+        });
         set_deployed(&mut after, node, digest);
     }
     EditOutcome::from(inventory, after, Vec::new())

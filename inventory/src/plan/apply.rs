@@ -171,7 +171,7 @@ impl RollingApply<'_> {
 
     fn node(&mut self, place: &ObservedNode<'_>, way: &ConfigAction, gate: Option<&Gate>) {
         let view = place.facts.node(&place.node);
-        let Some(config) = render::node_config(self.inventory, &place.node) else { return };
+        let Some(config) = render::installed_config(self.inventory, &place.node, &view) else { return };
         // A new pair of another slave can take a database away from this one.
         let loses_access = || {
             grants::present(place).is_some_and(|it| !it.is_subset(&grants::namespaces(self.inventory, place)))

@@ -183,7 +183,8 @@ fn is_installed(view: &NodeView) -> bool {
 
 fn differs(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
     let view = place.facts.node(&place.node);
-    !render::node_config(inventory, &place.node).is_some_and(|config| render::is_written(&config, &view))
+    !render::installed_config(inventory, &place.node, &view)
+        .is_some_and(|config| render::is_written(&config, &view))
 }
 
 /// Refuses ports that another program uses, and a slave without pairs.

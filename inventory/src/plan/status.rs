@@ -139,7 +139,7 @@ struct DriftChecker<'a> {
 impl DriftChecker<'_> {
     fn node(&self, place: &ObservedNode<'_>) -> Vec<FileDrift> {
         let view = place.facts.node(&place.node);
-        let config = render::node_config(self.inventory, &place.node);
+        let config = render::installed_config(self.inventory, &place.node, &view);
         let (Some(uuid), Some(config)) = (self.inventory.uuid_of(&place.node), config) else {
             return Vec::new();
         };

@@ -129,7 +129,8 @@ fn changed_configuration(look: &DiagnosisContext<'_>, node: &NodeName, view: &No
 
 /// Returns whether `node.yaml` equals the file that a deploy would write.
 pub(super) fn is_written(look: &DiagnosisContext<'_>, node: &NodeName, view: &NodeView) -> bool {
-    render::node_config(look.inventory, node).is_some_and(|wanted| render::is_written(&wanted, view))
+    render::installed_config(look.inventory, node, view)
+        .is_some_and(|wanted| render::is_written(&wanted, view))
 }
 
 /// Explains why a node is not serving. Returns `None` if its daemon answers and its data was not rolled back.

@@ -8,7 +8,7 @@ use dkc_inventory::plan::{
     DeployRequest, DriftCause, DriftRequest, HostAction, Plan, UpgradeRequest, UpgradeTarget, deploy, drift,
     upgrade,
 };
-use dkc_inventory::render;
+use dkc_inventory::{config_drift, edit, render};
 
 use crate::lab::{authorities, deploy_request, facts_mut, operation, with_parameters};
 use crate::plans::deployed;
@@ -127,6 +127,59 @@ fn nothing_is_written_for_programs_that_could_not_read_it() {
         assert_eq!(text.contains("cache_bytes: 33554432"), !node.is_server(), "what was set there stays");
         NodeConfig::parse(text, "").unwrap();
     }
+}
+
+#[test]
+fn a_changed_default_is_no_drift_until_it_is_set_or_the_program_is_replaced() {
+    let (inventory, mut observed) = deployed();
+    let nodes = inventory.node_names();
+    for node in &nodes {
+        let mut config = render::node_config(&inventory, node).unwrap();
+        config.parameters.script_timeout_ms = 2_000;
+        let text = render::config_text_for(&config, Vocabulary::THIRD, None).unwrap();
+        let view = view(&inventory, &mut observed, node);
+        view.files.insert(layout::CONFIG.into(), render::digest(&text));
+        (view.config_text, view.program, view.reads) =
+            (Some(text), Some(OLD.into()), Some(Vocabulary::THIRD));
+    }
+    assert_eq!(config_drift::rows(&inventory, &observed, &nodes), []);
+    assert!(config_only(&inventory, &observed).is_empty());
+    let chosen = with_parameters(&inventory, &[("script_timeout_ms", 10_000)]);
+    for plan in [config_only(&chosen, &observed), deploy(&inventory, &observed, &deploy_request()).unwrap()] {
+        let is_raised = |(_, text): &&(&NodeName, &str)| text.contains("script_timeout_ms: 10000");
+        assert_eq!(written(&plan).iter().filter(is_raised).count(), 4);
+    }
+}
+
+#[test]
+fn the_third_release_can_fetch_new_files_until_a_later_parameter_is_set() {
+    let (inventory, _) = deployed();
+    let text =
+        |inventory: &Inventory, node| render::config_text(&render::node_config(inventory, node).unwrap());
+    let raised = with_parameters(&inventory, &[("feed_buffer_bytes", 1 << 30)]);
+    let nodes = inventory.node_names();
+    for node in &nodes {
+        assert!(Vocabulary::THIRD.reads(&text(&inventory, node)));
+        assert!(text(&raised, node).contains("feed_buffer_bytes: 1073741824"));
+    }
+}
+
+#[test]
+fn a_file_with_every_parameter_is_not_rewritten() {
+    let (mut inventory, mut observed) = deployed();
+    let node = inventory.slave_node(dkc_base::ids::SlaveId(0)).unwrap();
+    let config = render::node_config(&inventory, &node).unwrap();
+    let brief = render::config_text(&config);
+    let body = dkc_inventory::document::Document::from(serde_yaml::to_value(&config).unwrap()).file_text();
+    let full = format!("{}\n{body}", brief.lines().next().unwrap());
+    assert_ne!(full, brief);
+    let digest = render::digest(&full);
+    inventory.slaves.values_mut().for_each(|slave| slave.deployed = Some(digest.clone()));
+    let view = view(&inventory, &mut observed, &node);
+    view.files.insert(layout::CONFIG.into(), digest);
+    view.config_text = Some(full);
+    assert!(config_only(&inventory, &observed).is_empty() && !inventory.undeployed().contains(&node));
+    assert!(!edit::record_deployed(&inventory, &[node]).is_changed);
 }
 
 #[test]

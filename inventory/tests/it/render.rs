@@ -69,7 +69,6 @@ parameters:
   tablet_queue_max: 16384
   log_segment_bytes: 67108864
   memory_bytes: 268435456
-  feed_buffer_bytes: 67108864
   persist_interval_ms: 60000
   automerge: \"on\"
   serviceout_after_ms: 0
@@ -79,9 +78,6 @@ parameters:
   split_after_ms: 60000
   metrics_port: 0
   slave_metrics_port: 0
-  metrics_address: 127.0.0.1
-  metrics_protection: \"on\"
-  metrics_token_sha256: \"none\"
   before_start_units: \"none\"
   before_start_pid_file: \"none\"
   before_start_pid_file_pause_s: 0

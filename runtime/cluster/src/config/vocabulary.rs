@@ -89,6 +89,8 @@ const RESP: &str = "resp";
 /// The first release's default of `persist_interval_ms`. A file for that release gets it in place of the
 /// current default.
 const PERSIST_INTERVAL_FIRST_MS: u64 = 5_000;
+/// The third release's default of `script_timeout_ms`.
+const SCRIPT_TIMEOUT_THIRD_MS: u64 = 2_000;
 
 impl Vocabulary {
     /// The vocabulary of programs that report no versions at all.
@@ -160,20 +162,47 @@ impl Vocabulary {
 impl Parameters {
     /// Renders the parameters for a slave that joins with a token. Its release is unknown, and it refuses a
     /// parameter that it does not know. Parameters that are newer than `join` itself are therefore left out
-    /// while they have their default value. Its metrics stay on loopback, because nobody could replace their
-    /// token later.
+    /// while they have their default value. Those after the third release are always left out: only servers
+    /// use the feed's buffer, and the slave's metrics stay on loopback, because its token could not be replaced
+    /// later.
     pub fn for_joining_slave(&self) -> String {
         let mut all = serde_yaml::to_value(self).expect("parameters are numbers and words");
-        let is_set = |name: &str| {
-            !METRICS_ACCESS.contains(&name)
-                && Parameter::named(name).is_some_and(|row| row.value_in(self) != row.default_value())
+        let is_sent = |name: &str| {
+            Vocabulary::SECOND.has_parameter(name)
+                || (Vocabulary::THIRD.has_parameter(name) && self.is_set(name))
         };
         if let Value::Mapping(all) = &mut all {
-            all.retain(|name, _| {
-                name.as_str().is_some_and(|it| Vocabulary::SECOND.has_parameter(it) || is_set(it))
-            });
+            all.retain(|name, _| name.as_str().is_some_and(is_sent));
         }
         serde_yaml::to_string(&all).expect("parameters are numbers and words")
+    }
+
+    /// Returns whether a node's file may leave out this parameter. The `fetch` of an earlier shell skips a file
+    /// with an unknown parameter, so those after the third release are written only if they are set.
+    #[doc(hidden)]
+    pub fn is_implied(&self, name: &str) -> bool {
+        Parameter::named(name).is_some() && !Vocabulary::THIRD.has_parameter(name) && !self.is_set(name)
+    }
+
+    /// Keeps the defaults that have changed since a node's program was released. `present` has the values in
+    /// the node's file, and `is_chosen` says whether the operator has set a parameter.
+    #[doc(hidden)]
+    pub fn keep_former_defaults(
+        &mut self,
+        vocabulary: Vocabulary,
+        present: &Parameters,
+        is_chosen: &dyn Fn(&str) -> bool,
+    ) {
+        if vocabulary < Vocabulary::SEVENTH
+            && present.script_timeout_ms == SCRIPT_TIMEOUT_THIRD_MS
+            && !is_chosen("script_timeout_ms")
+        {
+            self.script_timeout_ms = SCRIPT_TIMEOUT_THIRD_MS;
+        }
+    }
+
+    fn is_set(&self, name: &str) -> bool {
+        Parameter::named(name).is_some_and(|row| row.value_in(self) != row.default_value())
     }
 }
 
@@ -325,6 +354,19 @@ mod tests {
         for later in ["parameters: {later: 1}", "role: {slave: {pairs: [{later: 1}]}}"] {
             assert!(!Vocabulary::SEVENTH.reads(later) && Vocabulary::NEWEST.reads(later), "{later}");
         }
+    }
+
+    #[test]
+    fn a_joining_slave_gets_no_parameter_that_is_newer_than_the_third_release() {
+        let raised = Parameters { feed_buffer_bytes: 1 << 30, ..Parameters::default() };
+        assert_eq!(raised.for_joining_slave(), Parameters::default().for_joining_slave());
+        let names = PARAMETERS.iter().map(|row| row.name);
+        let withheld: Vec<_> = names.filter(|name| !Vocabulary::THIRD.has_parameter(name)).collect();
+        assert_eq!(
+            withheld,
+            [SEVENTH, &METRICS_ACCESS[..]].concat(),
+            "does a joining slave need the new one?"
+        );
     }
 
     #[test]
