@@ -339,12 +339,9 @@ impl<'a> Membership<'a> {
         for id in after.slaves_of(&self.request.cluster) {
             let node = NodeName::Slave(self.request.cluster.clone(), id);
             let Some(host) = after.host_of(&node) else { continue };
-            let (Some(facts), Some(config)) =
-                (self.observed.facts(&host), render::node_config(&after, &node))
-            else {
-                continue;
-            };
+            let Some(facts) = self.observed.facts(&host) else { continue };
             let view = facts.node(&node);
+            let Some(config) = render::installed_config(&after, &node, &view) else { continue };
             let place = ObservedNode { node, host, facts, observed: self.observed };
             if !view.files.contains_key(layout::CONFIG) {
                 continue;

@@ -130,12 +130,12 @@ fn node_steps(
     authorities: &Authorities<'_>,
     place: &ObservedNode<'_>,
 ) {
+    let (view, dir) = (place.facts.node(&place.node), place.dir());
     let (Some(config), Some(uuid)) =
-        (render::node_config(inventory, &place.node), inventory.uuid_of(&place.node))
+        (render::installed_config(inventory, &place.node, &view), inventory.uuid_of(&place.node))
     else {
         return;
     };
-    let (view, dir) = (place.facts.node(&place.node), place.dir());
     let mut actions = Vec::new();
     if view.torn.contains(layout::NODE_MARKER) {
         actions.push(HostAction::MakeNode { dir: dir.clone(), uuid, owner: runs_as(inventory, place) });

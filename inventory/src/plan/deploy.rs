@@ -228,12 +228,13 @@ pub(super) fn node_steps(
     authorities: &Authorities<'_>,
     place: &ObservedNode<'_>,
 ) {
-    let (Some(config), Some(uuid)) =
-        (render::node_config(inventory, &place.node), inventory.uuid_of(&place.node))
-    else {
-        return;
-    };
     let view = place.facts.node(&place.node);
+    let config = if request.config_only {
+        render::installed_config(inventory, &place.node, &view)
+    } else {
+        render::node_config(inventory, &place.node)
+    };
+    let (Some(config), Some(uuid)) = (config, inventory.uuid_of(&place.node)) else { return };
     let dir = place.dir();
     let mut actions = Vec::new();
     if !request.config_only && view.marker != Some(uuid) {
@@ -300,7 +301,8 @@ pub(super) fn unreadable(inventory: &Inventory, place: &ObservedNode<'_>) -> Opt
 /// Returns the difference between a running node's configuration and the wanted one. Returns `None` if the
 /// node is not running or does not report its configuration.
 fn change_of(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<ConfigChange> {
-    change_in_use(&place.facts.node(&place.node), &render::node_config(inventory, &place.node)?)
+    let view = place.facts.node(&place.node);
+    change_in_use(&view, &render::installed_config(inventory, &place.node, &view)?)
 }
 
 pub(super) fn reload_step(steps: &mut Steps, inventory: &Inventory, place: &ObservedNode<'_>) {
