@@ -82,13 +82,8 @@ impl EditOutcome {
         let is_changed = *before != after;
         if is_changed {
             after.generation = before.generation.next();
-            for note in quotas::notes(before, &after) {
-                // An edit that is composed of others already has their notes.
-                if !lines.contains(&note) {
-                    lines.push(note);
-                }
-            }
         }
+        quotas::update_notes(before, &after, &mut lines);
         EditOutcome { before: before.clone(), inventory: after, is_changed, lines }
     }
 

@@ -51,14 +51,14 @@ impl MisnamedQuota {
     }
 }
 
-/// Returns a note for each quota that is misnamed in `after` and was not in `before`.
-pub(super) fn notes(before: &Inventory, after: &Inventory) -> Vec<String> {
-    let mut notes = Vec::new();
+/// Adds a note for each quota that is misnamed in `after` and was not in `before`. An edit that is composed of
+/// others has their notes, which may describe a state in between, so these are dropped.
+pub(super) fn update_notes(before: &Inventory, after: &Inventory, lines: &mut Vec<String>) {
+    lines.retain(|line| !line.starts_with("note: the quota for "));
     for name in after.clusters.keys() {
         let Some((found, command)) = MisnamedQuota::of_cluster(after, name) else { continue };
         let known = MisnamedQuota::of_cluster(before, name).unwrap_or_default().0;
         let new = found.iter().filter(|quota| !known.contains(quota));
-        notes.extend(new.map(|quota| format!("note: {quota}; to correct it: {command}")));
+        lines.extend(new.map(|quota| format!("note: {quota}; to correct it: {command}")));
     }
-    notes
 }

@@ -142,8 +142,8 @@ fn an_error_after_parsing_is_traced_to_its_line() {
     for (rest, line) in [
         ("tablets: 2\nreplicas: 9\nslaves: [{host: b, pairs: [{}]}]", 4),
         ("hosts:\n  a: {zone: x}\n  b: {user: 'two words'}\n  c: {zone: y}", 5),
-        ("slaves:\n- host: b\n  pairs:\n  - listen: 1\n  - listen: '0.0.0.0:2'\n  - listen: 3", 7),
-        ("slaves:\n- host: b\n  pairs:\n  - listen: 1\n  - listen: 2\n  - listen: 1", 8),
+        ("slaves:\n- host: b\n  pairs:\n  - listen: 7001\n  - listen: '0.0.0.0:7002'\n  - listen: 7003", 7),
+        ("slaves:\n- host: b\n  pairs:\n  - listen: 7001\n  - listen: 7002\n  - listen: 7001", 8),
     ] {
         let (text, empty) = (format!("cluster: c0\nservers: [a]\n{rest}\n"), Inventory::empty());
         let spec = parse(&text);
