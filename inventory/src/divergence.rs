@@ -11,6 +11,8 @@
 //! *Invariant:* `status` reports these differences, plans refuse to undo them, and `fetch` adopts them. All
 //! three use this module.
 
+mod merge;
+
 use dkc_base::ids::{ClusterName, MemberNo, SlaveId};
 use dkc_cluster::config::{NodeConfig, PARAMETERS, layout};
 use dkc_cluster::ring::Node;
@@ -35,7 +37,8 @@ pub(crate) enum Divergence<'a> {
 }
 
 /// Two configurations of one node. Another inventory deployed `written`, and this inventory would deploy
-/// `wanted`.
+/// `wanted`. If it is known which settings this inventory has changed itself, `written` has those too, so the
+/// two differ only in what a deploy would undo.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ForeignSettings<'a> {
     pub node: NodeName,
@@ -50,6 +53,10 @@ impl<'a> ForeignSettings<'a> {
         let written = NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok()?;
         let wanted = render::as_read(&render::installed_config(inventory, node, view)?, view);
         let is_same_node = written.node_uuid == wanted.node_uuid;
+        let base =
+            view.base_config_text.as_deref().and_then(|text| NodeConfig::parse(text, layout::CONFIG).ok());
+        let written =
+            base.and_then(|base| merge::with_own_changes(&base, &written, &wanted)).unwrap_or(written);
         let settings = ForeignSettings { node: node.clone(), author, written, wanted };
         (is_same_node && !settings.changes().is_empty()).then_some(settings)
     }

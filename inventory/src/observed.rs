@@ -306,6 +306,11 @@ pub struct NodeView {
     /// The time at which dkc wrote the present `node.yaml`, from any inventory, as in [`Author::time`].
     #[serde(default)]
     pub config_written_at: Option<String>,
+    /// The text of the `node.yaml` that the observer's inventory records as deployed. It is known only if
+    /// another inventory has replaced that file, and the host has kept a copy.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub base_config_text: Option<String>,
     /// The current text of the systemd unit, used for diffs.
     #[serde(default)]
     pub unit_text: Option<String>,

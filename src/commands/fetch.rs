@@ -17,7 +17,7 @@ use crate::ui::{Format, Listing, numbers};
 /// Adopt other operators' changes, or rebuild the inventory from hosts
 ///
 /// Without hosts, fetch asks the hosts of the registered clusters, and adopts the servers, slaves, parameters
-/// and pairs that others have changed. These replace any change of yours that is not deployed yet, so try
+/// and pairs that others have changed. These can replace a change of yours that is not deployed yet, so try
 /// --dry-run first. New hosts get the login of the cluster's first host.
 ///
 /// With hosts, fetch reads the configuration of every node on them, and the ring from running servers. From

@@ -248,6 +248,12 @@ async fn facts_of(
         view.config_written_at = author.as_ref().map(|author| author.time.clone());
         view.other_author = author.filter(|author| author.inventory != own);
     }
+    for (node, view) in &mut facts.nodes {
+        let is_replaced = |digest: &&str| view.other_author.as_ref().is_some_and(|it| it.digest != *digest);
+        if let Some(digest) = inventory.deployed_of(node).filter(is_replaced) {
+            view.base_config_text = replaced_config(&host, &facts.root, node, digest).await?;
+        }
+    }
     let is_untold = |view: &NodeView| view.program.is_some() && vocabulary_told(view).is_none();
     let is_asked = scope.wants_programs || facts.nodes.values().any(is_untold);
     let programs = if is_asked { ask_programs(&host, &facts.root).await? } else { BTreeMap::new() };
@@ -258,6 +264,25 @@ async fn facts_of(
     }
     facts.program_versions = programs;
     Ok(facts)
+}
+
+/// Returns a node's earlier configuration file with this digest, if the step that replaced it has left a copy.
+async fn replaced_config(
+    host: &Host,
+    root: &str,
+    node: &NodeName,
+    digest: &str,
+) -> Result<Option<String>, WorldError> {
+    let path = format!("{root}/{}/.replaced-{node}/{digest}", layout::RECEIPTS_DIR);
+    let script = Script {
+        what: "the replaced file",
+        text: r#"[ ! -f "$1" ] || cat "$1" 2>/dev/null || true"#,
+        arguments: &[&path],
+        input: Input::Nothing,
+        limit: PROBE_LIMIT,
+    };
+    let text = String::from_utf8_lossy(&host.must(script).await?.stdout).into_owned();
+    Ok((dkc_inventory::render::digest(&text) == digest).then_some(text))
 }
 
 /// Returns the configuration vocabulary that a running node reports. Returns `None` if the node will start

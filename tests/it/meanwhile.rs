@@ -134,3 +134,20 @@ fn undo_writes_no_inventory_that_contradicts_itself_and_follows_a_link() {
     }
     assert_eq!(here.ok("backup list -o jsonl").lines().count(), 1);
 }
+
+#[test]
+fn jobs_deploy_from_fresh_copies_of_an_inventory_unless_they_undo_a_change() {
+    let here = Here::registered(1);
+    here.ok("deploy --yes");
+    let job = |name: &str, settings: &str| {
+        let copy = here.stage.state().join(name);
+        let copied =
+            std::process::Command::new("cp").arg("-a").arg(here.stage.inventory()).arg(&copy).status();
+        assert!(copied.unwrap().success());
+        here.ok(&format!("--inventory {} modify config -c c0 {settings}", copy.display()));
+        here.dkc(&format!("--inventory {} deploy --yes", copy.display()))
+    };
+    job("first", "connections_max=100").ok();
+    job("second", "connections_max=200 log_level=warn").ok();
+    job("third", "connections_max=300").exits(4).says("set log_level=warn").never_says("connections_max");
+}

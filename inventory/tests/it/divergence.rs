@@ -86,6 +86,30 @@ fn a_colleagues_parameter_is_named_kept_and_adopted() {
 }
 
 #[test]
+fn a_stale_copy_is_refused_only_if_its_deploy_would_undo_a_change() {
+    let mut stage = Stage::three();
+    let base = stage.inventory.clone();
+    let first_job = with_parameters(&base, &[("connections_max", 100)]);
+    for node in base.nodes_of(&c0()) {
+        view(&mut stage, &node).base_config_text = view(&mut stage, &node).config_text.clone();
+        write_from(&mut stage, &first_job, &node);
+    }
+    let queue = ("tablet_queue_max", 500);
+    for set in [&[("connections_max", 200)][..], &[("connections_max", 100), queue][..]] {
+        assert!(
+            !plan::deploy(&with_parameters(&base, set), &stage.observed, &deploy_request())
+                .unwrap()
+                .is_empty()
+        );
+    }
+    stage.inventory = with_parameters(&base, &[queue]);
+    let refusal = deploy_refusal(&stage);
+    assert!(refusal.contains("set connections_max=100") && !refusal.contains(queue.0), "{refusal}");
+    let both = with_parameters(&first_job, &[queue]);
+    assert_eq!(fetched(&stage).clusters[&c0()].parameters, both.clusters[&c0()].parameters);
+}
+
+#[test]
 fn a_slaves_file_speaks_only_for_its_pairs() {
     let mut stage = Stage::three();
     let mut theirs = with_parameters(&stage.inventory, &[("connections_max", 100)]);

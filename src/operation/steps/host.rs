@@ -281,6 +281,17 @@ part="$1/receipts/.part$4"
 set -- "$1" "$1"/receipts/*
 [ $# -le 301 ] || ls -t "$1/receipts" | tail -n +301 | while read -r old; do rm -f "$1/receipts/$old"; done"#;
 
+/// Copies the configuration file `$3` of the node `$2`, before it is replaced, to the receipts below the root
+/// directory `$1`. The copy is named after its digest `$4`, and the newest 200 of each node are kept. A shell
+/// with an older inventory reads it to tell its own changes from those of others. Without the copy that shell
+/// refuses to deploy, so a failure here is harmless.
+const KEEP_REPLACED: &str = r#"umask 022
+kept="$1/receipts/.replaced-$2"
+[ -e "$1/.dkc-root" ] && mkdir -p "$kept" || exit 0
+[ -s "$kept/$4" ] || cp -p "$3" "$kept/$4"
+ls -t "$kept" | tail -n +201 | while read -r old; do rm -f "$kept/$old"; done
+exit 0"#;
+
 /// A host action with the context that its execution needs.
 pub struct HostStep<'a> {
     pub host: &'a Host,
@@ -314,6 +325,10 @@ impl HostStep<'_> {
             HostAction::MakeUser { user, .. } => self.must("create user", MAKE_USER, &[user]).await,
             HostAction::MakeNode { dir, uuid, owner } => self.make_node(dir, *uuid, owner.as_deref()).await,
             HostAction::WriteFile { path, text, mode, replaces, .. } => {
+                if let (Some(digest), Some(node)) = (replaces, &self.step.node) {
+                    let arguments = [self.action.root(), &node.to_string(), path.as_str(), digest.as_str()];
+                    self.must("keep the replaced file", KEEP_REPLACED, &arguments).await?;
+                }
                 let replaces = replaces.as_deref().map_or(ExpectedContent::Nothing, ExpectedContent::Digest);
                 Ok(self.write(path, text, *mode, replaces).await?)
             }
