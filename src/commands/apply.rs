@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{self, ApplyRequest};
+use dkc_inventory::plan::{self, ApplyRequest, Evidence};
 use dkc_inventory::show;
 
 use super::change_members::new_lock;
@@ -94,7 +94,10 @@ async fn run_config(session: &mut Session, args: ConfigArgs) -> Result<(), Comma
     let operation = operation::begin(session);
     let authorities = authorities_of(session, &inventory, clusters.iter())?;
     let request = ApplyRequest { operation, clusters, authorities, allow_silent, allow_no_quorum };
-    let plan = plan::apply_with_replicas(&inventory, &observed, &request, &new_lock())
+    let mut plan = plan::apply_with_replicas(&inventory, &observed, &request, &new_lock())
+        .map_err(operation::refused("apply config"))?;
+    let nodes: Vec<_> = request.clusters.iter().flat_map(|name| inventory.nodes_of(name)).collect();
+    plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused("apply config"))?;
     let record = InventoryChanges::of_plan(&plan);
     operation::carry_out(session, plan, record).await

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::ClusterName;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{self, AuthorityView, DeployRequest, Program, Selection};
+use dkc_inventory::plan::{self, AuthorityView, DeployRequest, Evidence, Program, Selection};
 
 use crate::arguments::{CLUSTER, OnlyCluster};
 use crate::authority;
@@ -88,8 +88,10 @@ pub async fn run_selection(
         config_only,
         past: operation::past(&session.store.journal_dir()),
     };
-    let plan = plan::deploy(&inventory, &observed, &request).map_err(operation::refused("deploy"))?;
+    let mut plan = plan::deploy(&inventory, &observed, &request).map_err(operation::refused("deploy"))?;
     let deployed = request.selection.nodes(&inventory).map_err(operation::refused("deploy"))?;
+    plan.verify_if_empty((&inventory, &observed), &deployed, Evidence::Installed, session.settings.exit_code)
+        .map_err(operation::refused("deploy"))?;
     let left = plan::still_stopped(&inventory, &observed, &request, &plan);
     operation::carry_out(session, plan, InventoryChanges { deployed, ..InventoryChanges::default() }).await?;
     if !session.settings.dry_run {

@@ -1,6 +1,6 @@
 //! `start` starts deployed nodes and waits until they serve. Running nodes are left alone.
 
-use dkc_inventory::plan::{self, Plan, StartRequest, Target};
+use dkc_inventory::plan::{self, Evidence, Plan, StartRequest, Target};
 
 use crate::arguments::{ClusterTarget, SlaveTarget};
 use crate::error::CommandError;
@@ -35,7 +35,10 @@ pub async fn run_target(session: &mut Session, target: Target) -> Result<(), Com
     let hosts = target.hosts(&session.inventory()?).map_err(operation::refused("start"))?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let request = StartRequest { operation: operation::begin(session), target };
-    let plan = plan::start(&inventory, &observed, &request).map_err(operation::refused("start"))?;
+    let mut plan = plan::start(&inventory, &observed, &request).map_err(operation::refused("start"))?;
+    let nodes = request.target.nodes(&inventory).map_err(operation::refused("start"))?;
+    plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
+        .map_err(operation::refused("start"))?;
     let record = InventoryChanges { founded: founded(&request.target, &plan), ..InventoryChanges::default() };
     operation::carry_out(session, plan, record).await
 }

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use dkc_cluster::versions::ProgramVersions;
-use dkc_inventory::plan::{self, UpgradeRequest, UpgradeTarget};
+use dkc_inventory::plan::{self, Evidence, UpgradeRequest, UpgradeTarget};
 
 use super::apply;
 use super::deploy::own_program;
@@ -59,7 +59,11 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         without_slaves: args.without_slaves,
         allow_silent: args.allow_silent,
     };
-    let plan = plan::upgrade(&inventory, &observed, &request).map_err(operation::refused("upgrade"))?;
+    let mut plan = plan::upgrade(&inventory, &observed, &request).map_err(operation::refused("upgrade"))?;
+    let mut nodes = inventory.nodes_of(&request.cluster);
+    nodes.retain(|node| node.is_server() || !request.without_slaves);
+    plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
+        .map_err(operation::refused("upgrade"))?;
     operation::carry_out(session, plan, InventoryChanges::default()).await
 }
 

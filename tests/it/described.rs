@@ -241,3 +241,17 @@ fn playbook_changes(here: &Here, file: &Path, is_check: bool) -> bool {
     assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
     said.contains("changed=1")
 }
+
+#[test]
+fn a_server_without_its_directory_does_not_match_its_description() {
+    let here = Here::running(3);
+    let file = here.stage.state().join("cluster.yaml");
+    std::fs::write(&file, here.run("show cluster c0 --spec").stdout).expect("written");
+    let apply = format!("apply {} --dry-run --exit-code", file.display());
+    here.ok(&apply);
+    here.ok("stop cluster -n c0 --no 1 --yes");
+    std::fs::remove_dir_all(here.dir("c0-1")).expect("removed");
+    for line in [apply.as_str(), "apply config -c c0 --yes", "deploy --yes", "start cluster -n c0 --yes"] {
+        here.dkc(line).exits(4).says("rescue -n c0 --no 1").never_says("nothing to do");
+    }
+}

@@ -106,7 +106,7 @@ impl Plan {
     pub fn text_in(&self, detail: Detail) -> String {
         if self.is_empty() {
             if self.leaves.is_empty() {
-                return format!("{}: nothing to do\n", self.command);
+                return self.nothing_to_do_text();
             }
             let names: Vec<String> = self.leaves.iter().map(|node| node.to_string()).collect();
             let names = names.join(", ");

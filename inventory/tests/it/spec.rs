@@ -6,7 +6,7 @@ use dkc_cluster::meta::OperationId;
 use dkc_inventory::edit;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::HostView;
-use dkc_inventory::plan::{self, ConvergeRequest, Danger, HostAction, Lock, Plan, PlanRefusals};
+use dkc_inventory::plan::{self, ConvergeRequest, Danger, Evidence, HostAction, Lock, Plan, PlanRefusals};
 use dkc_inventory::render;
 use dkc_inventory::spec::{self, ClusterSpec, SpecEdit};
 use proptest::prelude::*;
@@ -221,6 +221,24 @@ fn a_cluster_that_matches_has_an_empty_plan() {
     let text = described(&stage.inventory);
     let plan = converge(&mut stage, &text).unwrap();
     assert!(plan.is_empty() && plan.leaves.is_empty(), "{}", plan.text());
+}
+
+#[test]
+fn an_empty_plan_is_no_match_without_evidence_of_every_node() {
+    let mut stage = Stage::three();
+    let text = described(&stage.inventory);
+    let plan = converge(&mut stage, &text).unwrap();
+    let verified = |stage: &Stage, is_strict| {
+        let (mut plan, nodes) = (plan.clone(), stage.inventory.node_names());
+        let state = (&stage.inventory, &stage.observed);
+        plan.verify_if_empty(state, &nodes, Evidence::Installed, is_strict).map(|()| plan.text())
+    };
+    assert_eq!(verified(&stage, true).unwrap(), "apply cluster.yaml: nothing to do\n");
+    lab::silence(&mut stage.observed, "10.77.0.13");
+    assert!(verified(&stage, false).unwrap().contains("not verified: 10.77.0.13"));
+    assert!(lab::refused(verified(&stage, true)).contains("10.77.0.13"));
+    *lab::facts_mut(&mut stage.observed, "10.77.0.12") = lab::bare_host();
+    assert!(lab::refused(verified(&stage, false)).contains("has lost its data"));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use dkc_base::ids::{ClusterName, SlaveId};
 use dkc_cluster::config::PasswordHash;
 use dkc_inventory::edit::{self, EditError, EditOutcome};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{self, ConvergeRequest};
+use dkc_inventory::plan::{self, ConvergeRequest, Evidence};
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::spec::{self, ClusterSpec, SPEC_MAX_BYTES};
 use uuid::Uuid;
@@ -170,8 +170,15 @@ async fn converge(
     let mut plan =
         plan::converge(&edited.inventory, &observed, &request).map_err(operation::refused("apply"))?;
     plan.impact.extend(edited.lines.iter().cloned());
-    // An empty plan does not print its impact.
-    let notes = if plan.is_empty() { plan.impact.clone() } else { Vec::new() };
+    let nodes = edited.inventory.nodes_of(name);
+    plan.verify_if_empty(
+        (&edited.inventory, &observed),
+        &nodes,
+        Evidence::Installed,
+        session.settings.exit_code,
+    )
+    .map_err(operation::refused("apply"))?;
+    let notes = plan.notes_if_empty();
     let is_carried_out = !plan.is_empty() && !session.settings.dry_run;
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await?;

@@ -1,0 +1,82 @@
+//! Decides whether an empty plan may say "nothing to do".
+//!
+//! A planner adds no step for a node that it cannot see or cannot work on, so an empty plan proves nothing.
+//!
+//! *Invariant:* the claim covers only nodes whose hosts have answered with the evidence that the command needs.
+//! Every other node is named in the plan's text, or the command is refused.
+
+use super::ownership::{has_held_data, ownership_refusal};
+use super::steps::{ObservedNode, places};
+use super::{Plan, PlanRefusals, Refusal};
+use crate::model::{Inventory, NodeName};
+use crate::observed::ObservedState;
+
+/// The start of an impact line about a node that the claim does not cover.
+const UNVERIFIED: &str = "not verified: ";
+
+/// The facts that a command needs about each of its nodes before it has nothing to do.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Evidence {
+    /// The node's host has answered.
+    Seen,
+    /// The node's directory and data are also there, and are its own.
+    Installed,
+}
+
+impl Plan {
+    /// Checks an empty plan against the facts about `nodes`. A node that has lost its directory or its data is
+    /// always refused. A silent host and a node that was never deployed are refused if `is_strict`, which is for
+    /// `--exit-code`, and are otherwise named in the text.
+    #[doc(hidden)]
+    pub fn verify_if_empty(
+        &mut self,
+        (inventory, observed): (&Inventory, &ObservedState),
+        nodes: &[NodeName],
+        evidence: Evidence,
+        is_strict: bool,
+    ) -> Result<(), PlanRefusals> {
+        if !self.is_empty() || !self.leaves.is_empty() {
+            return Ok(());
+        }
+        let (mut refused, mut left_out) = (Vec::new(), Vec::new());
+        for place in places(inventory, observed, nodes, &mut left_out) {
+            match evidence {
+                Evidence::Seen => {}
+                Evidence::Installed => match loss(inventory, &place) {
+                    Some(refusal) => refused.push(refusal),
+                    None if place.facts.node(&place.node).identity.is_none() => {
+                        left_out.push(Refusal::not_installed(&place.host, &place.node));
+                    }
+                    None => {}
+                },
+            }
+        }
+        if is_strict {
+            refused.append(&mut left_out);
+        }
+        self.impact.extend(left_out.iter().map(|refusal| format!("{UNVERIFIED}{refusal}")));
+        PlanRefusals::unless_empty(refused)
+    }
+
+    /// Returns the impact lines that the text of an empty plan does not show.
+    #[doc(hidden)]
+    pub fn notes_if_empty(&self) -> Vec<String> {
+        self.impact.iter().filter(|line| self.is_empty() && !line.starts_with(UNVERIFIED)).cloned().collect()
+    }
+
+    /// Returns the text of a plan that changes nothing.
+    pub(super) fn nothing_to_do_text(&self) -> String {
+        let unverified = self.impact.iter().filter(|line| line.starts_with(UNVERIFIED));
+        let unverified: String = unverified.map(|line| format!("  {line}\n")).collect();
+        let limit = if unverified.is_empty() { "" } else { " on the nodes that were verified" };
+        format!("{}: nothing to do{limit}\n{unverified}", self.command)
+    }
+}
+
+fn loss(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Refusal> {
+    let view = place.facts.node(&place.node);
+    let is_lost = view.identity.is_none() && has_held_data(inventory, &place.node);
+    ownership_refusal(&place.host, &place.dir(), &view, inventory.uuid_of(&place.node)?)
+        .or_else(|| is_lost.then(|| Refusal::lost_data(&place.host, &place.node)))
+}
