@@ -5,9 +5,9 @@
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress};
 use dkc_cluster::meta::OperationId;
 use dkc_inventory::edit::{self, EditOutcome};
-use dkc_inventory::model::Inventory;
+use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::ObservedState;
-use dkc_inventory::plan::{self, Lock, MembersRequest, Plan, Target};
+use dkc_inventory::plan::{self, Evidence, Lock, MembersRequest, Plan, Target};
 use dkc_inventory::ring_facts::RebalanceEstimate;
 use uuid::Uuid;
 
@@ -98,6 +98,9 @@ pub async fn prepare(
     };
     let (mut plan, reshape) =
         plan::change_members(&inventory, &observed, &request).map_err(operation::refused(verb))?;
+    let come: Vec<_> = request.come.iter().map(|number| NodeName::Server(name.clone(), *number)).collect();
+    plan.verify_if_empty((&inventory, &observed), &come, Evidence::Installed, session.settings.exit_code)
+        .map_err(operation::refused(verb))?;
     plan.impact.extend(edited.lines.iter().cloned());
     Ok(PreparedChange { plan, reshape, inventory, observed, edited })
 }

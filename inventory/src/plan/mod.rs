@@ -54,6 +54,7 @@ mod launch;
 mod membership_abort;
 mod membership_lock;
 mod membership_resume;
+mod nothing_to_do;
 mod ownership;
 mod program;
 mod recover;
@@ -108,6 +109,8 @@ pub use join::{JoinRequest, inventory_of, join};
 pub use launch::{LaunchRequest, launch};
 pub use membership_lock::{HolderState, MembershipChange, operation_words};
 pub use membership_resume::as_begun;
+#[doc(hidden)]
+pub use nothing_to_do::Evidence;
 pub(crate) use ownership::ownership_refusal;
 pub use program::Program;
 pub(crate) use program::missing_tools;
