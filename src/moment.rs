@@ -12,8 +12,8 @@ use chrono::{
 
 const FORMS: &str = "expected a time such as '10 minutes ago', 14:30, 'yesterday 2:30pm', '2026-12-24 14:30:05', \
                      2026-12-24T13:30:05Z or latest";
-/// The digits of a Unix time in seconds, from 2001 to 2286. A shorter number, such as 1430 or 20261224, is not
-/// meant as a Unix time.
+/// The digits of a Unix time in seconds, from 2001 to 2286. A shorter number, such as 1430 or 20261224, is
+/// not meant as a Unix time.
 const SECONDS_DIGITS: usize = 10;
 /// The start of a line in Redis's log, after the process id. The letter is the role of the process.
 const REDIS_ROLES: [&str; 4] = [":m", ":s", ":c", ":x"];

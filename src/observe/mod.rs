@@ -266,7 +266,8 @@ async fn facts_of(
     Ok(facts)
 }
 
-/// Returns a node's earlier configuration file with this digest, if the step that replaced it has left a copy.
+/// Returns a node's earlier configuration file with this digest, if the step that replaced it has left a
+/// copy.
 async fn replaced_config(
     host: &Host,
     root: &str,

@@ -244,7 +244,7 @@ fn playbook_changes(here: &Here, file: &Path, is_check: bool) -> bool {
 
 #[test]
 fn a_server_without_its_directory_does_not_match_its_description() {
-    let here = Here::running(3);
+    let (here, _) = Here::founded();
     let file = here.stage.state().join("cluster.yaml");
     std::fs::write(&file, here.run("show cluster c0 --spec").stdout).expect("written");
     let apply = format!("apply {} --dry-run --exit-code", file.display());

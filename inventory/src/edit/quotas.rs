@@ -51,8 +51,8 @@ impl MisnamedQuota {
     }
 }
 
-/// Adds a note for each quota that is misnamed in `after` and was not in `before`. An edit that is composed of
-/// others has their notes, which may describe a state in between, so these are dropped.
+/// Adds a note for each quota that is misnamed in `after` and was not in `before`. An edit that is composed
+/// of others has their notes, which may describe a state in between, so these are dropped.
 pub(super) fn update_notes(before: &Inventory, after: &Inventory, lines: &mut Vec<String>) {
     lines.retain(|line| !line.starts_with("note: the quota for "));
     for name in after.clusters.keys() {

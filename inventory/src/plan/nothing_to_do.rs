@@ -2,8 +2,8 @@
 //!
 //! A planner adds no step for a node that it cannot see or cannot work on, so an empty plan proves nothing.
 //!
-//! *Invariant:* the claim covers only nodes whose hosts have answered with the evidence that the command needs.
-//! Every other node is named in the plan's text, or the command is refused.
+//! *Invariant:* the claim covers only nodes whose hosts have answered with the evidence that the command
+//! needs. Every other node is named in the plan's text, or the command is refused.
 
 use super::ownership::{has_held_data, ownership_refusal};
 use super::steps::{ObservedNode, places};
@@ -25,9 +25,9 @@ pub enum Evidence {
 }
 
 impl Plan {
-    /// Checks an empty plan against the facts about `nodes`. A node that has lost its directory or its data is
-    /// always refused. A silent host and a node that was never deployed are refused if `is_strict`, which is for
-    /// `--exit-code`, and are otherwise named in the text.
+    /// Checks an empty plan against the facts about `nodes`. A node that has lost its directory or its data
+    /// is always refused. A silent host and a node that was never deployed are refused if `is_strict`, which
+    /// is for `--exit-code`, and are otherwise named in the text.
     #[doc(hidden)]
     pub fn verify_if_empty(
         &mut self,

@@ -1,7 +1,8 @@
 //! Finds the line of a description that made an edit fail.
 //!
-//! The edits share their rules with the commands, and know nothing of files. So this applies the first entries
-//! of the description, and searches for the entry with which the error appears. That works for every rule.
+//! The edits share their rules with the commands, and know nothing of files. So this applies the first
+//! entries of the description, and searches for the entry with which the error appears. That works for every
+//! rule.
 
 use dkc_cluster::config::PasswordHash;
 use uuid::Uuid;

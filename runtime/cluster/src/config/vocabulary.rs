@@ -163,8 +163,8 @@ impl Parameters {
     /// Renders the parameters for a slave that joins with a token. Its release is unknown, and it refuses a
     /// parameter that it does not know. Parameters that are newer than `join` itself are therefore left out
     /// while they have their default value. Those after the third release are always left out: only servers
-    /// use the feed's buffer, and the slave's metrics stay on loopback, because its token could not be replaced
-    /// later.
+    /// use the feed's buffer, and the slave's metrics stay on loopback, because its token could not be
+    /// replaced later.
     pub fn for_joining_slave(&self) -> String {
         let mut all = serde_yaml::to_value(self).expect("parameters are numbers and words");
         let is_sent = |name: &str| {
@@ -177,8 +177,8 @@ impl Parameters {
         serde_yaml::to_string(&all).expect("parameters are numbers and words")
     }
 
-    /// Returns whether a node's file may leave out this parameter. The `fetch` of an earlier shell skips a file
-    /// with an unknown parameter, so those after the third release are written only if they are set.
+    /// Returns whether a node's file may leave out this parameter. The `fetch` of an earlier shell skips a
+    /// file with an unknown parameter, so those after the third release are written only if they are set.
     #[doc(hidden)]
     pub fn is_implied(&self, name: &str) -> bool {
         Parameter::named(name).is_some() && !Vocabulary::THIRD.has_parameter(name) && !self.is_set(name)
