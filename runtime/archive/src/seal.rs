@@ -5,7 +5,6 @@
 //!
 //! *Invariant:* an identity never appears in a backup, a plan, an argument, a journal or a message.
 
-use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 
@@ -188,6 +187,7 @@ pub use self::{EncryptingWriter as Sealed, PlaintextReader as Opened};
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
