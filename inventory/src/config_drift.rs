@@ -13,6 +13,7 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, NodeView, ObservedState};
 use crate::pair_changes::pair_changes;
 use crate::render;
+use crate::zones::can_change_zones;
 
 /// The action that brings a node to its wanted configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,7 +73,10 @@ pub fn change_in_use(view: &NodeView, wanted: &NodeConfig) -> Option<ConfigChang
     let status = view.status.as_ref()?;
     Some(match &status.role {
         RoleStatus::Slave(slave) if !slave.reloads_pairs => change.with_fixed_pairs(),
-        RoleStatus::Server(_) if !can_change_replicas(view) => change.with_fixed_replicas(),
+        RoleStatus::Server(_) if !can_change_replicas(view) => {
+            change.with_fixed_replicas().with_fixed_zones()
+        }
+        RoleStatus::Server(_) if !can_change_zones(view) => change.with_fixed_zones(),
         _ => change,
     })
 }

@@ -2,8 +2,8 @@
 //! changed it.
 //!
 //! The ring is the authority on members and revoked slaves. A node's configuration file is the authority on
-//! parameters, pairs and the wanted number of replicas, if dkc wrote it from another inventory. A file that
-//! was edited by hand has no author, so it is drift and not divergence.
+//! parameters, pairs, the wanted zone and the wanted number of replicas, if dkc wrote it from another
+//! inventory. A file that was edited by hand has no author, so it is drift and not divergence.
 //!
 //! *Invariant:* a slave's file speaks only for that slave's pairs. Application hosts are trusted less than
 //! servers, and a parameter such as `before_start_command` would run on every server.
@@ -13,8 +13,8 @@
 
 mod merge;
 
-use dkc_base::ids::{ClusterName, MemberNo, SlaveId};
-use dkc_cluster::config::{NodeConfig, PARAMETERS, layout};
+use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
+use dkc_cluster::config::{NodeConfig, PARAMETERS, Role, layout};
 use dkc_cluster::ring::Node;
 
 use crate::model::{Inventory, NodeName, Server};
@@ -22,6 +22,7 @@ use crate::observed::{Author, NodeView, ObservedState};
 use crate::pair_changes::pair_changes;
 use crate::render;
 use crate::ring_facts::{RingFacts, is_replica_change};
+use crate::zones::{is_zone_change, zone_words};
 
 /// One difference between a cluster and the inventory.
 #[derive(Debug, Clone, PartialEq)]
@@ -32,6 +33,8 @@ pub(crate) enum Divergence<'a> {
     ServerRemoved(MemberNo),
     /// A slave was revoked and removed from its host.
     SlaveRemoved { id: SlaveId, by: &'a str },
+    /// Another operator gave a server's host another zone.
+    Zone { number: MemberNo, host: HostAddress, zone: Option<String>, by: &'a str },
     /// Another operator gave a node other parameters, pairs, replicas or server addresses.
     Settings(Box<ForeignSettings<'a>>),
 }
@@ -93,6 +96,9 @@ impl Divergence<'_> {
             Divergence::ServerAdded(node) => format!("No.{} joined at {}", node.number, node.address),
             Divergence::ServerRemoved(number) => format!("No.{number} was removed"),
             Divergence::SlaveRemoved { id, by } => format!("{by} removed slave {id}"),
+            Divergence::Zone { number, zone, by, .. } => {
+                format!("{by} moved No.{number} to {}", zone_words(zone.as_deref()))
+            }
             Divergence::Settings(settings) => {
                 format!("{} set {}", settings.author.who, settings.changes().join(", "))
             }
@@ -147,7 +153,7 @@ pub(crate) fn divergences<'a>(
     let ring = RingFacts::of(inventory, observed, name);
     let mut found = Vec::new();
     let running = ring.as_ref().and_then(|ring| ring.view.operation.as_ref());
-    if running.is_none_or(|running| is_replica_change(&running.what)) {
+    if running.is_none_or(|running| is_replica_change(&running.what) || is_zone_change(&running.what)) {
         let added = ring.iter().flat_map(|ring| unlisted_members(inventory, name, ring));
         found.extend(added.map(Divergence::ServerAdded));
         let removed = cluster.servers.iter().filter(|server| has_left(observed, name, ring.as_ref(), server));
@@ -160,6 +166,7 @@ pub(crate) fn divergences<'a>(
         }
     }
     let view = |node: &NodeName| observed.facts(&inventory.host_of(node)?)?.nodes.get(node);
+    found.extend(inventory.servers_of(name).iter().filter_map(|it| foreign_zone(inventory, it, view(it)?)));
     // A server that missed a rollout still has older settings, which must not replace the newer ones.
     let servers = inventory.servers_of(name);
     let newest = servers.iter().filter_map(view).max_by_key(|view| &view.config_written_at);
@@ -178,6 +185,17 @@ pub(crate) fn divergences<'a>(
     settings.sort_by_key(|settings| &settings.author.time);
     found.extend(settings.into_iter().map(|settings| Divergence::Settings(Box::new(settings))));
     found
+}
+
+/// Returns the zone that another operator has written into a server's file, if the inventory has another.
+fn foreign_zone<'a>(inventory: &Inventory, node: &NodeName, view: &'a NodeView) -> Option<Divergence<'a>> {
+    let by = &foreign_author(inventory, node, view)?.who;
+    let written = NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok()?;
+    let Role::Server(role) = written.role else { return None };
+    let host = inventory.host_of(node)?;
+    let differs =
+        inventory.uuid_of(node) == Some(written.node_uuid) && inventory.hosts.get(&host)?.zone != role.zone;
+    differs.then_some(Divergence::Zone { number: role.number, host, zone: role.zone, by })
 }
 
 /// Returns the operator who revoked a slave, if the inventory records it as deployed and its directory is

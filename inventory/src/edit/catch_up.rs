@@ -35,6 +35,9 @@ pub(super) fn catch_up(
                 };
             }
             Divergence::SlaveRemoved { id, .. } => drop(inventory.slaves.remove(id)),
+            Divergence::Zone { host, zone, .. } => {
+                inventory.hosts.entry(host.clone()).and_modify(|host| host.zone.clone_from(zone));
+            }
             Divergence::Settings(settings) => adopt_settings(inventory, name, settings),
         }
     }

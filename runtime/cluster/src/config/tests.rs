@@ -456,7 +456,9 @@ fn a_changed_configuration_says_what_a_reload_takes_over_and_what_needs_a_restar
         &[],
     );
     check("heartbeat_ms: 75", "heartbeat_ms: 70", &[], &["heartbeat_ms"]);
-    check("zone: east", "zone: west", &[], &["role"]);
+    check("zone: east", "zone: west", &["zones"], &[]);
+    check("10.77.0.12:8020", "10.77.0.12:8020\n  zone: west", &["zones"], &[]);
+    check("tablets: 12", "tablets: 13", &[], &["role"]);
     check("address: 10.77.0.12:8020", "address: 10.77.0.12:8021", &[], &["servers"]);
     check(
         "memory_bytes: 268435456\n  feed_buffer_bytes: 67108864\n  persist_interval_ms: 60000",
