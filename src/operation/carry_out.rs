@@ -14,7 +14,7 @@ use super::observe::ring_version_now;
 use super::record::InventoryChanges;
 use super::report::{journal_error, judge};
 use super::roles::{changes_roles, outdated, pair_generation};
-use super::steps::{Execution, Report};
+use super::steps::{Execution, Report, check_server_names};
 use crate::error::changes::{self, Change};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
@@ -32,6 +32,7 @@ pub async fn carry_out(
     plan: Plan,
     record: InventoryChanges,
 ) -> Result<(), CommandError> {
+    check_server_names(session, &plan, record.first.as_ref().map(|edited| &edited.inventory)).await?;
     let is_change = !plan.is_empty() || !plan.leaves.is_empty();
     session.ui.note_change(is_change);
     if session.settings.dry_run {

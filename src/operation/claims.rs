@@ -104,6 +104,7 @@ fn of_cluster_action(action: &ClusterAction, endpoints: &[Endpoint]) -> Vec<Clai
         | RequireTolerance { .. }
         | Merge { .. }
         | MergeReplicas { .. }
+        | MergeZones { .. }
         | TakeBack { .. }
         | Restore(_)
         | RestoreSalvaged { .. }
