@@ -31,8 +31,8 @@
 //!   receives it as a value.
 //! - Only the holder of the inventory's lock writes the inventory. It replaces the file atomically and keeps
 //!   the previous generation. Readers take no lock.
-//! - A plan is carried out only under that lock, and only if the inventory and the ring have not changed
-//!   since the plan was made.
+//! - A plan is carried out only while it holds its claims on the clusters and nodes that it changes, and only
+//!   if the inventory and the ring have not changed since the plan was made.
 //! - Every command that can change the inventory or a cluster is recorded in the audit log, even if it fails.
 //!   Stored values and tokens are redacted. Dry runs and the test keys that `bench` writes are not recorded.
 //! - With `--dry-run`, a command either changes nothing or is refused.

@@ -28,11 +28,11 @@ use self::key::KeyArgs;
 use self::prune::PruneArgs;
 use self::schedule::ScheduleArgs;
 pub use self::source::{CheckedBackup, Source};
-use crate::archive::continuous::{self, Run};
+use self::windows::Window;
+use crate::archive::continuous;
 use crate::archive::owners::Owners;
 use crate::archive::{self, ArchiveError, Backup, BackupLocation, Manifest, RecordCounts, Selection};
 use crate::error::{CommandError, codes};
-use crate::moment;
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
 
@@ -218,13 +218,6 @@ struct BackupRow<'a> {
     window: Option<Window>,
 }
 
-/// The first and the last moment that a continuous backup can restore.
-#[derive(Serialize)]
-struct Window {
-    from: String,
-    to: String,
-}
-
 fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
     let location = location(session, at.from.as_ref())?;
     let mut listing =
@@ -282,27 +275,34 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
         listing.push(row, listed);
     }
     for cluster in continuous::followed_clusters(&location).map_err(archive_error)? {
-        list_windows(&mut listing, &cluster, windows::runs(&location, &cluster, &backups));
+        let rows = windows::rows(&location, &cluster, &backups);
+        list_windows(&mut listing, &cluster, rows, windows::registered_id(session, &cluster));
     }
     session.show(Format::Table, &listing);
     Ok(())
 }
 
-/// Adds a row for each window of a continuous backup, and one if its newest changes cannot be restored.
-fn list_windows(listing: &mut Listing, cluster: &ClusterName, runs: Result<Vec<Run>, ArchiveError>) {
-    let backup = &continuous::directory_name(cluster);
-    let mut push = |time: String, window: Option<Window>, trouble: Option<String>| {
-        let words = |window: &Window| format!("any moment from {} to {}", window.from, window.to);
-        let (cluster, description) = (cluster.to_string(), &window.as_ref().map(words).unwrap_or_default());
-        let row = [backup, &cluster, &time, "", "", description, trouble.as_deref().unwrap_or_default(), ""]
-            .map(str::to_owned);
+/// Adds the rows of a continuous backup. `own` is the id of the inventory's cluster with this name.
+fn list_windows(listing: &mut Listing, name: &ClusterName, rows: Vec<windows::Row>, own: Option<ClusterId>) {
+    let backup = &continuous::directory_name(name);
+    let expected = own.or(rows.first().and_then(|row| row.cluster_id));
+    let has_namesake = rows.iter().any(|row| row.cluster_id != expected);
+    for windows::Row { cluster_id, time_ms, description, trouble, window } in rows {
+        let (cluster, time) = (name.to_string(), time_ms.map(time_of).unwrap_or_default());
+        let owner =
+            cluster_id.filter(|id| has_namesake && own != Some(*id)).map(|id| format!("{name} ({id})"));
+        let (trouble_text, owner_text) =
+            (trouble.as_deref().unwrap_or_default(), owner.as_deref().unwrap_or_default());
+        let row =
+            [backup, &cluster, &time, "", "", &description, trouble_text, owner_text].map(str::to_owned);
+        let description = &description;
         listing.push(
             row.to_vec(),
             BackupRow {
                 backup,
                 cluster,
-                cluster_id: None,
-                owner: None,
+                cluster_id,
+                owner,
                 time,
                 records: 0,
                 bytes: 0,
@@ -311,16 +311,6 @@ fn list_windows(listing: &mut Listing, cluster: &ClusterName, runs: Result<Vec<R
                 window,
             },
         );
-    };
-    let runs = match runs {
-        Ok(runs) => runs,
-        Err(error) => return push(String::new(), None, Some(error.to_string())),
-    };
-    for (from_ms, to_ms) in runs.iter().filter_map(Run::window) {
-        push(time_of(to_ms), Some(Window { from: moment::text(from_ms), to: moment::text(to_ms) }), None);
-    }
-    if let Some(last) = runs.last().filter(|run| run.window().is_none()) {
-        push(time_of(last.end.time_ms), None, Some(windows::without_base(last)));
     }
 }
 

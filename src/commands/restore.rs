@@ -67,7 +67,7 @@ pub struct Args {
     /// Restore this moment of a continuous backup: '10 minutes ago', 14:30, an RFC 3339 time or latest
     #[arg(long, value_name = "TIME", value_parser = moment::parse, conflicts_with = "backup", allow_hyphen_values = true)]
     pub at: Option<Moment>,
-    /// The cluster whose continuous backup --at uses, if the place has several
+    /// The name or id of the cluster whose continuous backup --at uses, if the place has several
     #[arg(long = "of", value_name = "CLUSTER", requires = "at")]
     pub source: Option<ClusterName>,
     #[command(flatten)]

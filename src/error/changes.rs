@@ -21,6 +21,7 @@ pub enum Change {
     /// The inventory was saved with more than new host keys.
     Inventory,
     HostKeys,
+    BackupDeleted,
 }
 
 impl Change {
@@ -30,6 +31,7 @@ impl Change {
             Change::Write => "writes were sent, and may have been applied",
             Change::Inventory => "the inventory was changed",
             Change::HostKeys => "host keys were pinned",
+            Change::BackupDeleted => "backups were deleted",
         }
     }
 }

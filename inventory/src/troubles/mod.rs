@@ -5,6 +5,7 @@
 //! healthy.
 
 mod cluster;
+mod continuous_backup;
 mod distance;
 mod feed;
 mod node;
@@ -200,6 +201,7 @@ pub fn troubles_of(
     found.extend(slow);
     found.extend(distance::far_apart(&look));
     found.extend(feed::feed(&look));
+    found.extend(continuous_backup::continuous_backups(&look));
     found.sort_by_key(|trouble| trouble.severity);
     found
 }

@@ -1,8 +1,8 @@
-//! Stores which history of the cluster a continuous backup follows, in a file beside its segments. A
-//! restarted `backup follow` needs it to notice that the cluster was created again. A restore ignores it.
+//! Reads the file in which development versions of 0.3.0 stored the history that a continuous backup follows.
+//! Each segment now records its own history.
 
 use dkc_cluster::control::FeedHistoryId;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::archive::ArchiveError;
 use crate::archive::store::{Store, read_small};
@@ -10,8 +10,8 @@ use crate::archive::store::{Store, read_small};
 const FILE: &str = "history.json";
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// The history to which the newest chain of segments belongs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// The history to which a chain of segments belongs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub struct ChainHistory {
     pub chain: u32,
     /// `None` while the markers come from a server of release 0.2.0.
@@ -19,14 +19,9 @@ pub struct ChainHistory {
 }
 
 impl ChainHistory {
-    /// Returns `None` if the file is missing, because release 0.2.0 wrote the segments, or is not valid JSON.
-    /// A damaged file must not stop the backup.
+    /// Returns `None` if the file is missing or is not valid JSON. A damaged file must not stop the backup.
     pub fn read(store: &dyn Store) -> Result<Option<ChainHistory>, ArchiveError> {
         Ok(read_small(store, FILE, FILE_BYTES_MAX)?.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
-    }
-
-    pub fn write(self, store: &dyn Store) -> Result<(), ArchiveError> {
-        store.replace(FILE, serde_json::json!(self).to_string().as_bytes())
     }
 }
 

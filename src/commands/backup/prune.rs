@@ -20,6 +20,7 @@ use crate::archive::owners::{Owners, short_id};
 use crate::archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of};
 use crate::archive::{self, ArchiveError, BackupEntry, Manifest};
 use crate::arguments::OnlyCluster;
+use crate::error::changes::{self, Change};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
@@ -187,6 +188,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
         let backup = place.join(&name);
         let gone = if is_unfinished { archive::remove_unfinished(&backup) } else { archive::remove(&backup) };
         gone.map_err(archive_error)?;
+        changes::note(Change::BackupDeleted);
         session.ui.say(&format!("{name} is deleted"));
     }
     for (cluster, names) in segments {
