@@ -117,14 +117,15 @@ impl Situation {
         if let Some((digest, program)) = running_digest(view).zip(running) {
             self.programs.entry(digest.clone()).or_insert_with(|| program.versions.clone());
         }
-        let Some(linked) = view.program.as_ref().filter(|it| !self.programs.contains_key(*it)) else {
-            return;
-        };
+        for (digest, versions) in &facts.program_versions {
+            self.programs.entry(digest.clone()).or_insert_with(|| versions.clone());
+        }
         // Only the first release cannot report its versions, but neither can a program that is missing.
-        let is_first = view.reads == Some(Vocabulary::FIRST) && facts.programs.contains_key(linked);
-        let first = || is_first.then(ProgramVersions::first).filter(|_| running.is_none());
-        let versions = facts.program_versions.get(linked).cloned().or_else(first);
-        self.programs.extend(versions.map(|versions| (linked.clone(), versions)));
+        let is_first = view.reads == Some(Vocabulary::FIRST) && running.is_none();
+        if let Some(linked) = view.program.as_ref().filter(|it| is_first && facts.programs.contains_key(*it))
+        {
+            self.programs.entry(linked.clone()).or_insert_with(ProgramVersions::first);
+        }
     }
 
     fn node_state(

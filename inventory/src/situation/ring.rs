@@ -10,9 +10,9 @@ use dkc_cluster::meta::{InitialMember, MemberChange, MetaCommand, MetaReply, Met
 use dkc_cluster::ring::{Node, RingMap, ServiceState, spread_voters_of_meta, voters_of_meta};
 
 use crate::model::{Inventory, NodeName};
-use crate::observed::ObservedState;
+use crate::observed::{NodeView, ObservedState};
 use crate::ring_facts::RingFacts;
-use crate::tolerance::Quorums;
+use crate::tolerance::{Quorums, spare_voters};
 
 /// The live data from which a server's files show how well the data compresses. With less, too much of it is
 /// only in memory and in the log.
@@ -70,13 +70,22 @@ impl Ring {
         let ratio =
             sizes.map(|it| it.disk_bytes as f64 / it.live_bytes as f64).reduce(f64::min).unwrap_or(1.0);
         let on_disk = |tablet| (tablet, (facts.tablet_bytes(tablet) as f64 * ratio) as u64);
+        // A server that already runs takes part as soon as it is registered.
+        let waiting = servers.values().filter(|server| {
+            let runs = || {
+                observed
+                    .node(&NodeName::Server(cluster.clone(), server.number))
+                    .is_some_and(NodeView::is_running)
+            };
+            map.node(server.node_id).is_none() && runs()
+        });
         Ring {
             meta: MetaState::from(facts.view),
             meta_voters: match &facts.speaker.meta_voters[..] {
                 [] => voters_of_meta(map.nodes.iter().filter(|node| is_in_service(node))),
                 voters => voters.to_vec(),
             },
-            up: up.iter().map(|node| node.node_id).collect(),
+            up: up.iter().map(|node| node.node_id).chain(waiting.map(|server| server.node_id)).collect(),
             stuck: hindered.iter().filter(is_stuck).map(|node| node.node_id).collect(),
             hindered: hindered.iter().map(|node| node.node_id).collect(),
             stopped_replicas: facts.stopped_replicas().clone(),
@@ -91,7 +100,7 @@ impl Ring {
         let (tablets, replicas) = (cluster.tablets, cluster.replicas);
         let mut meta = MetaState::default();
         meta.apply(&MetaCommand::Found { cluster: cluster.id, nodes, tablets, replicas });
-        let mut ring = Ring {
+        Some(Ring {
             meta_voters: voters_of_meta(&meta.ring()?.nodes),
             meta,
             up,
@@ -99,9 +108,7 @@ impl Ring {
             stuck: BTreeSet::new(),
             stopped_replicas: BTreeSet::new(),
             tablet_bytes: BTreeMap::new(),
-        };
-        ring.choose_meta_voters(replicas);
-        Some(ring)
+        })
     }
 
     pub fn map(&self) -> &RingMap {
@@ -144,8 +151,8 @@ impl Ring {
     }
 
     /// Completes the running or pending merge. Returns the bytes that each server receives, or `None` if there
-    /// is no such merge. `meta_replicas_max` limits the voters of the meta group.
-    pub fn complete_merge(&mut self, meta_replicas_max: u32) -> Option<BTreeMap<NodeId, u64>> {
+    /// is no such merge.
+    pub fn complete_merge(&mut self) -> Option<BTreeMap<NodeId, u64>> {
         self.complete_splits();
         let operation = self.meta.operation().map(|running| running.id);
         if self.meta.merge().is_none() {
@@ -164,7 +171,6 @@ impl Ring {
         for one in &running.moves {
             self.submit(&MetaCommand::MoveDone { merge, tablet: one.tablet });
         }
-        self.choose_meta_voters(self.map().replicas.min(meta_replicas_max));
         Some(received)
     }
 
@@ -187,7 +193,11 @@ impl Ring {
 
     /// Chooses the voters as the meta group's leader does. A server that is down stays a voter, but does not
     /// become one.
-    fn choose_meta_voters(&mut self, replicas: u32) {
+    pub fn choose_meta_voters(&mut self, count_max: u32) {
+        if spare_voters(&self.meta_voters, |node| self.up.contains(&node)).is_none() {
+            return;
+        }
+        let replicas = self.map().replicas.min(count_max);
         let present: BTreeSet<NodeId> = self.meta_voters.iter().copied().collect();
         let may_vote = |node: &&Node| {
             is_in_service(node) && (present.contains(&node.node_id) || self.up.contains(&node.node_id))

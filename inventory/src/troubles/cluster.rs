@@ -1,5 +1,7 @@
 //! Detects problems of a whole cluster: it is stopped, has no quorum, or has too few servers.
 
+use dkc_cluster::control::RoleStatus;
+
 use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::edit::plural;
 use crate::model::NodeName;
@@ -43,13 +45,18 @@ pub(super) fn cluster(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     quorum(look).into_iter().chain(replicas(look)).collect()
 }
 
-/// Reports a lost quorum. It gives no advice, because the servers' own problems explain the cause and the
-/// fix.
+/// Reports a missing ring or a lost quorum. The latter has no advice, because the servers' own problems explain
+/// the cause and the fix.
 fn quorum(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     let cluster = look.inventory.clusters.get(look.cluster)?;
     let Some(ring) = &look.ring else {
         let is_asked = |node: &NodeName| look.observed.hosts.contains_key(&look.host_of(node));
         let servers = look.inventory.servers_of(look.cluster);
+        if !cluster.founded && servers.iter().any(|node| awaits_bootstrap(look, node)) {
+            let problem =
+                HealthProblem::new(Severity::Outage, "", "is not serving: its ring has not been created");
+            return Some(problem.advise(format!("start cluster -n {}", look.cluster)));
+        }
         let what = "is NOT serving: no server answers";
         return (cluster.founded && !look.is_answered() && servers.iter().all(is_asked))
             .then(|| HealthProblem::new(Severity::Outage, "", what));
@@ -68,6 +75,11 @@ fn quorum(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
         }
     };
     Some(HealthProblem::new(Severity::Outage, "", what))
+}
+
+fn awaits_bootstrap(look: &DiagnosisContext<'_>, node: &NodeName) -> bool {
+    let status = look.observed.node(node).and_then(|view| view.status.as_ref());
+    status.is_some_and(|status| matches!(&status.role, RoleStatus::Server(said) if !said.is_founded))
 }
 
 /// Reports a cluster with fewer than three servers that is configured for more replicas than it has servers,

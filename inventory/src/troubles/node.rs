@@ -84,11 +84,11 @@ pub(crate) fn renew_command(node: &NodeName, view: &NodeView) -> String {
     }
 }
 
-/// Returns the command for a node that has lost its data. `rescue` rebuilds a server from the others if they
-/// have a quorum. Otherwise `recover` salvages the remaining data.
+/// Returns the command for a node that has lost its data. `rescue` rebuilds a server from the others if a
+/// majority of them runs. Otherwise `recover` salvages the remaining data.
 fn rescue(look: &DiagnosisContext<'_>, node: &NodeName) -> String {
     match node {
-        NodeName::Server(cluster, number) if look.has_quorum() => {
+        NodeName::Server(cluster, number) if look.ring.is_some() && !look.has_lost_majority() => {
             format!("rescue -n {cluster} --no {number}")
         }
         _ => format!("recover -n {} --dry-run", node.cluster()),

@@ -81,7 +81,13 @@ pub(super) fn predict(
     let names: Vec<ClusterName> = forecast.clusters.keys().cloned().collect();
     names.iter().for_each(|name| forecast.merge(name, None));
     let Forecast { clusters, used_bytes, .. } = forecast;
-    let finish = |cluster: Predicted| Course { after: cluster.moment(&used_bytes), ..cluster.course };
+    let finish = |mut cluster: Predicted| {
+        // Only a server that starts gives the meta group's leader a new choice.
+        if !cluster.course.started.is_empty() {
+            cluster.choose_meta_voters();
+        }
+        Course { after: cluster.moment(&used_bytes), ..cluster.course }
+    };
     clusters.into_values().map(finish).collect()
 }
 
@@ -214,10 +220,9 @@ impl Forecast<'_> {
     fn merge(&mut self, name: &ClusterName, step: Option<u32>) {
         let Some(first) = self.cluster(name).merge_begun.take().or(step) else { return };
         let before = self.clusters[name].situation.assess(&self.used_bytes);
-        let is_new = self.clusters[name].situation.all_servers_speak(WIRE_VERSION_MORE_VOTERS);
-        let voters_max = if is_new { REPLICAS_MAX } else { META_VOTERS_BEFORE };
-        let Some(received) = self.ring(name).and_then(|ring| ring.complete_merge(voters_max)) else { return };
+        let Some(received) = self.ring(name).and_then(Ring::complete_merge) else { return };
         self.receive(name, &received);
+        self.cluster(name).choose_meta_voters();
         let after = self.clusters[name].situation.assess(&self.used_bytes);
         self.cluster(name).course.merges.push(Merge { steps: step.map(|last| (first, last)), before, after });
     }
@@ -299,6 +304,13 @@ impl Predicted {
         Moment { stopped, assessment: self.situation.assess(used_bytes) }
     }
 
+    fn choose_meta_voters(&mut self) {
+        let is_new = self.situation.all_servers_speak(WIRE_VERSION_MORE_VOTERS);
+        if let Some(ring) = &mut self.situation.ring {
+            ring.choose_meta_voters(if is_new { REPLICAS_MAX } else { META_VOTERS_BEFORE });
+        }
+    }
+
     fn install(&mut self, name: &NodeName) {
         let Some(node) = self.situation.nodes.get_mut(name) else { return };
         node.is_installed = true;
@@ -363,5 +375,6 @@ impl Predicted {
         let up = running.filter_map(|node| node.node_id).collect();
         self.situation.ring = Ring::bootstrapped(inventory, &self.course.cluster, up);
         self.course.is_bootstrapped = true;
+        self.choose_meta_voters();
     }
 }

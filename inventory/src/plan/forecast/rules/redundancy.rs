@@ -6,7 +6,7 @@ use crate::error_ids;
 use crate::plan::Refusal;
 use crate::plan::cluster_state::failures;
 use crate::plan::forecast::course::Merge;
-use crate::situation::Assessment;
+use crate::situation::{Assessment, Domain};
 
 pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
     let (name, before, after) = (&case.course.cluster, &case.course.before, &case.course.after.assessment);
@@ -46,8 +46,10 @@ pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
 }
 
 fn judge_merge(case: &Case<'_>, Merge { steps, before, after }: &Merge, verdict: &mut Verdict) {
-    if after.tablets_without_quorum > 0 && (steps.is_some() || before.tablets_without_quorum == 0) {
-        verdict.refusals.push(refuse_ring_quorum(case, after));
+    // A merge that the plan waits for needs the old replicas too.
+    let mut needed = [Some(after), steps.map(|_| before)].into_iter().flatten();
+    if let Some(weak) = needed.find(|state| state.tablets_without_quorum > 0) {
+        return verdict.refusals.push(refuse_ring_quorum(case, weak));
     }
     let Some((first, last)) = steps else { return };
     let worst = before.tolerates.min(after.tolerates).unwrap_or(0);
@@ -62,9 +64,12 @@ fn judge_merge(case: &Case<'_>, Merge { steps, before, after }: &Merge, verdict:
 pub(super) fn judge_domains(case: &Case<'_>, verdict: &mut Verdict) {
     let (name, before, after) = (&case.course.cluster, &case.course.before, &case.course.after.assessment);
     // Nobody expects a cluster that has always been on one host or in one zone to survive its loss.
-    let is_evident =
-        |domain| after.only.contains(domain) && (before.only.contains(domain) || !before.has_ring());
-    let new = after.critical.difference(&before.critical).filter(|domain| !is_evident(domain));
+    let is_new = |domain: &&Domain| match (before.only.contains(domain), after.only.contains(domain)) {
+        (true, is_only) => !is_only,
+        (false, true) if !before.has_ring() => false,
+        (false, _) => !before.critical.contains(domain),
+    };
+    let new = after.critical.iter().filter(is_new);
     let new: Vec<String> = new.map(ToString::to_string).collect();
     if !new.is_empty() {
         verdict.impact.push(format!("{name} then does not survive the loss of {}", new.join(" or ")));
@@ -74,11 +79,12 @@ pub(super) fn judge_domains(case: &Case<'_>, verdict: &mut Verdict) {
 fn refuse_ring_quorum(case: &Case<'_>, after: &Assessment) -> Refusal {
     let (name, tablets) = (&case.course.cluster, counted(after.tablets_without_quorum, "tablet"));
     let what = format!("{name} would lose its quorum: {tablets} would have too few running replicas");
-    let advice = match after.down[..] {
-        [] => format!("status cluster -n {name}   (says why servers refuse writes)"),
-        _ => format!("start cluster -n {name}   (start the others first)"),
-    };
-    Refusal::new(error_ids::RING_QUORUM, what).advise([advice])
+    let is_hindered = after.unable + after.running > after.members;
+    let advice = [
+        (!after.down.is_empty()).then(|| format!("start cluster -n {name}   (start the others first)")),
+        is_hindered.then(|| format!("status cluster -n {name}   (says why servers refuse writes)")),
+    ];
+    Refusal::new(error_ids::RING_QUORUM, what).advise(advice.into_iter().flatten())
 }
 
 fn refuse_degraded(case: &Case<'_>, after: &Assessment) -> Refusal {
