@@ -17,6 +17,7 @@ mod launch;
 mod left;
 mod live;
 mod mend;
+mod operator;
 mod pair_advice;
 mod plans;
 mod programs;

@@ -45,7 +45,7 @@ pub fn record(inventory: &Inventory, plan: &Plan) -> Inventory {
     after
 }
 
-fn carry_out(facts: &mut HostFacts, step: &Step) {
+pub fn carry_out(facts: &mut HostFacts, step: &Step) {
     // What only looks at the ring changes no host.
     if let Some(ClusterAction::WaitHealthy { .. } | ClusterAction::Canary | ClusterAction::Restore(_)) =
         step.action.on_cluster()
@@ -128,6 +128,7 @@ fn on_node(view: &mut NodeView, action: &HostAction, has_program: impl Fn(&str) 
         }
         HostAction::CheckConfiguration { .. }
         | HostAction::WaitReady { .. }
+        | HostAction::WaitJoined { .. }
         | HostAction::PrepareStop { .. } => {
             assert!(view.exists);
         }
@@ -150,6 +151,7 @@ fn on_node(view: &mut NodeView, action: &HostAction, has_program: impl Fn(&str) 
             view.run = RunState::Stopped;
             view.status = None;
         }
+        HostAction::MarkRemoved { .. } => view.is_removed = true,
         HostAction::RemoveNode { uuid, .. } => {
             assert_eq!(view.marker, Some(*uuid), "only what carries our marker is removed");
             assert_eq!(view.run, RunState::Stopped);

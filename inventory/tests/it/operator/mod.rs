@@ -1,0 +1,91 @@
+//! Simulates an operator. Seeded sequences mix the changing commands with accidents, on a model of the hosts
+//! that shares only the meta group's state machine with the shell's prediction.
+//!
+//! After each command, nothing may be worse than its plan said, and the prediction must match the model. After
+//! each step, the claims of `status` are checked by brute force, and at the end its advice must lead to a
+//! healthy cluster.
+//!
+//! `OPERATOR_SEEDS` and `OPERATOR_FIRST` select other seeds.
+
+mod advice;
+mod claims;
+mod observe;
+mod shell;
+mod steps;
+mod world;
+
+use std::collections::BTreeMap;
+
+use dkc_inventory::plan::forecast::{Rule, without_rule};
+use world::World;
+
+/// The number of commands and accidents in one sequence.
+const STEPS: usize = 12;
+/// The number of seeds in each part of the gate's run.
+const SEEDS_PER_PART: u64 = 250;
+/// A missing rule must be noticed within this many seeds.
+const SEEDS_PER_RULE_MAX: u64 = 500;
+const VIOLATIONS_SHOWN: usize = 4;
+
+/// A broken promise of the shell.
+type Violation = String;
+
+/// Runs one sequence, and counts its commands by verb and outcome.
+fn run(seed: u64, counts: &mut BTreeMap<String, u32>) -> Result<(), Violation> {
+    let mut random = fastrand::Rng::with_seed(seed);
+    let mut world = World::new(&mut random);
+    let result = (|| {
+        steps::create(&mut world, &mut random)?;
+        for _ in 0..STEPS {
+            steps::step(&mut world, &mut random)?;
+            claims::check_status(&world)?;
+        }
+        advice::follow(&mut world)
+    })();
+    world.outcomes.iter().for_each(|outcome| *counts.entry(outcome.clone()).or_default() += 1);
+    result.map_err(|violation| format!("seed {seed}: {violation}\n{}", world.history.join("\n")))
+}
+
+fn run_part(part: u64) {
+    let setting = |name| {
+        #[expect(clippy::disallowed_methods, reason = "a test may read its settings")]
+        std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name))
+    };
+    let seeds = setting("OPERATOR_SEEDS").map_or(SEEDS_PER_PART, |seeds| seeds.div_ceil(2));
+    let first = setting("OPERATOR_FIRST").unwrap_or(0);
+    let mut counts = BTreeMap::new();
+    let seeds_of_part = (0..seeds).map(|index| first + 2 * index + part);
+    let mut violations: Vec<Violation> =
+        seeds_of_part.filter_map(|seed| run(seed, &mut counts).err()).collect();
+    // The shortest sequences are the easiest to understand.
+    violations.sort_by_key(String::len);
+    let count = violations.len();
+    violations.truncate(VIOLATIONS_SHOWN);
+    assert!(count == 0, "{count} of {seeds} seeds fail:\n{}", violations.join("\n\n"));
+    // A run in which the commands are refused would prove nothing.
+    let verbs = "start stop restart grow shrink replace detach attach rescue recover ring deploy upgrade apply destroy";
+    for verb in verbs.split(' ').filter(|_| seeds >= SEEDS_PER_PART) {
+        assert!(counts.contains_key(&format!("{verb} done")), "no {verb} was carried out: {counts:#?}");
+    }
+}
+
+#[test]
+fn plans_announce_every_loss_and_advice_leads_out_with_even_seeds() {
+    run_part(0);
+}
+
+#[test]
+fn plans_announce_every_loss_and_advice_leads_out_with_odd_seeds() {
+    run_part(1);
+}
+
+#[test]
+fn the_simulation_notices_the_absence_of_each_rule() {
+    for rule in Rule::ALL {
+        let notices = |seed| {
+            let violation = without_rule(rule, || run(seed, &mut BTreeMap::new())).err();
+            violation.is_some_and(|violation| violation.starts_with(&format!("seed {seed}: {rule:?}:")))
+        };
+        assert!((0..SEEDS_PER_RULE_MAX).any(notices), "no seed needs the rule {rule:?}");
+    }
+}

@@ -1,0 +1,329 @@
+//! Turns a command line into a plan, as the shell's commands do, and carries it out on the model.
+
+use std::collections::BTreeSet;
+
+use dkc_base::ids::{MemberNo, NodeAddress};
+use dkc_cluster::meta::OperationId;
+use dkc_cluster::salvage::{LogPosition, SalvagedReplica, SalvagedServer, SalvagedTablet, SlotRange};
+use dkc_inventory::edit::{self, RecoverCluster};
+use dkc_inventory::model::Inventory;
+use dkc_inventory::observed::ObservedState;
+use dkc_inventory::plan::{self, *};
+
+use super::world::{PROGRAM_BYTES, World, name, versions};
+use super::{Violation, claims};
+use crate::lab::{authorities, operation, servers};
+
+/// A command line, the release of the shell at which it is typed, and the step after which that shell dies.
+#[derive(Clone, Copy)]
+pub struct Command<'a> {
+    pub line: &'a str,
+    pub release: &'a str,
+    pub dies_after: Option<usize>,
+}
+
+pub enum Outcome {
+    Done,
+    /// The command changed nothing, and printed these lines of advice.
+    Refused(Vec<String>),
+    /// A step failed, or the shell died.
+    Stopped,
+}
+
+impl Command<'_> {
+    pub fn verb(&self) -> &str {
+        self.line.split(' ').next().unwrap()
+    }
+
+    pub fn has(&self, word: &str) -> bool {
+        self.line.split(' ').any(|other| other == word)
+    }
+
+    fn values<T: std::str::FromStr>(&self, flag: &str) -> Vec<T> {
+        let words: Vec<&str> = self.line.split(' ').collect();
+        words.windows(2).filter(|pair| pair[0] == flag).filter_map(|pair| pair[1].parse().ok()).collect()
+    }
+
+    fn addresses(&self) -> Vec<NodeAddress> {
+        self.line.split(' ').filter(|word| word.contains(':')).map(|word| word.parse().unwrap()).collect()
+    }
+
+    fn numbers(&self) -> Vec<MemberNo> {
+        self.values("--no")
+    }
+
+    fn target(&self) -> Target {
+        servers(&self.values("--no"))
+    }
+}
+
+fn program(digest: &str) -> Program {
+    Program {
+        digest: digest.into(),
+        bytes: PROGRAM_BYTES,
+        architecture: "x86_64".into(),
+        ..Program::default()
+    }
+}
+
+/// A plan, and the inventory that its steps use.
+type Planned = Result<(Inventory, Plan), PlanRefusals>;
+
+impl World {
+    /// Runs a command, and checks that its plan announced everything that got worse.
+    pub fn run(&mut self, command: Command<'_>) -> Result<Outcome, Violation> {
+        self.history.push(format!("{}   [{}]", command.line, versions(command.release).release));
+        let mut outcome = self.run_plan(command)?;
+        // `recover` first stops the survivors with a plan of its own.
+        if command.verb() == "recover" && matches!(outcome, Outcome::Done) && self.running.is_empty() {
+            outcome = self.run_plan(command)?;
+        }
+        Ok(outcome)
+    }
+
+    fn run_plan(&mut self, command: Command<'_>) -> Result<Outcome, Violation> {
+        let observed = self.observe();
+        let (inventory, plan) = match self.plan(&self.inventory.clone(), &observed, command) {
+            Ok(planned) => planned,
+            Err(refused) => {
+                self.history.push(format!("    refused: {refused}"));
+                self.outcomes.push(format!("{} refused", command.verb()));
+                return Ok(Outcome::Refused(refused.problem("").advice));
+            }
+        };
+        self.history.extend(plan.impact.iter().map(|line| format!("    impact: {line}")));
+        let predicted = forecast::assess_after(&inventory, &observed, &plan, &name());
+        self.inventory = inventory;
+        let mut watch = claims::Watch::new(self, &plan, command);
+        let failure = self.carry_out_steps(&plan, command, &mut watch)?;
+        self.settle();
+        if failure.is_none() {
+            self.record(&plan);
+        }
+        watch.finish(self, failure.as_deref(), &predicted)?;
+        self.history.extend(failure.iter().map(|why| format!("    stopped: {why}")));
+        self.outcomes.push(format!(
+            "{} {}",
+            command.verb(),
+            if failure.is_none() { "done" } else { "stopped" }
+        ));
+        Ok(if failure.is_none() { Outcome::Done } else { Outcome::Stopped })
+    }
+
+    /// Carries out the steps, and returns the reason if they stop early. Within a phase, the hosts advance in
+    /// turns, so that their restarts overlap.
+    fn carry_out_steps(
+        &mut self,
+        plan: &Plan,
+        command: Command<'_>,
+        watch: &mut claims::Watch<'_>,
+    ) -> Result<Option<String>, Violation> {
+        let mut count = 0;
+        for phase in plan.steps.chunk_by(|one, next| one.phase == next.phase) {
+            let hosts: Vec<&[Step]> = phase.chunk_by(|one, next| one.host == next.host).collect();
+            for step in
+                (0..phase.len()).flat_map(|turn| hosts.iter().filter_map(move |steps| steps.get(turn)))
+            {
+                if command.dies_after == Some(count) {
+                    return Ok(Some("the shell died".into()));
+                }
+                count += 1;
+                if let Err(why) = self.carry_out(step) {
+                    return Ok(Some(format!("{}: {why}", step.action.words())));
+                }
+                watch.step(self, step)?;
+            }
+        }
+        Ok(None)
+    }
+
+    fn record(&mut self, plan: &Plan) {
+        let left = plan.leaves.iter().filter_map(|node| node.to_string().rsplit('-').next()?.parse().ok());
+        let mut inventory = edit::remove_members(&self.inventory, &name(), &Vec::from_iter(left)).inventory;
+        inventory = edit::record_deployed(&inventory, &plan.recorded(RecordedFact::Deployed)).inventory;
+        if plan.command.starts_with("destroy") {
+            inventory = edit::forget_deployed(&inventory, &inventory.servers_of(&name())).inventory;
+        } else if self.meta.ring().is_some_and(|ring| ring.cluster == inventory.clusters[&name()].id) {
+            inventory = edit::record_founded(&inventory, &name()).inventory;
+        }
+        self.inventory = inventory;
+    }
+
+    fn lock(&mut self) -> Lock {
+        Lock { id: OperationId::of_speaking_holder(self.uuid()), holder: "ann@admin1".into() }
+    }
+
+    /// Plans a command with any inventory, including that of another cluster on the same hosts.
+    pub fn plan(&mut self, inventory: &Inventory, observed: &ObservedState, command: Command<'_>) -> Planned {
+        let (operation, target, cluster) = (operation(command.line), command.target(), name());
+        let (allow_no_quorum, allow_silent) =
+            (command.has("--allow-no-quorum"), command.has("--allow-silent"));
+        let plan = match command.verb() {
+            "start" => plan::start(inventory, observed, &StartRequest { operation, target }),
+            "stop" => plan::stop(
+                inventory,
+                observed,
+                &StopRequest { operation, target, allow_silent, allow_no_quorum },
+            ),
+            "restart" => {
+                let (rolling, at_once) =
+                    (command.has("--rolling"), *command.values("--at-once").first().unwrap_or(&1));
+                plan::restart(
+                    inventory,
+                    observed,
+                    &RestartRequest { operation, target, rolling, at_once, allow_no_quorum },
+                )
+            }
+            "deploy" => {
+                let (program, config_only) = (program(command.release), command.has("--config-only"));
+                plan::deploy(
+                    inventory,
+                    observed,
+                    &DeployRequest { operation, program, config_only, ..crate::lab::deploy_request() },
+                )
+            }
+            "upgrade" => {
+                let to = match command.values::<String>("--to").pop() {
+                    _ if command.has("--rollback") => UpgradeTarget::Before,
+                    Some(digest) => UpgradeTarget::Kept { digest },
+                    None => UpgradeTarget::Program {
+                        program: program(command.release),
+                        versions: versions(command.release),
+                    },
+                };
+                plan::upgrade(
+                    inventory,
+                    observed,
+                    &UpgradeRequest { operation, cluster, to, without_slaves: false, allow_silent },
+                )
+            }
+            "apply" => {
+                let (clusters, authorities) = (vec![cluster], authorities());
+                let request =
+                    ApplyRequest { operation, clusters, authorities, allow_silent, allow_no_quorum };
+                plan::apply_with_replicas(inventory, observed, &request, &self.lock())
+            }
+            "destroy" => {
+                let target = DestroyTarget::Cluster { name: cluster, with_slaves: false };
+                plan::destroy(inventory, observed, &DestroyRequest { operation, target, with_roots: false })
+            }
+            "ring" => {
+                let words = [
+                    ("servicein", RingSubcommand::ServiceIn),
+                    ("serviceout", RingSubcommand::ServiceOut),
+                    ("abortmerge", RingSubcommand::AbortMerge),
+                    ("merge", RingSubcommand::Merge),
+                ];
+                let word = words.into_iter().find(|(word, _)| command.has(word)).unwrap().1;
+                let (base, numbers, lock) = (inventory.generation, command.numbers(), self.lock());
+                plan::ring(
+                    inventory,
+                    observed,
+                    &RingRequest { operation, cluster, base, word, numbers, lock, take_over: false },
+                )
+            }
+            "recover" => return self.plan_recovery(inventory, observed, command),
+            _ => return self.plan_members(inventory, observed, command),
+        };
+        Ok((inventory.clone(), plan?))
+    }
+
+    fn plan_members(
+        &mut self,
+        before: &Inventory,
+        observed: &ObservedState,
+        command: Command<'_>,
+    ) -> Planned {
+        let (mut come, mut leave) = (command.addresses(), command.numbers());
+        if command.verb() == "attach" {
+            command.target().nodes(before)?;
+            come = leave
+                .drain(..)
+                .map(|number| before.server(&name(), number).unwrap().address.clone())
+                .collect();
+        } else if command.verb() == "rescue" {
+            let (cluster, number, holder) = (name(), leave[0], self.lock().holder);
+            let request = RescueRequest { cluster, number, port: None, allow_undamaged: false, holder };
+            come.extend(plan::rescue(before, observed, &request)?.address);
+        }
+        let edited = (!come.is_empty())
+            .then(|| edit::add_members(before, &name(), &come, &mut || self.uuid()).unwrap());
+        let inventory = edited.map_or(before.clone(), |edited| edited.inventory);
+        let joining =
+            inventory.clusters[&name()].servers.iter().filter(|server| come.contains(&server.address));
+        let request = MembersRequest {
+            operation: operation(command.line),
+            lock: self.lock(),
+            cluster: name(),
+            come: joining.map(|server| server.number).collect(),
+            leave,
+            is_detached: command.verb() == "detach",
+            base: before.generation,
+            program: program(command.release),
+            authorities: authorities(),
+            allow_no_tolerance: command.has("--allow-no-tolerance"),
+        };
+        let (plan, _) = plan::change_members(&inventory, observed, &request)?;
+        Ok((inventory, plan))
+    }
+
+    fn plan_recovery(
+        &mut self,
+        before: &Inventory,
+        observed: &ObservedState,
+        command: Command<'_>,
+    ) -> Planned {
+        let (operation, lost) = (operation(command.line), BTreeSet::from_iter(command.values("--lost")));
+        let left = plan::survivors(before, observed, &name(), &lost, command.has("--allow-serving"))?;
+        if !left.running.is_empty() {
+            return Ok((before.clone(), plan::stop_survivors(before, observed, &operation, &name(), &left)));
+        }
+        let read =
+            left.stopped.into_iter().filter_map(|(number, at)| Some((number, (at, self.salvaged(number)?))));
+        let found = SalvageFindings { read: read.collect(), damaged: Default::default() };
+        plan::check_found(&name(), &found)?;
+        let old = before.clusters[&name()].clone();
+        let read = old.servers.iter().filter(|server| found.read.contains_key(&server.number));
+        let wanted =
+            RecoverCluster { name: name(), servers: read.map(|server| server.address.clone()).collect() };
+        let inventory = edit::recover_cluster(before, &wanted, &mut || self.uuid()).unwrap().inventory;
+        let request = RecoverRequest {
+            operation,
+            cluster: name(),
+            base: before.generation,
+            program: program(command.release),
+            old,
+            found,
+            backup: "left".into(),
+            directory: "/backups/left".into(),
+            time_of: |ms| ms.to_string(),
+        };
+        let plan = plan::recover(&inventory, observed, &request)?;
+        Ok((inventory, plan))
+    }
+
+    fn salvaged(&self, number: MemberNo) -> Option<SalvagedServer> {
+        let member = self.members().iter().find(|member| member.number == number)?;
+        let replica = |voters: &[_]| SalvagedReplica {
+            end: LogPosition { term: 1, index: 1 },
+            voters: vec![voters.iter().copied().collect()],
+        };
+        let held = self.tablets().iter().filter(|place| place.voters.contains(&member.node_id));
+        let tablets = held.map(|place| SalvagedTablet {
+            tablet: place.tablet,
+            slots: SlotRange { first: place.first_slot, last: place.last_slot },
+            replica: replica(&place.voters),
+            clock_ms: 1,
+            records: 1,
+            split_from: None,
+        });
+        Some(SalvagedServer {
+            cluster_id: self.meta.cluster()?,
+            node_id: member.node_id,
+            node_uuid: member.uuid,
+            is_put_back: false,
+            meta: Some(replica(&self.meta_voters)),
+            tablets: tablets.collect(),
+        })
+    }
+}
