@@ -57,6 +57,7 @@ pub const CLOSED_NODE: &str = "DKC-E0449";
 pub const AUTHORITY_LOST: &str = "DKC-E0450";
 pub const NOT_EMPTY: &str = "DKC-E0451";
 pub const STANDBY: &str = "DKC-E0452";
+pub const QUOTA: &str = "DKC-E0457";
 pub const TIMEOUTS: &str = "DKC-E0460";
 pub const PUT_BACK: &str = "DKC-E0470";
 pub const NOT_RECOVERABLE: &str = "DKC-E0471";

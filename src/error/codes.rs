@@ -303,6 +303,9 @@ codes! {
     STANDBY = inventory, Refused,
         "The roles of the two clusters do not allow this. A primary has at most one standby, and only the primary accepts writes. `standby status` shows the roles, and the error says what to do.",
         "2 つのクラスタの役割がこの操作を許しません。プライマリが持てるスタンバイは 1 つで、書き込みを受け付けるのはプライマリだけです。役割は `standby status` で確認でき、対処はエラーに示されます。";
+    QUOTA = inventory, Refused,
+        "The restored records would take a namespace past a quota that refuses writes, so the restore would stop before its end. Raise the quota with the command in the message, or restore fewer keys.",
+        "リストアするレコードによって、書き込みを拒否するクォータを名前空間が超えるため、リストアは途中で止まります。メッセージにあるコマンドでクォータを引き上げるか、リストアするキーを減らしてください。";
     TIMEOUTS = inventory, Refused,
         "During a rolling restart, servers with the old and the new election timeouts run together. With these values, a leader could answer a read from its lease after a new leader was elected. Change the timeouts in two steps, or restart all servers at once.",
         "サーバを 1 台ずつ再起動する間、リーダーとフォロワーの選出タイムアウトが異なります。この値では、別のリーダーが選出された後に古いリーダーがリースで読み出しに応答するおそれがあります。2 段階に分けて変更するか、全サーバを同時に再起動してください。";
