@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dkc_base::ids::{ClusterName, Namespace};
 
 use super::backup::{one_step, writable};
-use super::forecast::Draft;
+use super::forecast::{Draft, Growth};
 use super::header::endpoints;
 use super::steps::{Phase, Steps};
 use super::{
@@ -21,6 +21,8 @@ use crate::error_ids;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
+
+const ONE_BY_ONE: &str = "applications see the keys change one by one";
 
 /// An earlier operation on this machine, read from its journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +53,17 @@ pub fn restore(
     observed: &ObservedState,
     request: &RestoreRequest,
 ) -> Result<Plan, PlanRefusals> {
+    restore_sized(inventory, observed, request, Growth::default())
+}
+
+/// Like [`restore()`], and also checks that the records fit the disks and the quotas.
+#[doc(hidden)]
+pub fn restore_sized(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &RestoreRequest,
+    mut growth: Growth,
+) -> Result<Plan, PlanRefusals> {
     let RestoreRequest { operation, cluster, records, past } = request;
     let facts = writable(inventory, observed, cluster)?;
     let earlier = EarlierRestore::of(past, records, &endpoints(inventory, observed, cluster));
@@ -69,6 +82,8 @@ pub fn restore(
     plan.impact.push(format!("do not use {cluster} until all records are stored and counted"));
     plan.undo = format!("destroy cluster -n {cluster}, then deploy and start it: it is empty again");
     one_step(&mut plan, inventory, observed, cluster, ClusterAction::Restore(records.clone()));
+    growth.is_whole = true;
+    plan.inputs.restored_bytes = growth;
     plan.check(inventory, observed)
 }
 
@@ -110,6 +125,17 @@ pub fn restore_live(
     observed: &ObservedState,
     request: &LiveRestoreRequest,
 ) -> Result<Plan, PlanRefusals> {
+    restore_live_sized(inventory, observed, request, Growth::default())
+}
+
+/// Like [`restore_live`], and also checks that the growth fits the disks and the quotas.
+#[doc(hidden)]
+pub fn restore_live_sized(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &LiveRestoreRequest,
+    growth: Growth,
+) -> Result<Plan, PlanRefusals> {
     let LiveRestoreRequest {
         operation,
         cluster,
@@ -127,7 +153,7 @@ pub fn restore_live(
         let added = counted(*added, "key");
         plan.impact.push(format!("namespace {namespace}: adds {added}, replaces {replaced}{deletes}"));
     }
-    plan.impact.push("other keys stay as they are; applications see the keys change one by one".into());
+    plan.impact.push(ONE_BY_ONE.into());
     plan.impact.extend(interrupted_live_restore(past, cluster));
     let file = records.from.identity.as_deref().unwrap_or("FILE");
     let identity = if encrypt_to.is_empty() { String::new() } else { format!(" --identity {file}") };
@@ -143,7 +169,15 @@ pub fn restore_live(
     steps.ring(Phase::Salvage, servers.clone(), save);
     steps.ring(Phase::Restore, servers, ClusterAction::RestoreLive(records.clone()));
     plan.steps = steps.numbered();
-    plan.check(inventory, observed)
+    plan.inputs.restored_bytes = growth;
+    let mut plan = plan.check(inventory, observed)?;
+    // The check asks for the confirmation word whenever a quota may evict other keys.
+    if plan.confirm.is_none()
+        && let Some(line) = plan.impact.iter_mut().find(|line| *line == ONE_BY_ONE)
+    {
+        line.insert_str(0, "other keys stay as they are; ");
+    }
+    Ok(plan)
 }
 
 /// Returns a warning if the cluster's last restore stopped while it wrote keys. Another restore would save

@@ -1,25 +1,91 @@
 //! Judges namespaces that a plan takes past their quota, by adding data or by lowering the quota.
+//!
+//! A lower quota is what the operator asked for, so it gets only an impact line. Growth that may evict keys or
+//! stop writes needs the confirmation word. A restore that is certain to stop at the quota is refused.
 
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::config::Protocol;
 use dkc_kv::quota::Policy;
 
 use super::{Case, Verdict};
+use crate::error_ids;
+use crate::plan::Refusal;
 use crate::ring_facts::amount;
+use crate::situation::{Cause, Excess, raised};
+
+const TREES: &str = "if it holds sorted sets, which count about twice after their conversion to trees";
 
 pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
-    for (namespace, excess) in &case.course.after.assessment.over_quota {
-        let before = case.course.before.over_quota.get(namespace);
-        if before.is_some_and(|it| {
-            it.quota.policy == excess.quota.policy && it.over_bytes() >= excess.over_bytes()
-        }) {
-            continue;
+    let name = &case.course.cluster;
+    let is_worse = |(namespace, after): &(&Namespace, &Excess)| {
+        let before = case.course.before.over_quota.get(*namespace);
+        !before.is_some_and(|before| {
+            before.quota.policy == after.quota.policy
+                && before.quota.bytes_max <= after.quota.bytes_max
+                && before.needed_bytes >= after.needed_bytes
+        })
+    };
+    let worse: Vec<_> = case.course.after.assessment.over_quota.iter().filter(is_worse).collect();
+    let grown: Vec<_> = worse.iter().copied().filter(|(_, excess)| excess.cause != Cause::Present).collect();
+    for (namespace, excess) in worse {
+        let (line, is_refusing) = (describe(name, namespace, excess), excess.quota.policy == Policy::Refuse);
+        match excess.cause {
+            Cause::Restore | Cause::LiveRestore if is_refusing && excess.is_certain() => {
+                verdict.refusals.push(Refusal::new(error_ids::QUOTA, line).advise([advice(case, &grown)]));
+            }
+            // The backup keeps the only keys that can be evicted.
+            Cause::Restore if !is_refusing => verdict.impact.push(line),
+            Cause::Conversion if serves_only_memcached(case) => verdict.impact.push(line),
+            Cause::Restore | Cause::LiveRestore | Cause::Conversion => verdict.confirm(line),
+            Cause::Present | Cause::Standby => verdict.impact.push(line),
         }
-        let (bytes, quota) = (amount(excess.bytes), amount(excess.quota.bytes_max));
-        let outcome = match excess.quota.policy {
-            Policy::Lru | Policy::Ttl => format!("keys of {} are evicted", amount(excess.over_bytes())),
-            Policy::Refuse => "writes that add data are refused".into(),
-        };
-        verdict
-            .impact
-            .push(format!("namespace {namespace} then has {bytes}, and a quota of {quota}: {outcome}"));
     }
+    if grown.iter().any(|(_, excess)| excess.cause == Cause::Conversion) {
+        let line = "expiring hash fields and pending stream entries grow too, and tiny ones by more; strings, \
+                    lists and sets do not grow";
+        verdict.impact.push(line.into());
+    }
+    if !grown.is_empty() {
+        verdict.impact.push(advice(case, &grown));
+    }
+}
+
+fn describe(cluster: &ClusterName, namespace: &Namespace, excess: &Excess) -> String {
+    let outcome = match (excess.quota.policy, excess.is_certain()) {
+        (Policy::Lru, true) => format!("keys of {} are evicted", amount(excess.over_bytes())),
+        (Policy::Lru, false) => "keys may be evicted".into(),
+        (Policy::Ttl, true) => "expiring keys are evicted, or writes are refused".into(),
+        (Policy::Ttl, false) => "expiring keys may be evicted, or writes may be refused".into(),
+        (Policy::Refuse, true) => "writes that add data are refused".into(),
+        (Policy::Refuse, false) => "writes that add data may be refused".into(),
+    };
+    let (bytes, quota) = (amount(excess.bytes), amount(excess.quota.bytes_max));
+    let size = match excess.cause {
+        Cause::Conversion => format!("up to {bytes} {TREES}"),
+        _ if excess.is_bound => format!("up to {bytes} (no server reports its size)"),
+        _ if excess.is_certain() => bytes,
+        _ => format!("{bytes}, which may exceed the share of some tablets"),
+    };
+    let when = if excess.cause == Cause::Standby { ", at the latest after a promotion" } else { "" };
+    format!("{cluster} has a quota of {quota} for {namespace}, which then has {size}: {outcome}{when}")
+}
+
+/// Returns the command that raises the quotas of these namespaces far enough.
+fn advice(case: &Case<'_>, grown: &[(&Namespace, &Excess)]) -> String {
+    let name = &case.course.cluster;
+    let parameters = case.inventory.clusters.get(name).and_then(|it| case.inventory.parameters_of(it).ok());
+    let configured = parameters.and_then(|it| it.quotas().ok()).unwrap_or_default();
+    let quotas = raised(configured, grown.iter().copied());
+    if case.course.is_bootstrapped {
+        format!("to raise the quota, create {name} with --config {quotas}")
+    } else {
+        format!("to raise the quota first: modify config -c {name} {quotas}, then apply config -c {name}")
+    }
+}
+
+/// Returns whether the cluster has pairs, and none through which an application could store a collection.
+fn serves_only_memcached(case: &Case<'_>) -> bool {
+    let slaves = case.inventory.slaves.values().filter(|slave| slave.cluster == case.course.cluster);
+    let mut protocols = slaves.flat_map(|slave| &slave.pairs).map(|pair| pair.protocol).peekable();
+    protocols.peek().is_some() && protocols.all(|protocol| protocol == Protocol::Memcache)
 }
