@@ -13,7 +13,7 @@ use dkc_base::ids::ClusterName;
 use super::authority::{Authorities, AuthorityView, replaced_authorities};
 use super::cluster_state::{is_founded, tolerated};
 use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};
-use super::forecast::Draft;
+use super::forecast::{Draft, Growth};
 use super::header::ring_version;
 use super::restore::is_left;
 use super::staleness::divergence_refusals;
@@ -54,7 +54,21 @@ pub fn launch(
     observed: &ObservedState,
     request: &LaunchRequest,
 ) -> Result<Plan, PlanRefusals> {
-    draft_launch(inventory, observed, request)?.check(inventory, observed)
+    launch_sized(inventory, observed, request, Growth::default())
+}
+
+/// Like [`launch()`], and also checks that the restored records fit the disks and the quotas.
+#[doc(hidden)]
+pub fn launch_sized(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &LaunchRequest,
+    mut growth: Growth,
+) -> Result<Plan, PlanRefusals> {
+    let mut plan = draft_launch(inventory, observed, request)?;
+    growth.is_whole = true;
+    plan.inputs.restored_bytes = growth;
+    plan.check(inventory, observed)
 }
 
 pub(super) fn draft_launch(

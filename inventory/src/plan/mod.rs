@@ -106,7 +106,7 @@ pub use diff::unified;
 use dkc_base::ids::{HostAddress, RingVersion};
 pub use header::Operation;
 pub use join::{JoinRequest, inventory_of, join};
-pub use launch::{LaunchRequest, launch};
+pub use launch::{LaunchRequest, launch, launch_sized};
 pub use membership_lock::{HolderState, MembershipChange, operation_words};
 pub use membership_resume::as_begun;
 #[doc(hidden)]
@@ -121,7 +121,10 @@ pub use replica_count::apply_with_replicas;
 pub use rescue::{Rescue, RescueRequest, rescue};
 pub use restart::{RestartRequest, restart};
 pub use restoration::{LiveRestoration, Restoration};
-pub use restore::{KeyCounts, LiveRestoreRequest, PastPlan, RestoreRequest, restore, restore_live};
+pub use restore::{
+    KeyCounts, LiveRestoreRequest, PastPlan, RestoreRequest, restore, restore_live, restore_live_sized,
+    restore_sized,
+};
 pub use revive::{has_moving_servers, still_stopped};
 pub use ring::{RingRequest, RingSubcommand, ring};
 pub use scope::{Selection, Target};

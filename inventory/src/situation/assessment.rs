@@ -6,7 +6,7 @@ use std::fmt;
 use dkc_base::ids::{HostAddress, MemberNo, Namespace};
 use dkc_cluster::feed::ClusterRole;
 use dkc_cluster::ring::Node;
-use dkc_cluster::versions::ProgramVersions;
+use dkc_cluster::versions::{ProgramVersions, STATE_FORMAT_TREES};
 use dkc_cluster::wire::WIRE_VERSION_FEED;
 
 use super::quotas::Excess;
@@ -75,7 +75,7 @@ pub struct Assessment {
     pub releases: BTreeMap<String, Vec<MemberNo>>,
     /// The nodes that return to an earlier release at their next start, each with that release.
     pub going_back: BTreeMap<NodeName, String>,
-    /// The namespaces that exceed their quota.
+    /// The namespaces that exceed their quota, or may do so.
     pub over_quota: BTreeMap<Namespace, Excess>,
     /// The continuous backups that can follow the cluster.
     pub followers: BTreeSet<String>,
@@ -114,7 +114,7 @@ impl Situation {
             digests.into_iter().filter_map(|it| self.programs.get(it)).collect();
         let newest = programs.iter().max_by_key(|program| program.wire.oldest);
         it.wire_conflict = newest.and_then(|new| programs.iter().find_map(|old| new.cannot_speak_with(old)));
-        it.over_quota = self.quotas.exceeded();
+        it.over_quota = self.quotas.exceeded(self.has_trees());
         if self.has_feed() {
             it.followers.clone_from(&self.followers);
         }
@@ -152,6 +152,13 @@ impl Situation {
     pub fn all_servers_speak(&self, version: u8) -> bool {
         let servers = self.nodes.values().filter(|node| node.node_id.is_some());
         servers.filter_map(|node| self.versions(&node.running)).all(|it| it.wire.newest >= version.into())
+    }
+
+    /// Returns whether no server is known to run, or to start with, a program that cannot store trees.
+    pub(super) fn has_trees(&self) -> bool {
+        let servers = self.nodes.values().filter(|node| node.node_id.is_some());
+        let mut programs = servers.filter_map(|it| self.versions(&it.running).or(self.versions(&it.linked)));
+        programs.all(|program| program.state.newest >= STATE_FORMAT_TREES)
     }
 
     pub fn versions(&self, digest: &Option<String>) -> Option<&ProgramVersions> {

@@ -18,8 +18,8 @@ use dkc_cluster::config::Vocabulary;
 use dkc_cluster::control::{RoleStatus, ServerStatus};
 use dkc_cluster::feed::{ClusterRole, ConsumerKind, LAG_WARNING_MS};
 use dkc_cluster::versions::{DiskFormats, ProgramVersions};
-pub use quotas::Excess;
-pub(crate) use quotas::Quotas;
+pub use quotas::{Cause, Excess, Growth};
+pub(crate) use quotas::{Quotas, raised};
 pub(crate) use ring::Ring;
 pub use room::Room;
 
@@ -109,6 +109,7 @@ impl Situation {
             let state = situation.node_state(host, node_id, facts, view);
             situation.nodes.insert(node, state);
         }
+        situation.quotas.predates_trees = !situation.has_trees();
         situation
     }
 

@@ -115,7 +115,7 @@ struct Predicted {
     situation: Situation,
     course: Course,
     stopped: BTreeSet<NodeId>,
-    /// The configurations that the plan has written, and that the nodes have not read yet.
+    /// The configurations that this or an earlier plan has written, and that the nodes have not read yet.
     written: BTreeMap<NodeName, NodeConfig>,
     /// The first step of a merge that has not been completed.
     merge_begun: Option<u32>,
@@ -183,14 +183,19 @@ impl Forecast<'_> {
             Effect::CompletesMerge => self.merge(name, Some(step.number)),
             Effect::Restores => {
                 let restored = &self.inputs.restored_bytes;
-                let quotas = &mut self.cluster(name).situation.quotas;
-                restored.iter().for_each(|(namespace, bytes)| quotas.store(namespace, *bytes));
-                self.store(name, restored.values().sum());
+                let Situation { ring: Some(ring), quotas, .. } = &mut self.cluster(name).situation else {
+                    return;
+                };
+                quotas.restore(restored, ring.map());
+                let bytes = restored.disk_bytes(ring.data_bytes());
+                self.store(name, bytes);
             }
             Effect::Follows(primary) => {
                 let [copied, present] =
                     [primary, name].map(|it| self.ring(it).map_or(0, |it| it.data_bytes()));
                 self.store(name, copied.saturating_sub(present));
+                let sizes = self.cluster(primary).situation.quotas.clone();
+                self.cluster(name).situation.quotas.copy_sizes(&sizes);
                 self.cluster(name).situation.pairing = Some((ClusterRole::Standby, primary.clone()));
                 self.cluster(primary).situation.pairing = Some((ClusterRole::Primary, name.clone()));
             }
@@ -295,7 +300,14 @@ impl Predicted {
             is_bootstrapped: false,
             is_promoted_by_force: false,
         };
-        Predicted { situation, course, stopped: BTreeSet::new(), written: BTreeMap::new(), merge_begun: None }
+        let unread = |node: &NodeName| {
+            let view = observed.node(node)?;
+            let in_use = view.status.as_ref().and_then(|status| status.config_in_use.as_ref());
+            let text = view.config_text.as_ref().filter(|text| node.is_server() && in_use != Some(*text))?;
+            Some((node.clone(), NodeConfig::parse(text, layout::CONFIG).ok()?))
+        };
+        let written = situation.nodes.keys().filter_map(unread).collect();
+        Predicted { situation, course, stopped: BTreeSet::new(), written, merge_begun: None }
     }
 
     fn moment(&self, used_bytes: &BTreeMap<HostAddress, u64>) -> Moment {

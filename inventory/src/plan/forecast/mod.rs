@@ -13,7 +13,7 @@ mod rules;
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 
-use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::ids::ClusterName;
 use dkc_cluster::versions::ProgramVersions;
 pub use rules::Rule;
 #[cfg(feature = "testing")]
@@ -24,7 +24,7 @@ use crate::model::Inventory;
 use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 use crate::situation::Situation;
-pub use crate::situation::{Assessment, Domain, Excess, Room};
+pub use crate::situation::{Assessment, Cause, Domain, Excess, Growth, Room};
 
 /// A plan that has not been checked yet.
 pub(super) struct Draft {
@@ -51,7 +51,7 @@ pub(super) struct Inputs {
     /// describes is the shell's own.
     pub programs: BTreeMap<String, ProgramVersions>,
     /// The bytes by which a restore enlarges each namespace.
-    pub restored_bytes: BTreeMap<Namespace, u64>,
+    pub restored_bytes: Growth,
 }
 
 impl Draft {

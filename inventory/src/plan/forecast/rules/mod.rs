@@ -36,7 +36,7 @@ pub enum Rule {
     Programs,
     /// Mixed releases are named.
     Releases,
-    /// A namespace that exceeds its quota is named.
+    /// A namespace that exceeds its quota is named, and growth past it needs the confirmation word.
     Quotas,
     /// Deleting data needs the confirmation word.
     Data,
