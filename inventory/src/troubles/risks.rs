@@ -1,11 +1,14 @@
-//! Detects risks in a cluster that works now: a host or zone that it cannot lose, and programs that differ or
-//! would not start. The check of a plan judges its predictions by the same assessment.
+//! Detects risks in a cluster that works now: a host or zone that it cannot lose, programs that differ or
+//! would not start, and full namespaces. The check of a plan judges its predictions by the same assessment.
 
 use std::collections::BTreeMap;
 
+use dkc_kv::quota::Policy;
+
 use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::model::NodeName;
-use crate::situation::{Domain, Situation};
+use crate::ring_facts::amount;
+use crate::situation::{Domain, Excess, Situation, raised};
 
 pub(super) fn risks(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let (cluster, mut found) = (look.cluster, Vec::new());
@@ -35,6 +38,20 @@ pub(super) fn risks(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     if let Some(releases) = now.mixed_releases().filter(|_| now.unreadable.is_empty()) {
         let problem = HealthProblem::new(Severity::Notice, "", format!("has mixed releases: {releases}"));
         found.push(problem.advise(format!("with the newest dkc: upgrade -n {cluster}")));
+    }
+    for (namespace, excess) in now.over_quota.iter().filter(|(_, it)| it.quota.policy == Policy::Refuse) {
+        let (bytes, quota) = (amount(excess.bytes), amount(excess.quota.bytes_max));
+        let verb = if excess.is_certain() { "refuses" } else { "may refuse" };
+        let what =
+            format!("{verb} writes to namespace {namespace}, which has {bytes} and a quota of {quota}");
+        let parameters = look.inventory.clusters.get(cluster).map(|it| look.inventory.parameters_of(it));
+        let configured = parameters.and_then(|it| it.ok()?.quotas().ok()).unwrap_or_default();
+        // A namespace that has stopped at its quota needs room to grow, not only room for its present keys.
+        let roomy = Excess { needed_bytes: excess.needed_bytes + excess.needed_bytes / 4, ..*excess };
+        let quotas = raised(configured, [(namespace, &roomy)]);
+        let advice =
+            format!("delete keys, or: modify config -c {cluster} {quotas}, then apply config -c {cluster}");
+        found.push(HealthProblem::new(Severity::Notice, "", what).advise(advice));
     }
     found
 }
