@@ -32,16 +32,85 @@ fn an_export_does_not_change_which_keys_are_evicted() {
     here.ok("deploy --yes");
     here.ok("modify config -n c0 quotas={cache}:2MB:lru");
     here.ok("apply config -n c0 --yes");
-    let fill = |prefix: &str, count: usize| {
-        (0..count).for_each(|number| drop(ask(&port, &format!("setrange {prefix}{number} 9999 x"))));
-    };
     // An export reads the keys in their order, so it would make the newer keys the older ones.
-    fill("older", 140);
-    fill("newer", 20);
+    fill(&port, "older", 140);
+    fill(&port, "newer", 20);
     here.ok("data export -n c0 --namespace {cache}");
-    fill("added", 70);
+    fill(&port, "added", 70);
     wait_for("an eviction", LIMIT, || {
         ask(&port, "keys older*").matches("older").count().lt(&130).then_some(())
     });
     assert_eq!(ask(&port, "keys newer*").matches("newer").count(), 20);
+}
+
+/// Writes keys of 10 kB.
+fn fill(port: &str, prefix: &str, count: usize) {
+    (0..count).for_each(|number| drop(ask(port, &format!("setrange {prefix}{number} 9999 x"))));
+}
+
+#[test]
+fn a_live_restore_announces_what_a_quota_does_and_its_undo_works_in_a_full_namespace() {
+    let here = Here::registered(1);
+    slaves(&here, [("c0", "default")]);
+    let port = pair(&here, "--protocol redis --one-slot --namespace app");
+    here.ok("deploy --yes");
+    let set_quota = |quota: &str| {
+        here.ok(&format!("modify config -n c0 quotas={quota}"));
+        here.ok("apply config -n c0 --yes");
+    };
+    fill(&port, "old", 80);
+    for line in
+        ["zadd z 1 a 2 bc", "rpush l a bc", "sadd s a bc", "hset h a 1 b 2", "hexpire h 9999 fields 1 a"]
+    {
+        ask(&port, line);
+    }
+    here.ok("backup create -n c0 --name one --yes");
+    let keys: Vec<String> = (0..80).map(|number| format!("old{number}")).collect();
+    assert_eq!(ask(&port, &format!("del {}", keys.join(" "))), "80");
+    ask(&port, "mset old1 small old2 small");
+    fill(&port, "new", 60);
+
+    let restore = "restore -n c0 --into-live --backup one";
+    set_quota("{app}:1MB:lru");
+    let said = here.ok(&format!("{restore} --dry-run"));
+    assert!(said.contains("are evicted") && !said.contains("other keys stay"), "{said}");
+    let said = here.dkc(&format!("{restore} --yes"));
+    assert!(said.stderr.contains("--confirm"), "{}", said.stderr);
+    assert!(here.ok(&format!("{restore} --key old3 --dry-run")).contains("other keys stay as they are"));
+    set_quota("{app}:1MB:refuse");
+    let said = here.exits(&format!("{restore} --yes"), 4);
+    assert!(said.contains("modify config -c c0 quotas='{app}:2MiB:refuse'"), "{said}");
+    assert_eq!(ask(&port, "dbsize"), "66");
+
+    set_quota("{app}:2MiB:refuse");
+    let said = here.ok(&format!("{restore} --yes"));
+    let undo = said.lines().find_map(|line| line.strip_prefix("to undo it: ")).expect(&said);
+    set_quota("{app}:1MB:refuse");
+    assert!(ask(&port, "set more v").contains("OOM"));
+    assert!(here.ok("status -n c0").contains("refuses writes to namespace {app}"));
+    // The collections have not changed, and the shell counts their size as the server does.
+    let said = here.ok(&format!("{restore} --key z --key l --key s --key h --dry-run"));
+    assert!(said.contains("replaces 4") && !said.contains("has a quota"), "{said}");
+    here.ok(&format!("{undo} --yes"));
+    assert_eq!([ask(&port, "dbsize"), ask(&port, "get old1"), ask(&port, "zcard z")], ["66", "small", "2"]);
+}
+
+#[test]
+fn a_live_restore_keeps_a_key_whose_hash_fields_in_the_backup_have_all_expired() {
+    let here = Here::registered(1);
+    let [port] = slaves(&here, [("c0", "default")]);
+    for line in ["hset gone a 1", "hset partly a 1 b 2"] {
+        ask(&port, line);
+    }
+    for key in ["gone", "partly"] {
+        ask(&port, &format!("hpexpire {key} 4000 fields 1 a"));
+    }
+    here.ok("backup create -n c0 --name one --yes");
+    wait_for("the expiry", LIMIT, || (ask(&port, "hexists partly a") == "0").then_some(()));
+    ask(&port, "mset gone live partly live");
+    let said = here.exits("restore -n c0 --into-live --backup one --key gone --yes", 3);
+    assert!(said.contains("has no key gone"), "{said}");
+    let said = here.ok("restore -n c0 --into-live --backup one --yes");
+    assert!(said.contains("adds 0 keys, replaces 1"), "{said}");
+    assert_eq!([ask(&port, "get gone"), ask(&port, "hkeys partly")], ["live", "b"]);
 }

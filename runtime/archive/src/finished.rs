@@ -127,11 +127,23 @@ impl Backup {
         chunk: &Chunk,
         selection: Selection<'_>,
     ) -> Result<(RecordCounts, Pieces), ArchiveError> {
+        self.read_each(chunk, selection, &mut |_| {})
+    }
+
+    /// Like [`Self::read`], and also passes each selected record to `on_record`.
+    #[doc(hidden)]
+    pub fn read_each(
+        &self,
+        chunk: &Chunk,
+        selection: Selection<'_>,
+        on_record: &mut dyn FnMut(&dkc_cluster::control::ExportedRecord),
+    ) -> Result<(RecordCounts, Pieces), ArchiveError> {
         let (mut counted, mut reader) = (RecordCounts::default(), self.chunk(chunk, None)?);
         while let Some((record, _)) = reader.next_record()? {
             if selection.is_in(chunk) && selection.has(&record) {
                 reader.check(&record)?;
                 counted.take(&record);
+                on_record(&record);
             }
         }
         Ok((counted, reader.pieces()))

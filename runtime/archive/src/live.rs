@@ -1,10 +1,15 @@
 //! Reads the records that `restore --into-live` writes into a cluster that is in use. The plan, the step that
 //! saves the replaced values and the step that restores all use this, so they agree on the keys.
 
+use bytes::BytesMut;
 use dkc_base::ids::Namespace;
-use dkc_cluster::control::{Blob, ExportedContent, ExportedRecord};
+use dkc_cluster::control::{Blob, ControlRequest, ExportedContent, ExportedRecord};
 use dkc_inventory::plan::LiveRestoration;
-use dkc_kv::Recache;
+use dkc_kv::codec::{decode_reply, encode_command};
+use dkc_kv::operation::stream::StreamPart;
+use dkc_kv::operation::{Act, KeyAct};
+use dkc_kv::{Command, Operation, Operations, Read, Recache, Reply, Value, Write};
+use dkc_tablet::rows::ROW_OVERHEAD_BYTES;
 
 use super::{ArchiveError, Backup, Chunk, ChunkBatches, Selection};
 
@@ -21,11 +26,134 @@ pub fn tombstone(key: Blob) -> ExportedRecord {
     }
 }
 
+/// Returns the bytes that a quota counts for this record if it is stored at `now_ms`. The result is exact,
+/// except that it is slightly too high for streams.
+#[doc(hidden)]
+pub fn quota_bytes(record: &ExportedRecord, now_ms: u64) -> u64 {
+    let has_expired = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| at_ms <= now_ms);
+    if has_expired(record.expires_at_ms) {
+        return 0;
+    }
+    let content = match &record.content {
+        ExportedContent::String(value) => length(value),
+        // Each element has a position.
+        ExportedContent::List(all) => all.iter().map(|element| 8 + length(element)).sum(),
+        ExportedContent::Set(all) => all.iter().map(length).sum(),
+        ExportedContent::Hash(all) => all.iter().map(|(field, value)| length(field) + length(value)).sum(),
+        // An expiry time is stored twice, each time with a mark and the field's name.
+        ExportedContent::ExpiringHash(all) => {
+            let fields = all.iter().filter(|(.., at_ms)| !has_expired(*at_ms));
+            let expiry = |field, at_ms: &Option<u64>| at_ms.map_or(0, |_| 2 * (9 + length(field)));
+            fields.map(|(field, value, at_ms)| length(field) + length(value) + expiry(field, at_ms)).sum()
+        }
+        // The index repeats the member and its score after a mark.
+        ExportedContent::SortedSet(all) => all.iter().map(|(member, _)| 2 * (8 + length(member)) + 1).sum(),
+        ExportedContent::Stream(all) => all.iter().map(stream_part_bytes).sum(),
+    };
+    content + if record.continues { 0 } else { ROW_OVERHEAD_BYTES + length(&record.key) }
+}
+
+/// Returns an upper bound on the size of the entries that `dkc-tablet` stores for a part of a stream.
+fn stream_part_bytes(part: &StreamPart<Blob>) -> u64 {
+    let packed = |bytes: u64| bytes + u64::from(bytes.max(1).ilog2() / 7) + 1;
+    let texts: u64 = part.texts().into_iter().map(|text| packed(length(text))).sum();
+    match part {
+        StreamPart::State { .. } => 0,
+        StreamPart::Entry { .. } => 19 + texts,
+        StreamPart::Group { .. } | StreamPart::Consumer { .. } => 34 + texts,
+        StreamPart::Pending { .. } => 64 + 2 * texts,
+    }
+}
+
+fn length(blob: &Blob) -> u64 {
+    let bytes = match blob {
+        Blob::Text(text) => text.len(),
+        Blob::Base64(text) => text.trim_end_matches('=').len() * 3 / 4,
+    };
+    bytes as u64
+}
+
+/// Returns the request that asks what a quota counts for each key. [`size_in`] decodes its replies.
+#[doc(hidden)]
+pub fn size_request<'k>(namespace: &Namespace, keys: impl Iterator<Item = &'k Blob>) -> ControlRequest {
+    request(namespace, keys, &KeyAct::Size, |one| Command::Read(Read::Operations(one)))
+}
+
+/// Returns the size in one reply to [`size_request`], which is 0 for an absent key.
+#[doc(hidden)]
+pub fn size_in(reply: Result<Blob, String>) -> Result<u64, String> {
+    match reply?.to_bytes().ok().and_then(|bytes| decode_reply(&bytes.into()).ok()) {
+        Some(Reply::Value(Value::Integer(bytes))) => Ok(bytes as u64),
+        Some(Reply::Value(Value::Nil)) => Ok(0),
+        other => Err(format!("unexpected reply to MEMORY USAGE: {other:?}")),
+    }
+}
+
+/// Returns the request that deletes the keys. Unlike the import of tombstones, it works in a full namespace.
+#[doc(hidden)]
+pub fn delete_request<'k>(namespace: &Namespace, keys: impl Iterator<Item = &'k Blob>) -> ControlRequest {
+    let delete = KeyAct::Delete { others: Vec::new() };
+    request(namespace, keys, &delete, |one| Command::Write(Write::Operations(one)))
+}
+
+fn request<'k>(
+    namespace: &Namespace,
+    keys: impl Iterator<Item = &'k Blob>,
+    act: &KeyAct,
+    command: fn(Box<Operations>) -> Command,
+) -> ControlRequest {
+    let encode = |key: &Blob| {
+        let operation =
+            Operation { key: key.to_bytes().unwrap_or_default().into(), act: Act::Key(act.clone()) };
+        let mut encoded = BytesMut::new();
+        encode_command(&command(Box::new(Operations::one(namespace.clone(), operation))), &mut encoded);
+        Blob::compact(&encoded)
+    };
+    ControlRequest::Execute { commands: keys.map(encode).collect() }
+}
+
+/// Reduces records to what they still contain at the time of the plan.
+struct Remains {
+    is_undo: bool,
+    /// Whether nothing has remained of the current key so far. Its next part must then replace the live key.
+    is_key_empty: bool,
+}
+
+impl Remains {
+    /// An expired record would delete the live key, which only an undo may do. So would a hash whose fields
+    /// have all expired. An undo gets a tombstone for both.
+    fn of(&mut self, records: Vec<ExportedRecord>, wanted: &LiveRestoration) -> Vec<ExportedRecord> {
+        let mut left: Vec<ExportedRecord> = Vec::with_capacity(records.len());
+        for mut record in records {
+            if let ExportedContent::ExpiringHash(fields) = &mut record.content {
+                fields.retain(|(.., at_ms)| !wanted.has_expired(*at_ms));
+            }
+            let is_empty = wanted.has_expired(record.expires_at_ms) || record.content.is_empty();
+            match (is_empty, record.continues) {
+                (true, true) => {}
+                (true, false) => {
+                    self.is_key_empty = true;
+                    left.extend(self.is_undo.then(|| tombstone(record.key)));
+                }
+                (false, continues) => {
+                    if std::mem::take(&mut self.is_key_empty) && continues {
+                        record.continues = false;
+                        left.pop_if(|last| last.key == record.key && wanted.has_expired(last.expires_at_ms));
+                    }
+                    left.push(record);
+                }
+            }
+        }
+        left
+    }
+}
+
 /// The selected records of a backup, in batches of one namespace.
 pub struct Batches<'b> {
     backup: &'b Backup,
     wanted: &'b LiveRestoration,
     is_verified: bool,
+    remains: Remains,
     chunks: std::slice::Iter<'b, Chunk>,
     reading: Option<(Namespace, ChunkBatches<'b>)>,
 }
@@ -34,7 +162,8 @@ impl<'b> Batches<'b> {
     /// Starts at the first record. A damaged file is noticed at its end.
     pub fn of(backup: &'b Backup, wanted: &'b LiveRestoration) -> Batches<'b> {
         let chunks = backup.manifest.chunks.iter();
-        Batches { backup, wanted, is_verified: false, chunks, reading: None }
+        let remains = Remains { is_undo: backup.manifest.is_undo, is_key_empty: false };
+        Batches { backup, wanted, is_verified: false, remains, chunks, reading: None }
     }
 
     /// Checks each file before it returns any of its records.
@@ -49,6 +178,10 @@ impl<'b> Batches<'b> {
                 && let Some(batch) = batches.next_batch(|record| self.is_wanted(record))?
             {
                 self.reading = Some((namespace.clone(), batches));
+                let batch = self.remains.of(batch, self.wanted);
+                if batch.is_empty() {
+                    continue;
+                }
                 return Ok(Some((namespace, batch)));
             }
             if !self.open_next()? {
@@ -67,9 +200,51 @@ impl<'b> Batches<'b> {
         Ok(true)
     }
 
-    /// An expired record would delete the live key, which only an undo may do.
     fn is_wanted(&self, record: &ExportedRecord) -> bool {
-        (self.backup.manifest.is_undo || !self.wanted.has_expired(record.expires_at_ms))
-            && record.key.to_bytes().is_ok_and(|key| self.wanted.has(&key))
+        record.key.to_bytes().is_ok_and(|key| self.wanted.has(&key))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_inventory::plan::Restoration;
+
+    use super::*;
+
+    const NOW_MS: u64 = 100;
+
+    fn part(times: &[u64], continues: bool) -> ExportedRecord {
+        let field = |at_ms: &u64| (Blob::Text(at_ms.to_string()), Blob::Text("v".into()), Some(*at_ms));
+        let content = ExportedContent::ExpiringHash(times.iter().map(field).collect());
+        ExportedRecord { content, continues, expires_at_ms: None, ..tombstone(Blob::Text("k".into())) }
+    }
+
+    fn remains(is_undo: bool, batches: &[&[ExportedRecord]]) -> Vec<ExportedRecord> {
+        let from = Restoration {
+            directory: String::new(),
+            digest: String::new(),
+            records: 0,
+            namespace: None,
+            prefixes: Vec::new(),
+            identity: None,
+        };
+        let wanted = LiveRestoration { from, keys: Vec::new(), as_namespace: None, planned_at_ms: NOW_MS };
+        let mut remains = Remains { is_undo, is_key_empty: false };
+        batches.iter().flat_map(|batch| remains.of(batch.to_vec(), &wanted)).collect()
+    }
+
+    #[test]
+    fn only_an_undo_deletes_a_hash_whose_fields_have_all_expired() {
+        let hash = [part(&[1, 2], false), part(&[NOW_MS], true)];
+        assert_eq!(remains(false, &[&hash]), []);
+        assert_eq!(remains(true, &[&hash]), [tombstone(Blob::Text("k".into()))]);
+    }
+
+    #[test]
+    fn the_first_part_with_a_live_field_replaces_the_key() {
+        let hash = [part(&[1], false), part(&[2, 200], true), part(&[3], true), part(&[300], true)];
+        let left = [part(&[200], false), part(&[300], true)];
+        assert_eq!(remains(false, &[&hash[..1], &hash[1..]]), left);
+        assert_eq!(remains(true, &[&hash]), left);
     }
 }

@@ -3,16 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord};
+use dkc_cluster::control::{ControlReply, ExportedRecord};
+use dkc_inventory::plan::forecast::Growth;
 use dkc_inventory::plan::{self, KeyCounts, LiveRestoration, LiveRestoreRequest};
-use dkc_kv::codec::{decode_reply, encode_command};
-use dkc_kv::operation::{Act, KeyAct};
-use dkc_kv::{Command, Operation, Operations, Read, Reply, Value};
 
 use super::Args;
-use crate::archive::live::Batches;
+use crate::archive::live::{Batches, quota_bytes, size_in, size_request};
 use crate::archive::{Backup, Selection};
 use crate::commands::backup::{DEFAULT_DIRECTORY, Source, archive_error, create};
 use crate::commands::data::Server;
@@ -58,7 +55,7 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
     let on_progress = |done| progress.advance(&task, done, "records");
     let counts = count(session, cluster, source.backup(), &mut records, on_progress).await;
     progress.end(&task, &numbers::count(records.from.records, "record"), counts.is_ok());
-    let counts = counts?;
+    let (counts, growth) = counts?;
     let hosts = operation::cluster_hosts("restore", &session.inventory()?, cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let operation = operation::begin(session);
@@ -79,7 +76,8 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
         encrypt_to,
         past,
     };
-    let plan = plan::restore_live(&inventory, &observed, &request).map_err(operation::refused("restore"))?;
+    let plan = plan::restore_live_sized(&inventory, &observed, &request, growth)
+        .map_err(operation::refused("restore"))?;
     let undo = plan.undo.clone();
     if !session.settings.dry_run {
         session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
@@ -98,10 +96,13 @@ async fn count(
     backup: &Backup,
     wanted: &mut LiveRestoration,
     on_progress: impl Fn(u64),
-) -> Result<BTreeMap<Namespace, KeyCounts>, CommandError> {
+) -> Result<(BTreeMap<Namespace, KeyCounts>, Growth), CommandError> {
     let mut server = Server::find(session, cluster.clone(), Namespace::default()).await?;
     let (mut counts, mut total) = (BTreeMap::<_, KeyCounts>::new(), 0);
     let mut missing: Vec<&str> = wanted.keys.iter().map(String::as_str).collect();
+    let mut growth = Growth::default();
+    growth.compressed_bytes = Some(backup.manifest.chunks.iter().map(|chunk| chunk.bytes).sum());
+    let key_of = |record: &ExportedRecord| record.key.to_bytes().unwrap_or_default();
     let mut batches = Batches::of(backup, wanted);
     while let Some((namespace, mut records)) = batches.next_batch().map_err(archive_error)? {
         if session.interrupt.is_requested() {
@@ -109,14 +110,18 @@ async fn count(
         }
         on_progress(total);
         total += records.len() as u64;
+        for record in &records {
+            growth.add(&namespace, &key_of(record), quota_bytes(record, wanted.planned_at_ms), 0);
+        }
         records.retain(|record| !record.continues);
         missing.retain(|key| {
             !records.iter().any(|record| record.key.to_bytes().is_ok_and(|it| it == key.as_bytes()))
         });
-        let present = exist(&mut server, &namespace, &records).await?;
-        let counts = counts.entry(namespace).or_default();
-        for (record, is_present) in records.iter().zip(present) {
-            match (wanted.has_expired(record.expires_at_ms), is_present) {
+        let sizes = present_sizes(&mut server, &namespace, &records).await?;
+        let counts = counts.entry(namespace.clone()).or_default();
+        for (record, present_bytes) in records.iter().zip(sizes) {
+            growth.add(&namespace, &key_of(record), 0, present_bytes);
+            match (wanted.has_expired(record.expires_at_ms), present_bytes > 0) {
                 (false, false) => counts.added += 1,
                 (false, true) => counts.replaced += 1,
                 (true, is_present) => counts.deleted += u64::from(is_present),
@@ -134,39 +139,24 @@ async fn count(
         let hint = if has_pattern {
             "--key and --prefix take plain text, not patterns"
         } else {
-            "a key also counts as missing if its expiry time has passed by now"
+            "a key also counts as missing if its expiry time has passed by now, or that of all its hash fields"
         };
         return Err(error.cause(hint).now("nothing changed"));
     }
     wanted.from.records = total;
-    Ok(counts)
+    Ok((counts, growth))
 }
 
-/// Returns for each record whether the cluster has its key.
-async fn exist(
+/// Returns for each record what a quota counts for the cluster's key, or 0 if there is no such key.
+async fn present_sizes(
     server: &mut Server,
     namespace: &Namespace,
     records: &[ExportedRecord],
-) -> Result<Vec<bool>, CommandError> {
-    let command = |record: &ExportedRecord| {
-        let key = record.key.to_bytes().unwrap_or_default().into();
-        let exists = Operation { key, act: Act::Key(KeyAct::Exists { others: Vec::new() }) };
-        let read = Read::Operations(Box::new(Operations::one(namespace.clone(), exists)));
-        let mut encoded = BytesMut::new();
-        encode_command(&Command::Read(read), &mut encoded);
-        Blob::compact(&encoded)
-    };
-    let request = ControlRequest::Execute { commands: records.iter().map(command).collect() };
+) -> Result<Vec<u64>, CommandError> {
+    let request = size_request(namespace, records.iter().map(|record| &record.key));
     let ControlReply::Executed(replies) = server.ask_control(&request, ANSWER_LIMIT).await? else {
         return Err(CommandError::bug("unexpected reply to a lookup of keys"));
     };
-    let is_present = |reply: Result<Blob, String>| {
-        let reply =
-            reply.map_err(|why| CommandError::new(&codes::DATA_REFUSED, why).now("nothing changed"))?;
-        match reply.to_bytes().ok().and_then(|bytes| decode_reply(&bytes.into()).ok()) {
-            Some(Reply::Value(Value::Integer(count))) => Ok(count > 0),
-            other => Err(CommandError::bug(format!("unexpected reply to EXISTS: {other:?}"))),
-        }
-    };
-    replies.into_iter().map(is_present).collect()
+    let sizes: Result<Vec<u64>, String> = replies.into_iter().map(size_in).collect();
+    sizes.map_err(|why| CommandError::new(&codes::DATA_REFUSED, why).now("nothing changed"))
 }

@@ -2,17 +2,26 @@
 //!
 //! *Invariant:* no key is written before the backup that undoes the restore is complete and durable.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::control::{Blob, ControlReply, ControlRequest, SnapshotPage};
+use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord, SnapshotPage};
 use dkc_inventory::plan::LiveRestoration;
+use dkc_kv::quota::{DISKS_FULL, NO_SPACE};
 
 use super::StepError;
 use super::backup::{BatchImporter, PAGE_LIMIT, place, planned_backup, unexpected};
 use super::servers::Servers;
-use crate::archive::live::{Batches, tombstone};
-use crate::archive::{Manifest, TabletWriter, UnfinishedBackup};
+use crate::archive::live::{Batches, delete_request, quota_bytes, size_in, size_request, tombstone};
+use crate::archive::{Backup, Manifest, TabletWriter, UnfinishedBackup};
+
+/// The records that one pass over the backup writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keys {
+    All,
+    /// Only the values that the cluster does not have, and no tombstones.
+    Changed,
+}
 
 impl Servers<'_> {
     pub async fn save_replaced(
@@ -57,33 +66,147 @@ impl Servers<'_> {
         keys: Vec<Blob>,
         to: &mut TabletWriter<'_>,
     ) -> Result<(), StepError> {
-        let mut page = SnapshotPage { namespace, records: Vec::new(), next: None };
         let mut present = BTreeSet::new();
+        self.export_keys(&namespace, &keys, |page| {
+            present.extend(page.records.iter().map(|record| record.key.to_bytes().ok()));
+            Ok(to.take(page)?)
+        })
+        .await?;
+        let absent = keys.into_iter().filter(|key| !present.contains(&key.to_bytes().ok()));
+        Ok(to.take(&SnapshotPage { namespace, records: absent.map(tombstone).collect(), next: None })?)
+    }
+
+    /// Passes the present values of the keys to `on_page`.
+    async fn export_keys(
+        &self,
+        namespace: &Namespace,
+        keys: &[Blob],
+        mut on_page: impl FnMut(&SnapshotPage) -> Result<(), StepError>,
+    ) -> Result<(), StepError> {
+        let mut page = SnapshotPage { namespace: namespace.clone(), records: Vec::new(), next: None };
         let mut is_done = keys.is_empty();
         while !is_done {
             self.stop_if_asked()?;
-            let (namespace, cursor) = (page.namespace.clone(), page.next.take());
-            let request = ControlRequest::ExportKeys { namespace, keys: keys.clone(), cursor };
+            let (namespace, cursor) = (namespace.clone(), page.next.take());
+            let request = ControlRequest::ExportKeys { namespace, keys: keys.to_vec(), cursor };
             (page.records, page.next) = match self.ask_any(&request, PAGE_LIMIT).await? {
                 ControlReply::Exported { records, next } => (records, next),
                 other => return Err(unexpected("an export", &other)),
             };
-            present.extend(page.records.iter().map(|record| record.key.to_bytes().ok()));
-            to.take(&page)?;
+            on_page(&page)?;
             is_done = page.next.is_none();
         }
-        page.records =
-            keys.into_iter().filter(|key| !present.contains(&key.to_bytes().ok())).map(tombstone).collect();
-        Ok(to.take(&page)?)
+        Ok(())
     }
 
     pub async fn restore_live(&self, wanted: &LiveRestoration) -> Result<(), StepError> {
         let backup = planned_backup(&wanted.from)?;
-        let mut batches = Batches::of(&backup, wanted).verified();
+        match self.store_all(&backup, wanted, Keys::All).await {
+            Err(StepError::Refused(why))
+                if backup.manifest.is_undo && why.contains(NO_SPACE) && !why.contains(DISKS_FULL) =>
+            {
+                self.delete_grown(&backup, wanted).await?;
+                self.store_all(&backup, wanted, Keys::Changed).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn store_all(
+        &self,
+        backup: &Backup,
+        wanted: &LiveRestoration,
+        keys: Keys,
+    ) -> Result<(), StepError> {
+        let mut batches = Batches::of(backup, wanted).verified();
         let mut importer = BatchImporter::new(self, wanted.from.records);
-        while let Some((namespace, records)) = batches.next_batch()? {
+        while let Some((namespace, mut records)) = batches.next_batch()? {
+            if keys == Keys::Changed {
+                records.retain(|record| !wanted.has_expired(record.expires_at_ms));
+                self.drop_unchanged(&namespace, &mut records).await?;
+            }
             importer.store(&namespace, records).await?;
         }
+        Ok(())
+    }
+
+    /// Deletes the keys that are larger than their value in the undo backup. A full tablet refuses even a
+    /// smaller value. After these deletions, no tablet exceeds the size that it will have after the undo.
+    async fn delete_grown(&self, backup: &Backup, wanted: &LiveRestoration) -> Result<(), StepError> {
+        let mut batches = Batches::of(backup, wanted).verified();
+        // A batch waits for the next one, in which its last key may continue.
+        let mut waiting: Option<(Namespace, Vec<(Blob, u64)>)> = None;
+        while let Some((namespace, records)) = batches.next_batch()? {
+            let mut sizes = Vec::new();
+            for record in records {
+                let bytes = quota_bytes(&record, wanted.planned_at_ms);
+                if !record.continues {
+                    sizes.push((record.key, bytes));
+                } else if let Some(last) =
+                    sizes.last_mut().or(waiting.as_mut().and_then(|it| it.1.last_mut()))
+                {
+                    last.1 += bytes;
+                }
+            }
+            if !sizes.is_empty()
+                && let Some((namespace, sizes)) = waiting.replace((namespace, sizes))
+            {
+                self.delete_larger(&namespace, &sizes).await?;
+            }
+        }
+        match waiting {
+            Some((namespace, sizes)) => self.delete_larger(&namespace, &sizes).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Deletes each key that has more than the given size.
+    async fn delete_larger(&self, namespace: &Namespace, sizes: &[(Blob, u64)]) -> Result<(), StepError> {
+        let replies =
+            self.execute_commands(size_request(namespace, sizes.iter().map(|(key, _)| key))).await?;
+        let mut larger = Vec::new();
+        for ((key, bytes), reply) in sizes.iter().zip(replies) {
+            if size_in(reply).map_err(StepError::Refused)? > *bytes {
+                larger.push(key);
+            }
+        }
+        let request = delete_request(namespace, larger.into_iter());
+        let replies = self.execute_commands(request).await?;
+        replies.into_iter().try_for_each(|reply| reply.map(drop)).map_err(StepError::Refused)
+    }
+
+    async fn execute_commands(
+        &self,
+        request: ControlRequest,
+    ) -> Result<Vec<Result<Blob, String>>, StepError> {
+        self.stop_if_asked()?;
+        match self.ask_any(&request, PAGE_LIMIT).await? {
+            ControlReply::Executed(replies) => Ok(replies),
+            other => Err(unexpected("commands on keys", &other)),
+        }
+    }
+
+    /// Removes the records that the cluster already has. A tablet that was full before the restore has
+    /// refused its records, and would refuse those of the undo too.
+    async fn drop_unchanged(
+        &self,
+        namespace: &Namespace,
+        records: &mut Vec<ExportedRecord>,
+    ) -> Result<(), StepError> {
+        let mut keys: Vec<Blob> =
+            records.iter().filter(|it| !it.continues).map(|it| it.key.clone()).collect();
+        keys.dedup();
+        // Only the keys that consist of one record are compared.
+        let mut present = BTreeMap::new();
+        self.export_keys(namespace, &keys, |page| {
+            for record in &page.records {
+                present.insert(record.key.to_bytes().ok(), (!record.continues).then(|| record.clone()));
+            }
+            Ok(())
+        })
+        .await?;
+        records
+            .retain(|record| present.remove(&record.key.to_bytes().ok()).flatten().as_ref() != Some(record));
         Ok(())
     }
 }
