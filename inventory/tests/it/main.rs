@@ -22,6 +22,7 @@ mod pair_advice;
 mod plans;
 mod programs;
 mod properties;
+mod quotas;
 mod recover;
 mod refusals;
 mod render;
