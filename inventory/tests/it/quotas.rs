@@ -8,8 +8,8 @@ use dkc_inventory::edit::{self, Change, ModifyCluster};
 use dkc_inventory::observed::{HostView, NodeView};
 use dkc_inventory::plan::forecast::Growth;
 use dkc_inventory::plan::{
-    self, ApplyRequest, LiveRestoration, LiveRestoreRequest, Plan, PlanRefusals, Program, RestartRequest,
-    RestoreRequest, UpgradeRequest, UpgradeTarget,
+    self, ApplyRequest, LaunchRequest, LiveRestoration, LiveRestoreRequest, Plan, PlanRefusals, Program,
+    RestartRequest, RestoreRequest, UpgradeRequest, UpgradeTarget,
 };
 use dkc_inventory::{render, troubles};
 use dkc_kv::quota::{Policy, Quota};
@@ -229,6 +229,27 @@ fn a_restore_is_refused_if_even_its_compressed_size_exceeds_the_disks() {
     assert!(why.starts_with("Refused: ") && why.contains("10.77.0.11"), "{why}");
     large.compressed_bytes = Some(1000 * MIB);
     restore(running(), large).expect("the data is compressible");
+}
+
+#[test]
+fn a_launch_checks_its_backup_against_the_quotas_with_which_the_servers_start() {
+    let mut stage = running();
+    stage.inventory = lab::three_servers();
+    configure(&mut stage, "{app}:10MiB:refuse");
+    let request = LaunchRequest {
+        operation: operation("launch"),
+        cluster: "c0".parse().unwrap(),
+        base: stage.inventory.generation,
+        program: lab::deploy_request().program,
+        authorities: lab::authorities(),
+        restore: Some(records("d")),
+        past: Vec::new(),
+    };
+    let hosts = lab::bare_hosts(&stage.inventory);
+    let launch = |keys| plan::launch_sized(&stage.inventory, &hosts, &request, growth("{app}", keys, MIB, 0));
+    let why = refused(launch(11));
+    assert!(why.starts_with("Refused: c0 has a quota of 10 MiB for {app}"), "{why}");
+    assert!(!outcome(launch(9)).0.contains("quota"));
 }
 
 #[test]
