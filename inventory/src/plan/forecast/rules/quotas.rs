@@ -1,7 +1,7 @@
 //! Judges namespaces that a plan takes past their quota, by adding data or by lowering the quota.
 //!
-//! A lower quota is what the operator asked for, so it gets only an impact line. Growth that may evict keys or
-//! stop writes needs the confirmation word. A restore that is certain to stop at the quota is refused.
+//! A lower quota is what the operator asked for, so it gets only an impact line. Growth that may evict keys
+//! or stop writes needs the confirmation word. A restore that is certain to stop at the quota is refused.
 
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_cluster::config::Protocol;
