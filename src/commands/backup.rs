@@ -341,7 +341,7 @@ fn verify(session: &Session, args: &VerifyArgs) -> Result<(), CommandError> {
     }
     let mut backup = open(session, name, from)?;
     unlock(&mut backup, &args.key)?;
-    let largest = check_whole(session, &backup, Selection::default())?.largest_value_bytes;
+    let largest = check_whole(session, &backup, Selection::default(), |_, _| {})?.largest_value_bytes;
     let manifest = &backup.manifest;
     if largest > VALUE_MAX_BYTES_DEFAULT {
         session.ui.say(&format!("a restore needs a cluster whose value_max_bytes is at least {largest}"));
@@ -440,6 +440,7 @@ pub fn check_whole(
     session: &Session,
     backup: &Backup,
     selection: Selection<'_>,
+    mut on_record: impl FnMut(&archive::Chunk, &dkc_cluster::control::ExportedRecord),
 ) -> Result<RecordCounts, CommandError> {
     let manifest = &backup.manifest;
     let progress = session.ui.progress(session.settings.output);
@@ -448,7 +449,11 @@ pub fn check_whole(
     let mut counted = RecordCounts::default();
     let checked = manifest.chunks.iter().zip(0..).try_for_each(|(chunk, number)| {
         progress.advance(&task, number, &chunk.file);
-        counted += backup.check(chunk, selection)?;
+        counted += if backup.is_readable() {
+            backup.read_each(chunk, selection, &mut |record| on_record(chunk, record))?.0
+        } else {
+            backup.check(chunk, selection)?
+        };
         Ok(())
     });
     progress.end(&task, &numbers::count(manifest.chunks.len(), "file"), checked.is_ok());

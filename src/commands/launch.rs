@@ -173,12 +173,14 @@ pub async fn carry_out(
     let (edited, observed) = operation::observe_planned(session, verb, edited, scope).await?;
     let inventory = &edited.inventory;
     let past = if restore.is_some() { operation::past(&session.store.journal_dir()) } else { Vec::new() };
-    let (restore, notes) = restore.map(|checked| (checked.records, checked.notes)).unzip();
+    let (restore, notes, growth) =
+        restore.map(|it| (Some(it.records), it.notes, it.growth)).unwrap_or_default();
     let launch =
         LaunchRequest { restore, past, ..request(session, operation::begin(session), name, &edited)? };
-    let mut plan = plan::launch(inventory, &observed, &launch).map_err(operation::refused(verb))?;
+    let mut plan =
+        plan::launch_sized(inventory, &observed, &launch, growth).map_err(operation::refused(verb))?;
     plan.impact.extend(edited.lines.iter().cloned());
-    plan.impact.extend(notes.into_iter().flatten());
+    plan.impact.extend(notes);
     let is_done_for_real = !plan.is_empty() && !session.settings.dry_run;
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await?;

@@ -32,9 +32,10 @@ const NO_BACKUP: &str = "none";
 /// an interrupted restore, use resume. An encrypted backup needs the key of one of its recipients. Connect
 /// applications only after the restore has finished.
 ///
-/// With --into-live, the cluster may be in use. The selected keys get their earlier values, and all other
-/// keys stay as they are. The values that are replaced are first saved in a backup that undoes the restore.
-/// If it is interrupted, use only resume, because a new restore would save the restored values.
+/// With --into-live, the cluster may be in use. The selected keys get their earlier values. Other keys stay
+/// as they are, unless the plan warns that a quota evicts them. The values that are replaced are first saved
+/// in a backup that undoes the restore. If it is interrupted, use only resume, because a new restore would
+/// save the restored values.
 ///
 /// With --at, the records come from a continuous backup (backup follow). dkc chooses the last known state of
 /// the cluster that is not later than TIME, and prints its time. backup list shows the available moments.
@@ -131,11 +132,12 @@ async fn restore(session: &mut Session, args: Args) -> Result<(), CommandError> 
         return launch::carry_out(session, "restore", &cluster, edited, Some(records)).await;
     }
     let hosts = operation::cluster_hosts("restore", &session.inventory()?, &cluster)?;
-    let CheckedBackup { records, notes } = source.check(session, &session.inventory()?, &cluster)?;
+    let CheckedBackup { records, notes, growth } = source.check(session, &session.inventory()?, &cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let past = operation::past(&session.store.journal_dir());
     let request = RestoreRequest { operation: operation::begin(session), cluster, records, past };
-    let mut plan = plan::restore(&inventory, &observed, &request).map_err(operation::refused("restore"))?;
+    let mut plan = plan::restore_sized(&inventory, &observed, &request, growth)
+        .map_err(operation::refused("restore"))?;
     plan.impact.extend(notes);
     operation::carry_out(session, plan, InventoryChanges::default()).await
 }

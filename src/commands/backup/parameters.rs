@@ -3,14 +3,9 @@
 //! A restore lists the parameters in the backup but never sets them. A quota that is in force while the
 //! records arrive would evict or refuse some of them, and ports or zones may not suit the new cluster.
 
-use std::collections::BTreeSet;
-
-use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::ids::ClusterName;
 use dkc_cluster::config::{Parameter, Parameters, Setting};
 use dkc_inventory::model::Overrides;
-use dkc_kv::quota::Policy;
-
-use crate::ui::numbers;
 
 /// This parameter cannot change once a cluster has started.
 const FIXED: &str = "value_max_bytes";
@@ -48,29 +43,6 @@ pub fn differences(recorded: Option<&Overrides>, target: &Parameters, cluster: &
         ));
     }
     lines
-}
-
-/// Warns of each quota of the target cluster that applies to restored records.
-pub fn active_quotas(
-    target: &Parameters,
-    restored: &BTreeSet<&Namespace>,
-    cluster: &ClusterName,
-) -> Vec<String> {
-    let quotas = target.quotas().unwrap_or_default();
-    let active = quotas.iter().filter(|(namespace, _)| restored.contains(namespace));
-    active
-        .map(|(namespace, quota)| {
-            let effect = match quota.policy {
-                Policy::Lru => "keys are evicted",
-                Policy::Ttl => "keys are evicted or the restore stops",
-                Policy::Refuse => "the restore stops",
-            };
-            format!(
-                "{cluster} has a quota of {} for {namespace}: if the records exceed it, {effect}",
-                numbers::bytes(quota.bytes_max)
-            )
-        })
-        .collect()
 }
 
 #[cfg(test)]

@@ -4,11 +4,13 @@
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Restoration;
+use dkc_inventory::plan::forecast::Growth;
 
 use super::{
     IdentityArgs, absolute_text, archive_error, check_whole, location, open, parameters, place_text, time_of,
     unlock, warn_of_namesake,
 };
+use crate::archive::live::quota_bytes;
 use crate::archive::owners::Owners;
 use crate::archive::{self, Backup, BackupLocation, Selection};
 use crate::error::{CommandError, codes};
@@ -34,6 +36,8 @@ pub struct CheckedBackup {
     pub records: Restoration,
     /// Lines for the plan about the parameters of the two clusters.
     pub notes: Vec<String>,
+    /// The size of the selected records.
+    pub growth: Growth,
 }
 
 impl<'a> Source<'a> {
@@ -113,7 +117,11 @@ impl OpenedBackup<'_> {
         into: &ClusterName,
     ) -> Result<CheckedBackup, CommandError> {
         let Source { backup: name, key, selection, .. } = &self.source;
-        let counted = check_whole(session, &self.backup, *selection)?;
+        let (mut growth, now_ms) = (Growth::default(), dkc_platform::clock::now_ms());
+        let counted = check_whole(session, &self.backup, *selection, |chunk, record| {
+            let key = record.key.to_bytes().unwrap_or_default();
+            growth.add(&chunk.namespace, &key, quota_bytes(record, now_ms), 0);
+        })?;
         let largest = counted.largest_value_bytes;
         let target = inventory.clusters.get(into).and_then(|cluster| inventory.parameters_of(cluster).ok());
         if let Some(most) =
@@ -133,12 +141,8 @@ impl OpenedBackup<'_> {
         };
         let manifest = &self.backup.manifest;
         let chunks = manifest.chunks.iter().filter(|chunk| selection.is_in(chunk));
-        let namespaces = chunks.map(|chunk| &chunk.namespace).collect();
-        let notes = target.map(|target| {
-            let mut notes = parameters::differences(manifest.parameters.as_ref(), &target, into);
-            notes.extend(parameters::active_quotas(&target, &namespaces, into));
-            notes
-        });
-        Ok(CheckedBackup { records, notes: notes.unwrap_or_default() })
+        growth.compressed_bytes = Some(chunks.map(|chunk| chunk.bytes).sum());
+        let notes = target.map(|target| parameters::differences(manifest.parameters.as_ref(), &target, into));
+        Ok(CheckedBackup { records, notes: notes.unwrap_or_default(), growth })
     }
 }
