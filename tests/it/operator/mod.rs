@@ -1,0 +1,73 @@
+//! An operator's simulation on real loopback clusters. Sequences mix changing commands with accidents. After
+//! each command, the cluster must reach the state that the check of its plan predicted (`forecast`). After
+//! each step, the test acts on the shell's claims (`claims`, `backups`, `advice`).
+//!
+//! A failing test prints its seed and every command so far. The seed determines the steps and their targets,
+//! but not their timing.
+
+mod advice;
+mod backups;
+mod claims;
+mod forecast;
+mod keys;
+mod placement;
+mod programs;
+mod sequence;
+mod site;
+mod steps;
+mod view;
+
+use sequence::Sequence;
+use steps::Step::{self, *};
+
+/// The length of a random sequence, unless `OPERATOR_STEPS` is set.
+const STEPS_DEFAULT: u64 = 12;
+
+#[test]
+fn maintenance_and_backups_match_their_forecasts_and_claims() {
+    let steps = [
+        Backup,
+        Backup,
+        Prune,
+        TwinPrunes,
+        Recreate,
+        Stop,
+        Deploy,
+        Start,
+        Grow,
+        Detach,
+        Attach,
+        RestartRolling,
+        Shrink,
+    ];
+    let sequence = Sequence::run(1, &steps);
+    sequence.assert_applied(&["backup", "destroy", "deploy", "restore", "stop", "start", "restart"]);
+    sequence.assert_applied(&["grow", "detach", "attach", "shrink"]);
+}
+
+#[test]
+fn accidents_and_their_advice_end_in_a_healthy_cluster() {
+    let steps =
+        [LoseZone, Kill, RestartOne, Start, LoseAllButOne, FewerReplicas, MoreReplicas, Replace, StopAll];
+    Sequence::run(2, &steps).assert_applied(&["rescue", "recover", "grow", "apply", "replace", "stop"]);
+}
+
+/// The servers that bootstrap the new ring must be the present members, not the original ones.
+#[test]
+fn a_cluster_is_created_again_after_its_members_have_changed() {
+    Sequence::run(3, &[Replace, Recreate]).assert_applied(&["replace", "destroy", "restore"]);
+}
+
+#[test]
+#[ignore = "takes minutes for each seed; set OPERATOR_SEEDS, OPERATOR_FIRST and OPERATOR_STEPS"]
+fn random_sequences_match_their_forecasts_and_claims() {
+    let setting = |name: &str, default: u64| {
+        std::env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name}={text}")))
+    };
+    let (first, length) = (setting("OPERATOR_FIRST", 1), setting("OPERATOR_STEPS", STEPS_DEFAULT));
+    for seed in first..first + setting("OPERATOR_SEEDS", 1) {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let steps: Vec<Step> = (0..length).map(|_| Step::ALL[random.usize(..Step::ALL.len())]).collect();
+        Sequence::run(seed, &steps);
+    }
+}
