@@ -54,6 +54,7 @@ mod names;
 mod namespaces;
 mod night;
 mod operation;
+mod operator;
 mod other_hosts;
 mod package;
 mod power;
