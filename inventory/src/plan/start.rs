@@ -212,7 +212,15 @@ fn founders_refusal(
     cluster: &ClusterName,
     nodes: &[NodeName],
 ) -> Option<Refusal> {
-    let founders = inventory.clusters.get(cluster)?.servers.iter().filter(|server| server.is_founder);
+    let entry = inventory.clusters.get(cluster)?;
+    // Releases up to 0.2.0 kept the initial members of a destroyed cluster, although they may have left it.
+    if entry.servers.iter().any(|it| !it.is_founder) || entry.removed.iter().any(|it| it.is_founder) {
+        let what =
+            format!("the inventory still has the initial servers of {cluster} from before it was destroyed");
+        let advice = format!("destroy cluster -n {cluster}, then deploy and start it");
+        return Some(Refusal::new(error_ids::FOUNDERS_MISSING, what).advise([advice]));
+    }
+    let founders = entry.servers.iter();
     let names = founders.map(|server| NodeName::Server(cluster.clone(), server.number));
     let is_missing =
         |node: &NodeName| !nodes.contains(node) && !observed.node(node).is_some_and(NodeView::is_running);

@@ -253,7 +253,13 @@ impl World {
 
     fn bootstrap(&mut self) {
         let cluster = &self.inventory.clusters[&name()];
-        let nodes = self.inventory.server_entries(&name()).iter().map(InitialMember::from).collect();
+        let first = &self.configs[self.running.keys().next().unwrap()];
+        let nodes = NodeConfig::parse(first, layout::CONFIG)
+            .unwrap()
+            .servers
+            .iter()
+            .map(InitialMember::from)
+            .collect();
         self.meta = MetaState::default();
         let (tablets, replicas) = (cluster.tablets, cluster.replicas);
         self.meta.apply(&MetaCommand::Found { cluster: cluster.id, nodes, tablets, replicas });
