@@ -173,6 +173,7 @@ fn a_verb_with_a_plan_has_its_command_its_transcript_and_its_manual_page() {
         "host_rules",
         "ring_rules",
         "mod",
+        "nothing_to_do",
         "ownership",
         "refusal",
         "replica_count",
