@@ -58,6 +58,8 @@ pub(super) struct Moment {
 pub(super) struct Merge {
     /// The steps that begin it and wait for it. It is `None` if the merge follows after the plan.
     pub steps: Option<(u32, u32)>,
+    /// Whether it had begun before the plan was made.
+    pub was_running: bool,
     pub before: Assessment,
     pub after: Assessment,
 }
@@ -119,6 +121,8 @@ struct Predicted {
     written: BTreeMap<NodeName, NodeConfig>,
     /// The first step of a merge that has not been completed.
     merge_begun: Option<u32>,
+    /// Whether the merge that was observed is still running.
+    is_merging: bool,
 }
 
 impl Forecast<'_> {
@@ -229,7 +233,9 @@ impl Forecast<'_> {
         self.receive(name, &received);
         self.cluster(name).choose_meta_voters();
         let after = self.clusters[name].situation.assess(&self.used_bytes);
-        self.cluster(name).course.merges.push(Merge { steps: step.map(|last| (first, last)), before, after });
+        let cluster = self.cluster(name);
+        let (steps, was_running) = (step.map(|last| (first, last)), std::mem::take(&mut cluster.is_merging));
+        cluster.course.merges.push(Merge { steps, was_running, before, after });
     }
 
     fn store(&mut self, name: &ClusterName, bytes: u64) {
@@ -307,7 +313,14 @@ impl Predicted {
             Some((node.clone(), NodeConfig::parse(text, layout::CONFIG).ok()?))
         };
         let written = situation.nodes.keys().filter_map(unread).collect();
-        Predicted { situation, course, stopped: BTreeSet::new(), written, merge_begun: None }
+        Predicted {
+            situation,
+            course,
+            stopped: BTreeSet::new(),
+            written,
+            merge_begun: None,
+            is_merging: facts.is_some_and(|facts| facts.view.merge.is_some()),
+        }
     }
 
     fn moment(&self, used_bytes: &BTreeMap<HostAddress, u64>) -> Moment {

@@ -45,15 +45,16 @@ pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
     }
 }
 
-fn judge_merge(case: &Case<'_>, Merge { steps, before, after }: &Merge, verdict: &mut Verdict) {
+fn judge_merge(case: &Case<'_>, Merge { steps, was_running, before, after }: &Merge, verdict: &mut Verdict) {
     // A merge that the plan waits for needs the old replicas too.
     let mut needed = [Some(after), steps.map(|_| before)].into_iter().flatten();
     if let Some(weak) = needed.find(|state| state.tablets_without_quorum > 0) {
-        return verdict.refusals.push(refuse_ring_quorum(case, weak));
+        verdict.refusals.push(refuse_ring_quorum(case, weak));
     }
     let Some((first, last)) = steps else { return };
     let worst = before.tolerates.min(after.tolerates).unwrap_or(0);
-    if worst == 0 && !after.down.is_empty() && case.accepted.no_tolerance != Some(true) {
+    // A refusal would not stop a merge that is running already.
+    if worst == 0 && !was_running && !after.down.is_empty() && case.accepted.no_tolerance != Some(true) {
         verdict.refusals.push(refuse_degraded(case, after));
     }
     let further = counted(worst, "further failure");
