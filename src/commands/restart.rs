@@ -36,7 +36,7 @@ pub struct ClusterArgs {
     #[arg(long, value_name = "COUNT", requires = "rolling", value_parser = clap::value_parser!(u16).range(1..))]
     pub at_once: Option<u16>,
     /// Proceed although some servers are already down
-    #[arg(long, requires = "rolling")]
+    #[arg(long)]
     pub allow_no_quorum: bool,
 }
 

@@ -5,8 +5,9 @@
 
 use dkc_base::ids::{ClusterName, NodeId};
 use dkc_cluster::control::RoleStatus;
+use dkc_cluster::ring::Node;
 
-use super::cluster_state::{is_founded, is_up, stops_all};
+use super::cluster_state::{is_founded, is_up, stops_all, tolerated};
 use super::forecast::Draft;
 use super::gate::Gate;
 use super::start::{is_kept, is_running, ring_version_of, start_action, start_refusals, words_about};
@@ -17,6 +18,9 @@ use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Target};
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
+
+/// The meta group has at least this many voters in every release, and no more in some.
+const META_VOTERS_MIN: usize = 3;
 
 /// The arguments of `restart`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +63,7 @@ pub fn restart(
         if request.at_once > 1 {
             plan.impact.push(words_of(&waves));
         }
-        rolling_steps(&places, &waves, gate_of(inventory, observed, &request.target).as_ref())
+        rolling_steps(&places, &waves, gate_of(inventory, observed, &request.target))
     } else {
         let has_successor = |cluster| {
             is_founded(inventory, observed, cluster) && !stops_all(inventory, observed, cluster, &nodes)
@@ -75,11 +79,18 @@ pub fn restart(
     plan.check(inventory, observed)
 }
 
-fn gate_of(inventory: &Inventory, observed: &ObservedState, target: &Target) -> Option<Gate> {
-    match target {
-        Target::Servers { cluster, .. } => Gate::of(inventory, observed, cluster),
-        Target::Slaves { .. } => None,
-    }
+/// Returns the health check, and the failures that it may require once the plan has started every server that
+/// is down.
+fn gate_of(inventory: &Inventory, observed: &ObservedState, target: &Target) -> Option<(Gate, u32)> {
+    let Target::Servers { cluster, .. } = target else { return None };
+    let (facts, nodes) = (RingFacts::of(inventory, observed, cluster)?, target.nodes(inventory).ok()?);
+    let is_revived = |node: &&Node| {
+        !facts.is_up(node.node_id) && nodes.contains(&NodeName::Server(cluster.clone(), node.number))
+    };
+    let (able, in_service) = facts.able();
+    let unable = in_service - able - facts.down().into_iter().filter(is_revived).count();
+    let failures = tolerated(facts.copies_wanted().min(META_VOTERS_MIN) as u32).saturating_sub(unable);
+    Some((Gate::of(inventory, observed, cluster)?, failures as u32))
 }
 
 /// Groups the nodes into waves that restart together. Each node gets its own wave unless the voters of all
@@ -120,11 +131,23 @@ fn words_of(waves: &[Wave]) -> String {
 /// Returns the steps of a rolling restart. Each wave ends with a health check and a canary write. After a
 /// wave of several servers, the check needs its own phase, because hosts do not wait for each other within a
 /// phase.
-fn rolling_steps(places: &[ObservedNode<'_>], waves: &[Wave], gate: Option<&Gate>) -> Vec<super::Step> {
+///
+/// The next restart may rely on a server that was down, so the check then requires that it stays up.
+fn rolling_steps(
+    places: &[ObservedNode<'_>],
+    waves: &[Wave],
+    mut gate: Option<(Gate, u32)>,
+) -> Vec<super::Step> {
     let mut steps = Steps::default();
+    let mut down = places.iter().filter(|place| !is_running(place)).count();
     for (index, wave) in waves.iter().enumerate() {
         wave.iter().for_each(|at| restart_steps(&mut steps, Phase::Turn(2 * index), &places[*at]));
-        if let Some(gate) = gate {
+        let started = wave.iter().filter(|at| !is_running(&places[**at])).count();
+        down -= started;
+        if started > 0 && down == 0 {
+            gate = gate.map(|(gate, failures)| (gate.at_least(failures), failures));
+        }
+        if let Some((gate, _)) = &gate {
             gate.steps(&mut steps, Phase::Turn(2 * index + usize::from(wave.len() > 1)), &places[wave[0]]);
         }
     }

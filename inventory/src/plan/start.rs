@@ -57,17 +57,25 @@ pub fn start(
     let mut steps = Steps::default();
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     let too_few = too_few_words(inventory, observed, request, &places);
-    for place in places.iter().filter(|place| !has_started(place)) {
-        // The new supervisor stops a daemon that has lost its own, so transfer the leaderships first.
-        if is_running(place) && !is_kept(place) && place.node.is_server() {
-            steps.node(Phase::HandOver, place, HostAction::PrepareStop { dir: place.dir() });
+    let waiting: Vec<&ObservedNode<'_>> = places.iter().filter(|place| !has_started(place)).collect();
+    for (turn, place) in waiting.iter().enumerate() {
+        // The new supervisor stops a daemon that has lost its own. Such servers restart one at a time, after
+        // the others have started, and first transfer their leaderships.
+        let is_restarted = is_running(place) && !is_kept(place) && place.node.is_server();
+        let [hand_over, start, ready] = if is_restarted && waiting.len() > 1 && unfounded.is_none() {
+            [Phase::Turn(turn); 3]
+        } else {
+            [Phase::HandOver, Phase::Start, Phase::Ready]
+        };
+        if is_restarted {
+            steps.node(hand_over, place, HostAction::PrepareStop { dir: place.dir() });
         }
         if !is_kept(place) {
-            steps.node(Phase::Start, place, start_action(place));
+            steps.node(start, place, start_action(place));
         }
         // Without a quorum no server becomes ready, so do not wait.
         if too_few.is_none() {
-            steps.node(Phase::Ready, place, HostAction::WaitReady { dir: place.dir() });
+            steps.node(ready, place, HostAction::WaitReady { dir: place.dir() });
         }
     }
     plan.impact.extend(too_few);

@@ -46,6 +46,7 @@ pub fn stop(
         Target::Servers { cluster, .. } => stops_all(inventory, observed, cluster, &nodes),
         Target::Slaves { .. } => false,
     };
+    plan.accepted.partial_stop = is_whole && request.allow_silent;
     if let (Target::Servers { cluster, .. }, true) = (&request.target, is_whole && !running.is_empty()) {
         refusals.extend(slave_refusals(inventory, observed, cluster, request.allow_silent));
     }

@@ -11,6 +11,7 @@ mod earlier;
 mod edits;
 mod fetch;
 mod files;
+mod forecast;
 mod lab;
 mod large_rings;
 mod launch;

@@ -23,6 +23,8 @@ use crate::situation::{Assessment, Formats, NodeState, Ring, Situation};
 
 /// The disk space that a slave needs for its configuration, certificates and logs.
 const SLAVE_BYTES: u64 = 16 * 1024 * 1024;
+/// The number of log segments that a server needs: the active one and two others.
+const LOG_SEGMENTS_MIN: u64 = 3;
 /// The first wire version whose servers keep more voters in the meta group than `META_VOTERS_BEFORE`.
 const WIRE_VERSION_MORE_VOTERS: u8 = 16;
 const META_VOTERS_BEFORE: u32 = 3;
@@ -162,7 +164,7 @@ impl Forecast<'_> {
         match effect {
             Effect::None | Effect::Occupies(_) => {}
             Effect::Installs => {
-                let bytes = if node.is_server() { self.log_segment_bytes(name) } else { SLAVE_BYTES };
+                let bytes = if node.is_server() { self.log_bytes(name) } else { SLAVE_BYTES };
                 self.occupy(&step.host, bytes);
                 self.cluster(name).install(node);
             }
@@ -217,11 +219,13 @@ impl Forecast<'_> {
         *used = used.saturating_add(bytes);
     }
 
-    /// Returns the size of a segment of the Raft log, which a server allocates in full when it first starts.
-    fn log_segment_bytes(&self, name: &ClusterName) -> u64 {
+    /// Returns the space that a server's Raft log needs besides the reserve. A server allocates its first segment
+    /// when it starts, and the reserve must have room for the others.
+    fn log_bytes(&self, name: &ClusterName) -> u64 {
         let parameters =
             self.inventory.clusters.get(name).and_then(|it| self.inventory.parameters_of(it).ok());
-        parameters.unwrap_or_default().log_segment_bytes
+        let segment = parameters.unwrap_or_default().log_segment_bytes;
+        segment.max(segment.saturating_mul(LOG_SEGMENTS_MIN).saturating_sub(StateSize::BASE_RESERVE_BYTES))
     }
 
     /// Completes a merge. `step` is the step that waits for it. Without one, only a merge that the plan has

@@ -42,6 +42,8 @@ pub(super) struct Accepted {
     pub no_quorum: Option<bool>,
     /// `--allow-no-tolerance`
     pub no_tolerance: Option<bool>,
+    /// `--allow-silent` with a stop of the whole cluster, after which servers on silent hosts may still run.
+    pub partial_stop: bool,
 }
 
 /// Facts about a plan that its steps do not contain.

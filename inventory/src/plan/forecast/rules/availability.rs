@@ -29,7 +29,7 @@ fn judge_stop(case: &Case<'_>, after: &Moment, verdict: &mut Verdict) {
             let count = failures(count as usize);
             format!("{name} keeps serving; it tolerates {count} until the servers are started again")
         }));
-    } else if after.assessment.running == 0 {
+    } else if after.assessment.running == 0 || case.accepted.partial_stop {
         verdict.impact.push(format!("{name} becomes unavailable; its data stays on disk"));
     } else if case.accepted.no_quorum == Some(true) {
         verdict.confirm(format!("{name} loses its quorum: some or all keys become unavailable"));

@@ -1,0 +1,72 @@
+//! The check of plans in states that the operator's simulation does not model.
+
+use dkc_base::ids::MemberNo;
+use dkc_cluster::config::Setting;
+use dkc_inventory::model::NodeName;
+use dkc_inventory::observed::{NodeView, RunState};
+use dkc_inventory::plan::{self, ClusterAction, Danger, RestartRequest, StartRequest, StopRequest};
+
+use crate::change_members::Stage;
+use crate::lab::{self, operation, refused, servers};
+use crate::plans::stop_request;
+
+fn view(stage: &mut Stage, number: u32) -> &mut NodeView {
+    let node = NodeName::Server("c0".parse().unwrap(), MemberNo(number));
+    lab::facts_mut(&mut stage.observed, &format!("10.77.0.1{}", number + 1)).nodes.get_mut(&node).unwrap()
+}
+
+fn restart(numbers: &[u32], rolling: bool) -> RestartRequest {
+    let (operation, target) = (operation("restart"), servers(numbers));
+    RestartRequest { operation, target, rolling, at_once: 1, allow_no_quorum: false }
+}
+
+#[test]
+fn a_restart_is_refused_while_another_server_is_down() {
+    let stage = Stage::three().down(2);
+    let said = refused(plan::restart(&stage.inventory, &stage.observed, &restart(&[1], false)));
+    assert_eq!(said, "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1");
+}
+
+#[test]
+fn a_rolling_restart_requires_that_the_server_it_has_started_stays_up() {
+    let stage = Stage::three().down(0);
+    let plan = plan::restart(&stage.inventory, &stage.observed, &restart(&[], true)).unwrap();
+    let required = plan.steps.iter().filter_map(|step| match step.action.on_cluster() {
+        Some(ClusterAction::WaitHealthy { failures }) => Some(*failures),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(required), [1, 1, 1]);
+}
+
+#[test]
+fn a_whole_stop_leaves_out_a_running_server_on_a_silent_host() {
+    let mut stage = Stage::three();
+    lab::silence(&mut stage.observed, "10.77.0.13");
+    lab::silence(&mut stage.observed, "10.77.0.21");
+    let request = StopRequest { allow_silent: true, ..stop_request(servers(&[]), "stop") };
+    let plan = plan::stop(&stage.inventory, &stage.observed, &request).unwrap();
+    assert_eq!(
+        (plan.danger, &plan.impact[..]),
+        (Danger::Disruptive, &["c0 becomes unavailable; its data stays on disk".to_owned()][..])
+    );
+}
+
+#[test]
+fn a_server_without_a_supervisor_restarts_after_the_stopped_ones_have_started() {
+    let mut stage = Stage::three().down(1);
+    view(&mut stage, 0).run = RunState::Orphaned { pid: 100 };
+    let request = StartRequest { operation: operation("start"), target: servers(&[]) };
+    let plan = plan::start(&stage.inventory, &stage.observed, &request).unwrap();
+    assert_eq!(plan.impact, ["c0 keeps serving; it tolerates 0 failures while a server restarts"]);
+}
+
+#[test]
+fn a_new_server_needs_room_for_three_large_log_segments() {
+    let mut inventory = lab::three_servers();
+    let cluster = inventory.clusters.values_mut().next().unwrap();
+    cluster.parameters.insert("log_segment_bytes".into(), Setting::Number(1 << 30));
+    let mut observed = lab::bare_hosts(&inventory);
+    lab::facts_mut(&mut observed, "10.77.0.11").disk_free_bytes = 3 << 30;
+    let said = refused(plan::deploy(&inventory, &observed, &lab::deploy_request()));
+    assert!(said.ends_with("has 3072 MiB free, but needs 3164 MiB"), "{said}");
+}
