@@ -55,7 +55,7 @@ pub async fn carry_out(
     // Query the servers again, because the ring and the roles may have changed while the operator was
     // confirming.
     let ring_version = ring_version_now(session, &before, &plan).await;
-    if pair_generation(session, &before, &plan).await != generation {
+    if pair_generation(session, &before, &plan).await > generation {
         return Err(outdated(&plan.command, &plan));
     }
     let inventory = {
@@ -145,8 +145,16 @@ async fn check_roles(session: &Session, plan: &Plan, done: &BTreeSet<u32>) -> Re
     }
     let dir = session.store.journal_dir();
     let now = pair_generation(session, &session.inventory()?, plan).await;
-    if journal::pair_generation(&dir, &plan.operation) == Some(now) {
-        return Ok(());
+    match journal::pair_generation(&dir, &plan.operation) {
+        Some(recorded) if recorded == now => return Ok(()),
+        // The generation never falls, so the server that knows it has not answered.
+        Some(recorded) if recorded > now => {
+            let what = format!("resume {}: no server reports the roles of the pair", plan.operation);
+            return Err(CommandError::new(&codes::STALE_RING, what)
+                .now("nothing changed")
+                .next("standby status"));
+        }
+        _ => {}
     }
     if !session.settings.dry_run {
         journal::mark_outdated(&dir, |recorded| recorded.plan.operation == plan.operation);
@@ -199,7 +207,9 @@ async fn execute(
         authority_dir: &authority_dir,
     };
     let mut completed = journal.completed();
-    let awaited = steps_before_release(plan, inventory).map(|steps| &steps - &done);
+    // A plan that records its result at the end keeps its claims, or the record could undo a later change.
+    let awaited = steps_before_release(plan, inventory).filter(|_| plan.target == plan.running);
+    let awaited = awaited.map(|steps| &steps - &done);
     let releasing = async {
         if let Some(awaited) = awaited
             && completed.wait_for(|completed| awaited.is_subset(completed)).await.is_ok()

@@ -235,8 +235,8 @@ impl Store {
     }
 }
 
-/// Returns whether two inventories agree on a cluster's entry, parameters, slaves and hosts. Host keys do not
-/// count, because pinning a key does not affect a plan.
+/// Returns whether two inventories agree on a cluster's entry, parameters, slaves and hosts. Host keys and
+/// groups do not count, because they do not affect a plan.
 fn is_same_cluster(one: &Inventory, other: &Inventory, name: &ClusterName) -> bool {
     let part = |inventory: &Inventory| {
         let cluster = inventory.clusters.get(name).cloned();
@@ -245,7 +245,7 @@ fn is_same_cluster(one: &Inventory, other: &Inventory, name: &ClusterName) -> bo
         slaves.retain(|_, slave| slave.cluster == *name);
         let host = |node: &NodeName| {
             let host = inventory.host(&inventory.host_of(node)?)?.into_owned();
-            Some(Host { host_key: Vec::new(), ..host })
+            Some(Host { host_key: Vec::new(), group: Vec::new(), ..host })
         };
         (cluster, group, slaves, inventory.nodes_of(name).iter().map(host).collect::<Vec<_>>())
     };
