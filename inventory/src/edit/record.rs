@@ -78,7 +78,11 @@ pub fn keep_recorded(mut earlier: Inventory, now: &Inventory) -> Inventory {
         for server in &mut cluster.servers {
             if let Some(same) = present.servers.iter().find(|s| s.node_uuid == server.node_uuid) {
                 server.deployed.clone_from(&same.deployed);
+                (server.is_founder, server.joins) = (same.is_founder, same.joins.clone());
             }
+        }
+        if !present.founded {
+            cluster.removed.iter_mut().for_each(|server| server.is_founder = false);
         }
     }
     for (id, slave) in &mut earlier.slaves {
