@@ -193,8 +193,11 @@ fn foreign_zone<'a>(inventory: &Inventory, node: &NodeName, view: &'a NodeView) 
     let written = NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok()?;
     let Role::Server(role) = written.role else { return None };
     let host = inventory.host_of(node)?;
-    let differs =
-        inventory.uuid_of(node) == Some(written.node_uuid) && inventory.hosts.get(&host)?.zone != role.zone;
+    // The other operator has not changed a zone that this inventory had deployed before.
+    let base = view.base_config_text.as_deref().and_then(|text| NodeConfig::parse(text, layout::CONFIG).ok());
+    let is_unchanged = base.is_some_and(|base| matches!(base.role, Role::Server(it) if it.zone == role.zone));
+    let is_same_node = inventory.uuid_of(node) == Some(written.node_uuid);
+    let differs = is_same_node && !is_unchanged && inventory.hosts.get(&host)?.zone != role.zone;
     differs.then_some(Divergence::Zone { number: role.number, host, zone: role.zone, by })
 }
 

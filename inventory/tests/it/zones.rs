@@ -179,6 +179,7 @@ fn a_colleagues_zone_is_named_kept_and_adopted() {
     for (ours, theirs) in [(None, Some("b")), (Some("a"), Some("b")), (Some("a"), None)] {
         let mut stage = Stage::three();
         set_zone(&mut stage.inventory, ours);
+        stage.inventory = edit::record_deployed(&stage.inventory, &stage.inventory.node_names()).inventory;
         write_files(&mut stage, theirs, Some("bob@admin2"));
         let said = problems(&stage);
         assert!(said.contains("bob@admin2 moved No.2 to ") && !said.contains("apply config"), "{said}");
@@ -194,4 +195,18 @@ fn fetch_takes_no_zone_from_an_old_file() {
     assert_eq!(fetched_zone(&stage, &stage.inventory).as_deref(), Some("b"), "the edit is not applied yet");
     [zone_command("b"), MemberChange::CompleteMerge].into_iter().for_each(|change| stage.change(change));
     assert_eq!(fetched_zone(&stage, &Inventory::empty()).as_deref(), Some("b"), "the ring has the zone");
+}
+
+#[test]
+fn a_zone_that_a_colleague_has_only_written_again_is_no_change_of_theirs() {
+    let mut stage = edited();
+    write_files(&mut stage, None, Some("bob@admin2"));
+    for host in stage.observed.hosts.values_mut() {
+        let dkc_inventory::observed::HostView::Facts(facts) = host else { continue };
+        for view in facts.nodes.values_mut() {
+            view.base_config_text.clone_from(&view.config_text);
+            view.other_author.iter_mut().for_each(|author| author.digest = "another file".into());
+        }
+    }
+    assert!(!problems(&stage).contains("bob@admin2"), "{}", problems(&stage));
 }
