@@ -291,6 +291,21 @@ fn no_health_check_stands_between_servers_that_keep_crashing() {
 }
 
 #[test]
+fn a_server_that_is_down_is_started_before_one_that_runs_between_two_crashes() {
+    let (inventory, mut observed) = running();
+    let between_crashes = view_mut(&inventory, &mut observed, 1);
+    (between_crashes.restarts, between_crashes.ended_s) = (21, Some(5));
+    let failing = view_mut(&inventory, &mut observed, 2);
+    (failing.run, failing.status) = (RunState::Failing { message: "it keeps crashing".into() }, None);
+    let plan = planned(&inventory, &observed, new_program()).unwrap();
+    assert!(
+        plan.impact[0].starts_with("c0-2: ") && plan.impact[1].starts_with("c0-1: "),
+        "{:?}",
+        plan.impact
+    );
+}
+
+#[test]
 fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
     let (inventory, observed) = running();
     let check = |to: UpgradeTarget, observed: &ObservedState, want: &str| {

@@ -202,7 +202,7 @@ fn a_zone_that_a_colleague_has_only_written_again_is_no_change_of_theirs() {
     let mut stage = edited();
     write_files(&mut stage, None, Some("bob@admin2"));
     for host in stage.observed.hosts.values_mut() {
-        let dkc_inventory::observed::HostView::Facts(facts) = host else { continue };
+        let HostView::Facts(facts) = host else { continue };
         for view in facts.nodes.values_mut() {
             view.base_config_text.clone_from(&view.config_text);
             view.other_author.iter_mut().for_each(|author| author.digest = "another file".into());
