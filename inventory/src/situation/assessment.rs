@@ -102,7 +102,7 @@ impl Situation {
     /// observed.
     pub fn assess(&self, used_bytes: &BTreeMap<HostAddress, u64>) -> Assessment {
         let mut it = self.ring.as_ref().map(of_ring).unwrap_or_default();
-        let mut digests = BTreeSet::new();
+        let mut digests = BTreeSet::from_iter(&self.observed_programs);
         for (name, node) in self.nodes.iter().filter(|(_, node)| node.is_installed) {
             let room = room(node, used_bytes.get(&node.host).copied().unwrap_or(0));
             let room = room.filter(|room| room.left_bytes().is_none() || room.filling().is_some());

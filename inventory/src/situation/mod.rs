@@ -36,6 +36,9 @@ pub(crate) struct Situation {
     pub nodes: BTreeMap<NodeName, NodeState>,
     /// The versions of the programs whose versions are known, by digest.
     pub programs: BTreeMap<String, ProgramVersions>,
+    /// The digests of the programs that ran when the cluster was observed. Slaves outside the inventory may run
+    /// them for longer than any plan.
+    observed_programs: BTreeSet<String>,
     pub quotas: Quotas,
     /// The names of the continuous backups that follow the cluster.
     pub followers: BTreeSet<String>,
@@ -90,6 +93,7 @@ impl Situation {
             ring: facts.map(|facts| Ring::reported(inventory, observed, cluster, facts)),
             nodes: BTreeMap::new(),
             programs: BTreeMap::new(),
+            observed_programs: BTreeSet::new(),
             quotas: facts.map(Quotas::reported).unwrap_or_default(),
             followers: follows.map(|consumer| consumer.name.clone()).collect(),
             pairing: facts.and_then(RingFacts::standby).map(|it| (it.role, it.partner.clone())),
@@ -107,6 +111,7 @@ impl Situation {
             let view = facts.nodes.get(&node).unwrap_or(&absent);
             situation.learn_programs(facts, view);
             let state = situation.node_state(host, node_id, facts, view);
+            situation.observed_programs.extend(state.running.clone());
             situation.nodes.insert(node, state);
         }
         situation.quotas.predates_trees = !situation.has_trees();

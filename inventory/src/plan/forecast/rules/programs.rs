@@ -14,9 +14,7 @@ pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
             verdict.refusals.push(Refusal::disk_format(&host, node, why));
         }
     }
-    let moments = case.course.interruptions.iter().map(|moment| &moment.assessment).chain([after]);
-    let mut conflicts = moments.filter_map(|assessment| assessment.wire_conflict.as_ref());
-    if let Some(why) = conflicts.next().filter(|_| before.wire_conflict.is_none()) {
+    if let Some(why) = after.wire_conflict.as_ref().filter(|_| before.wire_conflict.is_none()) {
         let what = format!("the programs of {name} would be unable to communicate: {why}");
         let advice = "upgrade to an intermediate release first".into();
         verdict.refusals.push(Refusal::new(error_ids::WIRE_VERSIONS, what).advise([advice]));
