@@ -23,13 +23,16 @@ const DAMAGE_SHOWN: usize = 10;
 /// The number of holes that the description of a window names.
 const HOLES_SHOWN: usize = 3;
 
-/// Returns the runs of a cluster's continuous backup, oldest first. `backups` are those in `place`.
+/// Returns the runs of a cluster's continuous backup, oldest first, with the bases that have all their
+/// files. `backups` are those in `place`.
 pub fn runs(
     place: &BackupLocation,
     cluster: &ClusterName,
     backups: &[BackupEntry],
 ) -> Result<Vec<Run>, ArchiveError> {
-    continuous::runs(&*place.join(&directory_name(cluster)).open()?, backups)
+    let mut runs = continuous::runs(&*place.join(&directory_name(cluster)).open()?, backups)?;
+    continuous::skip_incomplete_bases(place, &mut runs)?;
+    Ok(runs)
 }
 
 /// Returns the cluster whose continuous backup has the directory `name` in this location, if there is one.
@@ -89,9 +92,7 @@ struct ListedHole {
 
 /// Returns a row for each window, and one for each cluster of this name whose newest changes have no base.
 pub fn rows(place: &BackupLocation, cluster: &ClusterName, backups: &[BackupEntry]) -> Vec<Row> {
-    let checked = runs(place, cluster, backups)
-        .and_then(|mut runs| continuous::skip_incomplete_bases(place, &mut runs).map(|()| runs));
-    let runs = match checked {
+    let runs = match runs(place, cluster, backups) {
         Ok(runs) => runs,
         Err(error) => return vec![Row { trouble: Some(error.to_string()), ..Row::default() }],
     };

@@ -260,7 +260,10 @@ fn source_runs(
 ) -> Result<(ClusterName, Vec<Run>), CommandError> {
     let backups = archive::list(place).map_err(archive_error)?;
     let (cluster, named_id) = source_cluster(place, args, &backups)?;
-    let mut runs = windows::runs(place, &cluster, &backups).map_err(archive_error)?;
+    // A base that lacks a file stays in the list. It may have the selected namespace, and otherwise the
+    // replay names the file.
+    let changes = place.join(&continuous::directory_name(&cluster)).open().map_err(archive_error)?;
+    let mut runs = continuous::runs(&*changes, &backups).map_err(archive_error)?;
     let wanted = choice::Wanted {
         name: &cluster,
         id: named_id.or_else(|| windows::registered_id(session, &cluster)),

@@ -350,12 +350,25 @@ fn a_crash_ends_a_window_and_prune_keeps_it_until_told_otherwise() {
     assert!(here.ok("status cluster -n c0").contains("backup to"), "the stopped follower is still reported");
     let follower = Follower::start(&here, "");
     wait_for_slowly("another window", LIMIT, || (windows(&here).len() == 2).then_some(()));
+    here.ok("backup create -n c0 --name spare --yes");
     here.ok("backup create -n c0 --name damaged --yes");
     stored_moment(&here);
     follower.stop();
     let backups = here.stage.inventory().join("backups");
     let files =
         |directory: &str| std::fs::read_dir(backups.join(directory)).unwrap().map(|it| it.unwrap().path());
+    // Neither the first nor the newest base starts a window while it lacks its files.
+    for (broken, options) in [("-base", ""), ("damaged", " --keep-window 1ms")] {
+        let directories = files("").filter(|it| it.to_string_lossy().ends_with(broken));
+        let all = directories.flat_map(|it| std::fs::read_dir(it).unwrap()).map(|it| it.unwrap().path());
+        let lost: Vec<_> = all.filter(|it| !it.ends_with("manifest.json")).collect();
+        let hidden = |file: &std::path::Path| format!("{}.hidden", file.display());
+        lost.iter().for_each(|file| std::fs::rename(file, hidden(file)).unwrap());
+        let said = here.ok(&format!("backup prune --keep-last 1{options} --dry-run"));
+        assert!(said.lines().any(|row| row.contains("spare") && row.contains("a window of")), "{said}");
+        lost.iter().for_each(|file| std::fs::rename(hidden(file), file).unwrap());
+    }
+    here.ok("backup delete spare --confirm spare");
     files("damaged")
         .filter(|it| !it.ends_with("manifest.json"))
         .for_each(|it| std::fs::write(it, "x").unwrap());

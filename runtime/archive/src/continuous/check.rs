@@ -1,6 +1,6 @@
 //! Finds out from the files in a location which runs of a continuous backup can be restored at present.
 //!
-//! A *check* lists the segments, reads the manifests, looks for the files of each run's first base, and
+//! A *check* lists the segments, reads the manifests, looks for the files of each run's bases, and
 //! compares a few segments with their checksums. A *probe* only looks for two files that the last check saw,
 //! so it can notice much sooner that a large location was removed.
 
@@ -123,16 +123,14 @@ pub fn can_restore(runs: &[Run], segment: SegmentName) -> bool {
     })
 }
 
-/// Removes each run's first bases until it starts with one that has all its files. Later bases need no check,
-/// because a restore falls back to an earlier one.
+/// Removes the bases that lack a file, so that a window may start at any base that remains.
 pub fn skip_incomplete_bases(place: &BackupLocation, runs: &mut [Run]) -> Result<(), ArchiveError> {
     let mut listings = Listings { place, files: BTreeMap::new() };
     for run in runs {
-        while let Some((name, base)) = run.bases.first() {
-            if listings.has_files_of(name, base)? {
-                break;
+        for (name, base) in std::mem::take(&mut run.bases) {
+            if listings.has_files_of(&name, &base)? {
+                run.bases.push((name, base));
             }
-            run.bases.remove(0);
         }
     }
     Ok(())
