@@ -251,6 +251,27 @@ fn the_copy_survives_a_source_that_loses_its_keys() {
     tell(&redis, "flushall");
     assert!(here.exits(&migrate(&redis, "--confirm c0"), 1).contains("the source is empty"));
     assert_eq!(ask(&port, "get k1"), "later");
+
+    // The source gets a new replication id when its backlog expires, but it still has its data.
+    fill(&redis, 5);
+    let line = migrate(&redis, "--idle 1h --confirm c0");
+    Running::start(&here, &format!("{line} --start-over")).says("in step");
+    tell(&redis, "config set repl-backlog-ttl 1");
+    let has_no_backlog = || tell(&redis, "info replication").contains("repl_backlog_active:0");
+    wait_for("the end of the backlog", LIMIT, || has_no_backlog().then_some(()));
+    tell(&redis, "config set repl-backlog-ttl 3600");
+    tell(&redis, "set k1 newer");
+    Running::start(&here, &line).says("in step");
+    // The numbers of keys do not show this loss.
+    tell(&empty, "set job 1");
+    tell(&redis, &format!("replicaof 127.0.0.1 {}", empty.port));
+    wait_for("the other data", LIMIT, || (tell(&redis, "dbsize") == "1").then_some(()));
+    tell(&redis, "replicaof no one");
+    for options in ["", " --scan", " --dry-run"] {
+        let said = here.exits(&migrate(&redis, &format!("--idle 1s --confirm c0{options}")), 1);
+        assert!(said.contains("history of writes") && said.contains("--start-over"), "{said}");
+    }
+    assert_eq!([ask(&port, "dbsize"), ask(&port, "get k1")], ["5", "newer"]);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Reads from the reply to `INFO` whether a server's data is current.
 
+use super::history::History;
+
 /// The state of a primary, or of a replica that is connected to its primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Health {
@@ -9,6 +11,8 @@ pub struct Health {
     pub is_shutting_down: bool,
     /// The major version of Redis, or 0 if it is unknown. Valkey reports 7.
     pub version: u32,
+    /// The caller adds the address.
+    pub history: History,
 }
 
 impl Health {
@@ -23,9 +27,21 @@ impl Health {
                  date; migrate from the primary"
             ));
         }
-        let offset = field("slave_repl_offset").and_then(|offset| offset.parse().ok());
+        let number = |name: &str| field(name).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
+        // An id of zeros means that there is none.
+        let id =
+            |name: &str| field(name).filter(|id| id.contains(|it: char| it != '0')).unwrap_or("").to_owned();
         Ok(Health {
-            received: is_replica.then(|| offset.unwrap_or(0)),
+            history: History {
+                address: String::new(),
+                run_id: id("run_id"),
+                is_replica,
+                replication_id: id("master_replid"),
+                offset: number("master_repl_offset"),
+                previous_id: id("master_replid2"),
+                previous_offset: number("second_repl_offset").saturating_sub(1),
+            },
+            received: is_replica.then(|| number("slave_repl_offset")),
             is_shutting_down: field("shutdown_in_milliseconds").is_some(),
             version: field("redis_version").and_then(|all| all.split('.').next()?.parse().ok()).unwrap_or(0),
         })

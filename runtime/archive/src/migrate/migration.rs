@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use dkc_base::ids::Namespace;
 use dkc_base::text::count;
 
+use super::health::Health;
+use super::history::History;
 use super::interface::{MigrateError, Settings, Shell};
 use super::source::Source;
 use super::state::StateFile;
@@ -113,15 +115,44 @@ impl<'m> Migration<'m> {
             self.shell.confirm_loss(&at_risk, is_resuming)?;
         }
         if self.options.starts_over && !self.state.is_confirmed {
-            self.state.change(|state| state.positions.clear())?;
+            self.state.change(|state| (state.positions, state.histories) = (Vec::new(), Vec::new()))?;
         }
         emptied.into_iter().try_for_each(|database| self.target.empty(database))?;
+        self.record_history()?;
         self.state.is_confirmed = true;
         self.state.change(|state| state.claimed.extend(databases))?;
         Ok(keys)
     }
 
-    /// Ends the migration if the source has lost much of what was copied from it.
+    /// Returns the state of each shard. Ends the migration if the cluster has keys from a history that the
+    /// source no longer continues.
+    fn check_history(&mut self) -> Result<Vec<Health>, MigrateError> {
+        let (health, copied) = (self.source.health()?, self.state.get().copied_histories());
+        let now: Vec<History> = health.iter().map(|shard| shard.history.clone()).collect();
+        if copied.iter().any(|history| history.is_lost(copied.len(), &now)) {
+            let claimed = self.state.get().claimed.iter();
+            let ours = claimed.map(|database| self.target.count(*database)).sum::<Result<u64, _>>()?;
+            if ours > 0 {
+                return Err(self.shell.keep_copy(format!(
+                    "dkc has copied {} from a history of writes that the source no longer continues. The source \
+                     may have restarted without its latest data, or been replaced by another server",
+                    count(ours, "key")
+                )));
+            }
+        }
+        Ok(health)
+    }
+
+    /// Checks the source's history, and saves the point that it has reached. Returns the state of each shard.
+    pub fn record_history(&mut self) -> Result<Vec<Health>, MigrateError> {
+        let health = self.check_history()?;
+        self.state.change(|state| {
+            state.histories = health.iter().map(|shard| shard.history.clone()).collect();
+        })?;
+        Ok(health)
+    }
+
+    /// Ends the migration if the source has lost much of what was copied from it, or has another history.
     pub fn protect_copy(&mut self) -> Result<(), MigrateError> {
         // The cluster is counted first, so that the source's count is at least as new.
         let count_ours = |database: &u64| Ok((*database, self.target.count(*database)?));
@@ -143,7 +174,7 @@ impl<'m> Migration<'m> {
                 )));
             }
         }
-        Ok(())
+        self.check_history().map(drop)
     }
 
     /// Sends the replacements that are still buffered. It deletes keys only if the source still has its data.

@@ -17,7 +17,7 @@
 //! keys only in namespaces that were empty when it began, or for which the operator has agreed to it.
 //!
 //! *Invariant:* the migration never empties its own copy, which may be the last one. A later snapshot is
-//! stored on top of it. If the source has lost its data, the migration ends (`migration.rs`).
+//! stored on top of it. If the source has lost its data, the migration ends (`migration.rs`, `history.rs`).
 //!
 //! All code here blocks. It runs on a thread of its own and reaches the cluster through a [`Shell`].
 
@@ -26,6 +26,7 @@ mod compare;
 mod feed;
 mod follow;
 mod health;
+mod history;
 mod interface;
 mod link;
 mod migration;

@@ -71,14 +71,16 @@ fn synchronise(migration: &mut Migration<'_>, keys: u64) -> Result<Option<Follow
         }
         migration.has_forked = kinds.contains(&SyncKind::Full);
     }
+    // A primary takes a new replication id for its first replica.
+    migration.record_history()?;
     let offsets = migration.source.offsets()?;
     if !kinds.contains(&SyncKind::Full) {
         shell.say("resuming the interrupted migration");
         return Ok(Some(Follower::new(feeds, offsets)));
     }
     if !saved.positions.is_empty() {
-        let why = "the source no longer has the changes since the interruption (it has restarted, or its \
-                   repl-backlog-size is too small)";
+        let why = "the source no longer has the changes since the interruption (its repl-backlog-size \
+                   or repl-backlog-ttl may be too small)";
         if kinds.contains(&SyncKind::Continued) {
             return Err(MigrateError::StartOver(why.into()));
         }
@@ -207,7 +209,7 @@ impl Replication {
             migration
                 .state
                 .change(|state| state.positions = self.follower.feeds.iter().map(Feed::position).collect())?;
-            let (health, ends) = (migration.source.health()?, migration.source.offsets()?);
+            let (health, ends) = (migration.record_history()?, migration.source.offsets()?);
             // A server delays its shutdown until its replicas report its offset or leave.
             if health.iter().any(|health| health.is_shutting_down) && self.lag_bytes(&ends) == 0 {
                 return Err(MigrateError::Temporary("the source is shutting down".into()));

@@ -159,8 +159,10 @@ impl Source {
             let ServerReply::Text(Some(info)) = link.require(&[b"INFO"])? else {
                 return Err(refusal(&link.address, "an invalid reply to INFO"));
             };
-            Health::of_info(&String::from_utf8_lossy(&info))
-                .map_err(|why| MigrateError::Temporary(format!("{} {why}", link.address)))
+            let mut health = Health::of_info(&String::from_utf8_lossy(&info))
+                .map_err(|why| MigrateError::Temporary(format!("{} {why}", link.address)))?;
+            health.history.address = link.address.to_string();
+            Ok(health)
         };
         self.shards.iter_mut().map(health).collect()
     }

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use dkc_platform::durable_file;
 use serde::{Deserialize, Serialize};
 
+use super::history::History;
 use super::interface::{MigrateError, Options};
 
 /// A position in the replication stream of one shard.
@@ -32,6 +33,25 @@ pub struct State {
     pub layout: Vec<(u16, usize)>,
     /// The position of each shard. Empty until all snapshots are stored.
     pub positions: Vec<Position>,
+    /// The point that each shard had reached when it was last seen. Unlike the positions, it is kept when the
+    /// copy starts over. Release 0.2.0 did not record it.
+    #[serde(default)]
+    pub histories: Vec<History>,
+}
+
+impl State {
+    /// Returns the histories from which the copy was made, as far as they are known.
+    pub fn copied_histories(&self) -> Vec<History> {
+        if !self.histories.is_empty() {
+            return self.histories.clone();
+        }
+        let history = |position: &Position| History {
+            replication_id: position.replication_id.clone(),
+            offset: position.offset,
+            ..History::default()
+        };
+        self.positions.iter().map(history).collect()
+    }
 }
 
 pub struct StateFile {
