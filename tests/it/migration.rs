@@ -294,6 +294,17 @@ fn a_replica_is_followed_in_its_database_and_refused_without_its_primary() {
     tell(&primary, "-n 3 set later 1");
     wait_for("the change", LIMIT, || (ask(&port, "get later") == "1").then_some(()));
     drop(running);
+    // Release 0.2.0 saved the wrong database for this stream.
+    let file = here.stage.inventory().join("migrations/c0-64656661756c74.json");
+    let mut state: serde_json::Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    state.as_object_mut().unwrap().remove("histories");
+    state["positions"][0]["database"] = 0.into();
+    fs::write(&file, state.to_string()).unwrap();
+    let running = Running::start(&here, &format!("{line} --idle 1h --confirm c0"));
+    running.says("in step");
+    tell(&primary, "-n 3 set later 2");
+    wait_for("the next change", LIMIT, || (ask(&port, "get later") == "2").then_some(()));
+    drop(running);
     assert!(here.ok(&format!("{line} --idle 1s --confirm c0")).contains("both sides are equal: 2 keys"));
 
     tell(&replica, "config set masterauth outdated");

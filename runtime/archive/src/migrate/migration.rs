@@ -147,6 +147,10 @@ impl<'m> Migration<'m> {
     pub fn record_history(&mut self) -> Result<Vec<Health>, MigrateError> {
         let health = self.check_history()?;
         self.state.change(|state| {
+            // Release 0.2.0 saved database 0 in a replica's position until its stream selected another.
+            if state.histories.is_empty() && health.iter().any(|shard| shard.history.is_replica) {
+                state.positions.clear();
+            }
             state.histories = health.iter().map(|shard| shard.history.clone()).collect();
         })?;
         Ok(health)
