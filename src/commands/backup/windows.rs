@@ -178,10 +178,14 @@ pub fn verify(
 /// Prints the periods that can and cannot be restored. Fails if none can. The windows of a namesake do not
 /// count if the inventory's cluster has changes here.
 fn report_windows(session: &Session, cluster: &ClusterName, runs: &[Run]) -> Result<(), CommandError> {
-    let own = registered_id(session, cluster).filter(|id| runs.iter().any(|run| run.cluster_id == *id));
-    let is_shared = runs.iter().any(|run| run.cluster_id != runs[0].cluster_id);
+    let registered = registered_id(session, cluster);
+    let own = registered.filter(|id| runs.iter().any(|run| run.cluster_id == *id));
+    let has_namesake = runs.iter().any(|run| run.cluster_id != registered.unwrap_or(runs[0].cluster_id));
+    if let Some(id) = registered.filter(|_| has_namesake && own.is_none()) {
+        session.ui.warn(&format!("none of these changes belong to the {cluster} of this inventory, {id}"));
+    }
     for run in runs {
-        let owner = if is_shared { format!("cluster {}: ", run.cluster_id) } else { String::new() };
+        let owner = if has_namesake { format!("cluster {}: ", run.cluster_id) } else { String::new() };
         match restore_window([run]) {
             Some(window) => session.ui.say(&format!("{owner}{} can be restored", describe(&window))),
             None => session.ui.warn(&format!("{owner}{}", without_base(run))),

@@ -264,11 +264,16 @@ fn source_runs(
     // replay names the file.
     let changes = place.join(&continuous::directory_name(&cluster)).open().map_err(archive_error)?;
     let mut runs = continuous::runs(&*changes, &backups).map_err(archive_error)?;
+    let id = named_id.or_else(|| windows::registered_id(session, &cluster));
+    let manifests = backups.iter().filter_map(|(_, read)| read.as_ref().ok());
+    // The time of a recovery's backup does not show when its cluster ran.
+    let own_backups = manifests.filter(|manifest| Some(manifest.cluster_id) == id && !manifest.is_recovery());
     let wanted = choice::Wanted {
         name: &cluster,
-        id: named_id.or_else(|| windows::registered_id(session, &cluster)),
-        // The keys of a cluster in use are replaced with another cluster's only if `--of` says so.
-        accepts_namesake: named_id.is_none() && (args.source.is_some() || !args.live.into_live),
+        id,
+        first_backup_ms: own_backups.map(|manifest| manifest.taken_at_ms).min(),
+        // The keys of a cluster in use are replaced with a namesake's only if `--of` names its id.
+        accepts_namesake: id.is_none() || (named_id.is_none() && !args.live.into_live),
     };
     if let Some(id) = choice::cluster_id(&runs, moment, &wanted)? {
         runs.retain(|run| run.cluster_id == id);

@@ -331,6 +331,9 @@ fn a_running_follower_survives_destroy_and_recover_and_each_history_stays_restor
     // The two clusters now share a name and a place.
     assert!(here.ok("backup delete c0.changes --confirm c0.changes").contains("of other clusters"));
     assert!(here.exits("restore -n c0 --into-live --at latest --yes", 3).contains(&old_id));
+    assert!(here.exits("restore -n c0 --into-live --at latest --of c0 --yes", 3).contains(&old_id));
+    let said = here.ok("backup verify c0.changes");
+    assert!(said.contains("none of these changes belong") && said.contains(&old_id), "{said}");
     assert!(!here.run("backup delete c0.changes --confirm c0.changes").status.success());
     here.ok(&format!("backup delete c0.changes --confirm {}", &old_id[..8]));
     assert_eq!(windows(here), []);

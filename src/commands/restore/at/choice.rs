@@ -17,6 +17,8 @@ pub struct Wanted<'a> {
     pub name: &'a ClusterName,
     /// The id that `--of` names, or else the id that the inventory has for the name.
     pub id: Option<ClusterId>,
+    /// The time of the oldest backup with that id in the location.
+    pub first_backup_ms: Option<u64>,
     /// Whether a cluster with another id may stand in, such as the predecessor of a recovered cluster.
     pub accepts_namesake: bool,
 }
@@ -39,7 +41,8 @@ pub fn cluster_id(
     };
     let candidates: BTreeSet<ClusterId> = runs.iter().filter(has_it).map(|run| run.cluster_id).collect();
     let own = wanted.id.filter(|id| of(*id).next().is_some());
-    let own_from_ms = own.and_then(|id| of(id).map(|run| run.segments[0].from_ms).min());
+    let own_starts = own.into_iter().flat_map(of).map(|run| run.segments[0].from_ms);
+    let own_from_ms = own_starts.chain(wanted.first_backup_ms).min();
     let has_ended = |id| own_from_ms.is_none_or(|from_ms| of(id).all(|run| run.end.time_ms < from_ms));
     match candidates.iter().copied().collect::<Vec<_>>()[..] {
         _ if own.is_some_and(|id| candidates.contains(&id)) => return Ok(own),
@@ -139,7 +142,7 @@ mod tests {
     fn a_namesake_stands_in_only_if_it_is_the_only_predecessor() {
         let name: ClusterName = "c0".parse().unwrap();
         let chosen = |runs: &[Run], moment, own: Option<u128>, accepts_namesake| {
-            let wanted = Wanted { name: &name, id: own.map(id), accepts_namesake };
+            let wanted = Wanted { name: &name, id: own.map(id), first_backup_ms: None, accepts_namesake };
             cluster_id(runs, moment, &wanted).ok().map(|chosen| chosen.map(|id| id.0.as_u128()))
         };
         let shared = [window(1, 20, 50), window(2, 10, 60)];
@@ -154,6 +157,16 @@ mod tests {
         assert_eq!(chosen(&recovered, Moment::At(15), Some(2), true), Some(Some(1)));
         assert_eq!(chosen(&recovered, Moment::At(15), Some(2), false), None);
         assert_eq!(chosen(&recovered[..1], Moment::Latest, Some(2), true), Some(Some(1)));
+    }
+
+    #[test]
+    fn a_namesake_that_ran_after_the_first_ordinary_backup_is_no_predecessor() {
+        let name: ClusterName = "c0".parse().unwrap();
+        let chosen = |first_backup_ms| {
+            let wanted = Wanted { name: &name, id: Some(id(2)), first_backup_ms, accepts_namesake: true };
+            cluster_id(&[window(1, 10, 20)], Moment::Latest, &wanted).ok().flatten()
+        };
+        assert_eq!([Some(5), Some(15), Some(25)].map(chosen), [None, None, Some(id(1))]);
     }
 
     #[test]
