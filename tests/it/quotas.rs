@@ -85,13 +85,19 @@ fn a_live_restore_announces_what_a_quota_does_and_its_undo_works_in_a_full_names
     set_quota("{app}:2MiB:refuse");
     let said = here.ok(&format!("{restore} --yes"));
     let undo = said.lines().find_map(|line| line.strip_prefix("to undo it: ")).expect(&said);
+    // With these keys, the namespace would still be full after the undo.
+    fill(&port, "late", 45);
     set_quota("{app}:1MB:refuse");
+    assert!(here.exits(&format!("{undo} --yes"), 4).contains("to raise the quota first"));
+    assert_eq!(ask(&port, "strlen old1"), "10000");
+    let late: Vec<String> = (0..45).map(|number| format!("late{number}")).collect();
+    assert_eq!(ask(&port, &format!("del {}", late.join(" "))), "45");
     assert!(ask(&port, "set more v").contains("OOM"));
     assert!(here.ok("status -n c0").contains("refuses writes to namespace {app}"));
     // The collections have not changed, and the shell counts their size as the server does.
     let said = here.ok(&format!("{restore} --key z --key l --key s --key h --dry-run"));
     assert!(said.contains("replaces 4") && !said.contains("has a quota"), "{said}");
-    here.ok(&format!("{undo} --yes"));
+    assert!(here.ok(&format!("{undo} --yes")).contains("first deletes the keys that have grown"));
     assert_eq!([ask(&port, "dbsize"), ask(&port, "get old1"), ask(&port, "zcard z")], ["66", "small", "2"]);
 }
 

@@ -3,11 +3,11 @@
 //! Each tablet enforces its own share of a quota, and servers report only sums. A spread namespace therefore
 //! counts as full a little before its size reaches the quota.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::ring::{RingMap, SLOTS, SlotId, slot_of};
-use dkc_kv::quota::Quota;
+use dkc_kv::quota::{Policy, Quota};
 
 use crate::ring_facts::RingFacts;
 
@@ -26,6 +26,9 @@ pub struct Growth {
     /// The size of the backup's files, if it is known. Servers compress data too, so it limits the disk space
     /// that the restore is known to need.
     pub compressed_bytes: Option<u64>,
+    /// The namespaces in which the restore is an undo that replaces keys.
+    #[doc(hidden)]
+    pub undone: BTreeSet<Namespace>,
     /// Whether all records that the cluster has are among the restored ones.
     pub(crate) is_whole: bool,
 }
@@ -137,6 +140,11 @@ impl Quotas {
 
     pub fn enforce(&mut self, quotas: BTreeMap<Namespace, Quota>) {
         self.in_force = quotas;
+    }
+
+    /// Returns whether the namespace refuses writes when it is full.
+    pub fn refuses(&self, namespace: &Namespace) -> bool {
+        self.in_force.get(namespace).is_some_and(|quota| quota.policy == Policy::Refuse)
     }
 
     /// Stores the records of a restore in the tablets of `ring`.

@@ -144,6 +144,10 @@ async fn count(
         return Err(error.cause(hint).now("nothing changed"));
     }
     wanted.from.records = total;
+    if backup.manifest.is_undo {
+        let replacing = counts.iter().filter(|(_, counts)| counts.replaced > 0);
+        growth.undone = replacing.map(|(namespace, _)| namespace.clone()).collect();
+    }
     Ok((counts, growth))
 }
 

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::text::{count, quoted};
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord, SnapshotPage};
 use dkc_inventory::plan::LiveRestoration;
 use dkc_kv::quota::{DISKS_FULL, NO_SPACE};
@@ -14,6 +15,43 @@ use super::backup::{BatchImporter, PAGE_LIMIT, place, planned_backup, unexpected
 use super::servers::Servers;
 use crate::archive::live::{Batches, delete_request, quota_bytes, size_in, size_request, tombstone};
 use crate::archive::{Backup, Manifest, TabletWriter, UnfinishedBackup};
+
+/// The number of deleted keys that an error names.
+const DELETED_SHOWN: usize = 10;
+
+/// The keys that an undo has deleted to make room for their earlier values.
+#[derive(Default)]
+struct Deleted {
+    keys: usize,
+    first_names: Vec<String>,
+}
+
+impl Deleted {
+    fn add(&mut self, namespace: &Namespace, key: &Blob) {
+        self.keys += 1;
+        if self.first_names.len() < DELETED_SHOWN {
+            self.first_names.push(format!("{} in {namespace}", quoted(&key.to_bytes().unwrap_or_default())));
+        }
+    }
+
+    /// Extends the reason for which the undo has failed. An earlier attempt may have deleted keys too.
+    fn explain(&self, why: &str, backup: &str) -> String {
+        let more = if self.keys > self.first_names.len() { ", …" } else { "" };
+        let deleted = match self.keys {
+            0 => String::new(),
+            keys => format!(
+                ", and this attempt deleted {}: {}{more}",
+                count(keys, "key"),
+                self.first_names.join(", ")
+            ),
+        };
+        format!(
+            "{why}. Keys that had grown may be missing, because the undo deletes them to make room{deleted}. \
+             The backup {backup} still has their earlier values. Raise the quota or delete other keys, and \
+             then run resume"
+        )
+    }
+}
 
 /// The records that one pass over the backup writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -105,8 +143,18 @@ impl Servers<'_> {
             Err(StepError::Refused(why))
                 if backup.manifest.is_undo && why.contains(NO_SPACE) && !why.contains(DISKS_FULL) =>
             {
-                self.delete_grown(&backup, wanted).await?;
-                self.store_all(&backup, wanted, Keys::Changed).await
+                let mut deleted = Deleted::default();
+                let second_pass = async {
+                    self.delete_grown(&backup, wanted, &mut deleted).await?;
+                    self.store_all(&backup, wanted, Keys::Changed).await
+                };
+                let outcome = second_pass.await;
+                outcome.map_err(|error| match error {
+                    StepError::Refused(why) => {
+                        StepError::Refused(deleted.explain(&why, &backup.manifest.name))
+                    }
+                    other => other,
+                })
             }
             outcome => outcome,
         }
@@ -132,7 +180,12 @@ impl Servers<'_> {
 
     /// Deletes the keys that are larger than their value in the undo backup. A full tablet refuses even a
     /// smaller value. After these deletions, no tablet exceeds the size that it will have after the undo.
-    async fn delete_grown(&self, backup: &Backup, wanted: &LiveRestoration) -> Result<(), StepError> {
+    async fn delete_grown(
+        &self,
+        backup: &Backup,
+        wanted: &LiveRestoration,
+        deleted: &mut Deleted,
+    ) -> Result<(), StepError> {
         let mut batches = Batches::of(backup, wanted).verified();
         // A batch waits for the next one, in which its last key may continue.
         let mut waiting: Option<(Namespace, Vec<(Blob, u64)>)> = None;
@@ -151,22 +204,28 @@ impl Servers<'_> {
             if !sizes.is_empty()
                 && let Some((namespace, sizes)) = waiting.replace((namespace, sizes))
             {
-                self.delete_larger(&namespace, &sizes).await?;
+                self.delete_larger(&namespace, &sizes, deleted).await?;
             }
         }
         match waiting {
-            Some((namespace, sizes)) => self.delete_larger(&namespace, &sizes).await,
+            Some((namespace, sizes)) => self.delete_larger(&namespace, &sizes, deleted).await,
             None => Ok(()),
         }
     }
 
     /// Deletes each key that has more than the given size.
-    async fn delete_larger(&self, namespace: &Namespace, sizes: &[(Blob, u64)]) -> Result<(), StepError> {
+    async fn delete_larger(
+        &self,
+        namespace: &Namespace,
+        sizes: &[(Blob, u64)],
+        deleted: &mut Deleted,
+    ) -> Result<(), StepError> {
         let replies =
             self.execute_commands(size_request(namespace, sizes.iter().map(|(key, _)| key))).await?;
         let mut larger = Vec::new();
         for ((key, bytes), reply) in sizes.iter().zip(replies) {
             if size_in(reply).map_err(StepError::Refused)? > *bytes {
+                deleted.add(namespace, key);
                 larger.push(key);
             }
         }
@@ -208,5 +267,19 @@ impl Servers<'_> {
         records
             .retain(|record| present.remove(&record.key.to_bytes().ok()).flatten().as_ref() != Some(record));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_undo_names_the_deleted_keys_and_the_backup_that_has_them() {
+        let mut deleted = Deleted::default();
+        (0..12).for_each(|number| deleted.add(&Namespace::default(), &Blob::Text(format!("k{number}"))));
+        let text = deleted.explain("OOM", "undo-1");
+        assert!(text.contains("deleted 12 keys: \"k0\" in default,") && !text.contains("k10"), "{text}");
+        assert!(text.contains("The backup undo-1 still has") && text.ends_with("run resume"), "{text}");
     }
 }

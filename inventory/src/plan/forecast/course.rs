@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_base::ids::{ClusterName, HostAddress, NodeId};
+use dkc_base::ids::{ClusterName, HostAddress, Namespace, NodeId};
 use dkc_cluster::config::{NodeConfig, layout};
 use dkc_cluster::control::StateSize;
 use dkc_cluster::feed::ClusterRole;
@@ -43,6 +43,9 @@ pub(super) struct Course {
     pub deleted: BTreeSet<NodeName>,
     /// The nodes that the plan starts or restarts.
     pub started: BTreeSet<NodeName>,
+    /// The namespaces with a `refuse` quota in which an undo replaces keys. It deletes those that have grown
+    /// if it needs their space.
+    pub undone: BTreeSet<Namespace>,
     pub is_bootstrapped: bool,
     /// Whether the cluster becomes the primary without the last writes of its partner.
     pub is_promoted_by_force: bool,
@@ -194,6 +197,8 @@ impl Forecast<'_> {
                 };
                 quotas.restore(restored, ring.map());
                 let bytes = restored.disk_bytes(ring.data_bytes());
+                let undone = restored.undone.iter().filter(|it| quotas.refuses(it)).cloned().collect();
+                self.cluster(name).course.undone = undone;
                 self.store(name, bytes);
             }
             Effect::Follows(primary) => {
@@ -307,6 +312,7 @@ impl Predicted {
             pairing: situation.pairing.clone(),
             deleted: BTreeSet::new(),
             started: BTreeSet::new(),
+            undone: BTreeSet::new(),
             is_bootstrapped: false,
             is_promoted_by_force: false,
         };

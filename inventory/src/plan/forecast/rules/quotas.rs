@@ -19,11 +19,12 @@ pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
     let name = &case.course.cluster;
     let is_worse = |(namespace, after): &(&Namespace, &Excess)| {
         let before = case.course.before.over_quota.get(*namespace);
-        !before.is_some_and(|before| {
-            before.quota.policy == after.quota.policy
-                && before.quota.bytes_max <= after.quota.bytes_max
-                && before.needed_bytes >= after.needed_bytes
-        })
+        !case.course.undone.contains(*namespace)
+            && !before.is_some_and(|before| {
+                before.quota.policy == after.quota.policy
+                    && before.quota.bytes_max <= after.quota.bytes_max
+                    && before.needed_bytes >= after.needed_bytes
+            })
     };
     let worse: Vec<_> = case.course.after.assessment.over_quota.iter().filter(is_worse).collect();
     let grown: Vec<_> = worse.iter().copied().filter(|(_, excess)| excess.cause != Cause::Present).collect();
@@ -40,6 +41,7 @@ pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
             Cause::Present | Cause::Standby => verdict.impact.push(line),
         }
     }
+    case.course.undone.iter().for_each(|namespace| judge_undo(case, namespace, verdict));
     if grown.iter().any(|(_, excess)| excess.cause == Cause::Conversion) {
         let line = "expiring hash fields and pending stream entries grow too, and tiny ones by more; strings, \
                     lists and sets do not grow";
@@ -47,6 +49,24 @@ pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
     }
     if !grown.is_empty() {
         verdict.impact.push(advice(case, &grown));
+    }
+}
+
+/// An undo that does not fit would delete keys and then fail to store their earlier values. So any excess
+/// counts, even one that the undo reduces.
+fn judge_undo(case: &Case<'_>, namespace: &Namespace, verdict: &mut Verdict) {
+    verdict.impact.push(format!(
+        "if {namespace} is full, the undo first deletes the keys that have grown; they are missing until \
+         their earlier values are stored"
+    ));
+    let Some(excess) = case.course.after.assessment.over_quota.get(namespace) else { return };
+    let (line, next) =
+        (describe(&case.course.cluster, namespace, excess), advice(case, &[(namespace, excess)]));
+    if excess.is_certain() {
+        verdict.refusals.push(Refusal::new(error_ids::QUOTA, line).advise([next]));
+    } else {
+        verdict.confirm(line);
+        verdict.impact.push(next);
     }
 }
 
