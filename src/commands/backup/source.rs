@@ -2,6 +2,7 @@
 //! before anything changes.
 
 use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::control::{ExportedContent, ExportedRecord};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Restoration;
 use dkc_inventory::plan::forecast::Growth;
@@ -118,10 +119,20 @@ impl OpenedBackup<'_> {
     ) -> Result<CheckedBackup, CommandError> {
         let Source { backup: name, key, selection, .. } = &self.source;
         let (mut growth, now_ms) = (Growth::default(), dkc_platform::clock::now_ms());
+        let (mut has_live, mut has_expired) = (false, false);
         let counted = check_whole(session, &self.backup, *selection, |chunk, record| {
+            if !chunk.namespace.is_settings() {
+                let is_live = is_live(record, now_ms);
+                has_live |= is_live;
+                has_expired |= !is_live;
+            }
             let key = record.key.to_bytes().unwrap_or_default();
             growth.add(&chunk.namespace, &key, quota_bytes(record, now_ms), 0);
         })?;
+        // An undo backup uses expired records to delete keys.
+        if has_expired && !has_live && !self.backup.manifest.is_undo {
+            session.ui.warn(&format!("all selected keys of {name} have expired by now, so none is restored"));
+        }
         let largest = counted.largest_value_bytes;
         let target = inventory.clusters.get(into).and_then(|cluster| inventory.parameters_of(cluster).ok());
         if let Some(most) =
@@ -145,4 +156,14 @@ impl OpenedBackup<'_> {
         let notes = target.map(|target| parameters::differences(manifest.parameters.as_ref(), &target, into));
         Ok(CheckedBackup { records, notes: notes.unwrap_or_default(), growth })
     }
+}
+
+/// Returns whether anything of a record remains if it is stored at `now_ms`.
+fn is_live(record: &ExportedRecord, now_ms: u64) -> bool {
+    let lasts = |at_ms: Option<u64>| at_ms.is_none_or(|at_ms| at_ms > now_ms);
+    lasts(record.expires_at_ms)
+        && match &record.content {
+            ExportedContent::ExpiringHash(fields) => fields.iter().any(|(.., at_ms)| lasts(*at_ms)),
+            _ => true,
+        }
 }

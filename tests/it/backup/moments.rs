@@ -433,6 +433,10 @@ fn a_restore_into_a_live_cluster_changes_only_its_keys_and_can_be_undone() {
     redis.ok(many("user:3"));
     let before = redis.everything();
 
+    for (prefix, has_warning) in [("user:brief", true), ("user:", false)] {
+        let said = here.dkc(&format!("restore -n c0 --backup one --prefix {prefix} --dry-run")).stderr;
+        assert_eq!(said.contains("have expired by now"), has_warning, "{said}");
+    }
     let said = here.ok("restore -n c0 --into-live --backup one --key user:1 --dry-run");
     assert!(said.contains("namespace default: adds 1 key, replaces 0"), "{said}");
     assert!(
