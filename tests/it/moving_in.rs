@@ -29,7 +29,8 @@ fn an_upstream_is_reached_with_tls_a_user_and_a_database_or_the_cause_is_named()
         $new -subj /CN=redis -keyout key -out crt -CA ca -CAkey ca.key \
             -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE";
     runs("sh", &["-ec", &format!("cd {at}; {certificates}")]);
-    fs::write(format!("{at}/right"), "\u{feff}word\r\n").unwrap();
+    let utf16: Vec<u8> = "\u{feff}word\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    fs::write(format!("{at}/right"), utf16).unwrap();
     fs::write(format!("{at}/wrong"), "guess").unwrap();
     let redis = Redis::with(&format!(
         "tls-port {port}\ntls-cert-file {at}/crt\ntls-key-file {at}/key\ntls-auth-clients no

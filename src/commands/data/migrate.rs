@@ -1,7 +1,6 @@
 //! `data migrate` moves the keys of a live Redis or Valkey into a namespace. The work is done by
 //! [`dkc_archive::migrate`] on a thread of its own. This file serves that thread's requests.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc as blocking;
 use std::time::Duration;
@@ -11,6 +10,7 @@ use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::units::format_size;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest};
+use dkc_platform::secrets;
 use tokio::sync::mpsc;
 
 use super::server::{self, Server, word};
@@ -24,7 +24,7 @@ use crate::ui::numbers;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The directory beside the inventory that holds the progress of migrations.
 const DIRECTORY: &str = "migrations";
-const PASSWORD_FILE_MAX_BYTES: u64 = 4096;
+const PASSWORD_FILE_MAX_BYTES: usize = 4096;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -482,11 +482,9 @@ fn options(
 
 /// Reads the first line of a file.
 fn password(path: &Path) -> Result<String, CommandError> {
-    let mut bytes = Vec::new();
-    let read =
-        std::fs::File::open(path).and_then(|file| file.take(PASSWORD_FILE_MAX_BYTES).read_to_end(&mut bytes));
-    read.map_err(|error| cannot("read", Path::new(&dkc_platform::secrets::file_name(path)), &error))?;
-    let text = String::from_utf8_lossy(&crate::saved_text::plain(bytes)).into_owned();
+    let bytes = secrets::read_file(path, PASSWORD_FILE_MAX_BYTES)
+        .map_err(|error| cannot("read", Path::new(&secrets::file_name(path)), &error))?;
+    let text = String::from_utf8_lossy(&bytes);
     let line = text.lines().next().filter(|line| !line.is_empty());
     let empty = || CommandError::new(&codes::USAGE, format!("the first line of {} is empty", path.display()));
     line.map(str::to_owned).ok_or_else(empty)
