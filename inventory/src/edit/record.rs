@@ -26,13 +26,13 @@ pub fn forget_deployed(inventory: &Inventory, nodes: &[NodeName]) -> EditOutcome
     let mut after = inventory.clone();
     nodes.iter().for_each(|node| set_deployed(&mut after, node, None));
     for node in nodes.iter().filter(|node| node.is_server()) {
-        if let Some(cluster) = after.clusters.get_mut(node.cluster()) {
-            if cluster.servers.iter().all(|server| server.deployed.is_none()) {
-                // The present servers bootstrap the next ring, whichever servers bootstrapped the last one.
-                cluster.founded = false;
-                cluster.servers.iter_mut().for_each(|it| (it.is_founder, it.joins) = (true, Vec::new()));
-                cluster.removed.iter_mut().for_each(|it| (it.is_founder, it.joins) = (false, Vec::new()));
-            }
+        if let Some(cluster) = after.clusters.get_mut(node.cluster())
+            && cluster.servers.iter().all(|server| server.deployed.is_none())
+        {
+            // The present servers bootstrap the next ring, whichever servers bootstrapped the last one.
+            cluster.founded = false;
+            cluster.servers.iter_mut().for_each(|it| (it.is_founder, it.joins) = (true, Vec::new()));
+            cluster.removed.iter_mut().for_each(|it| (it.is_founder, it.joins) = (false, Vec::new()));
         }
     }
     EditOutcome::from(inventory, after, Vec::new())

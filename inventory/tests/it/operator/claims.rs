@@ -131,7 +131,7 @@ impl<'a> Watch<'a> {
                 !writers.contains(&member.node_id)
                     && (!stops(member) || (is_rolling && !world.runs(member) && !self.before.runs(member)))
             };
-            let has_others_down = self.before.members().iter().any(|member| is_down(member));
+            let has_others_down = self.before.members().iter().any(is_down);
             let is_whole =
                 self.before.members().iter().all(|member| !self.before.runs(member) || stops(member));
             let is_accepted =
