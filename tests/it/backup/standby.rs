@@ -254,6 +254,7 @@ fn a_hanging_backup_blocks_no_emergency_command_and_the_advice_restores_the_pair
     });
     assert!(here.ok("lock show").contains("the lock is free"));
     here.ok("register config -n meanwhile log_level=info");
+    here.ok("stop slave --id 0 --yes");
     here.ok("stop cluster -n c0 --yes");
     let said = here.ok("standby status -n c0");
     assert!(said.contains("if c0 is lost: standby promote -n c1 --force"), "{said}");
