@@ -9,8 +9,8 @@
 //! # Invariants
 //!
 //! - Planning changes nothing. The same inputs always give the same plan.
-//! - A planner writes a draft, which becomes a plan only by passing the check in `forecast`. That check judges
-//!   quorums, replicas, disks, programs, quotas, deleted data and followers, so no planner does.
+//! - A planner writes a draft, which becomes a plan only by passing the check in `forecast`. That check
+//!   judges quorums, replicas, disks, programs, quotas, deleted data and followers, so no planner does.
 //! - Every [`Action`] is idempotent, so that `resume` can repeat an interrupted step.
 //! - Steps are grouped into phases. A phase starts when the previous one is complete on all hosts. Within a
 //!   phase, hosts work in parallel, and each host runs its steps in order.

@@ -177,8 +177,9 @@ fn gate(
     Some(if is_down { gate.at_least(tolerated(copies) as u32) } else { gate })
 }
 
-/// Sorts the nodes: first the servers that are down, because the others need them, then those between two crashes, then the running servers,
-/// then the slaves. The meta group's leader is the last server, so that its leadership changes only once.
+/// Sorts the nodes: first the servers that are down, because the others need them, then those between two
+/// crashes, then the running servers, then the slaves. The meta group's leader is the last server, so that
+/// its leadership changes only once.
 fn order(inventory: &Inventory, observed: &ObservedState, name: &ClusterName, turns: &mut [NodeUpgrade<'_>]) {
     meta_leader_last(inventory, observed, name, turns, |turn| &turn.place.node);
     turns.sort_by_key(|turn| {

@@ -36,8 +36,8 @@ pub(crate) struct Situation {
     pub nodes: BTreeMap<NodeName, NodeState>,
     /// The versions of the programs whose versions are known, by digest.
     pub programs: BTreeMap<String, ProgramVersions>,
-    /// The digests of the programs that ran when the cluster was observed. Slaves outside the inventory may run
-    /// them for longer than any plan.
+    /// The digests of the programs that ran when the cluster was observed. Slaves outside the inventory may
+    /// run them for longer than any plan.
     observed_programs: BTreeSet<String>,
     pub quotas: Quotas,
     /// The names of the continuous backups that follow the cluster.

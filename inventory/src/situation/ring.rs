@@ -150,8 +150,8 @@ impl Ring {
         }
     }
 
-    /// Completes the running or pending merge. Returns the bytes that each server receives, or `None` if there
-    /// is no such merge.
+    /// Completes the running or pending merge. Returns the bytes that each server receives, or `None` if
+    /// there is no such merge.
     pub fn complete_merge(&mut self) -> Option<BTreeMap<NodeId, u64>> {
         self.complete_splits();
         let operation = self.meta.operation().map(|running| running.id);

@@ -45,8 +45,8 @@ pub(super) fn cluster(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     quorum(look).into_iter().chain(replicas(look)).collect()
 }
 
-/// Reports a missing ring or a lost quorum. The latter has no advice, because the servers' own problems explain
-/// the cause and the fix.
+/// Reports a missing ring or a lost quorum. The latter has no advice, because the servers' own problems
+/// explain the cause and the fix.
 fn quorum(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     let cluster = look.inventory.clusters.get(look.cluster)?;
     let Some(ring) = &look.ring else {

@@ -1,5 +1,5 @@
-//! A tiny executor: carries a plan's steps out on `ObservedState`, as real hosts would look afterwards. Each step
-//! checks what a real one would: a file that is not what the plan says must not be replaced.
+//! A tiny executor: carries a plan's steps out on `ObservedState`, as real hosts would look afterwards. Each
+//! step checks what a real one would: a file that is not what the plan says must not be replaced.
 
 use dkc_cluster::config::layout;
 use dkc_inventory::edit::{forget_deployed, record_deployed, record_founded};

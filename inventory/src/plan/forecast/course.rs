@@ -1,7 +1,7 @@
 //! Predicts the states through which a plan leads each cluster.
 //!
-//! Hosts do not wait for each other within a phase. The prediction therefore assumes the worst order, in which
-//! all stops of a phase come before its starts.
+//! Hosts do not wait for each other within a phase. The prediction therefore assumes the worst order, in
+//! which all stops of a phase come before its starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -224,8 +224,8 @@ impl Forecast<'_> {
         *used = used.saturating_add(bytes);
     }
 
-    /// Returns the space that a server's Raft log needs besides the reserve. A server allocates its first segment
-    /// when it starts, and the reserve must have room for the others.
+    /// Returns the space that a server's Raft log needs besides the reserve. A server allocates its first
+    /// segment when it starts, and the reserve must have room for the others.
     fn log_bytes(&self, name: &ClusterName) -> u64 {
         let parameters =
             self.inventory.clusters.get(name).and_then(|it| self.inventory.parameters_of(it).ok());

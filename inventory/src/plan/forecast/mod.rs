@@ -49,8 +49,8 @@ pub(super) struct Accepted {
 /// Facts about a plan that its steps do not contain.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Inputs {
-    /// The versions of the programs that the plan links, by digest. A program that neither this map nor a host
-    /// describes is the shell's own.
+    /// The versions of the programs that the plan links, by digest. A program that neither this map nor a
+    /// host describes is the shell's own.
     pub programs: BTreeMap<String, ProgramVersions>,
     /// The bytes by which a restore enlarges each namespace.
     pub restored_bytes: Growth,

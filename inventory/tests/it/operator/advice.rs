@@ -79,7 +79,8 @@ enum Progress {
     None,
 }
 
-/// Tries the alternatives in order until one changes something. `refused` is the command that gave the advice.
+/// Tries the alternatives in order until one changes something. `refused` is the command that gave the
+/// advice.
 fn try_lines(
     world: &mut World,
     lines: &[String],

@@ -29,8 +29,8 @@ pub fn tolerance(world: &World) -> Option<u32> {
     (0..4).take_while(|failures| survives(world, &writers, *failures, NodeId(0))).last()
 }
 
-/// Kills each host and each zone, and returns those whose loss stops a cluster that tolerates a failure. A host
-/// or zone that contains all servers in service is left out.
+/// Kills each host and each zone, and returns those whose loss stops a cluster that tolerates a failure. A
+/// host or zone that contains all servers in service is left out.
 fn critical_domains(world: &World) -> BTreeSet<String> {
     let domains = |member: &Node| {
         let zone = member.zone.as_ref().map(|zone| format!("zone {zone}"));
@@ -197,8 +197,8 @@ impl<'a> Watch<'a> {
         self.check_prediction(world, predicted)
     }
 
-    /// Returns whether every merge that has ended was begun or awaited by this plan. Starting a server also lets
-    /// a merge go on that an earlier plan has announced, and a stopped cluster shows no placement.
+    /// Returns whether every merge that has ended was begun or awaited by this plan. Starting a server also
+    /// lets a merge go on that an earlier plan has announced, and a stopped cluster shows no placement.
     fn is_own_merge(&self) -> bool {
         let is_pending = |member: &Node| member.action != dkc_cluster::ring::MemberAction::None;
         let meta = &self.before.meta;

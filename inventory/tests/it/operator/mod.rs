@@ -1,9 +1,9 @@
 //! Simulates an operator. Seeded sequences mix the changing commands with accidents, on a model of the hosts
 //! that shares only the meta group's state machine with the shell's prediction.
 //!
-//! After each command, nothing may be worse than its plan said, and the prediction must match the model. After
-//! each step, the claims of `status` are checked by brute force, and at the end its advice must lead to a
-//! healthy cluster.
+//! After each command, nothing may be worse than its plan said, and the prediction must match the model.
+//! After each step, the claims of `status` are checked by brute force, and at the end its advice must lead to
+//! a healthy cluster.
 //!
 //! `OPERATOR_SEEDS` and `OPERATOR_FIRST` select other seeds.
 

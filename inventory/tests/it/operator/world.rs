@@ -312,7 +312,8 @@ impl World {
         }
     }
 
-    /// Does what the servers do on their own: they advance splits and merges, and choose the meta group's voters.
+    /// Does what the servers do on their own: they advance splits and merges, and choose the meta group's
+    /// voters.
     pub fn settle(&mut self) {
         for split in self.meta.splits().to_vec() {
             let _ = self.submit(&MetaCommand::TabletSplit { child: split.child });

@@ -1,7 +1,7 @@
 //! Judges the servers that a plan stops or restarts.
 //!
-//! Stopping all servers is a deliberate outage, and so is a restart that the cluster could not survive even in
-//! full health. Any other loss of the quorum is refused, unless `--allow-no-quorum` accepts it.
+//! Stopping all servers is a deliberate outage, and so is a restart that the cluster could not survive even
+//! in full health. Any other loss of the quorum is refused, unless `--allow-no-quorum` accepts it.
 
 use super::{Case, Verdict};
 use crate::error_ids;

@@ -1,5 +1,5 @@
-//! Refuses a plan that would act on another cluster of the same name. Such a cluster uses the same directories,
-//! so only the identities in them distinguish the two.
+//! Refuses a plan that would act on another cluster of the same name. Such a cluster uses the same
+//! directories, so only the identities in them distinguish the two.
 
 use std::collections::BTreeSet;
 

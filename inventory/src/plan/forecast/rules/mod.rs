@@ -1,5 +1,5 @@
-//! Judges the predicted course of a cluster. Each rule compares one subject with the present, and says nothing
-//! about what does not get worse.
+//! Judges the predicted course of a cluster. Each rule compares one subject with the present, and says
+//! nothing about what does not get worse.
 //!
 //! A loss that the command exists to cause gets an impact line, and the confirmation word if data or replicas
 //! are gone for good. A side effect that would stop the cluster is refused.

@@ -64,7 +64,7 @@ fn judge_merge(case: &Case<'_>, Merge { steps, was_running, before, after }: &Me
 /// Names each host and zone that the cluster needs after the plan, and did not need before.
 pub(super) fn judge_domains(case: &Case<'_>, verdict: &mut Verdict) {
     let (name, before, after) = (&case.course.cluster, &case.course.before, &case.course.after.assessment);
-    // Nobody expects a cluster that has always been on one host or in one zone to survive its loss.
+    // A cluster that has always been on one host or in one zone evidently needs it.
     let is_new = |domain: &&Domain| match (before.only.contains(domain), after.only.contains(domain)) {
         (true, is_only) => !is_only,
         (false, true) if !before.has_ring() => false,
