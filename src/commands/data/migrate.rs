@@ -239,7 +239,7 @@ async fn serve<T: Send + 'static>(
             Call::Warn(text) => session.ui.warn(&text),
         }
     }
-    phase.inspect(|unfinished| progress.end(unfinished, "interrupted", false));
+    phase.inspect(|unfinished| progress.end(unfinished, "not finished", false));
     let outcome = thread.await.map_err(|error| CommandError::bug(error.to_string()))?;
     outcome.map_err(|error| requests.failure.unwrap_or_else(|| failed(error, session.settings.dry_run)))
 }

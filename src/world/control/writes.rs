@@ -1,8 +1,9 @@
 //! Decides which control requests can change a cluster, and which replies prove that they have not.
 
 use bytes::Bytes;
-use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, ReplicaRequest};
+use dkc_cluster::control::{Blob, ControlReply, ControlRequest, DataRequest, ReplicaRequest};
 use dkc_cluster::feed::{FeedRequest, Order};
+use dkc_kv::codec::decode_command;
 use dkc_kv::{Command, Reply, Value};
 
 /// The Redis commands of the shell that reply 0 only if they have changed nothing.
@@ -16,6 +17,7 @@ pub fn is_write(request: &ControlRequest) -> bool {
     match request {
         Data(DataRequest::Command(command)) => matches!(command, Command::Write(_)),
         Data(DataRequest::Run { commands, .. }) => commands.iter().any(|words| is_redis_write(words)),
+        Execute { commands } => !commands.iter().all(is_encoded_read),
         Replica { request, .. } => match request {
             ReplicaRequest::SkipEntry { .. } | ReplicaRequest::Rebuild { .. } => true,
             ReplicaRequest::ReadEntry { .. } | ReplicaRequest::Compare => false,
@@ -30,7 +32,6 @@ pub fn is_write(request: &ControlRequest) -> bool {
         | Reload
         | ReloadCertificates
         | Import { .. }
-        | Execute { .. }
         | BeginOperation { .. }
         | EndOperation { .. }
         | RevokeSlave { .. }
@@ -65,6 +66,10 @@ pub fn is_write(request: &ControlRequest) -> bool {
 }
 
 /// A server runs no command that does not parse.
+fn is_encoded_read(command: &Blob) -> bool {
+    command.to_bytes().is_ok_and(|bytes| matches!(decode_command(&bytes.into()), Ok(Command::Read(_))))
+}
+
 fn is_redis_write(words: &[Bytes]) -> bool {
     !words.is_empty() && dkc_resp::request(words, 0).is_ok_and(|request| request.is_write())
 }
@@ -109,6 +114,11 @@ fn is_unchanged(words: &[Bytes], answer: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
+    use dkc_kv::codec::encode_command;
+    use dkc_kv::operation::{Act, KeyAct};
+    use dkc_kv::{Operation, Operations, Read};
+
     use super::*;
 
     #[test]
@@ -129,7 +139,15 @@ mod tests {
         assert!(counts(run("HSET h f v"), number(0)), "0 means that the field was replaced");
         assert!(!counts(run("HSET h f v"), ControlReply::refusal("fenced")));
         assert!(counts(run("HSET h f v"), ControlReply::unknown("no reply")));
-        assert!(counts(ControlRequest::Execute { commands: Vec::new() }, ControlReply::refusal("full")));
+        let operation = Operation { key: "k".into(), act: Act::Key(KeyAct::Type) };
+        let (read, mut encoded) = (Operations::one("n".parse().unwrap(), operation), BytesMut::new());
+        encode_command(&Command::Read(Read::Operations(Box::new(read))), &mut encoded);
+        let (read, unknown) = (Blob::compact(&encoded), Blob::compact(b"?"));
+        assert!(!is_write(&ControlRequest::Execute { commands: vec![read.clone()] }));
+        assert!(counts(
+            ControlRequest::Execute { commands: vec![read, unknown] },
+            ControlReply::refusal("full")
+        ));
         assert!(counts(FeedRequest::Order(1, Order::Cancel).to_control(), ControlReply::Ok));
         assert!(!counts(FeedRequest::Role.to_control(), ControlReply::Ok));
     }
