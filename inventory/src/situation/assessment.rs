@@ -110,10 +110,12 @@ impl Situation {
             digests.extend(node.running.iter().chain(&node.linked));
             self.assess_program(name, node, &mut it);
         }
-        let programs: Vec<&ProgramVersions> =
-            digests.into_iter().filter_map(|it| self.programs.get(it)).collect();
-        let newest = programs.iter().max_by_key(|program| program.wire.oldest);
-        it.wire_conflict = newest.and_then(|new| programs.iter().find_map(|old| new.cannot_speak_with(old)));
+        let mut digests = Vec::from_iter(digests);
+        // The reason names a new program first.
+        digests.sort_by_key(|digest| self.observed_programs.contains(*digest));
+        let programs = || digests.iter().filter_map(|digest| self.programs.get(*digest));
+        it.wire_conflict =
+            programs().find_map(|one| programs().find_map(|other| one.cannot_speak_with(other)));
         it.over_quota = self.quotas.exceeded(self.has_trees());
         if self.has_feed() {
             it.followers.clone_from(&self.followers);
