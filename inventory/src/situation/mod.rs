@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use assessment::{Assessment, Domain};
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, NodeId};
 use dkc_cluster::config::Vocabulary;
-use dkc_cluster::control::{RoleStatus, ServerStatus};
+use dkc_cluster::control::{RoleStatus, ServerStatus, StateSize};
 use dkc_cluster::feed::{ClusterRole, ConsumerKind, LAG_WARNING_MS};
 use dkc_cluster::versions::{DiskFormats, ProgramVersions};
 pub use quotas::{Cause, Excess, Growth};
@@ -110,7 +110,12 @@ impl Situation {
             let absent = NodeView::default();
             let view = facts.nodes.get(&node).unwrap_or(&absent);
             situation.learn_programs(facts, view);
-            let state = situation.node_state(host, node_id, facts, view);
+            let mut state = situation.node_state(host, node_id, facts, view);
+            if let Some(node_id) = node_id.filter(|_| state.is_installed && !state.has_answered) {
+                // A stopped server will need its reserve again.
+                state.stored_bytes = situation.ring.as_ref().map_or(0, |ring| ring.stored_bytes(node_id));
+                state.reserve_bytes = StateSize::reserve_for(state.stored_bytes);
+            }
             situation.observed_programs.extend(state.running.clone());
             situation.nodes.insert(node, state);
         }

@@ -186,6 +186,12 @@ impl Ring {
         received
     }
 
+    /// Returns the disk space of a server's replicas.
+    pub fn stored_bytes(&self, node: NodeId) -> u64 {
+        let held = self.map().tablets.iter().filter(|place| place.voters.contains(&node));
+        held.filter_map(|place| self.tablet_bytes.get(&place.tablet)).sum()
+    }
+
     /// Returns the disk space of one copy of all data.
     pub fn data_bytes(&self) -> u64 {
         self.tablet_bytes.values().sum()

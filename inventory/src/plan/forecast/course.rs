@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dkc_base::ids::{ClusterName, HostAddress, Namespace, NodeId};
+use dkc_base::ids::{ClusterName, HostAddress, MemberNo, Namespace, NodeId};
 use dkc_cluster::config::{NodeConfig, layout};
 use dkc_cluster::control::StateSize;
 use dkc_cluster::feed::ClusterRole;
@@ -65,6 +65,8 @@ pub(super) struct Merge {
     pub steps: Option<(u32, u32)>,
     /// Whether it had begun before the plan was made.
     pub was_running: bool,
+    /// The members that must receive replicas, but do not run.
+    pub absent: Vec<MemberNo>,
     pub before: Assessment,
     pub after: Assessment,
 }
@@ -85,6 +87,7 @@ pub(super) fn predict(
     for phase in plan.steps.chunk_by(|one, next| one.phase == next.phase) {
         forecast.phase(phase);
     }
+    plan.leaves.iter().for_each(|node| _ = forecast.cluster(node.cluster()).situation.nodes.remove(node));
     let names: Vec<ClusterName> = forecast.clusters.keys().cloned().collect();
     names.iter().for_each(|name| forecast.merge(name, None));
     let Forecast { clusters, used_bytes, .. } = forecast;
@@ -244,7 +247,10 @@ impl Forecast<'_> {
         let after = self.clusters[name].situation.assess(&self.used_bytes);
         let cluster = self.cluster(name);
         let (steps, was_running) = (step.map(|last| (first, last)), std::mem::take(&mut cluster.is_merging));
-        cluster.course.merges.push(Merge { steps, was_running, before, after });
+        let members = cluster.situation.ring.iter().flat_map(|ring| &ring.map().nodes);
+        let receivers = members.filter(|node| received.contains_key(&node.node_id)).map(|node| node.number);
+        let absent = receivers.filter(|number| after.down.contains(number)).collect();
+        cluster.course.merges.push(Merge { steps, was_running, absent, before, after });
     }
 
     fn store(&mut self, name: &ClusterName, bytes: u64) {
@@ -272,9 +278,7 @@ impl Forecast<'_> {
             if node.reserve_bytes > 0 {
                 node.reserve_bytes = node.reserve_bytes.max(StateSize::reserve_for(node.stored_bytes));
             }
-            if let (Formats::Any, Some(formats)) = (node.formats, formats) {
-                node.formats = Formats::Reported(formats);
-            }
+            node.formats = formats.map_or(node.formats, Formats::Reported);
             used.push((node.host.clone(), *bytes));
         }
         used.into_iter().for_each(|(host, bytes)| self.occupy(&host, bytes));

@@ -1,11 +1,14 @@
 //! Judges the placement of replicas: while they move, and afterwards.
 
+use dkc_base::ids::MemberNo;
+
 use super::{Case, Verdict};
 use crate::edit::counted;
 use crate::error_ids;
 use crate::plan::Refusal;
 use crate::plan::cluster_state::failures;
 use crate::plan::forecast::course::Merge;
+use crate::replicas::listed;
 use crate::situation::{Assessment, Domain};
 
 pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
@@ -45,7 +48,11 @@ pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
     }
 }
 
-fn judge_merge(case: &Case<'_>, Merge { steps, was_running, before, after }: &Merge, verdict: &mut Verdict) {
+fn judge_merge(
+    case: &Case<'_>,
+    Merge { steps, was_running, absent, before, after }: &Merge,
+    verdict: &mut Verdict,
+) {
     // A merge that the plan waits for needs the old replicas too.
     let mut needed = [Some(after), steps.map(|_| before)].into_iter().flatten();
     if let Some(weak) = needed.find(|state| state.tablets_without_quorum > 0) {
@@ -55,7 +62,15 @@ fn judge_merge(case: &Case<'_>, Merge { steps, was_running, before, after }: &Me
     let worst = before.tolerates.min(after.tolerates).unwrap_or(0);
     // A refusal would not stop a merge that is running already.
     if worst == 0 && !was_running && !after.down.is_empty() && case.accepted.no_tolerance != Some(true) {
-        verdict.refusals.push(refuse_degraded(case, after));
+        verdict.refusals.push(refuse_degraded(case, before, after));
+    } else if !was_running && !absent.is_empty() {
+        let (name, absent) = (&case.course.cluster, listed(absent));
+        let what = format!(
+            "the merge of {name} could not end, because it copies replicas to {absent}, which is down"
+        );
+        verdict
+            .refusals
+            .push(Refusal::new(error_ids::DEGRADED, what).advise(revive_or_remove(case, before, after)));
     }
     let further = counted(worst, "further failure");
     verdict.impact.push(format!("during steps {first}–{last}, the cluster tolerates {further}"));
@@ -88,16 +103,26 @@ fn refuse_ring_quorum(case: &Case<'_>, after: &Assessment) -> Refusal {
     Refusal::new(error_ids::RING_QUORUM, what).advise(advice.into_iter().flatten())
 }
 
-fn refuse_degraded(case: &Case<'_>, after: &Assessment) -> Refusal {
+fn refuse_degraded(case: &Case<'_>, before: &Assessment, after: &Assessment) -> Refusal {
     let (name, down) = (&case.course.cluster, Vec::from_iter(after.down.iter().map(ToString::to_string)));
     let what = format!(
         "No.{} of {name} is down; {name} would tolerate 0 failures while data moves",
         down.join(", ")
     );
-    let advice = [
-        format!("start cluster -n {name} --no {}", down.join(" --no ")),
-        format!("or: replace -n {name} --no {} --address HOST:PORT", down[0]),
-    ];
     let flag = case.accepted.no_tolerance.map(|_| "or add --allow-no-tolerance".into());
-    Refusal::new(error_ids::DEGRADED, what).advise(advice.into_iter().chain(flag))
+    Refusal::new(error_ids::DEGRADED, what)
+        .advise(revive_or_remove(case, before, after).into_iter().chain(flag))
+}
+
+/// Advises what to do with the servers that are down. Several must leave together, because each would block
+/// the replacement of the others.
+fn revive_or_remove(case: &Case<'_>, before: &Assessment, after: &Assessment) -> [String; 2] {
+    let name = &case.course.cluster;
+    let flags =
+        |numbers: &[MemberNo]| String::from_iter(numbers.iter().map(|number| format!(" --no {number}")));
+    let remove = match before.down[..] {
+        [] | [_] => format!("or: replace -n {name}{} --address HOST:PORT", flags(&after.down[..1])),
+        _ => format!("or, if they are lost: shrink -n {name}{}   (then grow)", flags(&before.down)),
+    };
+    [format!("start cluster -n {name}{}", flags(&after.down)), remove]
 }
