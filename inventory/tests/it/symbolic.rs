@@ -55,7 +55,9 @@ pub fn carry_out(facts: &mut HostFacts, step: &Step) {
     match step.action.on_host().expect("the ring is not simulated here") {
         HostAction::MakeRoot { .. } => facts.root_has_marker = true,
         HostAction::CloseRoot { .. } => facts.root_exposure = None,
-        HostAction::MakeAuthority { .. } | HostAction::MakeUser { .. } => {}
+        HostAction::MakeAuthority { .. }
+        | HostAction::RotateAuthority { .. }
+        | HostAction::MakeUser { .. } => {}
         HostAction::UploadProgram { digest, bytes, .. } => {
             facts.programs.insert(digest.clone(), *bytes);
         }
@@ -129,6 +131,8 @@ fn on_node(view: &mut NodeView, action: &HostAction, has_program: impl Fn(&str) 
         HostAction::CheckConfiguration { .. }
         | HostAction::WaitReady { .. }
         | HostAction::WaitJoined { .. }
+        | HostAction::TrustAuthorities { .. }
+        | HostAction::ReloadCertificates { .. }
         | HostAction::PrepareStop { .. } => {
             assert!(view.exists);
         }

@@ -128,6 +128,9 @@ fn command_in(world: &World, words: &[&str], refused: &str) -> Option<String> {
         let flags = words[at + 1..].join(" ");
         return (!refused.contains(&flags)).then(|| format!("{refused} {flags}"));
     }
+    if words == ["deploy"] {
+        return Some("deploy".into());
+    }
     let is_start = |at: &usize| {
         VERBS.contains(&words[*at]) && words[at + 1..].iter().take(2).any(|it| matches!(*it, "-n" | "-c"))
     };

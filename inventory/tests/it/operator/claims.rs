@@ -205,7 +205,7 @@ impl<'a> Watch<'a> {
         let was_merging = meta.merge().is_some()
             || meta.has_pending_replicas()
             || self.before.members().iter().any(is_pending);
-        !was_merging && (!self.before.running.is_empty() || meta.ring().is_none())
+        !was_merging && (!self.before.up().is_empty() || meta.ring().is_none())
     }
 
     fn check_prediction(&self, world: &World, predicted: &Assessment) -> Result<(), Violation> {

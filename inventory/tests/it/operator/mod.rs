@@ -63,7 +63,8 @@ fn run_part(part: u64) {
     violations.truncate(VIOLATIONS_SHOWN);
     assert!(count == 0, "{count} of {seeds} seeds fail:\n{}", violations.join("\n\n"));
     // A run in which the commands are refused would prove nothing.
-    let verbs = "start stop restart grow shrink replace detach attach rescue recover ring deploy upgrade apply destroy";
+    let verbs = "start stop restart grow shrink replace detach attach rescue recover ring deploy upgrade apply destroy \
+                 launch restore backup check tls";
     for verb in verbs.split(' ').filter(|_| seeds >= SEEDS_PER_PART) {
         assert!(counts.contains_key(&format!("{verb} done")), "no {verb} was carried out: {counts:#?}");
     }

@@ -10,7 +10,7 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{self, *};
 
-use super::world::{PROGRAM_BYTES, World, name, versions};
+use super::world::{MIB, PROGRAM_BYTES, World, name, versions};
 use super::{Violation, claims};
 use crate::lab::{authorities, operation, servers};
 
@@ -64,6 +64,44 @@ fn program(digest: &str) -> Program {
         architecture: "x86_64".into(),
         ..Program::default()
     }
+}
+
+/// Plans `backup create`, or `restore --into-live` of as many new keys of 1 MiB as `--keys` says.
+fn plan_copy(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    command: Command<'_>,
+) -> Result<Plan, PlanRefusals> {
+    let (operation, cluster, encrypt_to) = (operation(command.line), name(), Vec::new());
+    let (name, directory) = ("copy".to_owned(), "/backups/copy".to_owned());
+    let Some(keys) = command.values::<u64>("--keys").pop() else {
+        let (description, parent, blocks_key) = (String::new(), None, None);
+        let request = BackupRequest {
+            operation,
+            cluster,
+            name,
+            description,
+            directory,
+            encrypt_to,
+            parent,
+            blocks_key,
+        };
+        return plan::backup(inventory, observed, &request);
+    };
+    let mut growth = forecast::Growth::default();
+    (0..keys).for_each(|key| growth.add(&Default::default(), &key.to_be_bytes(), MIB, 0));
+    let from = Restoration { records: keys, ..crate::backup::records("digest") };
+    let request = LiveRestoreRequest {
+        operation,
+        cluster,
+        records: LiveRestoration { from, keys: Vec::new(), as_namespace: None, planned_at_ms: 1 },
+        counts: Default::default(),
+        undo_name: name,
+        undo_directory: directory,
+        encrypt_to,
+        past: Vec::new(),
+    };
+    plan::restore_live_sized(inventory, observed, &request, growth)
 }
 
 /// A plan, and the inventory that its steps use.
@@ -197,6 +235,33 @@ impl World {
                     &UpgradeRequest { operation, cluster, to, without_slaves: false, allow_silent },
                 )
             }
+            "launch" => {
+                let (base, program, authorities) =
+                    (inventory.generation, program(command.release), authorities());
+                let request = LaunchRequest {
+                    operation,
+                    cluster,
+                    base,
+                    program,
+                    authorities,
+                    restore: None,
+                    past: Vec::new(),
+                };
+                plan::launch(inventory, observed, &request)
+            }
+            "check" => Ok(plan::remove_leftovers(
+                inventory,
+                observed,
+                &operation,
+                &self.hosts.keys().cloned().collect(),
+            )),
+            "tls" => {
+                let request =
+                    RotateRequest { operation, cluster, authorities: authorities(), ca: command.has("--ca") };
+                plan::rotate(inventory, observed, &request)
+            }
+            "backup" | "restore" => plan_copy(inventory, observed, command),
+            "apply" if command.has("FILE") => return self.plan_description(inventory, observed, command),
             "apply" => {
                 let (clusters, authorities) = (vec![cluster], authorities());
                 let request =
@@ -226,6 +291,33 @@ impl World {
             _ => return self.plan_members(inventory, observed, command),
         };
         Ok((inventory.clone(), plan?))
+    }
+
+    /// Plans `apply` with a description that adds the command's addresses and omits its numbers.
+    fn plan_description(
+        &mut self,
+        before: &Inventory,
+        observed: &ObservedState,
+        command: Command<'_>,
+    ) -> Planned {
+        let inventory =
+            edit::add_members(before, &name(), &command.addresses(), &mut || self.uuid()).unwrap().inventory;
+        let listed =
+            inventory.clusters[&name()].servers.iter().filter(|it| !command.numbers().contains(&it.number));
+        let request = ConvergeRequest {
+            operation: operation(command.line),
+            lock: self.lock(),
+            cluster: name(),
+            servers: listed.map(|server| server.address.clone()).collect(),
+            retired: Vec::new(),
+            base: before.generation,
+            program: program(command.release),
+            authorities: authorities(),
+            allow_silent: command.has("--allow-silent"),
+            allow_no_tolerance: command.has("--allow-no-tolerance"),
+        };
+        let plan = plan::converge(&inventory, observed, &request)?;
+        Ok((inventory, plan))
     }
 
     fn plan_members(

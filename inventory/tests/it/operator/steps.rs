@@ -59,7 +59,7 @@ fn command(world: &mut World, random: &mut Rng) -> Result<(), Violation> {
     let mut flag = |flag| if random.u8(..4) == 0 { flag } else { "" };
     let (quorum, tolerance, silent) =
         (flag(" --allow-no-quorum"), flag(" --allow-no-tolerance"), flag(" --allow-silent"));
-    let line = match random.u8(..26) {
+    let line = match random.u8(..32) {
         0..3 => format!("stop cluster{few}{quorum}"),
         3 => format!("stop cluster{silent}"),
         4..7 => format!("start cluster{few_or_all}"),
@@ -80,6 +80,13 @@ fn command(world: &mut World, random: &mut Rng) -> Result<(), Violation> {
             edit_settings(world, random);
             format!("apply config{quorum}{silent}")
         }
+        25 | 26 => {
+            edit_settings(world, random);
+            format!("apply FILE {new}{one}{silent}{tolerance}")
+        }
+        27 | 28 => format!("restore --into-live --keys {}", random.u32(1..3000)),
+        29 => ["launch", "backup create"][random.usize(..2)].into(),
+        30 => ["check --fix", "tls rotate", "tls rotate --ca"][random.usize(..3)].into(),
         _ => ["destroy cluster", "recover"][random.usize(..2)].into(),
     };
     let usual = world.running.values().next().filter(|_| !line.starts_with("upgrade") && random.u8(..3) > 0);
@@ -179,7 +186,11 @@ fn namesake(world: &mut World, random: &mut Rng) -> Result<(), Violation> {
     let mut theirs: Inventory = world.inventory.clone();
     let cluster = theirs.clusters.get_mut(&name()).unwrap();
     cluster.id.0 = world.uuid();
-    cluster.servers.iter_mut().for_each(|server| server.node_uuid.0 = world.uuid());
+    cluster
+        .servers
+        .iter_mut()
+        .chain(&mut cluster.removed)
+        .for_each(|server| server.node_uuid.0 = world.uuid());
     let one = some_numbers(world, random, 1);
     let lines = [
         "stop cluster",

@@ -297,7 +297,11 @@ impl World {
                 is_met.then_some(()).ok_or(format!("it tolerates {tolerates:?} failures"))
             }
             Canary => (self.groups_without(&self.writers()) == 0).then_some(()).ok_or("no quorum".into()),
-            Salvage { .. } | RestoreSalvaged { .. } => Ok(()),
+            RestoreLive(restored) => {
+                self.data_bytes += restored.from.records * MIB;
+                Ok(())
+            }
+            Salvage { .. } | RestoreSalvaged { .. } | BackUp { .. } | SaveReplaced { .. } => Ok(()),
             other => panic!("not modelled: {other:?}"),
         }
     }
