@@ -195,6 +195,9 @@ async fn begun_elsewhere(
     let running = RingFacts::of(inventory, observed, cluster).and_then(|ring| ring.view.operation.clone());
     let Some(running) = running else { return Ok(None) };
     let come = MembershipChange::parse(&running.what).come;
+    if come.is_empty() {
+        return Ok(None);
+    }
     let edited = edit::add_members(inventory, cluster, &come, &mut Uuid::new_v4)?;
     if !edited.is_changed {
         return Ok(None);

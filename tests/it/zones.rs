@@ -80,6 +80,13 @@ fn replicas_and_meta_voters_follow_first_changed_and_removed_zones_under_load() 
     wait_for_ring(&here, "----", [3, 3, 3, 3]);
     assert_eq!(here.pid(0), pid, "no server restarts");
     assert!(!here.ok("status").contains("has not yet moved"));
+    // An operation that adds no server can be aborted too.
+    let (id, what) = (uuid::Uuid::new_v4(), "set the zones of c0");
+    let begin = serde_json::json!({"do": "begin_operation", "id": id, "holder": "bob@admin2", "what": what});
+    here.ask(0, &begin.to_string());
+    assert!(
+        here.ok("ring abortmerge -n c0 --take-over --yes").contains("aborts the operation of bob@admin2")
+    );
     writer.end_and_verify();
     here.ok("check cluster -n c0 --data");
     here.ok("stop slave --id 0 --yes");
