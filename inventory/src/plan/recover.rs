@@ -99,8 +99,12 @@ pub fn check_found(name: &ClusterName, found: &SalvageFindings) -> Result<Salvag
     if salvage.parts.is_empty() {
         let whys = found.damaged.iter().map(|(number, why)| format!("; No.{number}: {why}"));
         let why = format!("no server has data that can be read{}", whys.collect::<String>());
-        let next = format!("restore -n {name} --backup BACKUP, into a newly created cluster");
-        return Err(not_recoverable(name, why, next).into());
+        let refusal = Refusal::new(error_ids::NOT_RECOVERABLE, format!("{name} cannot be recovered: {why}"));
+        let advice = [
+            format!("destroy cluster -n {name}, then deploy and start it: it is empty again"),
+            format!("then, if you have a backup: restore -n {name} --backup BACKUP"),
+        ];
+        return Err(refusal.advise(advice).into());
     }
     if salvage.has_quorum {
         let numbers: Vec<String> = found.read.keys().map(|number| format!("No.{number}")).collect();

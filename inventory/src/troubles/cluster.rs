@@ -6,6 +6,7 @@ use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::edit::plural;
 use crate::model::NodeName;
 use crate::observed::{HostFacts, RunState};
+use crate::plan::operation_words;
 
 /// Reports a cluster whose servers are all stopped and undamaged. One command then fixes all servers, so this
 /// problem replaces the per-server problems.
@@ -40,9 +41,19 @@ pub(super) fn at_rest(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
     }
 }
 
-/// Reports a lost quorum, and a cluster with too few members for its replicas.
+/// Reports a lost quorum, too few members for the replicas, and an abandoned operation.
 pub(super) fn cluster(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
-    quorum(look).into_iter().chain(replicas(look)).collect()
+    quorum(look).into_iter().chain(replicas(look)).chain(abandoned(look)).collect()
+}
+
+/// Reports a membership operation whose shell has gone. It blocks all other changes of the members.
+fn abandoned(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
+    let words = operation_words(look.ring.as_ref()?, look.cluster)?;
+    let (what, advice) = words.split_once(" → ")?;
+    Some(
+        HealthProblem::new(Severity::Notice, "", format!("has an unfinished operation: {what}"))
+            .advise(advice),
+    )
 }
 
 /// Reports a missing ring or a lost quorum. The latter has no advice, because the servers' own problems

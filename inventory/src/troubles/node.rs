@@ -116,6 +116,7 @@ fn changed_configuration(look: &DiagnosisContext<'_>, node: &NodeName, view: &No
     if present == deployed
         || deployed == DEPLOYED_UNSEEN
         || view.other_author.is_some()
+        || view.config_written_at.is_some()
         || is_written(look, node, view)
     {
         return None;

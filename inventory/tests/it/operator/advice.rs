@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use dkc_inventory::plan::operation_words;
-use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::troubles::{Severity, troubles_of};
 
 use super::shell::{Command, Outcome};
@@ -46,15 +44,9 @@ pub fn follow(world: &mut World) -> Result<(), Violation> {
 
 /// Returns whether `status` shows a healthy cluster, and its advice.
 fn status(world: &World) -> (bool, Vec<String>) {
-    let observed = world.observe();
-    let problems = troubles_of(&world.inventory, &observed, &name());
-    let facts = RingFacts::of(&world.inventory, &observed, &name());
-    let operation = facts.and_then(|facts| operation_words(&facts, &name()));
-    let is_healthy =
-        problems.iter().all(|problem| problem.severity == Severity::Notice) && operation.is_none();
-    let of_operation = operation.and_then(|line| Some(line.split_once(" → ")?.1.to_owned()));
-    let serious = problems.into_iter().filter(|problem| problem.severity != Severity::Notice);
-    (is_healthy, serious.filter_map(|problem| problem.advice).chain(of_operation).collect())
+    let mut problems = troubles_of(&world.inventory, &world.observe(), &name());
+    problems.retain(|it| it.severity != Severity::Notice || it.what.contains("unfinished operation"));
+    (problems.is_empty(), problems.into_iter().filter_map(|problem| problem.advice).collect())
 }
 
 /// Advising a backup is right only if no reachable server has data.
@@ -91,7 +83,7 @@ fn try_lines(
         let before = fingerprint(world);
         let words: Vec<&str> =
             alternative.split("   ").next().unwrap().split([' ', ',']).filter(|it| !it.is_empty()).collect();
-        if alternative.starts_with("restore -n") {
+        if alternative.ends_with("it is empty again") {
             return Ok(Progress::NeedsBackup);
         }
         if let Some(line) = command_in(world, &words, refused) {
