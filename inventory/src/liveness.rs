@@ -42,6 +42,11 @@ impl ClusterLiveness {
         ClusterLiveness(all)
     }
 
+    /// Counts a member as down, whatever the other servers report.
+    pub(crate) fn give_up(&mut self, node: NodeId) {
+        self.0.entry(node).and_modify(|member| member.is_heard = false);
+    }
+
     /// Returns whether the member answered, or another server considers it up.
     pub fn is_up(&self, node: NodeId) -> bool {
         self.0.get(&node).is_some_and(|heard| heard.answers || heard.is_heard)

@@ -13,8 +13,9 @@ use dkc_cluster::ring::{
 };
 use serde::Serialize;
 
+use crate::edit::DEPLOYED_UNSEEN;
 use crate::liveness::ClusterLiveness;
-use crate::model::Inventory;
+use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
 use crate::plural::plural;
 use crate::tolerance::{Quorums, spare_voters};
@@ -102,9 +103,19 @@ impl<'a> RingFacts<'a> {
         cluster: &ClusterName,
     ) -> Option<RingFacts<'a>> {
         let views = inventory.servers_of(cluster).into_iter().filter_map(|node| observed.node(&node));
-        RingFacts::from_answers(
-            views.filter_map(|view| Some((view.meta.as_deref(), view.status.as_deref()?))),
-        )
+        let answers = views.filter_map(|view| Some((view.meta.as_deref(), view.status.as_deref()?)));
+        let mut facts = RingFacts::from_answers(answers)?;
+        // A server whose directory was deleted keeps answering its peers until it next needs a file.
+        for server in &inventory.clusters.get(cluster)?.servers {
+            let host = observed.facts(&server.address.host).filter(|host| !host.root.is_empty());
+            let view =
+                host.and_then(|host| host.nodes.get(&NodeName::Server(cluster.clone(), server.number)));
+            let was_seen = server.deployed.as_deref().is_some_and(|digest| digest != DEPLOYED_UNSEEN);
+            if was_seen && view.is_some_and(|view| view.identity.is_none() && !view.is_closed) {
+                facts.hearing.give_up(server.node_id);
+            }
+        }
+        Some(facts)
     }
 
     /// Combines the given answers. Returns `None` if none of them includes a view of the ring. A server with

@@ -5,6 +5,7 @@ use dkc_cluster::config::Setting;
 use dkc_inventory::model::NodeName;
 use dkc_inventory::observed::{NodeView, RunState};
 use dkc_inventory::plan::{self, ClusterAction, Danger, RestartRequest, StartRequest, StopRequest};
+use dkc_inventory::status::ClusterReport;
 
 use crate::change_members::Stage;
 use crate::lab::{self, operation, refused, servers};
@@ -69,4 +70,14 @@ fn a_new_server_needs_room_for_three_large_log_segments() {
     lab::facts_mut(&mut observed, "10.77.0.11").disk_free_bytes = 3 << 30;
     let said = refused(plan::deploy(&inventory, &observed, &lab::deploy_request()));
     assert!(said.ends_with("has 3072 MiB free, but needs 3164 MiB"), "{said}");
+}
+
+#[test]
+fn a_server_that_has_lost_its_directory_is_down_although_its_peers_hear_it() {
+    let mut stage = Stage::three();
+    *view(&mut stage, 2) = NodeView::default();
+    let said = refused(plan::stop(&stage.inventory, &stage.observed, &stop_request(servers(&[0]), "stop")));
+    assert_eq!(said, "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1");
+    let report = ClusterReport::of(&stage.inventory, &stage.observed, &"c0".parse().unwrap()).unwrap();
+    assert_eq!(report.verdict(), "c0 is serving, and tolerates 0 more failures");
 }
