@@ -104,6 +104,7 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
     } else {
         plan.check_resumable(session.inventory()?.generation).map_err(super::refused(&refused))?;
         check_roles(session, &plan, &done).await?;
+        let plan = check_rest(session, &plan, &done, &refused).await?;
         session.ui.say(session.plan_text(&plan).trim_end());
         session.ui.say(&format!("{} of {} steps done, {left} left", done.len(), plan.steps.len()));
         if session.settings.dry_run {
@@ -125,6 +126,24 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
     let report = execute(session, &inventory, &plan, journal, done, &mut held).await;
     judge(&plan, &report, is_resumable(session, &plan))?;
     finish(session, &InventoryChanges::of_plan(&plan), &inventory, &held).await
+}
+
+/// Refuses to resume a plan that would now lose a quorum, because other servers have failed since it was
+/// made. Returns the plan with its present impact.
+async fn check_rest(
+    session: &mut Session,
+    plan: &Plan,
+    done: &BTreeSet<u32>,
+    verb: &str,
+) -> Result<Plan, CommandError> {
+    let inventory = session.inventory()?;
+    let servers = plan.interrupted_clusters(done).into_iter().flat_map(|name| inventory.servers_of(name));
+    let hosts: BTreeSet<_> = servers.filter_map(|server| inventory.host_of(&server)).collect();
+    if hosts.is_empty() {
+        return Ok(plan.clone());
+    }
+    let (inventory, observed) = super::observe::observe(session, hosts).await?;
+    plan.check_rest(&inventory, &observed, done).map_err(super::refused(verb))
 }
 
 /// Returns whether the plan depends on a cluster's part of the inventory. It must then read the inventory

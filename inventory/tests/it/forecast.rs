@@ -81,3 +81,14 @@ fn a_server_that_has_lost_its_directory_is_down_although_its_peers_hear_it() {
     let report = ClusterReport::of(&stage.inventory, &stage.observed, &"c0".parse().unwrap()).unwrap();
     assert_eq!(report.verdict(), "c0 is serving, and tolerates 0 more failures");
 }
+
+#[test]
+fn the_rest_of_a_plan_is_checked_against_the_servers_that_run_now() {
+    let stage = Stage::three();
+    let plan = plan::restart(&stage.inventory, &stage.observed, &restart(&[], true)).unwrap();
+    let first_turn = plan.steps.iter().filter(|step| step.phase == 1).map(|step| step.number).collect();
+    assert_eq!(plan.check_rest(&stage.inventory, &stage.observed, &first_turn).unwrap(), plan);
+    let later = stage.down(1);
+    let said = refused(plan.check_rest(&later.inventory, &later.observed, &first_turn));
+    assert_eq!(said, "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1");
+}

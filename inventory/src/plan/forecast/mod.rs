@@ -10,7 +10,7 @@ mod course;
 mod effect;
 mod rules;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
 
 use dkc_base::ids::ClusterName;
@@ -19,8 +19,8 @@ pub use rules::Rule;
 #[cfg(feature = "testing")]
 pub use rules::without_rule;
 
-use super::{Danger, InventoryDigest, Operation, Plan, PlanRefusals, Refusal};
-use crate::model::Inventory;
+use super::{Danger, HostAction, InventoryDigest, Operation, Plan, PlanRefusals, Refusal};
+use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 use crate::situation::Situation;
@@ -96,14 +96,14 @@ impl Draft {
 
     /// Returns the plan with everything that it makes worse, or the reasons to refuse it.
     pub fn check(self, inventory: &Inventory, observed: &ObservedState) -> Result<Plan, PlanRefusals> {
-        let (plan, refusals) = self.judge(inventory, observed);
+        let (plan, refusals) = self.judge(inventory, observed, &Rule::ALL);
         PlanRefusals::unless_empty(refusals).map(|()| plan)
     }
 
     /// Checks the draft of a planner that cannot refuse. A refusal becomes an impact line that needs the
     /// confirmation word.
     pub fn check_or_confirm(self, inventory: &Inventory, observed: &ObservedState) -> Plan {
-        let (mut plan, refusals) = self.judge(inventory, observed);
+        let (mut plan, refusals) = self.judge(inventory, observed, &Rule::ALL);
         for refusal in refusals {
             require_word(&mut plan, "risk");
             plan.impact.push(refusal.to_string());
@@ -111,12 +111,14 @@ impl Draft {
         plan
     }
 
-    fn judge(self, inventory: &Inventory, observed: &ObservedState) -> (Plan, Vec<Refusal>) {
+    fn judge(self, inventory: &Inventory, observed: &ObservedState, rules: &[Rule]) -> (Plan, Vec<Refusal>) {
         let Draft { mut plan, accepted, inputs } = self;
         let mut refusals = Vec::new();
         for course in course::predict(inventory, observed, &plan, &inputs) {
-            let verdict =
-                rules::judge(&rules::Case { plan: &plan, course: &course, accepted, inventory, observed });
+            let verdict = rules::judge(
+                rules,
+                &rules::Case { plan: &plan, course: &course, accepted, inventory, observed },
+            );
             if verdict.needs_word {
                 require_word(&mut plan, course.cluster.as_str());
             }
@@ -125,6 +127,43 @@ impl Draft {
             refusals.extend(verdict.refusals);
         }
         (plan, refusals)
+    }
+}
+
+impl Plan {
+    /// Returns the clusters of which the steps that are not in `done` stop a server.
+    #[doc(hidden)]
+    pub fn interrupted_clusters(&self, done: &BTreeSet<u32>) -> BTreeSet<&ClusterName> {
+        let left = self.steps.iter().filter(|step| !done.contains(&step.number));
+        let stops = left.filter(|step| matches!(step.action.on_host(), Some(HostAction::StopNode { .. })));
+        stops
+            .filter_map(|step| step.node.as_ref())
+            .filter(|node| node.is_server())
+            .map(NodeName::cluster)
+            .collect()
+    }
+
+    /// Checks the steps that are not in `done` against the servers that run now, and returns the plan with
+    /// the failures that the cluster tolerates now. The other rules judge what the operator has already
+    /// confirmed, and refusing that would only leave the operation half done.
+    #[doc(hidden)]
+    pub fn check_rest(
+        &self,
+        inventory: &Inventory,
+        observed: &ObservedState,
+        done: &BTreeSet<u32>,
+    ) -> Result<Plan, PlanRefusals> {
+        let mut rest = self.clone();
+        rest.steps.retain(|step| !done.contains(&step.number));
+        rest.impact.retain(|line| !rules::is_about_availability(line));
+        let has = |flag| self.command.split(' ').any(|word| word == flag);
+        let no_quorum = has("--allow-no-quorum").then_some(true);
+        let partial_stop =
+            has("--allow-silent") && self.impact.iter().any(|line| line.ends_with(rules::STOPPED));
+        let accepted = Accepted { no_quorum, no_tolerance: None, partial_stop };
+        let draft = Draft { plan: rest, accepted, inputs: Inputs::default() };
+        let (checked, refusals) = draft.judge(inventory, observed, &[Rule::Identity, Rule::Availability]);
+        PlanRefusals::unless_empty(refusals).map(|()| Plan { steps: self.steps.clone(), ..checked })
     }
 }
 

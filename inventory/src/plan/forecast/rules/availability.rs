@@ -9,6 +9,21 @@ use crate::plan::Refusal;
 use crate::plan::cluster_state::failures;
 use crate::plan::forecast::course::Moment;
 
+/// The end of the impact line of a plan that stops a whole cluster.
+pub const STOPPED: &str = "becomes unavailable; its data stays on disk";
+
+/// Returns whether this rule has written the impact line.
+pub fn is_about_availability(line: &str) -> bool {
+    let phrases = [
+        STOPPED,
+        " keeps serving; it tolerates ",
+        " loses its quorum: ",
+        " unavailable until ",
+        " unavailable while ",
+    ];
+    phrases.iter().any(|phrase| line.contains(phrase))
+}
+
 pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
     let after = &case.course.after;
     if after.stopped > 0 {
@@ -30,7 +45,7 @@ fn judge_stop(case: &Case<'_>, after: &Moment, verdict: &mut Verdict) {
             format!("{name} keeps serving; it tolerates {count} until the servers are started again")
         }));
     } else if after.assessment.running == 0 || case.accepted.partial_stop {
-        verdict.impact.push(format!("{name} becomes unavailable; its data stays on disk"));
+        verdict.impact.push(format!("{name} {STOPPED}"));
     } else if case.accepted.no_quorum == Some(true) {
         verdict.confirm(format!("{name} loses its quorum: some or all keys become unavailable"));
     } else {

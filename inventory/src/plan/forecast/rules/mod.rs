@@ -13,6 +13,8 @@ mod programs;
 mod quotas;
 mod redundancy;
 
+pub(super) use availability::{STOPPED, is_about_availability};
+
 use super::Accepted;
 use super::course::Course;
 use crate::model::Inventory;
@@ -88,9 +90,9 @@ impl Verdict {
     }
 }
 
-pub(super) fn judge(case: &Case<'_>) -> Verdict {
+pub(super) fn judge(rules: &[Rule], case: &Case<'_>) -> Verdict {
     let mut verdict = Verdict::default();
-    for rule in Rule::ALL {
+    for &rule in rules {
         #[cfg(feature = "testing")]
         if DISABLED.get() == Some(rule) {
             continue;
