@@ -56,7 +56,7 @@ pub enum SuperviseError {
     NotBegun(String),
     #[error("not restarting the daemon: {why}")]
     GaveUp { why: String },
-    #[error("process {pid} did not end within {} s", STOP_WAIT_MAX.as_secs())]
+    #[error("process {pid} did not end within {} s; end it with kill -9 {pid}", STOP_WAIT_MAX.as_secs())]
     DidNotEnd { pid: u32 },
 }
 
@@ -243,9 +243,12 @@ fn start_daemon(directory: &Path) -> Result<Child, SuperviseError> {
 /// Stops the supervisor, or a daemon without one, and waits until no process holds the directory.
 pub fn stop(directory: &Path) -> Result<(), SuperviseError> {
     let until = Instant::now() + STOP_WAIT_MAX;
-    [layout::PID_FILE, layout::DAEMON_LOCK]
-        .iter()
-        .try_for_each(|name| end_holder(&directory.join(name), until))
+    let locks = [layout::PID_FILE, layout::DAEMON_LOCK].map(|name| directory.join(name));
+    // A process that was stopped with SIGSTOP would never act on SIGTERM.
+    for pid in locks.iter().filter_map(|lock| DirectoryLock::holder(lock).ok().flatten()) {
+        let _ = kill(Pid::from_raw(pid as i32), Signal::SIGCONT);
+    }
+    locks.iter().try_for_each(|lock| end_holder(lock, until))
 }
 
 /// Sends SIGTERM to the holder of this lock and waits until the lock is free. Checking the lock is more

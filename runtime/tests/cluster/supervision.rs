@@ -43,7 +43,11 @@ fn a_supervised_daemon_is_started_again_and_stops_when_told() {
     wait_for("another daemon runs", || {
         server.try_node_status().is_some_and(|status| status.pid as i32 != first)
     });
-    assert_eq!(server.dkcd(&["stop"]), (0, String::new()));
+    for lock in [layout::PID_FILE, layout::DAEMON_LOCK] {
+        nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid(server, lock)), Signal::SIGSTOP)
+            .expect("frozen");
+    }
+    assert_eq!(server.dkcd(&["stop"]), (0, String::new()), "frozen processes stop too");
     assert!(server.try_node_status().is_none(), "nothing answers any more");
     let log = fs::read_to_string(server.directory.join(layout::LOG_FILE)).expect("a log file");
     assert!(log.contains("the daemon ended with signal: 9") && log.trim_end().ends_with("stopped"), "{log}");
