@@ -275,7 +275,7 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
         listing.push(row, listed);
     }
     for cluster in continuous::followed_clusters(&location).map_err(archive_error)? {
-        let rows = windows::rows(&location, &cluster, &backups);
+        let rows = windows::rows(session, &location, &cluster, &backups);
         list_windows(&mut listing, &cluster, rows, windows::registered_id(session, &cluster));
     }
     session.show(Format::Table, &listing);

@@ -150,7 +150,8 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     let (held, mut first_bases, mut segments) = (held.collect(), BTreeSet::new(), Vec::new());
     for cluster in continuous::followed_clusters(&place).map_err(archive_error)? {
         if args.of.name.as_ref().is_none_or(|only| *only == cluster) {
-            let pruning = judge.runs(windows::runs(&place, &cluster, &found).map_err(archive_error)?);
+            let pruning =
+                judge.runs(windows::runs(session, &place, &cluster, &found).map_err(archive_error)?);
             first_bases.extend(pruning.first_bases);
             segments.extend((!pruning.removed.is_empty()).then_some((cluster, pruning.removed)));
         }

@@ -23,14 +23,29 @@ const DAMAGE_SHOWN: usize = 10;
 /// The number of holes that the description of a window names.
 const HOLES_SHOWN: usize = 3;
 
-/// Returns the runs of a cluster's continuous backup, oldest first, with the bases that have all their
-/// files. `backups` are those in `place`.
-pub fn runs(
+/// Returns the runs of a cluster's continuous backup, oldest first, and warns of the damaged segments that
+/// they leave out. `backups` are those in `place`.
+pub fn readable_runs(
+    session: &Session,
     place: &BackupLocation,
     cluster: &ClusterName,
     backups: &[BackupEntry],
 ) -> Result<Vec<Run>, ArchiveError> {
-    let mut runs = continuous::runs(&*place.join(&directory_name(cluster)).open()?, backups)?;
+    let (runs, damage) = continuous::readable_runs(&*place.join(&directory_name(cluster)).open()?, backups)?;
+    for error in damage.iter().take(DAMAGE_SHOWN) {
+        session.ui.warn(&format!("{error}; the file counts as missing"));
+    }
+    Ok(runs)
+}
+
+/// Like [`readable_runs`], with only the bases that have all their files.
+pub fn runs(
+    session: &Session,
+    place: &BackupLocation,
+    cluster: &ClusterName,
+    backups: &[BackupEntry],
+) -> Result<Vec<Run>, ArchiveError> {
+    let mut runs = readable_runs(session, place, cluster, backups)?;
     continuous::skip_incomplete_bases(place, &mut runs)?;
     Ok(runs)
 }
@@ -91,8 +106,13 @@ struct ListedHole {
 }
 
 /// Returns a row for each window, and one for each cluster of this name whose newest changes have no base.
-pub fn rows(place: &BackupLocation, cluster: &ClusterName, backups: &[BackupEntry]) -> Vec<Row> {
-    let runs = match runs(place, cluster, backups) {
+pub fn rows(
+    session: &Session,
+    place: &BackupLocation,
+    cluster: &ClusterName,
+    backups: &[BackupEntry],
+) -> Vec<Row> {
+    let runs = match runs(session, place, cluster, backups) {
         Ok(runs) => runs,
         Err(error) => return vec![Row { trouble: Some(error.to_string()), ..Row::default() }],
     };
@@ -124,7 +144,7 @@ pub fn without_base(run: &Run) -> String {
 /// Warns if deleting a backup of this cluster would shorten a window.
 pub fn warn_if_first_base(session: &Session, place: &BackupLocation, cluster: &ClusterName, name: &str) {
     let backups = archive::list(place).unwrap_or_default();
-    for run in runs(place, cluster, &backups).unwrap_or_default() {
+    for run in runs(session, place, cluster, &backups).unwrap_or_default() {
         if run.bases.first().is_some_and(|(first, _)| first == name) {
             let until = run.bases.get(1).map_or(run.end.time_ms, |(_, next)| next.taken_at_ms);
             let until = moment::text(until);
@@ -172,7 +192,7 @@ pub fn verify(
     let what = format!("{name} is damaged in {}", count(causes.len(), "place"));
     let error = CommandError::new(&codes::BACKUP_DAMAGED, what);
     let error = causes.into_iter().take(DAMAGE_SHOWN).fold(error, CommandError::cause);
-    Err(error.next("make a backup in the same place now; moments after it do not need the damaged files"))
+    Err(error.next("make a backup in the same place while backup follow runs, and delete the damaged files; moments after that backup do not need them"))
 }
 
 /// Prints the periods that can and cannot be restored. Fails if none can. The windows of a namesake do not

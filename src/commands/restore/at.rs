@@ -262,8 +262,7 @@ fn source_runs(
     let (cluster, named_id) = source_cluster(place, args, &backups)?;
     // A base that lacks a file stays in the list. It may have the selected namespace, and otherwise the
     // replay names the file.
-    let changes = place.join(&continuous::directory_name(&cluster)).open().map_err(archive_error)?;
-    let mut runs = continuous::runs(&*changes, &backups).map_err(archive_error)?;
+    let mut runs = windows::readable_runs(session, place, &cluster, &backups).map_err(archive_error)?;
     let id = named_id.or_else(|| windows::registered_id(session, &cluster));
     let manifests = backups.iter().filter_map(|(_, read)| read.as_ref().ok());
     // The time of a recovery's backup does not show when its cluster ran.

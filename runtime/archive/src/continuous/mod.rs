@@ -32,4 +32,6 @@ pub use fold::{Fold, Folded};
 pub use restorable::{MARKER_REACH_MS, has_moment, restore_window};
 pub use segment::{Segment, SegmentName, Step, list_segments, map_concurrently};
 pub use verify::{Verification, verify};
+#[doc(hidden)]
+pub use window::readable_runs;
 pub use window::{Run, cluster_of_directory, directory_name, followed_clusters, runs, runs_of_listing};

@@ -386,6 +386,17 @@ fn a_check_notices_lost_files_and_ignores_a_namesake() {
     assert!(!can_restore(&checker.check(Some(newest)).unwrap(), newest));
     timed_backup(&place.join("second"), 8, 8);
     assert_eq!(checked_window(&mut checker), Some((1, 10, vec![(5, 8, HoleCause::MissingFiles)])));
+    // A listing finds a damaged first line, and a damaged body shortly before a base.
+    let path = store.path(&segments[4].name().to_string());
+    segments[4].write(&*store, &[]).unwrap();
+    let whole = std::fs::read(&path).unwrap();
+    for damaged in [&whole[..whole.len() - 1], &whole[..0]] {
+        std::fs::write(&path, damaged).unwrap();
+        let (runs, damage) = readable_runs(&*store, &crate::list(&place).unwrap()).unwrap();
+        let windows: Vec<_> = runs.iter().filter_map(Run::window).collect();
+        assert_eq!(windows, [(1_000, 5_000), (8_000, 10_000)]);
+        assert!(matches!(&damage[..], [ArchiveError::Damaged { path: named, .. }] if *named == path));
+    }
     store.remove(&segments[2].name().to_string()).unwrap();
     assert_eq!(checked_window(&mut checker), Some((1, 10, vec![(3, 8, HoleCause::MissingFiles)])));
 

@@ -1,11 +1,11 @@
 //! Finds the runs of a continuous backup and the moments that they can restore.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_cluster::feed::{FeedPosition, Marker};
 
-use super::{SegmentName, list_segments};
+use super::{SegmentName, list_segments, map_concurrently};
 use crate::store::{self, Store};
 use crate::{ArchiveError, BackupEntry, BackupLocation, Manifest};
 
@@ -15,6 +15,13 @@ const DIRECTORY_SUFFIX: &str = ".changes";
 const LISTINGS_MAX: u32 = 2;
 /// A backup and a marker take their times from different servers, which may disagree by less than this.
 const CLOCK_MARGIN_MS: u64 = 60_000;
+/// The most segments that [`readable_runs`] compares with their checksums, and the most of which it reads the
+/// first line. A directory may have hundreds of thousands.
+const SUMMED_MAX: usize = 64;
+const OPENED_MAX: usize = 256;
+
+/// The segments that cannot be read, each with its error.
+type Damage = BTreeMap<SegmentName, ArchiveError>;
 
 /// Returns the name of the directory with a cluster's segments.
 pub fn directory_name(cluster: &ClusterName) -> String {
@@ -66,28 +73,80 @@ impl Run {
 
 /// Returns the runs in a directory of segments, oldest first. `backups` are the backups next to it.
 pub fn runs(store: &dyn Store, backups: &[BackupEntry]) -> Result<Vec<Run>, ArchiveError> {
-    runs_of_listing(store, list_segments(store)?, backups)
+    Ok(readable_runs(store, backups)?.0)
 }
 
-/// Like [`runs`], for a caller that has already listed the directory. It lists the directory again only if a
-/// segment is damaged or has disappeared.
+/// Like [`runs`], and also returns an error for each segment that counts as missing because it is damaged.
+///
+/// A restore reads the segments from shortly before its base, so their damage would block it although it
+/// needs none of their changes. These segments are compared with their checksums. Of the others, only the
+/// newest are opened.
+#[doc(hidden)]
+pub fn readable_runs(
+    store: &dyn Store,
+    backups: &[BackupEntry],
+) -> Result<(Vec<Run>, Vec<ArchiveError>), ArchiveError> {
+    let mut damage = Damage::new();
+    let mut runs = runs_without(store, list_segments(store)?, backups, &mut damage)?;
+    let newest_first = runs.iter().rev().flat_map(|run| run.segments.iter().rev().map(move |it| (run, *it)));
+    let with_changes = newest_first.filter(|(_, name)| !name.is_idle);
+    let precedes_base = |(run, name): &(&Run, SegmentName)| {
+        let times = name.from_ms..=name.to_ms + CLOCK_MARGIN_MS;
+        run.bases.iter().any(|(_, base)| times.contains(&base.taken_at_ms))
+    };
+    let summed: BTreeSet<SegmentName> =
+        with_changes.clone().filter(precedes_base).take(SUMMED_MAX).map(|(_, name)| name).collect();
+    let opened = with_changes.take(OPENED_MAX).map(|(_, name)| name).filter(|name| !summed.contains(name));
+    let checked: Vec<SegmentName> = opened.chain(summed.iter().copied()).collect();
+    let check = |name: SegmentName| {
+        if summed.contains(&name) { name.check_sum(store) } else { name.open(store).map(drop) }
+    };
+    let known = damage.len();
+    for (name, read) in map_concurrently(&checked, check) {
+        // A lost connection says nothing about the file.
+        if let Err(error @ ArchiveError::Damaged { .. }) = read {
+            damage.insert(name, error);
+        }
+    }
+    if damage.len() > known {
+        runs = runs_without(store, list_segments(store)?, backups, &mut damage)?;
+    }
+    // An idle segment may only have been replaced.
+    damage.retain(|name, _| !name.is_idle);
+    Ok((runs, damage.into_values().collect()))
+}
+
+/// Like [`runs`], for a caller that has already listed the directory, and that checks the segments itself. It
+/// lists the directory again only if a segment is damaged or has disappeared.
 pub fn runs_of_listing(
+    store: &dyn Store,
+    names: Vec<SegmentName>,
+    backups: &[BackupEntry],
+) -> Result<Vec<Run>, ArchiveError> {
+    runs_without(store, names, backups, &mut Damage::new())
+}
+
+/// Returns the runs without the segments in `damage`, and adds the damage that it finds at their ends.
+fn runs_without(
     store: &dyn Store,
     mut names: Vec<SegmentName>,
     backups: &[BackupEntry],
+    damage: &mut Damage,
 ) -> Result<Vec<Run>, ArchiveError> {
     let mut listings = 1;
     loop {
+        names.retain(|name| !damage.contains_key(name));
         let described = join(names.clone()).into_iter().map(|segments| describe(store, segments, backups));
         match described.collect::<Result<Vec<_>, _>>().map(separate_histories) {
             Err(ArchiveError::Damaged { .. }) if listings < LISTINGS_MAX => {
                 (names, listings) = (list_segments(store)?, listings + 1)
             }
             // A damaged segment at the start or the end of a run only shortens that run.
-            Err(ArchiveError::Damaged { path, .. })
-                if names.iter().any(|it| path.ends_with(it.to_string())) =>
-            {
-                names.retain(|name| !path.ends_with(name.to_string()));
+            Err(ArchiveError::Damaged { path, why }) => {
+                let name = names.iter().find(|name| path.ends_with(name.to_string()));
+                let error = ArchiveError::Damaged { path, why };
+                let Some(name) = name else { return Err(error) };
+                damage.insert(*name, error);
             }
             result => return result,
         }
