@@ -129,7 +129,11 @@ impl Follower {
         for shard in 0..self.feeds.len() {
             let (first, mut count) = (self.feeds[shard].offset(), 0);
             while let Some(command) = self.feeds[shard].next_command()? {
+                let commands = self.commands;
                 self.take(migration, shard, &command)?;
+                if self.commands > commands {
+                    migration.written_offsets[shard] = self.feeds[shard].offset();
+                }
                 count += 1;
                 let feed = &self.feeds[shard];
                 if !feed.is_in_transaction()

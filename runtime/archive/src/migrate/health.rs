@@ -40,6 +40,7 @@ impl Health {
                 offset: number("master_repl_offset"),
                 previous_id: id("master_replid2"),
                 previous_offset: number("second_repl_offset").saturating_sub(1),
+                written_offset: None,
             },
             received: is_replica.then(|| number("slave_repl_offset")),
             is_shutting_down: field("shutdown_in_milliseconds").is_some(),

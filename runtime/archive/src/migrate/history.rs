@@ -19,6 +19,9 @@ pub struct History {
     pub previous_id: String,
     /// The last offset of the previous history that the server has.
     pub previous_offset: u64,
+    /// The offset after the last write that dkc has copied, if it follows the stream. The rest of the stream
+    /// has only pings and the messages of Sentinels, which a clean failover may lose.
+    pub written_offset: Option<u64>,
 }
 
 impl History {
@@ -29,9 +32,8 @@ impl History {
         } else if self.replication_id == earlier.replication_id {
             self.offset >= earlier.offset
         } else if self.previous_id == earlier.replication_id {
-            // A failover may lose the last writes. At the same address, the server has loaded an old file.
-            let is_other_server = !earlier.address.is_empty() && self.address != earlier.address;
-            is_other_server || self.previous_offset >= earlier.offset
+            // A replica that lagged lacks the last writes, and so does a server that has loaded an old file.
+            self.previous_offset >= earlier.written_offset.unwrap_or(earlier.offset)
         } else {
             // A primary takes an unrelated id when it creates or frees its backlog.
             is_same_process && !self.is_replica && self.previous_id.is_empty()
@@ -58,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_that_loses_writes_ends_a_history_and_a_failover_does_not() {
+    fn a_restart_or_a_failover_ends_a_history_only_if_it_loses_writes() {
         let copied = server("a", "run", "x", 100);
         let is_lost = |now: History| copied.is_lost(1, &[now]);
         let after = |address, previous_offset| History {
@@ -69,7 +71,10 @@ mod tests {
         assert!(!is_lost(server("a", "run", "x", 100)) && is_lost(server("a", "other", "x", 99)));
         assert!(is_lost(server("a", "other", "y", 500)), "a restart without a file");
         assert!(is_lost(after("a", 99)) && !is_lost(after("a", 100)), "an old and a current file");
-        assert!(!is_lost(after("b", 90)), "a failover to a replica that lagged");
+        assert!(is_lost(after("b", 90)) && !is_lost(after("b", 100)), "a lagging and a current replica");
+        let followed = History { written_offset: Some(90), ..copied.clone() };
+        assert!(!followed.is_lost(1, &[after("b", 90)]), "the replica lacks only pings");
+        assert!(followed.is_lost(1, &[after("b", 89)]));
         assert!(is_lost(server("b", "other", "y", 500)), "a failover to an unrelated server");
         let renamed = server("a", "run", "y", 100);
         assert!(!is_lost(renamed.clone()), "the backlog has expired");

@@ -23,6 +23,8 @@ pub struct Migration<'m> {
     pub state: &'m mut StateFile,
     /// Whether this attempt has made the source fork for a snapshot.
     pub has_forked: bool,
+    /// For each shard, the offset after the last write that was copied. Empty unless dkc follows the source.
+    pub written_offsets: Vec<u64>,
 }
 
 /// The namespaces that a migration is about to take over.
@@ -45,7 +47,15 @@ impl<'m> Migration<'m> {
         source: Source,
         state: &'m mut StateFile,
     ) -> Migration<'m> {
-        Migration { options, shell, source, target: Target::new(options, shell), state, has_forked: false }
+        Migration {
+            options,
+            shell,
+            source,
+            target: Target::new(options, shell),
+            state,
+            has_forked: false,
+            written_offsets: Vec::new(),
+        }
     }
 
     /// Returns the databases that move and have keys, and the number of those keys.
@@ -152,6 +162,7 @@ impl<'m> Migration<'m> {
                 state.positions.clear();
             }
             state.histories = health.iter().map(|shard| shard.history.clone()).collect();
+            state.set_written(&self.written_offsets);
         })?;
         Ok(health)
     }

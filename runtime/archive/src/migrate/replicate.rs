@@ -31,10 +31,14 @@ const STILL_DIFFERS: &str = "keys keep differing although the source is idle; ch
 pub fn run(migration: &mut Migration<'_>) -> Result<Equal, MigrateError> {
     let keys = migration.claim_all()?;
     let follower = if migration.options.scans { None } else { synchronise(migration, keys)? };
-    match follower {
-        Some(follower) => Replication { follower, checked: Instant::now() }.follow(migration),
-        None => scan(migration),
+    let Some(follower) = follower else { return scan(migration) };
+    migration.written_offsets = follower.feeds.iter().map(Feed::offset).collect();
+    let outcome = Replication { follower, checked: Instant::now() }.follow(migration);
+    if matches!(outcome, Err(MigrateError::Temporary(_))) {
+        // The writes since the last checkpoint are the ones that a failover is most likely to lose.
+        migration.state.change(|state| state.set_written(&migration.written_offsets))?;
     }
+    outcome
 }
 
 /// Names the keys that cannot move, before the operator stops the applications.

@@ -40,6 +40,13 @@ pub struct State {
 }
 
 impl State {
+    /// Records for each shard the offset after the last write that was copied.
+    pub fn set_written(&mut self, offsets: &[u64]) {
+        for (history, offset) in self.histories.iter_mut().zip(offsets) {
+            history.written_offset = Some(*offset);
+        }
+    }
+
     /// Returns the histories from which the copy was made, as far as they are known.
     pub fn copied_histories(&self) -> Vec<History> {
         if !self.histories.is_empty() {
