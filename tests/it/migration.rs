@@ -244,6 +244,11 @@ fn the_copy_survives_a_source_that_loses_its_keys() {
         assert!(running.exits(1).contains("--start-over"));
         tell(&redis, "set k1 later");
         assert!(here.exits(&line, 1).contains("last copy"), "a confirmation is not enough");
+        let respelled = format!("data migrate -n c0 --from redis://127.0.0.1:{}/0 --confirm c0", redis.port);
+        for line in [format!("{respelled} --dry-run"), respelled] {
+            let said = here.exits(&line, 1);
+            assert!(said.contains("kept its copy; dkc has 100 keys, and the source has 1 key"), "{said}");
+        }
         assert_eq!((ask(&port, "dbsize").as_str(), ask(&port, "get k1").as_str()), ("100", "1"));
     }
     let said = here.ok(&migrate(&redis, "--idle 1s --confirm c0 --start-over"));

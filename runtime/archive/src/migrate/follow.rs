@@ -236,11 +236,10 @@ impl Follower {
     ) -> Result<(), MigrateError> {
         self.replay(migration)?;
         let is_flushed = |database: u64| only.is_none_or(|only| only == database);
-        for database in migration.state.get().claimed.iter().filter(|database| is_flushed(**database)) {
-            if migration.target.count(*database)? > 0 {
-                return Err(migration
-                    .shell
-                    .keep_copy(format!("an application has run {name} on the source")));
+        let claimed = migration.state.get().claimed.clone();
+        for database in claimed.into_iter().filter(|database| is_flushed(*database)) {
+            if migration.target.count(database)? > 0 {
+                return Err(migration.keep_copy(format!("an application has run {name} on the source")));
             }
         }
         migration.target.left_out.retain(|(database, _), _| !is_flushed(*database));

@@ -58,6 +58,15 @@ impl<'m> Migration<'m> {
         }
     }
 
+    /// Returns the error that ends the migration because the cluster may hold the last copy. A later
+    /// migration from another URL then stops too.
+    pub fn keep_copy(&mut self, why: String) -> MigrateError {
+        if let Err(error) = self.state.set_copy_kept(true) {
+            self.shell.warn(&error.to_string());
+        }
+        self.shell.keep_copy(why)
+    }
+
     /// Returns the databases that move and have keys, and the number of those keys.
     pub fn moving_databases(&mut self) -> Result<(Vec<u64>, u64), MigrateError> {
         let mut databases = self.source.databases()?;
@@ -102,18 +111,23 @@ impl<'m> Migration<'m> {
                 emptied.extend((starts_over || !claimed.contains(database)).then_some(*database));
             }
         }
+        let is_resuming = is_first && !starts_over && !claimed.is_empty();
         // These keys may be from a migration that has finished, or that has used another address.
         let ours: u64 = at_risk.iter().map(|(_, keys)| keys).sum();
         if ours > 0 && keys == 0 && !starts_over {
-            return Err(self
-                .shell
-                .keep_copy(format!("the source is empty, but dkc has {}", count(ours, "key"))));
-        } else if has_lost_keys(ours, &[keys]) {
-            let keys = count(keys, "key");
-            self.shell
-                .warn(&format!("the source has only {keys}; check that dkc does not hold the last copy"));
+            return Err(self.keep_copy(format!("the source is empty, but dkc has {}", count(ours, "key"))));
         }
-        let is_resuming = is_first && !starts_over && !claimed.is_empty();
+        let counts = format!("dkc has {}, and the source has {}", count(ours, "key"), count(keys, "key"));
+        let is_protected = is_first && !starts_over && ours > 0;
+        if let Some(other) = self.state.other_kept_source.clone().filter(|_| is_protected) {
+            return Err(
+                self.keep_copy(format!("the migration from {other} has stopped and kept its copy; {counts}"))
+            );
+        } else if has_lost_keys(ours, &[keys]) {
+            self.shell.warn(&format!("{counts}; check that dkc does not hold the last copy"));
+        } else if !emptied.is_empty() {
+            self.shell.warn(&counts);
+        }
         Ok(Claims { databases, emptied, at_risk, is_resuming, keys })
     }
 
@@ -131,6 +145,7 @@ impl<'m> Migration<'m> {
         self.record_history()?;
         self.state.is_confirmed = true;
         self.state.change(|state| state.claimed.extend(databases))?;
+        self.state.set_copy_kept(false)?;
         Ok(keys)
     }
 
@@ -143,7 +158,7 @@ impl<'m> Migration<'m> {
             let claimed = self.state.get().claimed.iter();
             let ours = claimed.map(|database| self.target.count(*database)).sum::<Result<u64, _>>()?;
             if ours > 0 {
-                return Err(self.shell.keep_copy(format!(
+                return Err(self.keep_copy(format!(
                     "dkc has copied {} from a history of writes that the source no longer continues. The source \
                      may have restarted without its latest data, or been replaced by another server",
                     count(ours, "key")
@@ -180,7 +195,7 @@ impl<'m> Migration<'m> {
             let theirs: Vec<u64> =
                 shards.iter().map(|all| all.get(&database).copied().unwrap_or(0)).collect();
             if ours > 0 && is_empty || has_lost_keys(ours, &theirs) {
-                return Err(self.shell.keep_copy(format!(
+                return Err(self.keep_copy(format!(
                     "namespace {} has {}, but database {database} of the source has only {} now. The source may have \
                      restarted without its data, been flushed, or failed over to an empty server",
                     self.target.namespace(database),

@@ -37,6 +37,9 @@ pub struct State {
     /// copy starts over. Release 0.2.0 did not record it.
     #[serde(default)]
     pub histories: Vec<History>,
+    /// Whether the migration has stopped because the cluster may hold the last copy.
+    #[serde(default)]
+    is_copy_kept: bool,
 }
 
 impl State {
@@ -66,11 +69,14 @@ pub struct StateFile {
     state: State,
     /// Whether this process has asked the operator about the namespaces that an earlier one has claimed.
     pub is_confirmed: bool,
+    /// The source of an unfinished migration with another URL whose copy was kept.
+    pub other_kept_source: Option<String>,
     lock: Option<File>,
 }
 
 impl StateFile {
-    /// Locks and reads the file. The state of a migration from another source is ignored.
+    /// Locks and reads the file. The state of a migration from another source is ignored, unless its copy
+    /// was kept.
     pub fn open(options: &Options) -> Result<StateFile, MigrateError> {
         StateFile::read(options, File::create(options.state_file.with_extension("lock")).map(Some))
     }
@@ -94,19 +100,30 @@ impl StateFile {
             )));
         }
         let source = format!("{} {}", options.url, options.sentinel.as_deref().unwrap_or_default());
-        let saved = match fs::read(&path) {
+        let saved: Option<State> = match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).ok(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(failed(error)),
         };
+        let other = saved.as_ref().filter(|saved| saved.is_copy_kept && saved.source != source);
+        let other_kept_source = other.map(|saved| saved.source.trim_end().to_owned());
         let state = saved
             .filter(|saved: &State| saved.source == source)
             .unwrap_or(State { source, ..State::default() });
-        Ok(StateFile { path, state, is_confirmed: false, lock })
+        Ok(StateFile { path, state, is_confirmed: false, other_kept_source, lock })
     }
 
     pub fn get(&self) -> &State {
         &self.state
+    }
+
+    /// Records whether the copy is kept. A dry run records nothing, and neither does a migration that has
+    /// claimed nothing, because it would replace the state of another.
+    pub fn set_copy_kept(&mut self, is_kept: bool) -> Result<(), MigrateError> {
+        if self.lock.is_none() || self.state.claimed.is_empty() {
+            return Ok(());
+        }
+        self.change(|state| state.is_copy_kept = is_kept)
     }
 
     pub fn change(&mut self, change: impl FnOnce(&mut State)) -> Result<(), MigrateError> {
