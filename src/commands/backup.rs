@@ -245,7 +245,11 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
                 description: &manifest.description,
                 trouble: owners
                     .missing_parent(manifest)
-                    .map(|name| format!("it needs {name}, which is missing")),
+                    .map(|name| format!("it needs {name}, which is missing"))
+                    .or_else(|| {
+                        let lacks_files = matches!(owners.has_all_files(name, manifest), Ok(false));
+                        lacks_files.then(|| "some of its files are missing or have the wrong size".into())
+                    }),
                 window: None,
             },
             Err(error) => BackupRow {

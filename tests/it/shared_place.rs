@@ -53,6 +53,7 @@ fn prune_spares_the_backups_of_another_cluster_with_the_same_name() {
     // A newer backup that has lost its files replaces no older one, and is no parent.
     let files = fs::read_dir(place.join("p2")).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|file| !file.ends_with("manifest.json")).for_each(|file| fs::remove_file(file).unwrap());
+    assert_eq!(production.ok(&format!("backup list {from}")).matches("files are missing").count(), 1);
     let said = production.ok(&format!("backup prune {from} --keep-last 1 --confirm prune"));
     assert!(said.contains("the newer ones are empty or lack files"), "{said}");
     let said = production.ok(&format!("backup create -n c0 {to} --incremental --dry-run"));

@@ -115,29 +115,11 @@ impl<'a> Owners<'a> {
         manifest.needs().into_iter().find(|needed| !is_here(needed))
     }
 
-    /// Returns whether the place has every file that a restore of this backup reads. Only `backup verify`
-    /// checks the contents of these files.
+    /// Returns whether the place has every file that a restore of this backup reads, in its recorded size.
+    /// Only `backup verify` checks the contents of these files.
     pub fn has_all_files(&self, name: &str, manifest: &Manifest) -> Result<bool, ArchiveError> {
-        if self.missing_parent(manifest).is_some() {
-            return Ok(false);
-        }
-        let mut listings: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-        for chunk in &manifest.chunks {
-            let holder = chunk.kept.as_ref().map_or(name, |kept| kept.of.as_str());
-            let runs = chunk.kept.as_ref().and_then(|kept| kept.runs.as_ref()).map(|runs| (name, &runs.file));
-            for (backup, file) in [(holder, &chunk.file)].into_iter().chain(runs) {
-                let files = match listings.entry(backup) {
-                    Entry::Occupied(listed) => listed.into_mut(),
-                    Entry::Vacant(entry) => {
-                        entry.insert(self.place.join(backup).open()?.names()?.into_iter().collect())
-                    }
-                };
-                if !files.contains(file) {
-                    return Ok(false);
-                }
-            }
-        }
-        Ok(true)
+        Ok(self.missing_parent(manifest).is_none()
+            && Listings::new(self.place).has_files_of(name, manifest)?)
     }
 
     /// Returns the newest of the wanted backups that has all its files. A backup that undoes a restore does
@@ -174,6 +156,40 @@ impl<'a> Owners<'a> {
             }
         }
         Ok(last)
+    }
+}
+
+/// The files of the backups in a location, with their sizes. Each backup is listed at most once.
+pub(crate) struct Listings<'a> {
+    place: &'a BackupLocation,
+    files: BTreeMap<String, BTreeMap<String, Option<u64>>>,
+}
+
+impl<'a> Listings<'a> {
+    pub fn new(place: &'a BackupLocation) -> Self {
+        Listings { place, files: BTreeMap::new() }
+    }
+
+    /// Returns whether all files of a backup exist, and all its chunks have their recorded sizes.
+    pub fn has_files_of(&mut self, name: &str, manifest: &Manifest) -> Result<bool, ArchiveError> {
+        for chunk in &manifest.chunks {
+            let holder = chunk.kept.as_ref().map_or(name, |kept| kept.of.as_str());
+            let runs = chunk.kept.as_ref().and_then(|kept| kept.runs.as_ref());
+            if !self.has(holder, &chunk.file, |bytes| bytes == chunk.bytes)?
+                || !runs.map_or(Ok(true), |runs| self.has(name, &runs.file, |bytes| bytes > 0))?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn has(&mut self, backup: &str, file: &str, fits: impl Fn(u64) -> bool) -> Result<bool, ArchiveError> {
+        let files = match self.files.entry(backup.to_owned()) {
+            Entry::Occupied(listed) => listed.into_mut(),
+            Entry::Vacant(new) => new.insert(self.place.join(backup).open()?.sizes()?.into_iter().collect()),
+        };
+        Ok(files.get(file).is_some_and(|bytes| bytes.is_none_or(fits)))
     }
 }
 
@@ -263,5 +279,7 @@ mod tests {
         assert!(last(&["second", "without-files"]).is_empty());
         assert_eq!(last(&["first", "second"]), ["second"]);
         assert_eq!(last(&["namesake"]), ["namesake"]);
+        fs::write(directory.path().join("second").join(FILE), "").unwrap();
+        assert_eq!(last(&["first"]), ["first"], "the file of the second backup is cut short");
     }
 }

@@ -4,15 +4,15 @@
 //! compares a few segments with their checksums. A *probe* only looks for two files that the last check saw,
 //! so it can notice much sooner that a large location was removed.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterId, ClusterName};
 
 use super::segment::{SegmentName, list_segments, map_concurrently};
 use super::window::{Run, directory_name, runs_of_listing};
+use crate::owners::Listings;
 use crate::store::Store;
-use crate::{ArchiveError, BackupLocation, MANIFEST, Manifest};
+use crate::{ArchiveError, BackupLocation, MANIFEST};
 
 /// A check reads this many segments, and one more for each [`LISTED_PER_READ`] that it has listed. The next
 /// check continues after them.
@@ -125,7 +125,7 @@ pub fn can_restore(runs: &[Run], segment: SegmentName) -> bool {
 
 /// Removes the bases that lack a file, so that a window may start at any base that remains.
 pub fn skip_incomplete_bases(place: &BackupLocation, runs: &mut [Run]) -> Result<(), ArchiveError> {
-    let mut listings = Listings { place, files: BTreeMap::new() };
+    let mut listings = Listings::new(place);
     for run in runs {
         for (name, base) in std::mem::take(&mut run.bases) {
             if listings.has_files_of(&name, &base)? {
@@ -134,34 +134,4 @@ pub fn skip_incomplete_bases(place: &BackupLocation, runs: &mut [Run]) -> Result
         }
     }
     Ok(())
-}
-
-/// The files of the backups in a location. Each backup is listed at most once.
-struct Listings<'a> {
-    place: &'a BackupLocation,
-    files: BTreeMap<String, BTreeSet<String>>,
-}
-
-impl Listings<'_> {
-    fn has_files_of(&mut self, name: &str, manifest: &Manifest) -> Result<bool, ArchiveError> {
-        for chunk in &manifest.chunks {
-            let holder = chunk.kept.as_ref().map_or(name, |kept| kept.of.as_str());
-            let reused = chunk.kept.as_ref().and_then(|kept| kept.runs.as_ref());
-            for (backup, file) in
-                reused.map(|runs| (name, &runs.file)).into_iter().chain([(holder, &chunk.file)])
-            {
-                if !self.files_in(backup)?.contains(file) {
-                    return Ok(false);
-                }
-            }
-        }
-        Ok(true)
-    }
-
-    fn files_in(&mut self, backup: &str) -> Result<&BTreeSet<String>, ArchiveError> {
-        Ok(match self.files.entry(backup.to_owned()) {
-            Entry::Occupied(listed) => listed.into_mut(),
-            Entry::Vacant(new) => new.insert(self.place.join(backup).open()?.names()?.into_iter().collect()),
-        })
-    }
 }

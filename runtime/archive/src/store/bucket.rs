@@ -15,6 +15,9 @@ use super::{NewFile, Store, join_path};
 /// Maximum number of pages in one listing. A page has up to a thousand names.
 const PAGES_MAX: usize = 10_000;
 
+/// Names, each with its size if it is a file.
+type Sizes = Vec<(String, Option<u64>)>;
+
 pub struct BucketStore {
     remote: Arc<S3Client>,
     /// The key prefix, which is empty or ends with a slash.
@@ -32,13 +35,13 @@ impl BucketStore {
         format!("{}{file}", self.prefix)
     }
 
-    fn page(&self, token: Option<&str>) -> std::io::Result<(Vec<String>, Option<String>)> {
+    fn page(&self, token: Option<&str>) -> std::io::Result<(Sizes, Option<String>)> {
         let text = self.remote.list(&self.prefix, token)?;
         let page = ListObjectsV2::parse_response(&text).map_err(unexpected)?;
-        let keys = page.contents.into_iter().map(|object| object.key);
-        let keys = keys.chain(page.common_prefixes.into_iter().map(|common| common.prefix));
-        let names = keys.filter_map(|key| key.strip_prefix(&self.prefix).map(str::to_owned));
-        Ok((names.filter(|name| !name.is_empty()).collect(), page.next_continuation_token))
+        let keys = page.contents.into_iter().map(|object| (object.key, object.size));
+        let keys = keys.chain(page.common_prefixes.into_iter().map(|common| (common.prefix, None)));
+        let names = keys.filter_map(|(key, bytes)| Some((key.strip_prefix(&self.prefix)?.to_owned(), bytes)));
+        Ok((names.filter(|(name, _)| !name.is_empty()).collect(), page.next_continuation_token))
     }
 }
 
@@ -66,6 +69,10 @@ impl Store for BucketStore {
     }
 
     fn names(&self) -> Result<Vec<String>, ArchiveError> {
+        Ok(self.sizes()?.into_iter().map(|(name, _)| name).collect())
+    }
+
+    fn sizes(&self) -> Result<Sizes, ArchiveError> {
         let failed = || ArchiveError::file("list", &self.shown);
         let (mut names, mut token) = (Vec::new(), None);
         for _ in 0..PAGES_MAX {

@@ -72,6 +72,14 @@ impl Store for DirectoryStore {
         durable_file::replace_in_backup(&path, bytes, FILE_MODE).map_err(ArchiveError::file("write", &path))
     }
 
+    fn sizes(&self) -> Result<Vec<(String, Option<u64>)>, ArchiveError> {
+        let with_size = |name: String| {
+            let bytes = fs::metadata(self.path.join(&name)).ok().map(|found| found.len());
+            (name, bytes)
+        };
+        Ok(self.names()?.into_iter().map(with_size).collect())
+    }
+
     fn names(&self) -> Result<Vec<String>, ArchiveError> {
         let failed = || ArchiveError::file("read", &self.path);
         let entries = match fs::read_dir(&self.path) {

@@ -43,6 +43,13 @@ const NAMES: &str = r#"[ -e "$1" ] || exit 0
 cd "$1" && for name in * .[!.]*; do
   if [ -d "$name" ]; then printf '%s/\n' "$name"; elif [ -e "$name" ]; then printf '%s\n' "$name"; fi
 done"#;
+/// A script that prints the size and the name of each file in directory $1. The size is `?` if the file
+/// cannot be read.
+const SIZES: &str = r#"[ -e "$1" ] || exit 0
+cd "$1" && for name in * .[!.]*; do
+  if [ -d "$name" ]; then printf '? %s/\n' "$name"
+  elif [ -f "$name" ]; then printf '%s %s\n' "$(wc -c < "$name" || echo '?')" "$name"; fi
+done"#;
 /// A script that removes file $1, and its directory if that is then empty. This matches a bucket, which has
 /// no empty directories.
 const REMOVE: &str = r#"rm -f "$1" && { rmdir "${1%/*}" 2>/dev/null || true; }"#;
@@ -190,6 +197,12 @@ impl Store for HostStore {
         let digest = hex::encode(Sha256::digest(bytes));
         let written = self.run(&script, file, &["new", &format!("{FILE_MODE:o}"), &digest, "*"], bytes);
         written.map(drop).map_err(ArchiveError::file("write", &self.path(file)))
+    }
+
+    fn sizes(&self) -> Result<Vec<(String, Option<u64>)>, ArchiveError> {
+        let lines = self.run(SIZES, "", &[], b"").map_err(ArchiveError::file("list", &self.shown))?;
+        let files = lines.lines().filter_map(|line| line.trim_start().split_once(' '));
+        Ok(files.map(|(bytes, name)| (name.to_owned(), bytes.parse().ok())).collect())
     }
 
     fn names(&self) -> Result<Vec<String>, ArchiveError> {

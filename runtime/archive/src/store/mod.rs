@@ -204,6 +204,11 @@ pub trait Store: Send + Sync {
     /// Lists all entries, including those that dkc did not write. Directory names end with a slash. The list
     /// is empty if the location does not exist.
     fn names(&self) -> Result<Vec<String>, ArchiveError>;
+    /// Like [`Store::names`], with the size of each file if it is known.
+    #[doc(hidden)]
+    fn sizes(&self) -> Result<Vec<(String, Option<u64>)>, ArchiveError> {
+        Ok(self.names()?.into_iter().map(|name| (name, None)).collect())
+    }
     fn remove(&self, file: &str) -> Result<(), ArchiveError>;
     /// Makes the names of all files created so far durable.
     fn sync(&self) -> Result<(), ArchiveError>;
