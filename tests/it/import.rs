@@ -28,6 +28,7 @@ struct Target {
 impl Target {
     fn start() -> Target {
         let here = Here::registered(1);
+        here.ok("modify config -n c0 quotas=small:1MiB:lru");
         let [port] = slaves(&here, [("c0", "default")]);
         Target { here, port }
     }
@@ -80,6 +81,20 @@ fn files_of_redis_and_of_people_are_imported_and_exported() {
     a_replay_keeps_prolonged_keys_and_reports_keys_that_it_cannot_follow(&target);
     compressed_and_old_rdb_files_are_read(&target);
     json_is_read_as_people_write_it_or_the_line_and_field_are_named(&target);
+    an_import_over_a_quota_warns_and_reports_the_evictions(&target);
+}
+
+fn an_import_over_a_quota_warns_and_reports_the_evictions(target: &Target) {
+    ask(&target.port, "flushall");
+    for number in 0..40 {
+        ask(&target.port, &format!("setrange k{number} 60000 x"));
+    }
+    let file = target.here.stage.state().join("large.jsonl");
+    target.here.ok(&format!("data export -n c0 --to {}", file.display()));
+    let line = format!("data import -n c0 --namespace small {}", file.display());
+    assert!(target.here.ok(&format!("{line} --dry-run")).contains("has a quota of"));
+    let said = target.here.ok(&line);
+    assert!(said.contains("has a quota of") && said.contains("has evicted"), "{said}");
 }
 
 fn append_only_files_give_the_data_that_redis_has(target: &Target) {

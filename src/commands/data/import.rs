@@ -10,8 +10,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dkc_archive::import::{Files, ImportError, ImportLimits, Source};
 use dkc_base::ids::{ClusterName, Namespace};
+use dkc_base::units::format_size;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord, IMPORT_RECORDS};
+use dkc_kv::quota::Policy;
 
+use super::server::evicted;
 use super::{DEFAULT_NAMESPACE, Server};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
@@ -21,6 +24,10 @@ use crate::ui::numbers;
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Size at which a batch is sent. The last record may take it over this size.
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
+/// Eviction runs in the background. After an import, it is observed at this interval until it pauses, and at
+/// most this often.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(500);
+const EVICTION_LOOKS_MAX: u32 = 10;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -63,6 +70,7 @@ pub async fn run(
         confirm_namespace(session, origin, &server.namespace)?;
     }
     let target = target_text(&server.namespace, origin.as_ref());
+    let may_evict = warn_of_quota(session, cluster, &server.namespace)?;
     if session.settings.dry_run {
         return show_dry(session, &format!("{cluster}, {target}"), &args, &mut source);
     }
@@ -70,7 +78,11 @@ pub async fn run(
     let is_usual =
         origin.as_ref() == Some(&server.namespace) && server.namespace.as_str() == DEFAULT_NAMESPACE;
     let place = if is_usual { String::new() } else { format!(" in {target}") };
+    let before = if may_evict { evicted(session, cluster, &server.namespace).await } else { None };
     let stored = store(session, server, &args, &mut source, total, &place).await;
+    if may_evict {
+        report_evictions(session, cluster, &server.namespace, before).await;
+    }
     source.warnings().iter().for_each(|warning| session.ui.warn(warning));
     stored?;
     let left_out = source.left_out();
@@ -80,6 +92,55 @@ pub async fn run(
     let error = CommandError::new(&codes::DATA_REFUSED, "a part of the file is left out")
         .now("all other keys are stored");
     Err(left_out.into_iter().fold(error, CommandError::cause))
+}
+
+/// Warns if the namespace has a quota. Returns whether that quota evicts keys.
+fn warn_of_quota(
+    session: &Session,
+    cluster: &ClusterName,
+    namespace: &Namespace,
+) -> Result<bool, CommandError> {
+    let inventory = session.inventory()?;
+    let parameters = inventory.clusters.get(cluster).and_then(|known| inventory.parameters_of(known).ok());
+    let quotas = parameters.and_then(|parameters| parameters.quotas().ok()).unwrap_or_default();
+    let Some(quota) = quotas.get(namespace) else { return Ok(false) };
+    let effect = match quota.policy {
+        Policy::Lru => "keys are evicted, including those that it has now",
+        Policy::Ttl => "expiring keys are evicted, or writes are refused",
+        Policy::Refuse => "writes are refused",
+    };
+    let size = format_size(quota.bytes_max);
+    session
+        .ui
+        .warn(&format!("namespace {namespace} has a quota of {size}; if the import exceeds it, {effect}"));
+    Ok(quota.policy != Policy::Refuse)
+}
+
+/// Reports the keys that were evicted since their total was `before`.
+async fn report_evictions(
+    session: &Session,
+    cluster: &ClusterName,
+    namespace: &Namespace,
+    before: Option<u64>,
+) {
+    let mut after = None;
+    for _ in 0..EVICTION_LOOKS_MAX {
+        tokio::time::sleep(EVICTION_INTERVAL).await;
+        let earlier = std::mem::replace(&mut after, evicted(session, cluster, namespace).await);
+        if after == earlier || session.interrupt.is_requested() {
+            break;
+        }
+    }
+    match before.zip(after).and_then(|(before, after)| after.checked_sub(before)) {
+        Some(0) => {}
+        Some(keys) => session.ui.warn(&format!(
+            "the quota of namespace {namespace} has evicted {} during the import",
+            numbers::count(keys, "key")
+        )),
+        None => session.ui.warn(&format!(
+            "the servers did not all report how many keys were evicted; see status cluster -n {cluster}"
+        )),
+    }
 }
 
 /// Warns that the export comes from another namespace, and asks for confirmation. Only an operator at a

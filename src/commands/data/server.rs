@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, VERSION_WORD};
+use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, RoleStatus, VERSION_WORD};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_kv::{Command, Fault, Key, Read, Record, Reply, Value};
 
@@ -187,6 +187,23 @@ impl Server {
                 .next(status)),
         }
     }
+}
+
+/// Returns how many keys of a namespace have been evicted so far, or `None` if a server does not answer. Each
+/// server reports only the tablets that it leads.
+pub async fn evicted(session: &Session, cluster: &ClusterName, namespace: &Namespace) -> Option<u64> {
+    let inventory = &session.inventory().ok()?;
+    let nodes = operation::cluster_servers("data", inventory, cluster).ok()?;
+    let each = nodes.iter().map(|node| async move {
+        let mut client = open(session, inventory, node).await.ok()?;
+        let ControlReply::Status(status) = client.ask(&ControlRequest::STATUS, DATA_TIMEOUT).await.ok()?
+        else {
+            return None;
+        };
+        let RoleStatus::Server(server) = status.role else { return None };
+        Some(server.quotas.iter().filter(|it| it.namespace == *namespace).map(|it| it.evicted).sum::<u64>())
+    });
+    futures::future::join_all(each).await.into_iter().sum()
 }
 
 /// Converts a server's error reply into an error.
