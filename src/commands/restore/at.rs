@@ -3,6 +3,7 @@
 
 mod choice;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, ClusterName};
@@ -13,6 +14,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::Args;
 use crate::archive::continuous::{self, Fold, Folded, Run};
+use crate::archive::owners::SHORT_ID_DIGITS;
 use crate::archive::seal::Identities;
 use crate::archive::{
     self, ArchiveError, Backup, BackupEntry, BackupLocation, Manifest, Selection, UnfinishedBackup,
@@ -234,11 +236,18 @@ fn source_cluster(
     let followed = continuous::followed_clusters(place).map_err(archive_error)?;
     let wanted = args.source.as_ref().unwrap_or(&args.of.name);
     let manifests = backups.iter().filter_map(|(_, read)| read.as_ref().ok());
-    let mut of_followed = manifests.filter(|manifest| followed.contains(&manifest.cluster));
-    if let Ok(id) = wanted.as_str().parse::<ClusterId>()
-        && let Some(manifest) = of_followed.find(|manifest| manifest.cluster_id == id)
-    {
-        return Ok((manifest.cluster.clone(), Some(id)));
+    // The first digits of an id suffice, unless they are the name of a cluster or begin several ids.
+    let may_be_id = wanted.as_str().len() >= SHORT_ID_DIGITS && !followed.contains(wanted);
+    let matching: BTreeMap<ClusterId, &ClusterName> = manifests
+        .filter(|it| may_be_id && followed.contains(&it.cluster))
+        .filter(|it| {
+            it.cluster_id.to_string().starts_with(wanted.as_str())
+                || wanted.as_str().parse::<ClusterId>().is_ok_and(|id| id == it.cluster_id)
+        })
+        .map(|it| (it.cluster_id, &it.cluster))
+        .collect();
+    if let [(id, cluster)] = matching.into_iter().collect::<Vec<_>>()[..] {
+        return Ok((cluster.clone(), Some(id)));
     }
     let names: Vec<&str> = followed.iter().map(ClusterName::as_str).collect();
     let next = match &followed[..] {

@@ -326,6 +326,8 @@ fn a_running_follower_survives_destroy_and_recover_and_each_history_stays_restor
     reported_check(here, "the window of the new cluster", |_| true);
     follower.stop();
     assert!(restored_value(here, &format!("--at latest --of {old_id}")).contains("destroyed"));
+    let by_short_id = format!("restore -n c0 --into-live --at latest --of {} --dry-run", &old_id[..8]);
+    assert!(here.ok(&by_short_id).contains("chose the state of c0"));
     assert!(restored_value(here, "--at latest").contains("recovered"));
 
     // The two clusters now share a name and a place.
