@@ -472,8 +472,8 @@ codes! {
         "`data migrate` cannot go on; the error shows the cause. The source is unchanged, and applications must keep using it. Fix the cause and run the same command again, which resumes the migration.",
         "`data migrate` を続行できません。原因が表示されます。移行元は変更されていないため、アプリケーションは移行元を使い続けてください。原因を解消して同じコマンドを再実行すると、移行が再開されます。";
     COPY_KEPT = 771, Failed,
-        "The source of `data migrate` has lost many or all of its keys, so dkc may hold their last copy. The migration has stopped and has kept that copy. Use it, or save it with `data export`. To delete it and copy the source as it is now, add --start-over.",
-        "`data migrate` の移行元でキーの多くまたはすべてが失われたため、dkc にあるデータが最後のコピーである可能性があります。移行を中止し、そのコピーは残してあります。そのまま使うか、`data export` で保存してください。コピーを削除して現在の移行元をコピーし直すには、--start-over を付けます。";
+        "The source of `data migrate` may have lost keys or writes, so dkc may hold their last copy. The migration has stopped and has kept that copy. Use it, or save it with `data export`. To delete it and copy the source as it is now, add --start-over.",
+        "`data migrate` の移行元でキーまたは書き込みが失われたおそれがあるため、dkc にあるデータが最後のコピーである可能性があります。移行を中止し、そのコピーは残してあります。そのまま使うか、`data export` で保存してください。コピーを削除して現在の移行元をコピーし直すには、--start-over を付けます。";
     NO_BACKUP = 313, Unknown,
         "That directory has no backup of this name, or the backup lacks the requested data. `backup list` lists the backups, and --from selects another directory.",
         "そのディレクトリにその名前のバックアップがないか、求められた内容が含まれていません。`backup list` で一覧を表示できます。別のディレクトリは --from で指定します。";

@@ -347,7 +347,15 @@ fn a_dry_run_finds_missing_certificates_permissions_and_room() {
         "data migrate -n c0 --from rediss://mover@127.0.0.1:{tls_port} --password-file {at}/password \
          --ca-file {at}/crt --idle 1s"
     );
-    assert!(here.exits(&format!("{anonymous} --dry-run"), 1).contains("--cert-file"));
+    let plain = format!("data migrate -n c0 --from redis://127.0.0.1:{tls_port}");
+    for (line, advice) in [
+        (anonymous.clone(), "give a client certificate"),
+        (format!("{anonymous} --cert-file {at}/crt"), "add --key-file"),
+        (plain, "starts with rediss://"),
+    ] {
+        let said = here.exits(&format!("{line} --dry-run"), 1);
+        assert!(said.contains(advice), "{said}");
+    }
     let line = format!("{anonymous} --cert-file {at}/crt --key-file {at}/key");
     let dry = format!("{line} --dry-run");
     for line in [&dry, &line] {

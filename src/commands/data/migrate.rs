@@ -229,7 +229,10 @@ async fn serve<T: Send + 'static>(
             Call::Confirm(warning, answer) => drop(answer.send(requests.confirm(&warning))),
             Call::KeepCopy(why) => requests.failure = Some(copy_kept(why)),
             Call::Begin(name, total) => {
-                phase.replace(name).inspect(|unfinished| progress.end(unfinished, "interrupted", false));
+                // The migration has recovered from whatever ended the previous phase.
+                phase
+                    .replace(name)
+                    .inspect(|unfinished| progress.end(unfinished, "until the interruption", true));
                 progress.begin(name, total);
                 requests.has_begun = true;
             }
@@ -293,7 +296,13 @@ const UNFINISHED: &str =
     "the source is unchanged, and the migration is not finished; do not switch the applications";
 
 fn failed(error: MigrateError, is_dry: bool) -> CommandError {
-    let next = match error {
+    let next = match &error {
+        MigrateError::Temporary(why) if why.contains("--cert-file") => {
+            "give a client certificate that the source trusts with --cert-file and --key-file"
+        }
+        MigrateError::Temporary(why) if why.contains("use redis") => {
+            "check that the source runs, and that the URL starts with rediss:// for a TLS port and with redis:// for any other"
+        }
         MigrateError::Refused(_) => "remove the cause, and then run the command again",
         _ if is_dry => "run the command again",
         _ => "run the same command again to resume, before any application switches",
@@ -308,7 +317,7 @@ fn failed(error: MigrateError, is_dry: bool) -> CommandError {
 }
 
 fn copy_kept(why: String) -> CommandError {
-    CommandError::new(&codes::COPY_KEPT, "the source has lost keys, and dkc may hold their last copy")
+    CommandError::new(&codes::COPY_KEPT, "the source may have lost data, and dkc may hold the last copy")
         .cause(why)
         .now("dkc has kept its keys; they lack whatever the migration had not copied yet")
         .next(

@@ -67,7 +67,7 @@ impl Link {
     pub fn connect(address: &NodeAddress, options: &Settings<'_>) -> Result<Link, MigrateError> {
         let tls = options.url.has_tls.then(|| tls(options)).transpose().map_err(MigrateError::Refused)?;
         let (silence, hint) = match (&tls, &options.client_certificate) {
-            (None, _) => ("no answer", ""),
+            (None, _) => ("no answer", "; if the port uses TLS, use rediss://"),
             (Some(_), certificate) => (
                 // A Redis without TLS never answers the handshake.
                 "no answer to TLS; if the port has no TLS, use redis://",
@@ -178,6 +178,14 @@ fn tls(options: &Settings<'_>) -> Result<ClientTls, String> {
     let path = path.ok_or("this machine has no CA certificates; name a file with --ca-file")?;
     let tls = ClientTls::trusting(&read(&path)?).map_err(|why| format!("{}: {why}", path.display()))?;
     let Some((chain, key)) = &options.client_certificate else { return Ok(tls) };
-    tls.presenting(&read(chain)?, &read(key)?)
-        .map_err(|why| format!("cannot use --cert-file {} with --key-file: {why}", chain.display()))
+    tls.presenting(&read(chain)?, &read(key)?).map_err(|why| {
+        if chain == key {
+            format!(
+                "cannot use --cert-file {}: {why}; if its key is in another file, add --key-file",
+                chain.display()
+            )
+        } else {
+            format!("cannot use --cert-file {} with --key-file: {why}", chain.display())
+        }
+    })
 }

@@ -158,9 +158,17 @@ impl<'m> Migration<'m> {
             let claimed = self.state.get().claimed.iter();
             let ours = claimed.map(|database| self.target.count(*database)).sum::<Result<u64, _>>()?;
             if ours > 0 {
+                let is_restarted = |old: &History| {
+                    now.iter().any(|new| new.address == old.address && new.run_id != old.run_id)
+                };
+                let event = if copied.iter().any(is_restarted) {
+                    "was restarted"
+                } else {
+                    "has failed over or been replaced"
+                };
                 return Err(self.keep_copy(format!(
-                    "dkc has copied {} from a history of writes that the source no longer continues. The source \
-                     may have restarted without its latest data, or been replaced by another server",
+                    "the source {event}, and may have lost writes. dkc has copied {} from a history of writes \
+                     that the source cannot show to be complete",
                     count(ours, "key")
                 )));
             }

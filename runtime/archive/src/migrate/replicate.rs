@@ -76,15 +76,20 @@ fn synchronise(migration: &mut Migration<'_>, keys: u64) -> Result<Option<Follow
         migration.has_forked = kinds.contains(&SyncKind::Full);
     }
     // A primary takes a new replication id for its first replica.
-    migration.record_history()?;
+    let health = migration.record_history()?;
     let offsets = migration.source.offsets()?;
     if !kinds.contains(&SyncKind::Full) {
         shell.say("resuming the interrupted migration");
         return Ok(Some(Follower::new(feeds, offsets)));
     }
     if !saved.positions.is_empty() {
-        let why = "the source no longer has the changes since the interruption (its repl-backlog-size \
-                   or repl-backlog-ttl may be too small)";
+        let is_previous = |id: &String| health.iter().any(|shard| shard.history.previous_id == *id);
+        let why = if saved.positions.iter().any(|position| is_previous(&position.replication_id)) {
+            "the source has failed over or restarted, and cannot continue from the saved position"
+        } else {
+            "the source no longer has the changes since the interruption (its repl-backlog-size \
+             or repl-backlog-ttl may be too small)"
+        };
         if kinds.contains(&SyncKind::Continued) {
             return Err(MigrateError::StartOver(why.into()));
         }
