@@ -10,8 +10,11 @@ use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use dkc_archive::Bootstrap;
+use dkc_base::ids::ClusterName;
 use dkc_inventory::generation::Generation;
-use dkc_inventory::plan::{PastPlan, Plan};
+use dkc_inventory::model::NodeName;
+use dkc_inventory::plan::{HostAction, PastPlan, Plan};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -156,6 +159,22 @@ pub fn read(dir: &Path, operation: &str) -> Result<JournalContent, JournalError>
 pub fn past(dir: &Path) -> Vec<PastPlan> {
     let read = newest_first(dir).into_iter().filter_map(|name| read(dir, &name).ok());
     read.map(|JournalContent { plan, done, .. }| PastPlan { plan, done }).collect()
+}
+
+/// Returns the newest operation in these journals that has created the ring of a cluster.
+pub fn last_bootstrap(dir: &Path, cluster: &ClusterName) -> Option<Bootstrap> {
+    let has_founded = |name: &String| {
+        read(dir, name).is_ok_and(|JournalContent { plan, done, .. }| {
+            plan.steps.iter().any(|step| {
+                matches!(step.action.on_host(), Some(HostAction::FoundCluster { .. }))
+                    && done.contains(&step.number)
+                    && matches!(&step.node, Some(NodeName::Server(of, _)) if of == cluster)
+            })
+        })
+    };
+    let operation = newest_first(dir).into_iter().find(has_founded)?;
+    let ended = std::fs::metadata(path_of(dir, &operation).ok()?).ok()?.modified().ok()?;
+    Some(Bootstrap { operation, at_ms: ended.duration_since(std::time::UNIX_EPOCH).ok()?.as_millis() as u64 })
 }
 
 impl JournalContent {

@@ -91,7 +91,7 @@ impl Store {
 
     /// Returns the directory of the journals, which has one file per operation.
     pub fn journal_dir(&self) -> PathBuf {
-        self.dir.join("journal")
+        journal_dir_beside(&self.authority_dir())
     }
 
     /// Reads the inventory. A directory without one is an empty inventory.
@@ -133,3 +133,8 @@ fn parse(text: &str, file: &Path) -> Result<Inventory, CommandError> {
 // Names that releases up to 0.2.0 made public.
 #[doc(hidden)]
 pub use self::{InventoryGuard as Locked, StagedChange as Staged};
+
+/// Returns the directory of the journals of the inventory that has this directory of authorities.
+pub fn journal_dir_beside(authority_dir: &Path) -> PathBuf {
+    authority_dir.with_file_name("journal")
+}

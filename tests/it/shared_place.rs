@@ -93,6 +93,11 @@ fn the_empty_backups_of_a_cluster_that_was_created_again_do_not_replace_its_earl
         let said = here.ok(&format!("backup create -n c0 --name {name} --yes"));
         assert!(said.contains(&format!("{name} is empty")), "{said}");
     }
+    let [old, new] = ["old", "new1"].map(|name| {
+        let shown = here.run(&format!("backup show {name} -o json")).stdout;
+        serde_json::from_slice::<Value>(&shown).unwrap()[0]["bootstrap"]["operation"].clone()
+    });
+    assert!(old.is_string() && new.is_string() && old != new, "{old} and {new}");
     let said = here.ok("backup prune -n c0 --keep-last 1 --confirm prune");
     assert!(said.contains("before it was created again"), "{said}");
     let left: Vec<String> = names(&place).into_iter().filter(|name| !name.starts_with('.')).collect();

@@ -66,7 +66,7 @@ pub use blocks::BlocksKey;
 pub use chunk::Chunk;
 use chunk::ChunkWriter;
 pub use finished::Backup;
-pub use manifest::Manifest;
+pub use manifest::{Bootstrap, Manifest};
 pub use pieces::Pieces;
 pub use selection::{RecordCounts, Selection};
 pub use store::BackupLocation;

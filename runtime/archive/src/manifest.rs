@@ -51,8 +51,19 @@ pub struct Manifest {
     /// Whether the backup undoes a restore into a live cluster. Its expired records then delete their keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_undo: bool,
+    /// The cluster's latest bootstrap, if the shell that wrote the backup knew of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<Bootstrap>,
     /// The chunks, in the order in which they are restored.
     pub chunks: Vec<Chunk>,
+}
+
+/// The operation that created a cluster's ring. The cluster has no data from before it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bootstrap {
+    pub operation: String,
+    /// The end of the operation, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
 }
 
 #[derive(Deserialize)]
@@ -113,6 +124,7 @@ impl Manifest {
             parent: None,
             position: None,
             is_undo: false,
+            bootstrap: None,
             chunks: Vec::new(),
             ..self.clone()
         }
@@ -230,6 +242,7 @@ mod tests {
             parameters: Some([("quotas".into(), "a:1GB:lru".parse().unwrap())].into()),
             position: None,
             is_undo: false,
+            bootstrap: None,
             chunks: vec![chunk("00000-00000.jsonl.zst", 4, 1), chunk("00000-00001.jsonl.zst", 3, 0)],
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! A name says nothing about the owner: production and staging may both be `c0`. An owner is a cluster's id
 //! and one of its *histories*. `recover` gives a cluster a new id. A cluster that is destroyed and deployed
-//! again keeps its id, and starts a new history. Its logs start over, so its backups show where.
+//! again keeps its id, and starts a new history. Its backups record the bootstrap, and its logs start over.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -193,9 +193,16 @@ impl<'a> Listings<'a> {
     }
 }
 
-/// Returns whether the cluster was created again between two of its backups. Within one history, positions
-/// and ring versions never go back. Backups of releases before 0.2.0 have no position.
+/// Returns whether the cluster was created again between two of its backups. The later one may record a
+/// bootstrap between them. Besides, positions and ring versions never go back within one history. Backups of
+/// releases before 0.2.0 have no position.
 fn starts_over(earlier: &Manifest, later: &Manifest) -> bool {
+    if let Some(bootstrap) = &later.bootstrap
+        && bootstrap.at_ms > earlier.taken_at_ms
+        && earlier.bootstrap.as_ref().is_none_or(|known| known.operation != bootstrap.operation)
+    {
+        return true;
+    }
     let position = |manifest: &Manifest| manifest.position.as_deref().and_then(FeedPosition::of_word);
     let goes_back = match (position(earlier), position(later)) {
         (Some(earlier), Some(later)) => !later.is_at_least(&earlier),
@@ -255,6 +262,20 @@ mod tests {
         assert_eq!(later, [2, 1, 0, 1, 1, 1, 0, 0]);
         assert_eq!(owners.first_of_histories().collect::<Vec<_>>(), ["lower-ring", "lower-log"]);
         assert_eq!(owners.ids_named(&"c0".parse().unwrap()).len(), 2);
+    }
+
+    #[test]
+    fn a_recorded_bootstrap_starts_a_history_although_the_log_has_grown() {
+        let after = |operation: &str, at_ms, taken_at_ms| {
+            let manifest = backup("n", 1, taken_at_ms, 1, Some(taken_at_ms)).1.unwrap();
+            Manifest { bootstrap: Some(crate::Bootstrap { operation: operation.into(), at_ms }), ..manifest }
+        };
+        let (first, second) = (after("op-1", 500, 1_000), after("op-2", 1_500, 2_000));
+        let unrecorded = Manifest { bootstrap: None, ..first.clone() };
+        assert!(starts_over(&first, &second) && starts_over(&unrecorded, &second));
+        assert!(!starts_over(&unrecorded, &after("op-1", 500, 2_000)));
+        assert!(!starts_over(&second, &after("op-1", 500, 3_000)), "a shell that knows only the first");
+        assert!(!starts_over(&first, &after("op-1", 1_500, 2_000)), "the journal was copied");
     }
 
     #[test]

@@ -271,6 +271,7 @@ mod tests {
             parameters: None,
             position: None,
             is_undo: false,
+            bootstrap: None,
             chunks: Vec::new(),
         };
         BackupProgress { cut: 7, parts: Vec::new(), done: vec![TabletId(2)], manifest }

@@ -25,6 +25,8 @@ use crate::archive::{
     ArchiveError, Backup, BackupLocation, BackupProgress, BlocksKey, ChunkBatches, ChunkOptions, Manifest,
     RecordCounts, Selection, TabletWriter, UnfinishedBackup,
 };
+use crate::operation::journal;
+use crate::store;
 use crate::world::ControlClient;
 
 /// The timeout for one page or batch. It allows for slow networks and slow disks.
@@ -171,6 +173,10 @@ impl Servers<'_> {
             parameters: Manifest::parameters_of(self.inventory, backup.cluster),
             position: self.snapshot_position(cut, &parts).await.map(|position| position.to_word()),
             is_undo: false,
+            bootstrap: journal::last_bootstrap(
+                &store::journal_dir_beside(self.authority_dir),
+                backup.cluster,
+            ),
             chunks: Vec::new(),
         };
         let progress = BackupProgress { cut, parts, done: Vec::new(), manifest };

@@ -240,6 +240,7 @@ fn begin(
         parameters: Manifest::parameters_of(inventory, salvage.cluster),
         position: None,
         is_undo: false,
+        bootstrap: None,
         chunks: Vec::new(),
     };
     let parts = parts.map(|part| SnapshotPart { tablet: part.tablet, node: part.node }).collect();
