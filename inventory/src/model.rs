@@ -21,6 +21,8 @@ pub const INVENTORY_VERSION: u32 = 1;
 /// seed is enough. Listing every server in every file would make the total size quadratic in the cluster
 /// size.
 pub const CONTACTS_MAX: usize = 16;
+/// The placeholder for the configuration digest of a server that is deployed on a host that was not queried.
+pub const DEPLOYED_UNSEEN: &str = "unseen";
 /// The default login user.
 pub const DEFAULT_USER: &str = "dkc";
 /// The SSH port of a host that specifies none.

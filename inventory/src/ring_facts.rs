@@ -13,9 +13,8 @@ use dkc_cluster::ring::{
 };
 use serde::Serialize;
 
-use crate::edit::DEPLOYED_UNSEEN;
 use crate::liveness::ClusterLiveness;
-use crate::model::{Inventory, NodeName};
+use crate::model::{DEPLOYED_UNSEEN, Inventory, NodeName};
 use crate::observed::ObservedState;
 use crate::plural::plural;
 use crate::tolerance::{Quorums, spare_voters};

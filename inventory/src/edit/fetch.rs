@@ -12,11 +12,10 @@ use dkc_cluster::control::{MetaView, RoleStatus};
 
 use super::catch_up::{catch_up, joining};
 use super::{EditError, EditOutcome, plural};
-use crate::model::{CONTACTS_MAX, Cluster, Host, Inventory, NodeName, Overrides, Server, Slave};
+use crate::model::{
+    CONTACTS_MAX, Cluster, DEPLOYED_UNSEEN, Host, Inventory, NodeName, Overrides, Server, Slave,
+};
 use crate::observed::{HostView, NodeView, ObservedState};
-
-/// The placeholder for the configuration digest of a server that is deployed on a host that was not queried.
-pub const DEPLOYED_UNSEEN: &str = "unseen";
 
 /// The request of `fetch HOST…`, including the hosts' answers.
 #[derive(Debug, Clone, PartialEq)]

@@ -32,7 +32,7 @@ pub use cluster::{
 pub use config::{ModifyConfig, RegisterConfig, modify_config, register_config, unregister_config};
 pub use error::EditError;
 pub(crate) use error::{counted, plural};
-pub use fetch::{DEPLOYED_UNSEEN, Fetch, fetch};
+pub use fetch::{Fetch, fetch};
 pub use host::{
     ModifyHost, RegisterHosts, modify_host, register_hosts, set_jump_pins, set_pins, unregister_hosts,
 };
@@ -57,6 +57,7 @@ pub(crate) use unknown::{unknown_cluster, unknown_config, unknown_host, unknown_
 use uuid::Uuid;
 pub(crate) use validation::{check_data_dir, check_group, check_listen, check_pin, check_user};
 
+pub use crate::model::DEPLOYED_UNSEEN;
 use crate::model::Inventory;
 
 /// The source of new UUIDs, passed in to keep this crate pure.
