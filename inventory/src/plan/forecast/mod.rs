@@ -4,7 +4,7 @@
 //! Whatever gets worse becomes an impact line, a confirmation word or a refusal. `effect.rs` says what each
 //! action does, `course.rs` predicts, and each file in `rules` judges one subject.
 //!
-//! *Invariant:* a planner starts from a [`Draft`], and only the check turns a draft into a plan.
+//! *Invariant:* a planner starts from a `Draft`, and only the check turns a draft into a plan.
 
 mod course;
 mod effect;
