@@ -62,6 +62,10 @@ pub struct Assessment {
     pub groups_without_quorum: usize,
     /// The hosts and zones whose loss stops the cluster, although it tolerates the failure of a server.
     pub critical: BTreeSet<Domain>,
+    /// The number of hosts that have a member in service.
+    pub hosts: usize,
+    /// The number of zones that have a member in service. A host without a zone counts as a zone of its own.
+    pub zones: usize,
     /// The host and the zone that contain all members in service, if there are such.
     pub only: BTreeSet<Domain>,
     /// The nodes whose disk is full or nearly full.
@@ -195,6 +199,9 @@ fn of_ring(ring: &Ring) -> Assessment {
     };
     let host_of = |node: &Node| Some(Domain::Host(node.address.host.clone()));
     let zone_of = |node: &Node| node.zone.clone().map(Domain::Zone);
+    it.hosts = BTreeSet::from_iter(in_service.iter().map(|node| host_of(node))).len();
+    it.zones =
+        BTreeSet::from_iter(in_service.iter().map(|node| zone_of(node).or_else(|| host_of(node)))).len();
     for domain_of in [host_of, zone_of] {
         if it.tolerates > Some(0) {
             it.critical.extend(quorums.critical(domain_of));

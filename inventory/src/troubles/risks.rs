@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use dkc_base::ids::ClusterName;
 use dkc_kv::quota::Policy;
 
 use super::{DiagnosisContext, HealthProblem, Severity};
 use crate::model::NodeName;
 use crate::ring_facts::amount;
-use crate::situation::{Domain, Excess, Situation, raised};
+use crate::situation::{Assessment, Domain, Excess, Situation, raised};
 
 pub(super) fn risks(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let (cluster, mut found) = (look.cluster, Vec::new());
@@ -16,12 +17,8 @@ pub(super) fn risks(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
     let now = situation.assess(&BTreeMap::new());
     // While a server is down, its own problem explains why the others are needed.
     for domain in now.critical.difference(&now.only).filter(|_| now.unable == 0) {
-        let kind = match domain {
-            Domain::Host(_) => "on another host",
-            Domain::Zone(_) => "in another zone",
-        };
         let what = format!("does not survive the loss of {domain}, which has half or more of some replicas");
-        let advice = format!("add a server {kind}: grow -n {cluster} HOST:PORT");
+        let advice = spreading_advice(cluster, domain, &now);
         found.push(HealthProblem::new(Severity::Notice, "", what).advise(advice));
     }
     for (node, why) in &now.unreadable {
@@ -54,4 +51,24 @@ pub(super) fn risks(look: &DiagnosisContext<'_>) -> Vec<HealthProblem> {
         found.push(HealthProblem::new(Severity::Notice, "", what).advise(advice));
     }
     found
+}
+
+/// Returns the advice that lets a cluster survive the loss of a host or zone.
+///
+/// More servers do not help in two zones, or with 4 replicas in three: some zone always has half of a
+/// tablet's replicas. Every other number of replicas above 2 fits into three zones. The same holds for hosts.
+fn spreading_advice(cluster: &ClusterName, domain: &Domain, now: &Assessment) -> String {
+    let (preposition, noun, count) = match domain {
+        Domain::Host(_) => ("on", "host", now.hosts),
+        Domain::Zone(_) => ("in", "zone", now.zones),
+    };
+    let grow = |article| format!("add a server {preposition} {article} {noun}: grow -n {cluster} HOST:PORT");
+    match (count, now.replicas_wanted) {
+        (..3, _) => grow("a third"),
+        (3, 4) => format!(
+            "4 replicas need 4 {noun}s, so use 3: modify cluster -n {cluster} --replicas 3, \
+             then apply config -c {cluster}"
+        ),
+        _ => grow("another"),
+    }
 }

@@ -16,8 +16,8 @@ const COMMANDS_MAX: usize = 16;
 /// `status` advise a command that is refused a moment later.
 const VISITS_MAX: usize = 2;
 /// The verbs that repair a cluster. Other advice asks the operator to look at something, or to change a host.
-const VERBS: [&str; 9] =
-    ["start", "restart", "rescue", "recover", "replace", "grow", "deploy", "apply", "resume"];
+const VERBS: [&str; 10] =
+    ["start", "restart", "rescue", "recover", "replace", "grow", "deploy", "modify", "apply", "resume"];
 
 impl Sequence {
     /// Runs the advised commands until no problem has one, and no problem weakens the cluster.
@@ -31,6 +31,10 @@ impl Sequence {
             assert!(*count <= VISITS_MAX, "the advice goes in a circle: {state}");
             // After a dry run, the operator runs the command itself.
             let mut line = advice.replace(" --dry-run", "");
+            if let Some((modification, then)) = line.split_once(", then ") {
+                self.site.dkc(modification).ok();
+                line = then.to_owned();
+            }
             if line.contains("HOST:PORT") {
                 line = line.replace("HOST:PORT", &self.spare_address());
             }

@@ -52,6 +52,14 @@ fn accidents_and_their_advice_end_in_a_healthy_cluster() {
     Sequence::run(2, &steps).assert_applied(&["rescue", "recover", "grow", "apply", "replace", "stop"]);
 }
 
+/// No number of servers lets 4 replicas in three zones survive the loss of a zone.
+#[test]
+fn four_replicas_in_three_zones_are_advised_to_become_three() {
+    let sequence = Sequence::run(4, &[Grow, MoreReplicas]);
+    sequence.assert_applied(&["grow", "apply"]);
+    assert_eq!((sequence.view.ring.replicas_wanted, sequence.view.members.len()), (3, 4));
+}
+
 /// The servers that bootstrap the new ring must be the present members, not the original ones.
 #[test]
 fn a_cluster_is_created_again_after_its_members_have_changed() {
