@@ -136,6 +136,7 @@ pub use start::{StartRequest, start};
 pub use status::{DriftCause, DriftRequest, FileDrift, drift, drift_text};
 pub use stop::{StopRequest, stop};
 pub use summary::Screen;
+pub(crate) use survivors::startable_majority;
 pub use survivors::{Survivors, left_to_do, silent_servers, stop_survivors, survivors};
 pub use text::Detail;
 pub use tidy::remove_leftovers;

@@ -96,6 +96,28 @@ pub fn survivors(
     Ok(found)
 }
 
+/// Returns the stopped servers whose start would restore a lost majority. `recover` is refused if there are
+/// any, so `status` must not advise it.
+pub(crate) fn startable_majority(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    name: &ClusterName,
+) -> Option<BTreeSet<MemberNo>> {
+    let cluster = inventory.clusters.get(name)?;
+    let (mut running, mut startable) = (BTreeSet::new(), BTreeSet::new());
+    for server in &cluster.servers {
+        let Ok(facts) = facts(observed, &server.address.host) else { continue };
+        let view = facts.node(&NodeName::Server(name.clone(), server.number));
+        if is_up(&view) {
+            running.insert(server.number);
+        } else if view.marker == Some(server.node_uuid) && is_whole(&view) {
+            startable.insert(server.number);
+        }
+    }
+    let can = TabletAvailability::of(inventory, observed, cluster, name, &running, &startable);
+    (!running.is_empty() && can.needs_only_a_start()).then_some(startable)
+}
+
 /// Returns whether the server's data is intact, so that it could be started.
 fn is_whole(view: &NodeView) -> bool {
     view.damaged.is_none() && view.put_back.is_none() && !view.is_removed && view.identity.is_some()
@@ -154,6 +176,10 @@ impl TabletAvailability {
         }
     }
 
+    fn needs_only_a_start(&self) -> bool {
+        self.could_be == self.tablets && self.served < self.tablets
+    }
+
     fn refusal(
         &self,
         name: &ClusterName,
@@ -170,7 +196,7 @@ impl TabletAvailability {
             );
             return Some(not_recoverable(name, why, next));
         }
-        if self.could_be == self.tablets && self.served < self.tablets {
+        if self.needs_only_a_start() {
             let are = if startable.len() == 1 { "is" } else { "are" };
             let why = format!("{still}; there is a majority when {} {are} started", listed(startable));
             return Some(not_recoverable(name, why, format!("start cluster -n {name}")));

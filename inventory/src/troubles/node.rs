@@ -9,7 +9,7 @@ use crate::duration::duration;
 use crate::edit::DEPLOYED_UNSEEN;
 use crate::model::NodeName;
 use crate::observed::{HostFacts, KEEPS_CRASHING, NodeView, ObservedState, RunState};
-use crate::plan::CERTIFICATE_RENEW_DAYS;
+use crate::plan::{CERTIFICATE_RENEW_DAYS, startable_majority};
 use crate::render;
 
 /// For this many seconds after an unexpected restart, a node is considered likely to crash again.
@@ -85,13 +85,19 @@ pub(crate) fn renew_command(node: &NodeName, view: &NodeView) -> String {
 }
 
 /// Returns the command for a node that has lost its data. `rescue` rebuilds a server from the others if a
-/// majority of them runs. Otherwise `recover` salvages the remaining data.
+/// majority of them runs or can be started. Otherwise `recover` salvages the remaining data.
 fn rescue(look: &DiagnosisContext<'_>, node: &NodeName) -> String {
     match node {
         NodeName::Server(cluster, number) if look.ring.is_some() && !look.has_lost_majority() => {
             format!("rescue -n {cluster} --no {number}")
         }
-        _ => format!("recover -n {} --dry-run", node.cluster()),
+        _ => match startable_majority(look.inventory, look.observed, look.cluster) {
+            Some(stopped) => {
+                let numbers: String = stopped.iter().map(|number| format!(" --no {number}")).collect();
+                format!("restore the majority first: start cluster -n {}{numbers}", look.cluster)
+            }
+            None => format!("recover -n {} --dry-run", look.cluster),
+        },
     }
 }
 

@@ -52,6 +52,12 @@ fn accidents_and_their_advice_end_in_a_healthy_cluster() {
     Sequence::run(2, &steps).assert_applied(&["rescue", "recover", "grow", "apply", "replace", "stop"]);
 }
 
+/// `recover` refuses to run while a stopped server can restore the majority.
+#[test]
+fn a_stopped_server_is_started_before_a_lost_one_is_rescued() {
+    Sequence::run(16, &[Kill, LoseZone]).assert_applied(&["start", "rescue"]);
+}
+
 /// No number of servers lets 4 replicas in three zones survive the loss of a zone.
 #[test]
 fn four_replicas_in_three_zones_are_advised_to_become_three() {
