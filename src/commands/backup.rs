@@ -401,7 +401,7 @@ fn warn_of_owner(session: &Session, place: &BackupLocation, name: &str) -> Resul
     Ok(())
 }
 
-/// Warns if the inventory has another cluster with the name of the one that this backup belongs to.
+/// Warns if the backup's cluster and a cluster in the inventory have the same name but different ids.
 fn warn_of_namesake(session: &Session, name: &str, manifest: &Manifest) {
     let (Ok(inventory), cluster) = (session.inventory(), &manifest.cluster) else { return };
     let owner = Owners::of_lone(manifest, &inventory);

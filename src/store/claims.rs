@@ -212,8 +212,8 @@ impl Store {
         }
     }
 
-    /// Reads the files of the running operations, and removes those of processes that have ended. The caller
-    /// holds the directory's lock.
+    /// Reads the claim files of running operations, and removes the files of processes that have ended. The
+    /// caller must hold the directory's lock.
     fn read_running(&self) -> Result<Vec<(PathBuf, Running)>, CommandError> {
         let dir = self.running_dir();
         let entries = std::fs::read_dir(&dir)

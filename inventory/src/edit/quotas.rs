@@ -25,7 +25,7 @@ impl fmt::Display for MisnamedQuota {
 }
 
 impl MisnamedQuota {
-    /// Compares the namespaces that have a quota with those that pairs use.
+    /// Finds quotas that miss a pair's namespace only by its braces, such as `jobs` for `{jobs}`.
     pub fn among(limited: &BTreeSet<Namespace>, used: &BTreeSet<Namespace>) -> Vec<MisnamedQuota> {
         let bare = |namespace: &Namespace| namespace.as_str().replace(['{', '}'], "");
         let twin = |named: &Namespace| {

@@ -33,7 +33,8 @@ impl fmt::Display for Domain {
     }
 }
 
-/// The measures of one situation. Those of the ring are zero or empty if there is no ring.
+/// The fault tolerance and the risks of a cluster. Without a ring, the fields about members and tablets are
+/// zero or empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Assessment {
     /// The number of members, in and out of service.

@@ -68,7 +68,7 @@ pub(crate) struct NodeState {
     pub reserve_bytes: u64,
 }
 
-/// What is known about the formats on a server's disk.
+/// The format versions on a server's disk, as reported by the server or inferred from its program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Formats {
     /// Nothing limits the choice of a program.

@@ -64,7 +64,7 @@ pub(crate) struct Quotas {
     /// The size of all other namespaces together.
     unreported_bytes: u64,
     restored: BTreeMap<Namespace, Restored>,
-    /// Whether the sizes are those of a primary that this cluster copies.
+    /// Whether the sizes were reported by the primary that this cluster copies.
     is_copied: bool,
     /// Whether the sizes were observed while a server kept collections from becoming trees.
     pub predates_trees: bool,

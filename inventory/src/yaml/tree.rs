@@ -154,8 +154,9 @@ impl Visitor<'_> for Stop {
     }
 }
 
-/// Replaces a merge key by the fields of the maps that it names. The map's own fields win, and then those of
-/// earlier maps. A merge key with another value stays, and is refused as an unknown field.
+/// Expands a merge key (`<<`) into the fields of the maps that it refers to. The map's own fields override
+/// merged fields, and earlier maps override later maps. A merge key whose value is not a map or a list of
+/// maps stays, and is refused as an unknown field.
 fn merged(mut entries: Vec<(Node, Node)>) -> Vec<(Node, Node)> {
     let is_map = |node: &Node| matches!(node.content, Content::Map(_));
     let is_merge = |(key, value): &(Node, Node)| {

@@ -112,7 +112,7 @@ fn request<'k>(
     ControlRequest::Execute { commands: keys.map(encode).collect() }
 }
 
-/// Reduces records to what they still contain at the time of the plan.
+/// Filters out the records and hash fields that had expired when the plan was made.
 struct Remains {
     is_undo: bool,
     /// Whether nothing has remained of the current key so far. Its next part must then replace the live key.

@@ -260,7 +260,7 @@ fn source_cluster(
     Err(CommandError::new(&codes::NO_BACKUP, what).now("nothing changed").next(next))
 }
 
-/// Returns the name of the source cluster, and its runs without those of its namesakes.
+/// Returns the source cluster's name and runs. Runs of other clusters with the same name are left out.
 fn source_runs(
     session: &Session,
     args: &Args,

@@ -84,8 +84,9 @@ fn assert_losses_are_named(plan: &Plan, before: &Assessment, after: &Assessment)
     }
 }
 
-/// Returns the inventory on which a command has made its plan. It already lists the new servers, and still
-/// lists those that leave. A recovery replaces all servers and the cluster's id before it makes its plan.
+/// Returns the inventory on which a command has made its plan. That inventory lists both the servers that
+/// join and the servers that leave. `recover` is an exception: it plans on the final inventory, which has new
+/// servers and a new cluster id.
 fn planned_on(mut before: Inventory, after: Inventory) -> Inventory {
     let (old, new) = (before.clusters.get_mut(&c0()).expect("c0 is registered"), &after.clusters[&c0()]);
     if old.id != new.id {

@@ -92,7 +92,7 @@ impl Playground {
         }
     }
 
-    /// By hand: `grow` has claimed the cluster.
+    /// Edits each `node.yaml` directly, because the running `grow` excludes `apply config`.
     fn lift_the_limit_of_merges(&self) {
         for number in 0..4 {
             let dir = format!("{}/data/c0-{number}", self.directory);

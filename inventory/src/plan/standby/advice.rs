@@ -18,7 +18,7 @@ struct Side<'a> {
     status: &'a StandbyStatus,
 }
 
-/// What is known about the cluster that a [`Side`] names as its partner.
+/// The observed state of a [`Side`]'s partner cluster.
 enum Partner<'a> {
     /// It answers, and names that side as its partner.
     Paired(Side<'a>),

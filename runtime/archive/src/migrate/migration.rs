@@ -190,7 +190,8 @@ impl<'m> Migration<'m> {
         Ok(health)
     }
 
-    /// Ends the migration if the source has lost much of what was copied from it, or has another history.
+    /// Ends the migration if the source has lost many of the copied keys, or if its replication history has
+    /// changed. dkc may then hold the last copy.
     pub fn protect_copy(&mut self) -> Result<(), MigrateError> {
         // The cluster is counted first, so that the source's count is at least as new.
         let count_ours = |database: &u64| Ok((*database, self.target.count(*database)?));

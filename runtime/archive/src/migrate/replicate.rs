@@ -284,7 +284,7 @@ fn scan(migration: &mut Migration<'_>) -> Result<Equal, MigrateError> {
     }
 }
 
-/// Compares all keys, and copies or deletes those that differ. Returns whether none did.
+/// Compares all keys, and copies or deletes each key that differs. Returns `true` if all keys were equal.
 fn scan_once(migration: &mut Migration<'_>) -> Result<bool, MigrateError> {
     let (shell, total, mut copied) = (migration.shell, migration.claim_all()?, 0_u64);
     shell.begin("scan", total);

@@ -92,8 +92,8 @@ fn topology(address: &NodeAddress, options: &Settings<'_>) -> Result<Topology, M
     }
 }
 
-/// Asks several Sentinels or cluster nodes, including those that the answers name, and returns the newest
-/// answer. A server that fails does not count towards [`ASKED_MAX`].
+/// Asks several Sentinels or cluster nodes for the topology, and returns the newest answer. Peers that an
+/// answer lists are asked too. A server that fails does not count towards [`ASKED_MAX`].
 fn newest_topology(options: &Settings<'_>, peers: &[NodeAddress]) -> Result<Topology, MigrateError> {
     let mut waiting: Vec<NodeAddress> = options.url.addresses.iter().chain(peers).cloned().collect();
     let (mut asked, mut views, mut failure) = (Vec::new(), Vec::new(), None);
