@@ -63,22 +63,13 @@ pub fn survivors(
         let (why, next) = ("it was never started".to_owned(), format!("start cluster -n {name}"));
         return Err(not_recoverable(name, why, next).into());
     }
-    let (mut refusals, mut found, mut startable) = (Vec::new(), Survivors::default(), BTreeSet::new());
-    for server in &cluster.servers {
+    let mut refusals = Vec::new();
+    for server in cluster.servers.iter().filter(|server| lost.contains(&server.number)) {
         let host = &server.address.host;
         let Ok(facts) = facts(observed, host) else { continue };
-        let node = NodeName::Server(name.clone(), server.number);
-        let view = facts.node(&node);
-        let is_there = view.marker == Some(server.node_uuid);
-        if is_there && lost.contains(&server.number) {
+        if facts.node(&NodeName::Server(name.clone(), server.number)).marker == Some(server.node_uuid) {
             let why = format!("the host of No.{}, {host}, answers, and has its data", server.number);
             refusals.push(not_recoverable(name, why, format!("leave out --lost {}", server.number)));
-        } else if is_up(&view) {
-            found.running.insert(server.number);
-        } else if is_there {
-            let dir = node_dir(&facts.root, &node);
-            found.stopped.insert(server.number, Endpoint { host: host.clone(), dir });
-            startable.extend(is_whole(&view).then_some(server.number));
         }
     }
     let silent = silent_servers(inventory, observed, name, lost);
@@ -87,6 +78,7 @@ pub fn survivors(
         refusals.push(not_given_up(name, &silent));
     }
     PlanRefusals::unless_empty(refusals)?;
+    let (found, startable) = find_survivors(observed, cluster, name);
     if !found.running.is_empty() {
         let can = TabletAvailability::of(inventory, observed, cluster, name, &found.running, &startable);
         PlanRefusals::unless_empty(
@@ -104,18 +96,32 @@ pub(crate) fn startable_majority(
     name: &ClusterName,
 ) -> Option<BTreeSet<MemberNo>> {
     let cluster = inventory.clusters.get(name)?;
-    let (mut running, mut startable) = (BTreeSet::new(), BTreeSet::new());
-    for server in &cluster.servers {
-        let Ok(facts) = facts(observed, &server.address.host) else { continue };
-        let view = facts.node(&NodeName::Server(name.clone(), server.number));
-        if is_up(&view) {
-            running.insert(server.number);
-        } else if view.marker == Some(server.node_uuid) && is_whole(&view) {
-            startable.insert(server.number);
-        }
-    }
+    let (Survivors { running, .. }, startable) = find_survivors(observed, cluster, name);
     let can = TabletAvailability::of(inventory, observed, cluster, name, &running, &startable);
     (!running.is_empty() && can.needs_only_a_start()).then_some(startable)
+}
+
+/// Returns the survivors on hosts that answer, and the stopped survivors whose data is intact.
+fn find_survivors(
+    observed: &ObservedState,
+    cluster: &Cluster,
+    name: &ClusterName,
+) -> (Survivors, BTreeSet<MemberNo>) {
+    let (mut found, mut startable) = (Survivors::default(), BTreeSet::new());
+    for server in &cluster.servers {
+        let host = &server.address.host;
+        let Ok(facts) = facts(observed, host) else { continue };
+        let node = NodeName::Server(name.clone(), server.number);
+        let view = facts.node(&node);
+        if is_up(&view) {
+            found.running.insert(server.number);
+        } else if view.marker == Some(server.node_uuid) {
+            let dir = node_dir(&facts.root, &node);
+            found.stopped.insert(server.number, Endpoint { host: host.clone(), dir });
+            startable.extend(is_whole(&view).then_some(server.number));
+        }
+    }
+    (found, startable)
 }
 
 /// Returns whether the server's data is intact, so that it could be started.
