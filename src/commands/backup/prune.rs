@@ -48,7 +48,7 @@ pub struct PruneArgs {
     /// Prune all backups with this cluster id, also those of another inventory or of a destroyed cluster
     #[arg(long, value_name = "ID", value_parser = scope::parse_id, conflicts_with = "name")]
     pub cluster_id: Option<String>,
-    /// Keep none of the backups of --cluster-id, except those that a recovery, a restore or a window needs
+    /// Keep none of the backups of --cluster-id, unless recover or restore made them or a window needs them
     #[arg(long, requires = "cluster_id",
         conflicts_with_all = ["name", "keep_last", "keep_hourly", "keep_daily", "keep_weekly", "keep_monthly"])]
     pub keep_none: bool,
