@@ -83,19 +83,25 @@ impl Admission {
         peer: Option<SocketAddr>,
         connections_max: u32,
     ) -> (Admission, EvictionSignal) {
-        let mut admission = Admission {
-            credentials: credentials.clone(),
-            login: Arc::default(),
-            traffic: traffic.clone(),
-            is_admitted: !credentials.has_password(),
-            place: None,
-            evictions: Arc::default(),
-            wrong: 0,
-            peer,
-        };
+        let is_admitted = !credentials.has_password();
+        let mut admission = Admission { is_admitted, peer, ..Admission::of_operator(credentials, traffic) };
         admission.take_place(connections_max);
         let signal = EvictionSignal(admission.evictions.clone());
         (admission, signal)
+    }
+
+    /// Admits a connection from the control socket. Only the slave's administrator can open it.
+    pub fn of_operator(credentials: &Arc<Credentials>, traffic: &Arc<Traffic>) -> Admission {
+        Admission {
+            credentials: credentials.clone(),
+            login: Arc::default(),
+            traffic: traffic.clone(),
+            is_admitted: true,
+            place: None,
+            evictions: Arc::default(),
+            wrong: 0,
+            peer: None,
+        }
     }
 
     /// Takes a slot within the limit on unauthenticated connections, if the connection needs one. It keeps an

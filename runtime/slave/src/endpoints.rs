@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use crate::activity::PairActivity;
+use crate::console::Entrance;
 use crate::credentials::Credentials;
 use crate::databases::Databases;
 use crate::emulation::PairEmulation;
@@ -51,6 +52,7 @@ pub(super) struct Endpoint {
     pub stop: watch::Sender<bool>,
     pub statistics: Arc<dyn Counts>,
     pub upstream: Option<Arc<Upstream>>,
+    pub entrance: Entrance,
 }
 
 /// Object-safe access to the counters of any protocol.
@@ -116,8 +118,9 @@ fn listen<P: Protocol>(
         connections_max: shared.connections_max.clone(),
         sources: shared.sources.clone(),
     };
+    let (entrance, pair) = (listener.entrance(), pair.clone());
     let (stop, stopped) = watch::channel(false);
     let endpoint =
-        Endpoint { pair: pair.clone(), credentials, activity, emulation, socket, stop, statistics, upstream };
+        Endpoint { pair, credentials, activity, emulation, socket, stop, statistics, upstream, entrance };
     (endpoint, Box::pin(listener.run(stopped)))
 }

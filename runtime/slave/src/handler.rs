@@ -45,6 +45,14 @@ impl Handler for Slave {
                 }
                 ControlRequest::Metrics => ControlReply::Text(self.metrics()),
                 ControlRequest::Activity => ControlReply::Activity(self.pairs.activity(self.id)),
+                ControlRequest::Console { namespace, id, may_open, input, keep_ms } => {
+                    let entrance = self.pairs.redis_entrance(&namespace).filter(|_| may_open);
+                    let keep = Duration::from_millis(keep_ms);
+                    self.consoles
+                        .exchange(id, entrance, &input, keep)
+                        .await
+                        .unwrap_or_else(ControlReply::refusal)
+                }
                 ControlRequest::Word { line } => self.word(&line),
                 ControlRequest::Found => {
                     ControlReply::refusal("a slave cannot found a cluster; ask a server")

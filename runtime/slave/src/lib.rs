@@ -109,6 +109,7 @@ mod admission;
 mod batch;
 mod command_target;
 mod connection;
+mod console;
 mod credentials;
 mod databases;
 mod emulation;
@@ -178,6 +179,7 @@ pub(crate) struct Slave {
     pub in_use: ActiveConfig,
     pub id: SlaveId,
     pairs: Pairs,
+    consoles: console::Consoles,
     pub router: Router,
     pub certificates: Arc<Certificates>,
     /// The namespaces that the slave's certificate granted when the router last connected. If a reloaded
@@ -230,6 +232,7 @@ impl Slave {
             config,
             id,
             pairs,
+            consoles: console::Consoles::default(),
             router,
             granted: granted_namespaces(&certificates).into(),
             certificates,

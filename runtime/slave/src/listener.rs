@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::admission::{Admission, EvictionSignal};
 use crate::connection::{ClientStream, serve};
+use crate::console::Entrance;
 use crate::keepalive;
 use crate::memory::MemoryShare;
 use crate::protocol::{Protocol, Service};
@@ -103,6 +104,24 @@ impl<P: Protocol> Listener<P> {
         };
         // Connections that are still busy after the timeout are aborted.
         let _ = tokio::time::timeout(STOP_MAX, ended).await;
+    }
+
+    /// Returns the function that serves an operator's console. The console's own time limit replaces the
+    /// timeouts of a client.
+    pub fn entrance(&self) -> Entrance {
+        let service = self.service.clone();
+        Arc::new(move |stream| {
+            let service = service.clone();
+            Box::pin(async move {
+                let admission = Admission::of_operator(&service.credentials, &service.traffic);
+                let place = service.memory.connection().map(|share| (share, admission));
+                if let Err(error) =
+                    enter(stream, &service, place, Arc::new(WaitState::new(Arc::default()))).await
+                {
+                    tracing::debug!(%error, "console connection ended");
+                }
+            })
+        })
     }
 
     /// Serves one connection, or refuses it if there are too many connections or no memory for it.

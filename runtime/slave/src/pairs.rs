@@ -14,14 +14,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_base::ids::SlaveId;
-use dkc_cluster::config::Pair;
+use dkc_base::ids::{Namespace, SlaveId};
+use dkc_cluster::config::{Pair, Protocol};
 use dkc_cluster::control::{Activity, UpstreamStatus};
 use futures::future::{BoxFuture, Shared as SharedFuture};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::console::Entrance;
 use crate::databases::Databases;
 use crate::endpoints::{Endpoint, SharedResources};
 use crate::listener::Socket;
@@ -81,6 +82,12 @@ impl Pairs {
 
     pub fn is_open(&self, pair: &Pair) -> bool {
         self.socket(&pair.listen).is_some()
+    }
+
+    /// Returns the entrance of the first Redis pair that serves the namespace.
+    pub fn redis_entrance(&self, namespace: &Namespace) -> Option<Entrance> {
+        let serves = |pair: &Pair| pair.protocol == Protocol::Redis && pair.namespace == *namespace;
+        self.state.lock().open.iter().find(|it| serves(&it.pair)).map(|it| it.entrance.clone())
     }
 
     fn socket(&self, listen: &str) -> Option<Arc<Socket>> {

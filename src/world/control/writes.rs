@@ -27,6 +27,8 @@ pub fn is_write(request: &ControlRequest) -> bool {
             Some((FeedRequest::Forget(_), _)) | None => true,
             Some(_) => false,
         },
+        // The shell knows the command that it sends, and notes a write itself.
+        Console { .. } => false,
         Found
         | PrepareStop
         | Reload

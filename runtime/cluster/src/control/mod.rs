@@ -269,6 +269,20 @@ pub enum ControlRequest {
         /// The `next` value of the previous page, or `None` for the first page.
         cursor: Option<String>,
     },
+    /// Exchanges bytes with a connection to one of a slave's Redis pairs, which needs no password. The slave
+    /// waits up to a second for output. Repeat the request without input until the reply is complete.
+    Console {
+        /// The namespace of the pair.
+        namespace: Namespace,
+        /// A random number that names the connection.
+        id: u64,
+        /// Whether the slave opens the connection if it does not exist. Otherwise it refuses the request.
+        may_open: bool,
+        /// Commands in the Redis protocol.
+        input: Blob,
+        /// How long the connection stays open after this request, at most ten minutes. 0 closes it now.
+        keep_ms: u64,
+    },
 }
 
 impl ControlRequest {
@@ -335,6 +349,9 @@ pub enum ControlReply {
     /// The reply to `Execute`. For each command, it has the reply in the encoding of
     /// [`dkc_kv::codec::encode_reply`], or the reason why the command was refused.
     Executed(Vec<Result<Blob, String>>),
+    /// The reply to `Console`, with the bytes that the connection has received. `None` means that it has
+    /// closed.
+    Console(Option<Blob>),
     /// The reply to `Feed`, which is a packed [`FeedReply`](crate::feed::FeedReply).
     Feed(Blob),
     /// The reply to `Word` and `Metrics`.

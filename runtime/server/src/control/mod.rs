@@ -71,6 +71,7 @@ impl Handler for ServerControl {
                 ControlRequest::History { .. } => {
                     ControlReply::refusal("only the control socket has the history")
                 }
+                ControlRequest::Console { .. } => ControlReply::refusal("a server has no pairs; ask a slave"),
                 ControlRequest::Metrics => ControlReply::Text(self.server.metrics_text()),
                 ControlRequest::Word { line } => self.word(&line).await,
                 ControlRequest::Meta => self.server.meta().view(),
