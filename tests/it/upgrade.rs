@@ -128,7 +128,7 @@ fn what_cannot_be_right_is_refused_before_anything_changes() {
     let said = |name, change| variant(&here, name, change);
     check(&said("format", (r#""state":[1,10]"#, r#""state":[9, 9]"#)), &["DKC-E0492", "reads 9"]);
     check(
-        &said("wire", (r#""wire":[1,17]"#, r#""wire":[0, 0]"#)),
+        &said("wire", (r#""wire":[1,18]"#, r#""wire":[0, 0]"#)),
         &["DKC-E0493", "speaks wire version 0, and"],
     );
     let said = here.exits("upgrade -n c0 --to 0123456789abcdef --yes", 4);

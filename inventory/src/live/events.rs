@@ -45,7 +45,7 @@ impl Events {
 }
 
 fn is_bad(state: State) -> bool {
-    !matches!(state, State::Running | State::Merging)
+    !matches!(state, State::Running | State::Merging | State::Maintenance)
 }
 
 pub(super) fn between(before: &ClusterSample, now: &ClusterSample) -> Vec<Event> {

@@ -323,9 +323,9 @@ fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
         "cannot open server 0 of c0: the state on disk has format 2, and 0.2.0 reads 3 to 4",
     );
     check(
-        says(|versions| versions.wire = VersionRange::new(18, 19)),
+        says(|versions| versions.wire = VersionRange::new(19, 20)),
         &observed,
-        "would be unable to communicate: 0.2.0 speaks wire version 18 to 19, and 0.1.0 speaks 1 to 17",
+        "would be unable to communicate: 0.2.0 speaks wire version 19 to 20, and 0.1.0 speaks 1 to 18",
     );
     let UpgradeTarget::Program { program, versions, .. } = new_program() else { unreachable!() };
     let foreign = Program { architecture: "aarch64".into(), ..program };

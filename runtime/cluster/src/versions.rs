@@ -200,7 +200,7 @@ mod tests {
         assert_eq!(ProgramVersions::told_by(&told(&json)), Some(own));
         assert_eq!(
             json,
-            r#"{"release":"0.9.0","wire":[1,17],"state":[1,10],"log":[1,1],"meta":[1,9],"vocabulary":8}"#
+            r#"{"release":"0.9.0","wire":[1,18],"state":[1,10],"log":[1,1],"meta":[1,10],"vocabulary":8}"#
         );
         for silent in [&b""[..], b"#!/bin/sh\n", MARK_BACKWARDS, &told("{}"), &told("{\"release\":\"1\"")] {
             assert_eq!(ProgramVersions::told_by(silent), None);
@@ -232,6 +232,6 @@ mod tests {
         check(11, 1, 1, Some("the state on disk has format 11, and 0.9.0 reads 1 to 10"));
         check(0, 1, 1, Some("the state on disk has format 0, and 0.9.0 reads 1 to 10"));
         check(2, 2, 1, Some("the Raft log on disk has format 2, and 0.9.0 reads 1"));
-        check(2, 1, 10, Some("the meta state on disk has format 10, and 0.9.0 reads 1 to 9"));
+        check(2, 1, 11, Some("the meta state on disk has format 11, and 0.9.0 reads 1 to 10"));
     }
 }

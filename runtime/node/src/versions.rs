@@ -13,7 +13,7 @@ static TOLD: &str = concat!(
     "dkc-program-versions: ",
     r#"{"release":""#,
     env!("CARGO_PKG_VERSION"),
-    r#"","wire":[1,17],"state":[1,10],"log":[1,1],"meta":[1,9],"vocabulary":8}"#
+    r#"","wire":[1,18],"state":[1,10],"log":[1,1],"meta":[1,10],"vocabulary":8}"#
 );
 /// Hex digits in the name of a deployed program's directory.
 const DIGEST_DIGITS: usize = 16;

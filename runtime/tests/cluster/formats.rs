@@ -5,8 +5,8 @@
 //! keeps_a_directory` made `tests/formats/node-9`: a server's data after writes, a split, a token (from
 //! `node-4` on), a stale record (5), a script with a stream (6), a user and a field that expires (7), a page
 //! of enrolled slaves (8), a planned merge (9), collections as trees (10), a changed number of replicas
-//! (11), a reusable token (12), a changed zone (13), stopped by `kill -9`. A release that changes a format
-//! keeps one more, and leaves these as they are.
+//! (11), a reusable token (12), a changed zone (13), maintenance (14), stopped by `kill -9`. A release that
+//! changes a format keeps one more, and leaves these as they are.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -214,6 +214,8 @@ fn keeps_a_directory_of_the_present_format() {
     assert_eq!(lab.servers[0].change(MemberChange::SetReplicas { replicas: 5 }), ControlReply::Ok);
     issue_token(&lab.servers[0], TOKEN_USES_UNLIMITED);
     set_zone(&lab.servers[0]);
+    let change = MemberChange::SetMaintenance { nodes: vec![ids.1], is_on: true };
+    assert_eq!(lab.servers[0].change(change), ControlReply::Ok);
     lab.kill_all();
     let to = kept(&name);
     assert!(!to.exists(), "{} is there: what is landed stays as it is", to.display());
@@ -235,6 +237,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         ("node-11", DiskFormats { state: 7, log: 1, meta: 7 }, vec![TOKEN, "test", "test"]),
         ("node-12", DiskFormats { state: 7, log: 1, meta: 8 }, vec![TOKEN, TOKEN, "test", "test"]),
         ("node-13", DiskFormats { state: 7, log: 1, meta: 9 }, vec![TOKEN, TOKEN, "test", "test"]),
+        ("node-14", DiskFormats { state: 7, log: 1, meta: 10 }, vec![TOKEN, TOKEN, "test", "test"]),
     ];
     for (name, formats, labels) in landed {
         let mut lab = server_of(&kept(name));
@@ -251,6 +254,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         wait_for("the collections are converted", || formats_of(server).state >= state);
         assert_eq!(formats_of(server), DiskFormats { state, ..formats }, "{name}");
         assert_eq!(server.meta().ring.replicas == 5, formats.meta >= 7, "{name}");
+        assert_eq!(server.meta().maintenance.contains(&server.entry.node_uuid), formats.meta >= 10, "{name}");
         if formats.meta >= 9 {
             let zone = || server.meta().ring.nodes[0].zone.clone();
             assert_eq!(zone().as_deref(), Some(ZONE), "{name}");

@@ -52,6 +52,8 @@ impl MetaState {
                 match change {
                     MemberChange::SetReplicas { .. } => self.note_replica_command(),
                     MemberChange::SetZones { .. } => self.note_zone_command(),
+                    // A host must be able to return while an operation holds the lock.
+                    MemberChange::SetMaintenance { .. } => return self.change(change),
                     _ => {}
                 }
                 self.check_operation(*operation)?;
@@ -119,6 +121,7 @@ impl MetaState {
             MemberChange::SplitTablet { tablet, child } => self.split_tablet(*tablet, *child),
             MemberChange::SetReplicas { replicas } => self.set_replicas(*replicas),
             MemberChange::SetZones { zones } => self.set_zones(zones),
+            MemberChange::SetMaintenance { nodes, is_on } => self.set_maintenance(nodes, *is_on),
         }
     }
 

@@ -40,8 +40,11 @@ const STATE_WITH_REUSABLE_TOKENS: u8 = 8;
 /// The state version that also appends the zones that ABORTMERGE restores.
 const STATE_WITH_ZONES: u8 = 9;
 
+/// The state version that also appends the nodes in maintenance.
+const STATE_WITH_MAINTENANCE: u8 = 10;
+
 /// The newest version of the encoded meta state that this program reads and writes.
-pub const META_STATE_NEWEST: u8 = STATE_WITH_ZONES;
+pub const META_STATE_NEWEST: u8 = STATE_WITH_MAINTENANCE;
 
 /// The key of the row in group 0 that stores the meta state. The row takes about twenty bytes per tablet.
 pub const META_ROW: &[u8] = b"meta";
@@ -103,7 +106,9 @@ impl MetaState {
     /// Returns the lowest format version that can represent this state. Earlier releases can therefore read
     /// the state until a newer feature is used.
     pub fn format_version(&self) -> u8 {
-        if self.zones_before.is_some() {
+        if self.maintenance.is_some() {
+            STATE_WITH_MAINTENANCE
+        } else if self.zones_before.is_some() {
             STATE_WITH_ZONES
         } else if self.has_reusable_tokens {
             STATE_WITH_REUSABLE_TOKENS
@@ -150,6 +155,9 @@ impl MetaState {
         }
         if let Some(zones) = &self.zones_before {
             bytes = append(zones, bytes);
+        }
+        if let Some(nodes) = &self.maintenance {
+            bytes = append(nodes, bytes);
         }
         bytes
     }
@@ -208,6 +216,11 @@ impl MetaState {
             let zones;
             (zones, rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
             state.zones_before = Some(zones);
+        }
+        if version >= STATE_WITH_MAINTENANCE {
+            let nodes;
+            (nodes, rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
+            state.maintenance = Some(nodes);
         }
         if !rest.is_empty() {
             return Err(BadBytes::Damaged { what, why: format!("{} bytes too many", rest.len()) });

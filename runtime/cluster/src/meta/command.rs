@@ -319,6 +319,14 @@ pub enum MemberChange {
         /// The members with their new zones. `None` removes a zone. Other members keep their zones.
         zones: Vec<(NodeId, Option<String>)>,
     },
+    /// Begins or ends the maintenance of nodes. It does not need the membership lock. Idempotent. All servers
+    /// must support `WIRE_VERSION_MAINTENANCE`.
+    SetMaintenance {
+        /// The identities of the servers and slaves.
+        nodes: Vec<NodeUuid>,
+        /// Whether their maintenance begins.
+        is_on: bool,
+    },
 }
 
 impl MemberChange {
@@ -348,6 +356,7 @@ impl MemberChange {
             MemberChange::SplitTablet { .. } => "splitting a tablet",
             MemberChange::SetReplicas { .. } => "changing the number of replicas",
             MemberChange::SetZones { .. } => "changing zones",
+            MemberChange::SetMaintenance { .. } => "recording maintenance",
         }
     }
 }

@@ -25,6 +25,7 @@ mod bootstrap;
 pub(crate) mod codec;
 mod command;
 mod enrolled;
+mod maintenance;
 mod merge;
 mod overdue;
 mod plan;
@@ -117,6 +118,10 @@ pub struct MetaState {
     /// on.
     #[serde(skip)]
     zones_before: Option<MemberZones>,
+    /// The servers and slaves in maintenance. It is present once the log may contain a `SetMaintenance`, and
+    /// is appended to the encoded state from then on.
+    #[serde(skip)]
+    maintenance: Option<BTreeSet<NodeUuid>>,
 }
 
 impl Default for MetaState {
@@ -139,6 +144,7 @@ impl Default for MetaState {
             has_reusable_tokens: false,
             replica_change: None,
             zones_before: None,
+            maintenance: None,
         }
     }
 }

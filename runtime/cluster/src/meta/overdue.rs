@@ -5,6 +5,8 @@
 //!
 //! *Invariant:* a member is chosen only if at least `replicas` members stay in service. Otherwise no server
 //! could take over its replicas.
+//!
+//! *Invariant:* a member in maintenance is never chosen.
 
 use std::time::Duration;
 
@@ -35,11 +37,12 @@ impl MetaState {
             return None;
         }
         let in_service: Vec<&Node> = ring.nodes.iter().filter(|node| node.stays()).collect();
-        let mut quiet = in_service.iter().filter_map(|node| Some((node.node_id, silent(node.node_id)?)));
+        let mut quiet = in_service.iter().filter_map(|node| Some((node, silent(node.node_id)?)));
         let (dead, since) = quiet.next()?;
         let is_alone = quiet.next().is_none();
         let others_suffice = in_service.len() > ring.replicas as usize;
-        (is_alone && others_suffice && since >= after).then_some(dead)
+        let is_overdue = since >= after && !self.is_in_maintenance(dead.uuid);
+        (is_alone && others_suffice && is_overdue).then_some(dead.node_id)
     }
 }
 
@@ -86,6 +89,17 @@ mod tests {
         assert_eq!(overdue(&state, &[(2, 6000), (3, 1)]), None, "it may be we who are cut off");
         assert_eq!(overdue(&founded(3, 3), &[(2, 6000)]), None, "three replicas need three servers");
         assert_eq!(overdue(&MetaState::default(), &[(2, 6000)]), None);
+    }
+
+    #[test]
+    fn a_server_in_maintenance_keeps_its_replicas() {
+        let mut state = founded(4, 3);
+        for (is_on, want) in [(true, None), (false, Some(2))] {
+            let change = MemberChange::SetMaintenance { nodes: vec![NodeUuid(Uuid::from_u128(2))], is_on };
+            state.apply(&MetaCommand::Change { operation: None, change });
+            assert_eq!(overdue(&state, &[(2, 6000)]), want);
+            assert_eq!(overdue(&state, &[(3, 6000)]), Some(3));
+        }
     }
 
     #[test]

@@ -134,6 +134,7 @@ impl MetaState {
         }
         let gone = RemovedNode { node_id, number: node.number, address: node.address };
         self.removed.insert(node.uuid, gone);
+        self.maintenance.iter_mut().for_each(|nodes| _ = nodes.remove(&node.uuid));
         self.leaving.retain(|one| one.node != node_id);
         let ring = self.founded_ring_mut()?;
         ring.nodes.retain(|other| other.node_id != node_id);

@@ -531,7 +531,7 @@ fn bytes_of_another_version_or_kind_are_refused_in_words() {
         assert_eq!(MetaState::decode(bytes).unwrap_err().to_string(), want);
     };
     check(&[], "the meta snapshot is empty");
-    check(&[10, 1, 2], "the meta snapshot has format version 10; this program knows 1 to 1");
+    check(&[11, 1, 2], "the meta snapshot has format version 11; this program knows 1 to 1");
     let mut long = founded(1).encode();
     long.push(0);
     check(&long, "the meta snapshot is damaged: 1 bytes too many");
@@ -555,6 +555,9 @@ mod random {
             Just(MemberChange::AbortMerge),
             Just(MemberChange::SuspendMerge),
             Just(MemberChange::NoSuspendMerge),
+            (node.clone(), any::<bool>()).prop_map(|(n, is_on)| {
+                MemberChange::SetMaintenance { nodes: vec![NodeUuid(uuid::Uuid::from_u128(n.into()))], is_on }
+            }),
             (node.clone(), prop::option::of("[a-c]"))
                 .prop_map(|(n, zone)| MemberChange::SetZones { zones: vec![(NodeId(n), zone)] }),
             node.prop_map(|n| MemberChange::RemoveNode { node: NodeId(n) }),

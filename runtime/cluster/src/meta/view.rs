@@ -1,6 +1,6 @@
 //! Defines the part of the meta state that a server reports to the shell for planning membership changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dkc_base::ids::{NodeId, NodeUuid};
@@ -38,6 +38,9 @@ pub struct MetaView {
     /// The splits in progress, and the initial number of tablets.
     #[serde(default)]
     pub splits: Splits,
+    /// The servers and slaves that an operator has stopped for host maintenance.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub maintenance: BTreeSet<NodeUuid>,
 }
 
 impl MetaView {
@@ -54,6 +57,7 @@ impl MetaView {
             removed: state.all_removed().clone(),
             revoked: state.revoked.clone(),
             splits: state.splits.clone(),
+            maintenance: state.maintenance.clone().unwrap_or_default(),
         })
     }
 }
@@ -85,6 +89,7 @@ impl From<&MetaView> for MetaState {
             replica_change: ReplicaChange::pending_in(ring),
             // A view lacks the previous zones, so a predicted ABORTMERGE keeps the new ones.
             zones_before: None,
+            maintenance: Some(view.maintenance.clone()).filter(|nodes| !nodes.is_empty()),
         }
     }
 }

@@ -30,7 +30,7 @@ pub use body::{
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
 /// The newest version of the protocol. The version covers frames, bodies and the meaning of each kind.
-pub const WIRE_VERSION: u8 = 17;
+pub const WIRE_VERSION: u8 = 18;
 /// The oldest supported version. It must include the previous release, so that a cluster can be upgraded one
 /// node at a time.
 pub const WIRE_VERSION_OLDEST: u8 = 1;
@@ -80,6 +80,8 @@ pub const WIRE_VERSION_FEED: u8 = 15;
 pub const WIRE_VERSION_SWAPS: u8 = 16;
 /// The first version with `MemberChange::SetZones`.
 pub const WIRE_VERSION_ZONES: u8 = 17;
+/// The first version with `MemberChange::SetMaintenance`.
+pub const WIRE_VERSION_MAINTENANCE: u8 = 18;
 /// The largest number of writes in one `Run`.
 pub const RUN_MAX: usize = 128;
 /// The largest number of reads in one `Reads`. Each value is at most `REPLY_BOUNDED_MAX_BYTES`, so the answer

@@ -46,7 +46,7 @@ fn decode(bytes: &[u8], max: usize) -> Result<Option<Frame>, BadFrame> {
 fn these_bytes_of_a_frame_never_change() {
     let frame = Frame::new(Kind::Request, 0x0102_0304_0506_0708, GroupId(9), Bytes::from_static(b"ab"));
     let bytes = encoded(|out| frame.encode(out));
-    assert_eq!(hex(&bytes), "0000000e110a010203040506070800096162");
+    assert_eq!(hex(&bytes), "0000000e120a010203040506070800096162");
     let released = |wire| {
         encoded(|out| encode_with(wire, frame.kind, frame.id, frame.group, out, |body| body.put_slice(b"ab")))
     };
@@ -277,7 +277,7 @@ fn a_bad_frame_is_refused_before_it_has_come_whole() {
     check(&[0xff, 0xff, 0xff, 0xff], "a frame of 4294967299 bytes; at most 4096 are allowed here");
     check(&[0, 0, 0x0f, 0xfd], "a frame of 4097 bytes; at most 4096 are allowed here");
     check(&[0, 0, 0, 11], "a frame of 11 bytes is shorter than a frame's header");
-    check(&[0, 0, 0, 12, 18], "a frame of wire version 18 on a connection of version 17");
+    check(&[0, 0, 0, 12, 19], "a frame of wire version 19 on a connection of version 18");
     check(&[0, 0, 0, 12, WIRE_VERSION, 99], "frame kind 99 is unknown");
     check(b"GET / HTTP/1.1\r\n\r\n", "a frame of 1195725860 bytes; at most 4096 are allowed here");
 }

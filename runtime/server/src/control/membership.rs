@@ -10,7 +10,9 @@ use dkc_cluster::member::ControlWord;
 use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, NewToken, OperationId};
 use dkc_cluster::ring::ServiceState;
 use dkc_cluster::token::TokenId;
-use dkc_cluster::wire::{WIRE_VERSION_REPLICAS, WIRE_VERSION_REUSABLE_TOKENS, WIRE_VERSION_ZONES};
+use dkc_cluster::wire::{
+    WIRE_VERSION_MAINTENANCE, WIRE_VERSION_REPLICAS, WIRE_VERSION_REUSABLE_TOKENS, WIRE_VERSION_ZONES,
+};
 use dkc_raft::ProposeError;
 use tokio::time::Instant;
 
@@ -87,6 +89,14 @@ impl MetaGroup {
         {
             return ControlReply::refusal(
                 "zones can change only if all servers run and support that; see `status`, and run `upgrade`",
+            );
+        }
+        if matches!(change, MemberChange::SetMaintenance { .. })
+            && !self.state().has_maintenance_command()
+            && !self.all_are_known_to_speak(WIRE_VERSION_MAINTENANCE).await
+        {
+            return ControlReply::refusal(
+                "the first maintenance needs all servers to run and support it; see `status`, and run `upgrade`",
             );
         }
         self.propose_change(MetaCommand::Change { operation, change }).await

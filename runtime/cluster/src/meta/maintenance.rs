@@ -1,0 +1,78 @@
+//! Records the nodes that an operator has stopped for host maintenance.
+//!
+//! A server in maintenance keeps its replicas, however long it is silent. The record is in the meta group, so
+//! that every server and every operator's shell can tell a planned absence from a failure.
+
+use std::collections::BTreeSet;
+
+use dkc_base::ids::NodeUuid;
+
+use super::apply::Outcome;
+use super::{MetaRefusal, MetaReply, MetaState};
+
+/// The most nodes that can be in maintenance. It bounds the meta state, because a slave that is unregistered
+/// during maintenance stays in the record.
+const MAINTAINED_MAX: usize = 4096;
+
+impl MetaState {
+    /// Returns whether the log may contain a `SetMaintenance`, which every member must then be able to read.
+    #[doc(hidden)]
+    pub fn has_maintenance_command(&self) -> bool {
+        self.maintenance.is_some()
+    }
+
+    pub(super) fn is_in_maintenance(&self, node: NodeUuid) -> bool {
+        self.maintenance.as_ref().is_some_and(|nodes| nodes.contains(&node))
+    }
+
+    /// Raises the state's format version, because earlier releases cannot read a log with `SetMaintenance`,
+    /// even if the command was refused.
+    pub(super) fn note_maintenance_command(&mut self) -> &mut BTreeSet<NodeUuid> {
+        self.note_zone_command();
+        self.maintenance.get_or_insert_default()
+    }
+
+    pub(super) fn set_maintenance(&mut self, nodes: &[NodeUuid], is_on: bool) -> Outcome {
+        let marked = self.note_maintenance_command();
+        if !is_on {
+            nodes.iter().for_each(|node| _ = marked.remove(node));
+        } else if marked.len() + nodes.iter().filter(|node| !marked.contains(node)).count() > MAINTAINED_MAX {
+            return Err(MetaRefusal::Illegal {
+                word: "beginning maintenance".into(),
+                state: format!("at most {MAINTAINED_MAX} nodes can be in maintenance"),
+                next: "maintenance exit".into(),
+            });
+        } else {
+            marked.extend(nodes);
+        }
+        Ok(MetaReply::Done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::meta::{META_STATE_NEWEST, MemberChange, MetaCommand};
+
+    fn set(state: &mut MetaState, nodes: std::ops::Range<usize>, is_on: bool) -> MetaReply {
+        let nodes = nodes.map(|n| NodeUuid(Uuid::from_u128(n as u128))).collect();
+        state.apply(&MetaCommand::Change {
+            operation: None,
+            change: MemberChange::SetMaintenance { nodes, is_on },
+        })
+    }
+
+    #[test]
+    fn the_record_is_bounded_and_survives_encoding() {
+        let mut state = MetaState::default();
+        assert_eq!(set(&mut state, 0..MAINTAINED_MAX, true), MetaReply::Done);
+        assert_eq!(set(&mut state, 0..2, true), MetaReply::Done, "a repetition adds nothing");
+        assert!(matches!(set(&mut state, 0..MAINTAINED_MAX + 1, true), MetaReply::Refused(_)));
+        assert_eq!(set(&mut state, 1..MAINTAINED_MAX, false), MetaReply::Done);
+        assert_eq!(state.maintenance.as_ref().map(BTreeSet::len), Some(1));
+        assert_eq!(state.format_version(), META_STATE_NEWEST);
+        assert_eq!(MetaState::decode(&state.encode()), Ok(state));
+    }
+}
