@@ -19,6 +19,8 @@ pub enum State {
     Running,
     /// Serving while data moves.
     Merging,
+    /// A node that was stopped for host maintenance, or a cluster that serves and lacks only such servers.
+    Maintenance,
     /// Serving, but replicas or servers are missing.
     Degraded,
     /// The host or the daemon does not answer.
@@ -31,14 +33,22 @@ pub enum State {
 
 impl State {
     /// Every state, from the best to the worst.
-    pub const ALL: [State; 6] =
-        [State::Running, State::Merging, State::Degraded, State::Unknown, State::Stopped, State::Error];
+    pub const ALL: [State; 7] = [
+        State::Running,
+        State::Merging,
+        State::Maintenance,
+        State::Degraded,
+        State::Unknown,
+        State::Stopped,
+        State::Error,
+    ];
 
     /// Returns a description of the state for the reference manual.
     pub fn meaning(self) -> &'static str {
         match self {
             State::Running => "serving, with all replicas",
             State::Merging => "serving while data moves",
+            State::Maintenance => "a node that is stopped for host maintenance, or its serving cluster",
             State::Degraded => "serving, but replicas or servers are missing",
             State::Unknown => "no answer",
             State::Stopped => "not running",
@@ -52,6 +62,7 @@ impl fmt::Display for State {
         f.write_str(match self {
             State::Running => "running",
             State::Merging => "merging",
+            State::Maintenance => "maintenance",
             State::Degraded => "degraded",
             State::Unknown => "unknown",
             State::Stopped => "stopped",

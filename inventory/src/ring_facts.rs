@@ -152,6 +152,12 @@ impl<'a> RingFacts<'a> {
         self.view.ring.nodes.iter().find(|node| node.number == number)
     }
 
+    /// Returns whether an operator has begun the maintenance of this server or slave.
+    pub(crate) fn is_in_maintenance(&self, inventory: &Inventory, node: &NodeName) -> bool {
+        let marked = &self.view.maintenance;
+        !marked.is_empty() && inventory.uuid_of(node).is_some_and(|uuid| marked.contains(&uuid))
+    }
+
     /// Returns whether the member is SERVICE OUT with no pending action. Such a member holds no data that
     /// applications need.
     pub fn holds_nothing(&self, number: MemberNo) -> bool {

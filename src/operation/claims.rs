@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::ClusterName;
+use dkc_cluster::meta::MemberChange;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{Action, ClusterAction, Endpoint, HostAction, Plan, Step};
 
@@ -53,6 +54,10 @@ fn of_host_action(action: &HostAction, step: &Step, inventory: &Inventory) -> Ve
         MakeAuthority { cluster, .. } | RotateAuthority { cluster, .. } => {
             vec![Claim::Cluster(cluster.clone())]
         }
+        RunProgram { .. } | Reboot { .. } => {
+            inventory.nodes_on(&step.host).into_iter().map(Claim::Node).collect()
+        }
+        CheckReboot { .. } => Vec::new(),
         // These cannot make a cluster tolerate fewer failures.
         StartNode { .. } | WaitReady { .. } | PrepareStop { .. } => node.collect(),
         StopNode { .. } if step.node.as_ref().is_some_and(|node| !node.is_server()) => node.collect(),
@@ -96,6 +101,7 @@ fn of_cluster_action(action: &ClusterAction, endpoints: &[Endpoint]) -> Vec<Clai
         Promote { is_forced: true } => own.map(Claim::ForcedPromotion).collect(),
         BecomeStandby { cluster, primary, .. } => [role(cluster), role(primary)].concat(),
         Unpair { cluster } => role(cluster).into(),
+        ChangeMembers { change: MemberChange::SetMaintenance { .. }, .. } => Vec::new(),
         BeginOperation { .. }
         | TakeOver { .. }
         | EndOperation { .. }

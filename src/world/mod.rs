@@ -327,6 +327,14 @@ impl World {
         self.prompts.take_learned_keys()
     }
 
+    /// Ends the connection to a host, so that the next use opens a new one.
+    pub(crate) async fn disconnect(&self, address: &HostAddress) {
+        let Some(slot) = self.hosts.lock().get(address).cloned() else { return };
+        if let Some(Host::Ssh(host)) = slot.lock().await.take() {
+            host.close().await;
+        }
+    }
+
     /// Ends every connection and removes the private directory.
     pub async fn close(&self) {
         let hosts = std::mem::take(&mut *self.hosts.lock());

@@ -137,6 +137,9 @@ fn busy(facts: &RingFacts<'_>) -> Option<String> {
     if view.merge.is_some() || !view.splits.pending.is_empty() {
         return Some("data is moving".into());
     }
+    if let Some(node) = view.ring.nodes.iter().find(|node| view.maintenance.contains(&node.uuid)) {
+        return Some(format!("No.{} is in maintenance", node.number));
+    }
     if view.is_merge_suspended {
         return Some("merges are suspended".into());
     }

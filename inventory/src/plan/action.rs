@@ -288,6 +288,27 @@ pub enum HostAction {
         /// The UUID that the marker must contain.
         uuid: NodeUuid,
     },
+    /// Runs an operator's program, which must succeed. `resume` runs it again if it has not ended.
+    RunProgram {
+        /// The host's root directory.
+        root: String,
+        /// The program and its arguments.
+        program: Vec<String>,
+        /// The time limit.
+        limit_s: u64,
+    },
+    /// Fails unless the login user may reboot the host.
+    CheckReboot {
+        /// The host's root directory.
+        root: String,
+    },
+    /// Reboots the host, and waits until it accepts a login again.
+    Reboot {
+        /// The host's root directory.
+        root: String,
+        /// The time limit.
+        limit_s: u64,
+    },
 }
 
 /// A stage in the rotation to a new certificate authority.
@@ -562,6 +583,9 @@ impl HostAction {
             | UploadProgram { root, .. }
             | PrunePrograms { root, .. }
             | RemoveRoot { root }
+            | RunProgram { root, .. }
+            | CheckReboot { root }
+            | Reboot { root, .. }
             | RemoveLeftover { root, .. }
             | RotateAuthority { root, .. }
             | MakeAuthority { root, .. } => Directory::Root(root),
@@ -668,6 +692,9 @@ impl HostAction {
             RemoveLeftover { path, .. } => format!("remove {path}"),
             RemoveRoot { root } => format!("remove {root} with its programs"),
             WaitJoined { dir, .. } => format!("wait until {} has joined the ring", last(dir)),
+            RunProgram { program, .. } => format!("run {}", program.join(" ")),
+            CheckReboot { .. } => "check that the login may reboot the host".into(),
+            Reboot { .. } => "reboot the host, and wait until it is back".into(),
             MarkRemoved { dir, .. } => format!("mark {dir} as removed; its data stays"),
         }
     }

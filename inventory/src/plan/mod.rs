@@ -51,6 +51,7 @@ mod header;
 mod host_rules;
 mod join;
 mod launch;
+mod maintenance;
 mod membership_abort;
 mod membership_lock;
 mod membership_resume;
@@ -107,6 +108,8 @@ use dkc_base::ids::{HostAddress, RingVersion};
 pub use header::Operation;
 pub use join::{JoinRequest, inventory_of, join};
 pub use launch::{LaunchRequest, launch, launch_sized};
+#[doc(hidden)]
+pub use maintenance::{MaintenanceAction, MaintenanceRequest, maintenance};
 pub use membership_lock::{HolderState, MembershipChange, operation_words};
 pub use membership_resume::as_begun;
 #[doc(hidden)]

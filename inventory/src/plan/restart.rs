@@ -81,7 +81,11 @@ pub fn restart(
 
 /// Returns the health check, and the failures that it may require once the plan has started every server that
 /// is down.
-fn gate_of(inventory: &Inventory, observed: &ObservedState, target: &Target) -> Option<(Gate, u32)> {
+pub(super) fn gate_of(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    target: &Target,
+) -> Option<(Gate, u32)> {
     let Target::Servers { cluster, .. } = target else { return None };
     let (facts, nodes) = (RingFacts::of(inventory, observed, cluster)?, target.nodes(inventory).ok()?);
     let is_revived = |node: &&Node| {

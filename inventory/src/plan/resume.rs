@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use dkc_cluster::meta::MemberChange;
 
-use super::{Action, ClusterAction, HostAction, Plan, PlanRefusals, Refusal};
+use super::{Action, ClusterAction, HostAction, Plan, PlanRefusals, Refusal, Step};
 use crate::generation::Generation;
 use crate::model::NodeName;
 
@@ -22,7 +22,11 @@ impl Plan {
 
     /// Returns the completed steps that need not be repeated.
     pub fn still_done(&self, mut done: BTreeSet<u32>) -> BTreeSet<u32> {
-        let again: Vec<u32> = self.starts_in_vain(&done).chain(self.ring_changes_to_repeat(&done)).collect();
+        let again: Vec<u32> = self
+            .starts_in_vain(&done)
+            .chain(self.ring_changes_to_repeat(&done))
+            .chain(self.stops_before_work(&done))
+            .collect();
         done.retain(|number| !again.contains(number));
         done
     }
@@ -51,6 +55,29 @@ impl Plan {
         starts.filter(move |step| !is_ready(&step.node)).map(|step| step.number)
     }
 
+    /// Returns the steps that take a host into maintenance, if its program or reboot is still to run. An
+    /// operator may have brought the host back since.
+    fn stops_before_work(&self, done: &BTreeSet<u32>) -> impl Iterator<Item = u32> {
+        let is_work = |step: &&Step| {
+            matches!(step.action.on_host(), Some(HostAction::RunProgram { .. } | HostAction::Reboot { .. }))
+        };
+        let work = self.steps.iter().filter(is_work).find(|step| !done.contains(&step.number));
+        let prepares = |step: &Step, work: &Step| match (step.action.on_host(), step.action.on_cluster()) {
+            (Some(HostAction::PrepareStop { .. } | HostAction::StopNode { .. }), _) => {
+                step.phase == work.phase
+            }
+            (
+                _,
+                Some(ClusterAction::ChangeMembers {
+                    change: MemberChange::SetMaintenance { is_on, .. }, ..
+                }),
+            ) => *is_on && step.phase + 1 == work.phase,
+            _ => false,
+        };
+        let steps = self.steps.iter().filter(move |step| work.is_some_and(|work| prepares(step, work)));
+        steps.map(|step| step.number)
+    }
+
     /// Returns the ring steps to repeat, because another operator may have ended or aborted the operation.
     /// The lock is acquired again unless the plan released it. The membership changes are submitted again
     /// unless their merge completed. A plan can have two operations, one after the other.
@@ -74,7 +101,7 @@ mod tests {
     use dkc_base::ids::{MemberNo, NodeId};
     use dkc_cluster::meta::OperationId;
 
-    use super::super::{Danger, Step};
+    use super::super::Danger;
     use super::*;
     use crate::observed::ServiceManager;
 

@@ -82,7 +82,7 @@ impl Plan {
             lines.push(if count == 1 {
                 format!("    {words}")
             } else {
-                format!("    {count} like: {words}")
+                format!("    {words} (and {} similar)", count - 1)
             });
             if let Some(left) = spare.checked_sub(changes.len()) {
                 spare = left;

@@ -104,7 +104,7 @@ impl ClusterReport {
         let is_merging = ring.as_ref().is_some_and(|ring| ring.merge.is_some());
         let status = match status {
             // Show the merge that the operator is waiting for. Members that are down are listed separately.
-            State::Running | State::Degraded if is_merging => State::Merging,
+            State::Running | State::Maintenance | State::Degraded if is_merging => State::Merging,
             status => status,
         };
         for report in &mut server {
@@ -114,7 +114,7 @@ impl ClusterReport {
             });
             report.silent_s = ring.as_ref().and_then(|ring| ring.silent_s_of(report.number));
         }
-        let is_serving = matches!(status, State::Running | State::Merging | State::Degraded);
+        let is_serving = status <= State::Degraded;
         let tolerates = ring.as_ref().and_then(|ring| ring.tolerates).filter(|_| is_serving);
         let what = what(ring.as_ref(), tolerates);
         Some(ClusterReport {
@@ -150,7 +150,7 @@ impl ClusterReport {
             _ if role == Some(dkc_cluster::feed::ClusterRole::Fenced) => {
                 format!("{name} is not serving: it is fenced")
             }
-            State::Running | State::Merging | State::Degraded => match self.tolerates {
+            State::Running | State::Merging | State::Maintenance | State::Degraded => match self.tolerates {
                 Some(1) => format!("{name} is serving, and tolerates 1 more failure"),
                 Some(count) => format!("{name} is serving, and tolerates {count} more failures"),
                 None => format!("{name} is serving"),
@@ -184,6 +184,11 @@ fn members(inventory: &Inventory, observed: &ObservedState, name: &ClusterName) 
     let mut reports: Vec<_> =
         listed.map(|server| ServerReport::of(inventory, observed, name, server)).collect();
     if let Some(ring) = &ring {
+        for report in reports.iter_mut().filter(|report| report.status != State::Running) {
+            if ring.is_in_maintenance(inventory, &NodeName::Server(name.clone(), report.number)) {
+                (report.status, report.why) = (State::Maintenance, None);
+            }
+        }
         let unlisted = unlisted_members(inventory, name, ring).into_iter();
         reports.extend(unlisted.map(|node| ServerReport::unlisted(node, ring.is_up(node.node_id))));
     }
@@ -310,13 +315,17 @@ fn judge(
     if let Some(outage) = troubles.iter().find(|trouble| trouble.severity == Severity::Outage) {
         return (State::Error, Some(outage.sentence()));
     }
-    if running < of {
+    let maintained = count(State::Maintenance);
+    if running + maintained < of {
         return (State::Degraded, Some(format!("{running} of {of} servers running")));
     }
     match servers.iter().find_map(|server| server.why.clone()) {
         Some(why) => (State::Degraded, Some(why)),
         None => match troubles.iter().find(|trouble| trouble.severity == Severity::Weak) {
             Some(trouble) => (State::Degraded, Some(trouble.sentence())),
+            None if maintained > 0 => {
+                (State::Maintenance, Some(format!("{maintained} of {of} servers in maintenance")))
+            }
             None => (State::Running, None),
         },
     }
@@ -386,6 +395,8 @@ mod tests {
         };
         check(&[Running, Running, Running], Some(speaker(Some(1), 0)), Running);
         check(&[Running, Stopped, Running], Some(speaker(Some(1), 0)), Degraded);
+        check(&[Running, Maintenance, Running], Some(speaker(Some(1), 0)), Maintenance);
+        check(&[Running, Maintenance, Stopped], Some(speaker(Some(1), 0)), Degraded);
         check(&[Running, Unknown, Running], Some(speaker(Some(1), 0)), Degraded);
         check(&[Running, Running, Running], Some(speaker(Some(1), 2)), Error);
         check(&[Running, Stopped, Stopped], Some(speaker(None, 0)), Error);

@@ -1,14 +1,17 @@
 //! Builds the status report of a slave, which says whether it is running and can reach its servers.
 
+use std::collections::BTreeMap;
+
 use dkc_base::ids::SlaveId;
-use dkc_cluster::control::{NodeStatus, RoleStatus, UpstreamStatus};
+use dkc_cluster::control::{NodeStatus, RoleStatus, ServerLink, SlaveStatus, UpstreamStatus};
 use serde::Serialize;
 
 use super::is_zero;
 use crate::condition::{NodeCondition, State};
 use crate::duration::duration;
-use crate::model::Inventory;
+use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
+use crate::ring_facts::RingFacts;
 use crate::troubles::{HealthProblem, Severity, link_trouble, troubles_of_slaves};
 
 /// The status of one registered slave.
@@ -44,7 +47,13 @@ impl SlaveReport {
     /// servers' answers are combined only once per cluster.
     pub fn all(inventory: &Inventory, observed: &ObservedState, ids: &[SlaveId]) -> Vec<SlaveReport> {
         let mut troubles = troubles_of_slaves(inventory, observed, ids);
-        ids.iter().filter_map(|id| SlaveReport::of(inventory, observed, *id, troubles.remove(id)?)).collect()
+        let mut rings = BTreeMap::new();
+        let report = |id: &SlaveId| {
+            let cluster = &inventory.slaves.get(id)?.cluster;
+            let ring = rings.entry(cluster).or_insert_with(|| RingFacts::of(inventory, observed, cluster));
+            SlaveReport::of(inventory, observed, *id, troubles.remove(id)?, ring.as_ref())
+        };
+        ids.iter().filter_map(report).collect()
     }
 
     fn of(
@@ -52,19 +61,30 @@ impl SlaveReport {
         observed: &ObservedState,
         id: SlaveId,
         troubles: Vec<HealthProblem>,
+        ring: Option<&RingFacts<'_>>,
     ) -> Option<SlaveReport> {
         let entry = inventory.slaves.get(&id)?;
         let node = inventory.slave_node(id)?;
         let NodeCondition { state, why, notice, said, restarts } =
             NodeCondition::of(inventory, observed, &node);
+        let is_maintained =
+            |node: &NodeName| ring.is_some_and(|ring| ring.is_in_maintenance(inventory, node));
+        let lacks_only_maintained = |slave: &SlaveStatus| {
+            let is_excused = |link: &ServerLink| {
+                link.is_connected || is_maintained(&NodeName::Server(entry.cluster.clone(), link.number))
+            };
+            slave.servers.iter().any(|link| link.is_connected) && slave.servers.iter().all(is_excused)
+        };
         let links = said.as_ref().and_then(|status| match &status.role {
             // After a promotion, a slave does not need the servers of its own cluster.
             RoleStatus::Slave(slave) if observed.uses_partner(&node) && !slave.listeners.is_empty() => None,
+            RoleStatus::Slave(slave) if lacks_only_maintained(slave) && !slave.listeners.is_empty() => None,
             RoleStatus::Slave(slave) => link_trouble(inventory, observed, &entry.cluster, slave),
             RoleStatus::Server(_) => None,
         });
         let hindered = troubles.iter().find(|trouble| trouble.severity <= Severity::Weak);
         let (status, why) = match (state, links) {
+            (state, _) if state != State::Running && is_maintained(&node) => (State::Maintenance, None),
             (State::Running, Some(trouble)) => (State::Degraded, Some(trouble)),
             // The certificate has expired, so the slave works only while its existing connections last.
             (State::Running, None) if why.is_some() => (State::Degraded, why),

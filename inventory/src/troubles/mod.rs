@@ -8,6 +8,7 @@ mod cluster;
 mod continuous_backup;
 mod distance;
 mod feed;
+mod maintenance;
 mod node;
 mod out_of_date;
 mod quotas;

@@ -22,6 +22,9 @@ pub(super) fn server(look: &DiagnosisContext<'_>, node: &NodeName) -> Vec<Health
         return Vec::new();
     }
     let subject = || format!("No.{number}");
+    if let Some(notice) = super::maintenance::notice(look, node, subject()) {
+        return vec![notice];
+    }
     let facts = match look.observed.hosts.get(&server.address.host) {
         None => return Vec::new(),
         Some(HostView::Silent { kind, message }) => {

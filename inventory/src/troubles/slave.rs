@@ -16,6 +16,9 @@ use crate::observed::{HostView, NodeView, ObservedState, RunState};
 pub(super) fn slave(look: &DiagnosisContext<'_>, id: SlaveId) -> Vec<HealthProblem> {
     let node = NodeName::Slave(look.cluster.clone(), id);
     let subject = || format!("slave {id}");
+    if let Some(notice) = super::maintenance::notice(look, &node, subject()) {
+        return vec![notice];
+    }
     let facts = match look.observed.hosts.get(&look.host_of(&node)) {
         None => return Vec::new(),
         Some(HostView::Silent { kind, message }) => {

@@ -295,6 +295,7 @@ exit 0"#;
 /// A host action with the context that its execution needs.
 pub struct HostStep<'a> {
     pub host: &'a Host,
+    pub world: &'a crate::world::World,
     pub step: &'a Step,
     /// The host action of `step`.
     pub action: &'a HostAction,
@@ -369,6 +370,11 @@ impl HostStep<'_> {
             HostAction::WaitJoined { dir, node_id } => {
                 self.wait_until(dir, &|status| not_joined(status, *node_id)).await
             }
+            HostAction::RunProgram { program, limit_s, .. } => {
+                self.run_program(program, Duration::from_secs(*limit_s)).await
+            }
+            HostAction::CheckReboot { .. } => self.check_reboot().await,
+            HostAction::Reboot { limit_s, .. } => self.reboot(Duration::from_secs(*limit_s)).await,
             HostAction::MarkRemoved { dir, uuid } => self.mark_removed(dir, *uuid).await,
         }
     }
@@ -376,7 +382,8 @@ impl HostStep<'_> {
     /// Leaves a receipt for this step on the host. For a configuration file, it also records the author, so
     /// that other operators can tell the change from an edit by hand.
     pub async fn leave_receipt(&self, plan_digest: &str, inventory: String) -> Result<(), StepError> {
-        if matches!(self.action, HostAction::RemoveRoot { .. }) {
+        // After a reboot, this step's connection is gone.
+        if matches!(self.action, HostAction::RemoveRoot { .. } | HostAction::Reboot { .. }) {
             return Ok(());
         }
         let name = format!("{}-{}", self.plan.operation, self.step.number);

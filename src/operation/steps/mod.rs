@@ -18,6 +18,7 @@ mod host;
 mod joined_servers;
 mod live_restore;
 mod lock_heartbeat;
+mod maintenance;
 mod revocation;
 mod salvage;
 mod server_names;
@@ -161,6 +162,7 @@ impl Execution<'_> {
         let host = self.world.host(&step.host, &entry).await?;
         let doing = host::HostStep {
             host: &host,
+            world: self.world,
             step,
             action,
             plan: self.plan,

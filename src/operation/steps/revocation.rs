@@ -196,6 +196,7 @@ mod tests {
             removed: Default::default(),
             revoked: is_revoked.then_some(entry).into_iter().collect(),
             splits: Default::default(),
+            maintenance: Default::default(),
         }
     }
 

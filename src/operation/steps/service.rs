@@ -211,7 +211,8 @@ elif [ -e "${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user/$2" ]; then
   journalctl -q -n "$3" -o cat --user-unit "$2"
 elif [ -s "$1/log/dkcd.log" ]; then
   echo "$1/log/dkcd.log"
-  tail -n "$3" "$1/log/dkcd.log"
+  # The file may have been rotated a moment ago.
+  { tail -n "$3" "$1/log/dkcd.log.1"; tail -n "$3" "$1/log/dkcd.log"; } | tail -n "$3"
 else
   echo "$1/log/start.log"
   tail -n "$3" "$1/log/start.log"

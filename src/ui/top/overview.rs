@@ -54,7 +54,7 @@ impl Palette {
     pub fn state(self, state: State) -> Style {
         self.color(match state {
             State::Running => Color::Green,
-            State::Merging => Color::Cyan,
+            State::Merging | State::Maintenance => Color::Cyan,
             State::Degraded | State::Unknown => Color::Yellow,
             State::Stopped | State::Error => Color::Red,
         })

@@ -8,7 +8,7 @@ import { ringView } from "./ring.js";
 import { bytes, count, duration, language, latency, say } from "./words.js";
 
 const PAUSE_MS = 600;
-const WORST_FIRST = ["error", "unknown", "degraded", "stopped", "merging", "running"];
+const WORST_FIRST = ["error", "unknown", "degraded", "stopped", "maintenance", "merging", "running"];
 
 /** @type {(state: string) => HTMLElement} */
 export const badge = (state) => html("span", { class: "badge", "data-state": state }, say(state));

@@ -170,6 +170,7 @@ const JAPANESE = new Map(
     asking: "問い合わせ中",
     running: "稼働中",
     merging: "マージ中",
+    maintenance: "メンテナンス中",
     degraded: "縮退",
     stopped: "停止",
     error: "エラー",

@@ -88,6 +88,8 @@ fn on_host(action: &HostAction) -> Effect<'_> {
         | ReloadCertificates { .. }
         | IssueCertificate { .. }
         | BringCertificate { .. } => Effect::None,
+        // The plan has stopped the host's nodes before these.
+        RunProgram { .. } | CheckReboot { .. } | Reboot { .. } => Effect::None,
         CheckConfiguration { .. } | WaitReady { .. } | WaitJoined { .. } | PrepareStop { .. } => Effect::None,
     }
 }
@@ -130,6 +132,11 @@ fn rebalances(change: &MemberChange) -> bool {
         | Merge
         | CompleteMerge
         | NoSuspendMerge => true,
-        RegisterNode { .. } | RemoveNode { .. } | SplitTablet { .. } | AbortMerge | SuspendMerge => false,
+        RegisterNode { .. }
+        | RemoveNode { .. }
+        | SplitTablet { .. }
+        | AbortMerge
+        | SuspendMerge
+        | SetMaintenance { .. } => false,
     }
 }

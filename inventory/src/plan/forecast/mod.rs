@@ -8,6 +8,7 @@
 
 mod course;
 mod effect;
+mod planned_absence;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +45,8 @@ pub(super) struct Accepted {
     pub no_tolerance: Option<bool>,
     /// `--allow-silent` with a stop of the whole cluster, after which servers on silent hosts may still run.
     pub partial_stop: bool,
+    /// The command promises that the cluster keeps serving, so even a deliberate outage is refused.
+    pub requires_service: bool,
 }
 
 /// Facts about a plan that its steps do not contain.
@@ -115,10 +118,9 @@ impl Draft {
         let Draft { mut plan, accepted, inputs } = self;
         let mut refusals = Vec::new();
         for course in course::predict(inventory, observed, &plan, &inputs) {
-            let verdict = rules::judge(
-                rules,
-                &rules::Case { plan: &plan, course: &course, accepted, inventory, observed },
-            );
+            let case = rules::Case { plan: &plan, course: &course, accepted, inventory, observed };
+            let mut verdict = rules::judge(rules, &case);
+            planned_absence::adapt(&case, &mut verdict);
             if verdict.needs_word {
                 require_word(&mut plan, course.cluster.as_str());
             }
@@ -160,7 +162,8 @@ impl Plan {
         let no_quorum = has("--allow-no-quorum").then_some(true);
         let partial_stop =
             has("--allow-silent") && self.impact.iter().any(|line| line.ends_with(rules::STOPPED));
-        let accepted = Accepted { no_quorum, no_tolerance: None, partial_stop };
+        let requires_service = planned_absence::is_maintenance(self);
+        let accepted = Accepted { no_quorum, no_tolerance: None, partial_stop, requires_service };
         let draft = Draft { plan: rest, accepted, inputs: Inputs::default() };
         let (checked, refusals) = draft.judge(inventory, observed, &[Rule::Identity, Rule::Availability]);
         PlanRefusals::unless_empty(refusals).map(|()| Plan { steps: self.steps.clone(), ..checked })

@@ -26,7 +26,10 @@ pub fn is_about_availability(line: &str) -> bool {
 
 pub(super) fn judge(case: &Case<'_>, verdict: &mut Verdict) {
     let after = &case.course.after;
-    if after.stopped > 0 {
+    let outage = case.course.interruptions.iter().chain([after]).find(|moment| loses_quorum(case, moment));
+    if let Some(moment) = outage.filter(|_| case.accepted.requires_service) {
+        verdict.refusals.push(refuse_quorum(case, moment));
+    } else if after.stopped > 0 {
         judge_stop(case, after, verdict);
     } else if after.assessment.has_ring() {
         judge_restarts(case, verdict);
@@ -83,7 +86,9 @@ fn refuse_quorum(case: &Case<'_>, Moment { assessment, .. }: &Moment) -> Refusal
         (before.running < before.members)
             .then(|| format!("start cluster -n {name}   (start the others first)")),
         (before.unable > 0).then(|| format!("status cluster -n {name}   (says what the others need)")),
-        (case.course.after.stopped > 0)
+        (before.unable == 0 && tolerates > 0 && case.course.after.stopped > 1)
+            .then(|| "name fewer servers".into()),
+        (case.accepted.requires_service && before.unable == 0)
             .then(|| format!("stop cluster -n {name}   (stops the whole cluster)")),
         case.accepted.no_quorum.map(|_| "or add --allow-no-quorum".into()),
     ];

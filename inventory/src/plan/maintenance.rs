@@ -1,0 +1,351 @@
+//! Plans host maintenance: taking the nodes of hosts away, bringing them back, and doing both for one host
+//! after another with a program or a reboot in between.
+//!
+//! *Invariant:* a node is recorded as in maintenance before it stops, and until it is ready again.
+//!
+//! *Invariant:* no cluster stops serving. No flag accepts an outage.
+
+use std::collections::BTreeSet;
+
+use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_cluster::meta::{META_STATE_NEWEST, MemberChange};
+use dkc_cluster::wire::WIRE_VERSION_MAINTENANCE;
+
+use super::cluster_state::is_up;
+use super::forecast::Draft;
+use super::gate::Gate;
+use super::header::{endpoints_among, ring_version};
+use super::restart::{gate_of, stop_action};
+use super::start::{is_kept, is_running, start_action, start_refusals};
+use super::steps::{ObservedNode, Phase, Steps, facts, leave_out_silent, places};
+use super::{ClusterAction, Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
+use crate::error_ids;
+use crate::model::{Inventory, NodeName};
+use crate::observed::ObservedState;
+use crate::ring_facts::RingFacts;
+
+/// The most servers with a brief status through which a step may record the maintenance.
+const ENDPOINTS_BRIEF_MAX: usize = 4;
+/// The phases of one host in a rolling plan: record, work, end the record, and check the health.
+const PHASES_PER_HOST: usize = 4;
+
+/// The arguments of `maintenance`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MaintenanceRequest {
+    /// The operation's id and command line.
+    pub operation: Operation,
+    /// The hosts whose nodes stop or start.
+    pub hosts: BTreeSet<HostAddress>,
+    /// The form of the command.
+    pub action: MaintenanceAction,
+}
+
+/// The forms of `maintenance`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MaintenanceAction {
+    /// Stops the nodes of all hosts together.
+    Enter {
+        /// Only records the maintenance of a host that does not answer (`--allow-silent`).
+        allow_silent: bool,
+    },
+    /// Starts the nodes that are in maintenance.
+    Exit {
+        /// Only ends the record of a host that does not answer (`--allow-silent`).
+        allow_silent: bool,
+    },
+    /// Works on one host at a time.
+    Rolling {
+        /// The program and its arguments. It is empty if there is none.
+        program: Vec<String>,
+        /// Whether the host reboots after the program.
+        reboots: bool,
+        /// The time limit for the program, and again for the reboot.
+        limit_s: u64,
+    },
+}
+
+impl MaintenanceRequest {
+    /// Returns the hosts to observe: the request's own, and those of the servers of every affected cluster.
+    pub fn observed_hosts(&self, inventory: &Inventory) -> BTreeSet<HostAddress> {
+        let nodes = nodes_on(inventory, &self.hosts);
+        let servers = clusters_of(&nodes).into_iter().flat_map(|name| inventory.servers_of(name));
+        servers.filter_map(|node| inventory.host_of(&node)).chain(self.hosts.iter().cloned()).collect()
+    }
+}
+
+/// Plans the maintenance, or refuses it if a cluster cannot do without the hosts.
+pub fn maintenance(
+    inventory: &Inventory,
+    observed: &ObservedState,
+    request: &MaintenanceRequest,
+) -> Result<Plan, PlanRefusals> {
+    let mut planner = Planner {
+        inventory,
+        observed,
+        plan: Draft::new(inventory, &request.operation, Danger::Disruptive),
+        steps: Steps::default(),
+        refusals: Vec::new(),
+    };
+    planner.plan.accepted.requires_service = true;
+    match &request.action {
+        MaintenanceAction::Enter { allow_silent } => planner.enter(&request.hosts, *allow_silent),
+        MaintenanceAction::Exit { allow_silent } => planner.exit(&request.hosts, *allow_silent),
+        MaintenanceAction::Rolling { program, reboots, limit_s } => {
+            planner.roll(&request.hosts, program, *reboots, *limit_s)
+        }
+    }
+    let advice = planner.quorum_advice(request);
+    let Planner { mut plan, steps, refusals, .. } = planner;
+    PlanRefusals::unless_empty(refusals).map_err(|refused| match request.action {
+        MaintenanceAction::Rolling { .. } => refused,
+        _ => refused.or_without_silent(&request.operation),
+    })?;
+    plan.steps = steps.numbered();
+    let nodes = nodes_on(inventory, &request.hosts);
+    // A plan has one ring version, so a plan for several clusters cannot name it.
+    if let [cluster] = Vec::from_iter(clusters_of(&nodes))[..] {
+        plan.ring_version = ring_version(observed, &inventory.servers_of(cluster));
+    }
+    plan.check(inventory, observed)
+        .map_err(|refused| refused.with_advice(&[error_ids::QUORUM, error_ids::RING_QUORUM], &advice))
+}
+
+struct Planner<'a> {
+    inventory: &'a Inventory,
+    observed: &'a ObservedState,
+    plan: Draft,
+    steps: Steps,
+    refusals: Vec<Refusal>,
+}
+
+impl<'a> Planner<'a> {
+    fn enter(&mut self, hosts: &BTreeSet<HostAddress>, allow_silent: bool) {
+        let nodes = nodes_on(self.inventory, hosts);
+        let running = self.running(&nodes);
+        self.accept_silence(allow_silent);
+        // A server that is already down is recorded too, so that it keeps its replicas.
+        let is_recorded = |node: &&NodeName| node.is_server() || running.iter().any(|it| it.node == **node);
+        let new: Vec<NodeName> =
+            nodes.iter().filter(is_recorded).filter(|node| !self.is_in_maintenance(node)).cloned().collect();
+        for cluster in clusters_of(&nodes) {
+            let has_running = running.iter().any(|place| place.node.cluster() == cluster);
+            if has_running && self.ring(cluster).is_none() {
+                self.refusals.push(refuse_no_ring(cluster));
+            }
+        }
+        self.check_clusters(&new);
+        self.record(Phase::Register, &new, true);
+        self.stop(Phase::Stop, &running);
+        self.plan.undo = format!("maintenance exit {}", joined(hosts));
+    }
+
+    fn exit(&mut self, hosts: &BTreeSet<HostAddress>, allow_silent: bool) {
+        let mut nodes = nodes_on(self.inventory, hosts);
+        for cluster in clusters_of(&nodes) {
+            if self.inventory.clusters.get(cluster).is_some_and(|it| it.founded)
+                && self.ring(cluster).is_none()
+            {
+                self.refusals.push(refuse_no_ring(cluster));
+            }
+        }
+        nodes.retain(|node| self.is_in_maintenance(node));
+        let places = places(self.inventory, self.observed, &nodes, &mut self.refusals);
+        self.accept_silence(allow_silent);
+        for place in places.iter().filter(|place| !is_kept(place)) {
+            self.refusals.extend(start_refusals(self.inventory, self.observed, place));
+        }
+        self.start(Phase::Start, &places, |place| !is_kept(place));
+        self.record(Phase::Join, &nodes, false);
+        for cluster in clusters_of(&nodes) {
+            let of_cluster = || places.iter().filter(|place| place.node.cluster() == cluster);
+            let numbers = of_cluster().filter_map(|place| match place.node {
+                NodeName::Server(_, number) => Some(number),
+                NodeName::Slave(..) => None,
+            });
+            let started = Target::Servers { cluster: cluster.clone(), numbers: numbers.collect() };
+            if let Some(server) = of_cluster().find(|place| place.node.is_server())
+                && let Some((gate, failures)) = gate_of(self.inventory, self.observed, &started)
+            {
+                gate.at_least(failures).steps(&mut self.steps, Phase::Finish, server);
+            }
+        }
+        let returned: BTreeSet<_> = nodes.iter().filter_map(|node| self.inventory.host_of(node)).collect();
+        self.plan.undo = format!("maintenance enter {}", joined(returned));
+    }
+
+    fn roll(&mut self, hosts: &BTreeSet<HostAddress>, program: &[String], reboots: bool, limit_s: u64) {
+        let all = nodes_on(self.inventory, hosts);
+        self.check_clusters(&all);
+        for (turn, host) in hosts.iter().enumerate() {
+            let root = match facts(self.observed, host) {
+                Ok(facts) => facts.root.clone(),
+                Err(refusal) => {
+                    self.refusals.push(refusal);
+                    continue;
+                }
+            };
+            let phase = |offset: usize| Phase::Turn(turn * PHASES_PER_HOST + offset);
+            let running = self.running(&self.inventory.nodes_on(host));
+            let nodes: Vec<NodeName> = running.iter().map(|place| place.node.clone()).collect();
+            self.record(phase(0), &nodes, true);
+            self.stop(phase(1), &running);
+            if !program.is_empty() {
+                let action =
+                    HostAction::RunProgram { root: root.clone(), program: program.to_vec(), limit_s };
+                self.steps.host(phase(1), host, action);
+            }
+            if reboots {
+                if self.inventory.host(host).is_some_and(|entry| entry.local) {
+                    self.refusals.push(refuse_own_machine(host));
+                }
+                self.steps.host(Phase::PrepareHosts, host, HostAction::CheckReboot { root: root.clone() });
+                self.steps.host(phase(1), host, HostAction::Reboot { root, limit_s });
+            }
+            self.start(phase(1), &running, |_| true);
+            self.record(phase(2), &nodes, false);
+            for cluster in clusters_of(&nodes) {
+                let first = running.iter().find(|place| place.node.cluster() == cluster);
+                if let Some((gate, first)) = Gate::of(self.inventory, self.observed, cluster).zip(first) {
+                    gate.steps(&mut self.steps, phase(3), first);
+                }
+            }
+        }
+        self.plan.undo = "none; if a host fails, the plan stops before the next one".into();
+    }
+
+    fn ring(&self, cluster: &ClusterName) -> Option<RingFacts<'a>> {
+        RingFacts::of(self.inventory, self.observed, cluster)
+    }
+
+    /// Returns what to do if a cluster needs the hosts. Stopping the whole cluster is never the advice.
+    fn quorum_advice(&self, request: &MaintenanceRequest) -> Vec<String> {
+        let nodes = nodes_on(self.inventory, &request.hosts);
+        let servers = clusters_of(&nodes).into_iter().flat_map(|name| self.inventory.servers_of(name));
+        let away = servers.filter(|node| self.is_in_maintenance(node));
+        let away: BTreeSet<HostAddress> = away.filter_map(|node| self.inventory.host_of(&node)).collect();
+        let is_together =
+            matches!(request.action, MaintenanceAction::Enter { .. }) && request.hosts.len() > 1;
+        let first = match request.hosts.first() {
+            _ if !away.is_empty() => Some(format!("maintenance exit {}", joined(&away))),
+            Some(host) if is_together => Some(format!("maintenance enter {host}     (one host at a time)")),
+            _ => None,
+        };
+        let statuses = clusters_of(&nodes).into_iter().map(|name| format!("status cluster -n {name}"));
+        first.into_iter().chain(statuses).collect()
+    }
+
+    fn is_in_maintenance(&self, node: &NodeName) -> bool {
+        self.ring(node.cluster()).is_some_and(|ring| ring.is_in_maintenance(self.inventory, node))
+    }
+
+    fn running(&mut self, nodes: &[NodeName]) -> Vec<ObservedNode<'a>> {
+        let mut places = places(self.inventory, self.observed, nodes, &mut self.refusals);
+        places.retain(|place| is_up(&place.facts.node(&place.node)));
+        places
+    }
+
+    fn accept_silence(&mut self, allow_silent: bool) {
+        if allow_silent {
+            self.plan.impact.extend(leave_out_silent(&mut self.refusals));
+        }
+    }
+
+    /// Refuses clusters that cannot record a maintenance or are moving data, and announces the new format.
+    fn check_clusters(&mut self, nodes: &[NodeName]) {
+        for cluster in clusters_of(nodes) {
+            let Some(ring) = self.ring(cluster) else { continue };
+            let servers = self.inventory.servers_of(cluster);
+            let programs = || {
+                servers.iter().filter_map(|node| self.observed.node(node)?.status.as_ref()?.program.as_ref())
+            };
+            if programs().all(|program| program.versions.wire.newest >= WIRE_VERSION_MAINTENANCE.into())
+                && programs().next().is_some()
+            {
+                if programs().any(|it| it.disk.is_some_and(|it| it.meta < META_STATE_NEWEST.into())) {
+                    self.plan.impact.push(format!("afterwards {cluster} cannot be rolled back to 0.2.0"));
+                }
+            } else {
+                let what = format!("servers of {cluster} run an earlier release, which has no maintenance");
+                let advice = format!("upgrade -n {cluster}");
+                self.refusals.push(Refusal::new(error_ids::PROGRAM_TOO_OLD, what).advise([advice]));
+            }
+            if ring.view.merge.is_some() && nodes.iter().any(|it| it.is_server() && it.cluster() == cluster) {
+                let what = format!("{cluster} is moving data, which needs its servers");
+                let advice = format!("status -n {cluster} --watch     (wait until the merge has ended)");
+                self.refusals.push(Refusal::new(error_ids::MERGING, what).advise([advice]));
+            }
+        }
+    }
+
+    /// Adds a step for each cluster that begins or ends the maintenance of its nodes.
+    fn record(&mut self, phase: Phase, nodes: &[NodeName], is_on: bool) {
+        for cluster in clusters_of(nodes) {
+            let own = || nodes.iter().filter(|node| node.cluster() == cluster);
+            let servers = self.inventory.servers_of(cluster);
+            let endpoints =
+                endpoints_among(self.inventory, self.observed, servers.iter(), ENDPOINTS_BRIEF_MAX);
+            let verb = if is_on { "begin" } else { "end" };
+            let about = format!("{verb} the maintenance of {}", joined(own()));
+            let nodes = own().filter_map(|node| self.inventory.uuid_of(node)).collect();
+            let change = MemberChange::SetMaintenance { nodes, is_on };
+            self.steps.ring(
+                phase,
+                endpoints,
+                ClusterAction::ChangeMembers { operation: None, change, about },
+            );
+        }
+    }
+
+    /// Stops the slaves first, so that their applications see closed connections instead of timeouts.
+    fn stop(&mut self, phase: Phase, running: &[ObservedNode<'_>]) {
+        let (servers, slaves): (Vec<_>, Vec<_>) = running.iter().partition(|place| place.node.is_server());
+        const LOSS: &str = "applications on a host lose their slave while the host is in maintenance";
+        if !slaves.is_empty() && !self.plan.impact.iter().any(|line| line == LOSS) {
+            self.plan.impact.push(LOSS.into());
+        }
+        for place in slaves.into_iter().chain(servers) {
+            if place.node.is_server() && is_running(place) {
+                self.steps.node(phase, place, HostAction::PrepareStop { dir: place.dir() });
+            }
+            self.steps.node(phase, place, stop_action(place));
+        }
+    }
+
+    /// Starts the nodes that `needs_start` selects, and waits for all of them.
+    fn start(
+        &mut self,
+        phase: Phase,
+        places: &[ObservedNode<'_>],
+        needs_start: fn(&ObservedNode<'_>) -> bool,
+    ) {
+        for place in places.iter().filter(|place| needs_start(place)) {
+            self.steps.node(phase, place, start_action(place));
+        }
+        for place in places {
+            self.steps.node(phase, place, HostAction::WaitReady { dir: place.dir() });
+        }
+    }
+}
+
+fn nodes_on(inventory: &Inventory, hosts: &BTreeSet<HostAddress>) -> Vec<NodeName> {
+    hosts.iter().flat_map(|host| inventory.nodes_on(host)).collect()
+}
+
+fn clusters_of(nodes: &[NodeName]) -> BTreeSet<&ClusterName> {
+    nodes.iter().map(NodeName::cluster).collect()
+}
+
+fn joined(names: impl IntoIterator<Item = impl ToString>) -> String {
+    names.into_iter().map(|name| name.to_string()).collect::<Vec<_>>().join(" ")
+}
+
+fn refuse_no_ring(cluster: &ClusterName) -> Refusal {
+    Refusal::new(error_ids::RING_SILENT, format!("no server of {cluster} answers"))
+        .because("the servers keep the record of the nodes in maintenance")
+        .advise([format!("start cluster -n {cluster}")])
+}
+
+fn refuse_own_machine(host: &HostAddress) -> Refusal {
+    Refusal::new(error_ids::BAD_VALUE, format!("{host} is this machine, and dkc cannot reboot it"))
+        .advise([format!("maintenance enter {host}     (then reboot it yourself)")])
+}
