@@ -94,6 +94,10 @@ pub struct Host {
     /// Whether this is the shell's own machine, where steps run without SSH.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub local: bool,
+    /// The name under which `~/.ssh/config` has the settings for this host, such as its key and its jump
+    /// host. Commands accept it in place of the address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ssh_alias: Option<HostAddress>,
 }
 fn default_ssh_port() -> u16 {
     DEFAULT_SSH_PORT
@@ -242,6 +246,7 @@ impl Host {
             data_dir: None,
             zone: None,
             local: false,
+            ssh_alias: None,
         }
     }
 }

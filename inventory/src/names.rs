@@ -20,6 +20,12 @@ pub fn nearest(word: &str, known: impl IntoIterator<Item = String>) -> Vec<Strin
     ranked.into_iter().filter(|(d, _)| *d == best).take(SUGGESTIONS_MAX).map(|(_, name)| name).collect()
 }
 
+/// Returns whether the words differ by at most one edit.
+#[doc(hidden)]
+pub fn is_one_edit(word: &str, name: &str) -> bool {
+    strsim::osa_distance(word, name) <= 1
+}
+
 /// Returns advice for an unknown name: the closest known names, if any, and the command that lists them all.
 pub fn suggestion(word: &str, known: impl IntoIterator<Item = String>, noun: &str) -> Vec<String> {
     let near = nearest(word, known);

@@ -27,6 +27,9 @@ pub use state::{history_file, holder, now_text};
 
 use crate::error::{CommandError, codes};
 
+/// The default directory for backups, beside the inventory.
+pub(crate) const BACKUPS_DIRECTORY: &str = "backups";
+
 /// Name of the file that marks a playground's inventory, whose nodes do not use systemd.
 pub const SUPERVISED_MARKER: &str = ".supervised";
 /// The inventory's file inside its directory.

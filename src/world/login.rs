@@ -220,6 +220,8 @@ pub enum KeyVerdict {
 pub struct Login {
     pub address: HostAddress,
     pub user: String,
+    /// The name whose settings in `~/.ssh/config` apply, if that is not the address.
+    pub(super) alias: Option<HostAddress>,
     pins: Vec<String>,
     accept_new: bool,
     /// Whether to stop after the host has presented its key, without logging in.
@@ -302,6 +304,7 @@ impl Login {
         Login {
             address,
             user: host.user.clone(),
+            alias: host.ssh_alias.clone(),
             pins,
             accept_new: host.accept_new,
             is_host_key_only,

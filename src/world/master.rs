@@ -72,7 +72,12 @@ pub async fn look_at_key(
 /// - The host refused a password.
 /// - A busy sshd dropped the connection (`MaxStartups`).
 pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), WorldError> {
-    let own = SshConfig::of(login.address.as_str(), Some(&login.user), other_port(port)).await;
+    let own = SshConfig::of(
+        login.alias.as_ref().unwrap_or(&login.address).as_str(),
+        Some(&login.user),
+        other_port(port),
+    )
+    .await;
     login.set_way(jump::way_to(&own).await, own.revoked.clone());
     let _turn = if own.has_jump_host() { JUMPING.acquire().await.ok() } else { None };
     let mut passwords = 1..PASSWORDS_MAX;
@@ -201,7 +206,11 @@ fn master_command(
     command.env(askpass::SOCKET_VARIABLE, ask).env_remove("DISPLAY");
     // Set this even without a terminal. The ssh of a jump host ignores BatchMode and would prompt directly.
     command.env("SSH_ASKPASS", &program).env("SSH_ASKPASS_REQUIRE", "force");
-    command.arg("--").arg(login.address.as_str());
+    // The inventory's address applies even if the alias has changed or is unknown on this machine.
+    if login.alias.is_some() {
+        command.args(["-o", &format!("HostName={}", login.address)]);
+    }
+    command.arg("--").arg(login.alias.as_ref().unwrap_or(&login.address).as_str());
     Ok(command)
 }
 

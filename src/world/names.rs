@@ -85,28 +85,32 @@ pub fn with_alias_users(mut edited: EditOutcome) -> EditOutcome {
     edited
 }
 
-/// A name for which `~/.ssh/config` gives another `HostName`.
-struct SshAlias {
-    host_name: String,
+/// The settings that `~/.ssh/config` has for a name.
+pub(crate) struct SshAlias {
+    pub host_name: String,
     /// The `User`, if the configuration sets one.
-    user: Option<String>,
+    pub user: Option<String>,
+    pub port: Option<u16>,
 }
 
 impl SshAlias {
-    /// Returns `None` if the name is no alias, or if ssh gives no answer.
+    /// Returns `None` unless the configuration gives the name another `HostName`.
     fn of(name: &HostAddress) -> Option<SshAlias> {
-        let file = dkc_platform::names::home()?.join(".ssh/config");
-        if name.ip().is_some() || !file.is_file() {
-            return None;
-        }
+        let settings = SshAlias::settings(name).filter(|_| name.ip().is_none())?;
+        Some(settings).filter(|it| !it.host_name.eq_ignore_ascii_case(name.as_str()))
+    }
+
+    /// Returns `None` if there is no configuration, or if ssh gives no answer.
+    pub fn settings(name: &HostAddress) -> Option<SshAlias> {
+        let file = Some(dkc_platform::names::home()?.join(".ssh/config")).filter(|file| file.is_file())?;
         // ssh reports the local user if none is set. It keeps the first value that it reads, so a last entry
         // shows whether the operator has set one.
         let config = format!("Include \"{}\"\nHost *\n  User {NO_USER}\n", file.display());
         let settings = evaluated(&config, name)?;
         let value = |key: &str| settings.lines().find_map(|line| line.strip_prefix(key));
-        let host_name = value("hostname ").filter(|found| !found.eq_ignore_ascii_case(name.as_str()))?;
         let user = value("user ").filter(|user| *user != NO_USER).map(str::to_owned);
-        Some(SshAlias { host_name: host_name.to_owned(), user })
+        let port = value("port ").and_then(|port| port.parse().ok());
+        Some(SshAlias { host_name: value("hostname ")?.to_owned(), user, port })
     }
 }
 

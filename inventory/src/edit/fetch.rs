@@ -429,7 +429,14 @@ fn add_hosts(after: &mut Inventory, request: &Fetch, found: &[FetchedNode<'_>], 
         after.hosts.entry(address.clone()).or_insert_with(|| login.clone());
     }
     let Some(login) = request.hosts.values().next() else { return };
-    let login = Host { host_key: Vec::new(), zone: None, data_dir: None, local: false, ..login.clone() };
+    let login = Host {
+        host_key: Vec::new(),
+        zone: None,
+        data_dir: None,
+        local: false,
+        ssh_alias: None,
+        ..login.clone()
+    };
     // Seed lists keep removed servers with their zones. Without the zone, every server's file would change.
     let removed: BTreeSet<NodeUuid> =
         after.clusters.values().flat_map(|it| &it.removed).map(|it| it.node_uuid).collect();

@@ -96,6 +96,7 @@ fn wanted_host(request: &RegisterHosts) -> Result<Host, EditError> {
         data_dir: request.data_dir.clone(),
         zone: request.zone.clone(),
         local: request.local,
+        ssh_alias: None,
     };
     check_host(&host)?;
     Ok(host)

@@ -50,7 +50,7 @@ fn shape_is_checked_with_line_and_column() {
         "    user: dkc\n",
         "    user: dkc\n    colour: red\n",
         "inv.yaml:9:5: hosts.10.77.0.11: unknown field `colour`, expected one of `user`, `port`, `group`, `host_key`, \
-         `accept_new`, `sudo_password`, `data_dir`, `zone`, `local`",
+         `accept_new`, `sudo_password`, `data_dir`, `zone`, `local`, `ssh_alias`",
     );
     check_changed(
         "  10.77.0.12:\n",
