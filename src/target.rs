@@ -1,0 +1,390 @@
+//! Resolves the words that name clusters, servers, slaves, hosts and groups. Parsing, completion, hints and
+//! errors all use this module, so they accept the same forms.
+//!
+//! | thing | forms |
+//! |---|---|
+//! | cluster | `c0` |
+//! | server | `1`, `No.1`, `server 1`, `c0 1`, `c0-1`, `c0/1`, `h2:8020` |
+//! | slave | `0`, `slave 0`, `slave0`, `c0-slave0`, `c0/slave0` |
+//! | host | `h2`, its alias in `~/.ssh/config` |
+//! | group | `@rack1`, `rack1` |
+//!
+//! Commas separate several words, and `all` means every host.
+//!
+//! *Invariant:* a registered name always means what is registered under it, and a cluster comes before a
+//! host.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use dkc_base::ids::{ClusterName, HostAddress, MemberNo, NodeAddress, SlaveId};
+use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::names::{nearest, suggestion};
+
+use crate::error::{CommandError, codes};
+use crate::spellings;
+
+/// Something that a command can act on.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Thing {
+    Cluster(ClusterName),
+    Node(NodeName),
+    Host(HostAddress),
+    Group(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Cluster,
+    Server,
+    Slave,
+    Host,
+    Group,
+}
+
+impl Kind {
+    const ALL: [Kind; 5] = [Kind::Cluster, Kind::Server, Kind::Slave, Kind::Host, Kind::Group];
+
+    pub fn noun(self) -> &'static str {
+        match self {
+            Kind::Cluster => "cluster",
+            Kind::Server => "server",
+            Kind::Slave => "slave",
+            Kind::Host => "host",
+            Kind::Group => "group",
+        }
+    }
+
+    /// Returns the kind that a noun names, in any of its spellings.
+    pub fn named(word: &str) -> Option<Kind> {
+        let noun = spellings::noun(word)?;
+        Kind::ALL.into_iter().find(|kind| kind.noun() == noun)
+    }
+
+    pub fn of_node(node: &NodeName) -> Kind {
+        if node.is_server() { Kind::Server } else { Kind::Slave }
+    }
+}
+
+impl Thing {
+    pub fn kind(&self) -> Kind {
+        match self {
+            Thing::Cluster(_) => Kind::Cluster,
+            Thing::Node(node) => Kind::of_node(node),
+            Thing::Host(_) => Kind::Host,
+            Thing::Group(_) => Kind::Group,
+        }
+    }
+
+    /// Returns the servers and slaves that belong to this thing or run on it.
+    pub fn nodes(&self, inventory: &Inventory) -> Vec<NodeName> {
+        match self {
+            Thing::Cluster(name) => inventory.nodes_of(name),
+            Thing::Node(node) => vec![node.clone()],
+            Thing::Host(_) | Thing::Group(_) => {
+                self.hosts(inventory).iter().flat_map(|host| inventory.nodes_on(host)).collect()
+            }
+        }
+    }
+
+    /// Returns the hosts that this thing consists of or runs on.
+    pub fn hosts(&self, inventory: &Inventory) -> BTreeSet<HostAddress> {
+        match self {
+            Thing::Host(host) => [host.clone()].into(),
+            Thing::Group(group) => {
+                let members = inventory.hosts.iter().filter(|(_, host)| host.group.contains(group));
+                members.map(|(address, _)| address.clone()).collect()
+            }
+            Thing::Cluster(_) | Thing::Node(_) => {
+                self.nodes(inventory).iter().filter_map(|node| inventory.host_of(node)).collect()
+            }
+        }
+    }
+}
+
+/// Writes the form that has no other meaning.
+impl fmt::Display for Thing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Thing::Cluster(name) => write!(f, "{name}"),
+            Thing::Node(NodeName::Server(cluster, number)) => write!(f, "{cluster}/{number}"),
+            Thing::Node(NodeName::Slave(cluster, id)) => write!(f, "{cluster}/slave{id}"),
+            Thing::Host(host) => write!(f, "{host}"),
+            Thing::Group(group) => write!(f, "@{group}"),
+        }
+    }
+}
+
+/// One word of a line, with everything that it can mean.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mention {
+    pub word: String,
+    /// The noun before the word, as in `slave 0`.
+    pub kind: Option<Kind>,
+    /// It is empty if the word names nothing, and has several entries if the word is ambiguous.
+    pub meanings: Vec<Thing>,
+}
+
+impl Mention {
+    pub fn is_number(&self) -> bool {
+        self.word.parse::<u32>().is_ok()
+    }
+}
+
+#[derive(Clone, Copy)]
+pub struct Resolver<'a> {
+    pub inventory: &'a Inventory,
+    /// The cluster whose servers a number names. Without it, a number names a server of each cluster.
+    pub cluster: Option<&'a ClusterName>,
+}
+
+impl<'a> Resolver<'a> {
+    pub fn new(inventory: &'a Inventory, cluster: Option<&'a ClusterName>) -> Resolver<'a> {
+        Resolver { inventory, cluster }
+    }
+
+    /// Returns everything that one word can name.
+    pub fn meanings(&self, word: &str) -> Vec<Thing> {
+        if let Some(group) = word.strip_prefix('@') {
+            return self.group(group).into_iter().collect();
+        }
+        if let Some(named) = self.cluster_named(word).cloned().map(Thing::Cluster).or_else(|| self.host(word))
+        {
+            return vec![named];
+        }
+        let mut nodes = self.numbered(self.cluster, word);
+        if let Some((cluster, rest)) = word.split_once(['/', ':']).or_else(|| word.rsplit_once('-'))
+            && let Some(cluster) = self.cluster_named(cluster)
+        {
+            nodes = self.numbered(Some(cluster), rest);
+            nodes.retain(|node| {
+                node.cluster() == cluster && (node.is_server() || rest.parse::<u32>().is_err())
+            });
+        }
+        nodes.extend(self.server_at(word));
+        if nodes.is_empty() {
+            self.group(word).into_iter().collect()
+        } else {
+            nodes.into_iter().map(Thing::Node).collect()
+        }
+    }
+
+    /// Returns whether the word is a registered name. A bare number is not, because it may be any value.
+    pub fn is_name(&self, word: &str) -> bool {
+        word.parse::<u32>().is_err() && word.split(',').any(|part| !self.meanings(part).is_empty())
+    }
+
+    fn cluster_named(&self, word: &str) -> Option<&'a ClusterName> {
+        self.inventory.clusters.keys().find(|name| name.as_str() == word)
+    }
+
+    fn host(&self, word: &str) -> Option<Thing> {
+        let address = word.parse::<HostAddress>().ok()?;
+        if self.inventory.host(&address).is_some() {
+            return Some(Thing::Host(address));
+        }
+        let mut hosts = self.inventory.hosts.iter();
+        hosts
+            .find(|(_, host)| host.ssh_alias.as_ref() == Some(&address))
+            .map(|(it, _)| Thing::Host(it.clone()))
+    }
+
+    fn group(&self, name: &str) -> Option<Thing> {
+        let exists = self.inventory.hosts.values().any(|host| host.group.iter().any(|group| group == name));
+        exists.then(|| Thing::Group(name.to_owned()))
+    }
+
+    fn server_at(&self, word: &str) -> Option<NodeName> {
+        let address = word.parse::<NodeAddress>().ok().filter(|_| word.contains(':'))?;
+        self.inventory.clusters.iter().find_map(|(name, cluster)| {
+            let server = cluster.servers.iter().find(|server| server.address == address)?;
+            Some(NodeName::Server(name.clone(), server.number))
+        })
+    }
+
+    /// Returns the nodes that a number names, with or without a prefix such as `No.` or `slave`.
+    fn numbered(&self, cluster: Option<&ClusterName>, word: &str) -> Vec<NodeName> {
+        let prefix = word.trim_end_matches(|c: char| c.is_ascii_digit());
+        let Ok(number) = word[prefix.len()..].parse::<u32>() else { return Vec::new() };
+        let kind = match prefix.trim_end_matches(['.', '-', '/', ':']).to_lowercase().as_str() {
+            "" if prefix.is_empty() => None,
+            "no" => Some(Kind::Server),
+            noun => match Kind::named(noun) {
+                kind @ Some(Kind::Server | Kind::Slave) => kind,
+                _ => return Vec::new(),
+            },
+        };
+        let clusters = self.inventory.clusters.keys().filter(|name| cluster.is_none_or(|own| own == *name));
+        let servers = clusters.filter(|name| self.inventory.server(name, MemberNo(number)).is_some());
+        let servers = servers.map(|name| NodeName::Server(name.clone(), MemberNo(number)));
+        let nodes = servers.chain(self.inventory.slave_node(SlaveId(number)));
+        nodes.filter(|node| kind.is_none_or(|kind| Kind::of_node(node) == kind)).collect()
+    }
+
+    /// Resolves the words of a line together, because a noun or a cluster narrows the number after it. `kind`
+    /// is a noun that precedes the words. Also returns a last noun that no name follows.
+    pub fn mentions(&self, words: &[String], mut kind: Option<Kind>) -> (Vec<Mention>, Option<Kind>) {
+        let (mut found, mut resolver, mut unused) = (Vec::new(), *self, kind);
+        let parts = |word: &'_ String| {
+            let is_list = self.is_name(word) || word.split(',').all(|it| it.parse::<u32>().is_ok());
+            let parts = word.split(|c| is_list && c == ',').filter(|part| !is_list || !part.is_empty());
+            parts.map(str::to_owned).collect::<Vec<_>>()
+        };
+        for word in words.iter().flat_map(parts) {
+            let mut meanings = resolver.meanings(&word);
+            if let Some(noun) = Kind::named(&word).filter(|_| meanings.is_empty()) {
+                (kind, unused) = (Some(noun), Some(noun));
+                continue;
+            }
+            if word == "all" && meanings.is_empty() {
+                let mention = |thing: Thing| Mention { word: thing.to_string(), kind, meanings: vec![thing] };
+                found.extend(self.every(Kind::Host).into_iter().map(mention));
+                continue;
+            }
+            let is_after_cluster =
+                found.iter().any(|it: &Mention| matches!(it.meanings[..], [Thing::Cluster(_)]));
+            let wanted = match kind {
+                Some(Kind::Server | Kind::Slave) => kind,
+                Some(Kind::Cluster) => Some(Kind::Server),
+                _ => is_after_cluster.then_some(Kind::Server),
+            };
+            if let Some(wanted) = wanted.filter(|_| word.parse::<u32>().is_ok()) {
+                meanings.retain(|thing| thing.kind() == wanted);
+            }
+            if let [Thing::Cluster(name)] = &meanings[..] {
+                resolver.cluster = self.cluster_named(name.as_str());
+            }
+            // `servers c0` still means the servers.
+            unused =
+                unused.filter(|_| matches!(meanings[..], [Thing::Cluster(_)]) && kind != Some(Kind::Cluster));
+            found.push(Mention { word, kind, meanings });
+        }
+        (found, unused)
+    }
+
+    /// Returns all registered things of a kind.
+    pub fn every(&self, kind: Kind) -> Vec<Thing> {
+        let inventory = self.inventory;
+        match kind {
+            Kind::Cluster => inventory.clusters.keys().cloned().map(Thing::Cluster).collect(),
+            Kind::Host => inventory.hosts.keys().cloned().map(Thing::Host).collect(),
+            Kind::Group => {
+                let groups: BTreeSet<&String> =
+                    inventory.hosts.values().flat_map(|host| &host.group).collect();
+                groups.into_iter().cloned().map(Thing::Group).collect()
+            }
+            Kind::Server | Kind::Slave => {
+                let nodes = inventory.node_names().into_iter().filter(|node| Kind::of_node(node) == kind);
+                nodes.map(Thing::Node).collect()
+            }
+        }
+    }
+
+    /// Resolves words that must all name something.
+    pub fn all(&self, words: &[String], kind: Option<Kind>) -> Result<Vec<Thing>, CommandError> {
+        let (mentions, unused) = self.mentions(words, kind);
+        let mut things: Vec<Thing> = Vec::new();
+        for mention in &mentions {
+            let thing = match &mention.meanings[..] {
+                [] => return Err(self.unknown(mention)),
+                [thing] => thing,
+                several => return Err(ambiguous(&mention.word, several)),
+            };
+            // `c0 1` means one server, and not the cluster as well.
+            if let Thing::Node(node) = thing
+                && mention.is_number()
+            {
+                things.retain(|earlier| *earlier != Thing::Cluster(node.cluster().clone()));
+            }
+            match (mention.kind.filter(|typed| Some(*typed) != kind), thing) {
+                (Some(wanted @ (Kind::Server | Kind::Slave)), _) => {
+                    let nodes = thing.nodes(self.inventory).into_iter();
+                    things.extend(nodes.filter(|node| Kind::of_node(node) == wanted).map(Thing::Node));
+                }
+                _ => things.push(thing.clone()),
+            }
+        }
+        match unused.filter(|_| unused != kind) {
+            Some(kind) if mentions.is_empty() => things = self.every(kind),
+            // `c0 slaves`
+            Some(kind @ (Kind::Server | Kind::Slave)) => {
+                let nodes = things.iter().flat_map(|thing| thing.nodes(self.inventory));
+                things = nodes.filter(|node| Kind::of_node(node) == kind).map(Thing::Node).collect();
+            }
+            _ => {}
+        }
+        Ok(things)
+    }
+
+    /// Returns the error for a word that names nothing, with the most similar names.
+    pub fn unknown(&self, Mention { word, kind, .. }: &Mention) -> CommandError {
+        let (what, name, kinds, noun): (_, _, &[Kind], _) = match (word.strip_prefix('@'), kind) {
+            (Some(group), _) => ("group", group, &[Kind::Group], "host"),
+            (None, Some(Kind::Slave)) => ("slave", word.as_str(), &[Kind::Slave], "slave"),
+            (None, Some(Kind::Cluster)) => ("cluster", word, &[Kind::Cluster], "cluster"),
+            _ if word.contains('/') || word.parse::<u32>().is_ok() => {
+                ("member", word, &[Kind::Server, Kind::Slave], "instance")
+            }
+            _ => ("host", word, &[Kind::Host, Kind::Cluster], "host"),
+        };
+        let known = kinds.iter().flat_map(|kind| self.every(*kind)).map(|thing| thing.to_string());
+        let is_open = what == "host" && kind.is_none();
+        let nouns = Kind::ALL.into_iter().filter(|_| is_open).map(|kind| kind.noun().to_owned());
+        if let [noun] = &nearest(word, nouns)[..] {
+            let error = CommandError::new(
+                &codes::UNKNOWN_NAME,
+                format!("'{word}' is no noun and no registered name"),
+            );
+            return error.now("nothing changed").next(format!("did you mean {noun}?"));
+        }
+        let (what, more) = if is_open { ("host or cluster", "\nlist cluster") } else { (what, "") };
+        CommandError::new(&codes::UNKNOWN_NAME, format!("{what} {name} is not registered"))
+            .now("nothing changed")
+            .next(suggestion(word, known, noun).join("\n") + more)
+    }
+}
+
+/// Returns the error for a word with several meanings. The runner turns each choice into a whole line.
+pub fn ambiguous(word: &str, meanings: &[Thing]) -> CommandError {
+    let choices: Vec<String> = meanings.iter().map(Thing::to_string).collect();
+    let spoken = meanings.iter().map(|thing| match thing {
+        Thing::Node(node) => node.spoken(),
+        other => format!("{} {other}", other.kind().noun()),
+    });
+    let what = format!("'{word}' is ambiguous: {}", spoken.collect::<Vec<_>>().join(", "));
+    CommandError::new(&codes::AMBIGUOUS, what)
+        .now("nothing changed")
+        .next(format!("did you mean {}?", choices.join(", ")))
+}
+
+/// The hosts and nodes that a list of words names. `nodes` does not include the nodes of a selected host.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SelectorMatches {
+    pub hosts: BTreeSet<HostAddress>,
+    pub nodes: BTreeSet<NodeName>,
+}
+
+impl SelectorMatches {
+    /// `kind` is the noun that precedes the words, if the command has one.
+    pub fn parse(resolver: Resolver<'_>, words: &[String], kind: Option<Kind>) -> Result<Self, CommandError> {
+        let mut selected = SelectorMatches::default();
+        for thing in resolver.all(words, kind)? {
+            match thing {
+                Thing::Host(_) | Thing::Group(_) => selected.hosts.extend(thing.hosts(resolver.inventory)),
+                Thing::Cluster(_) | Thing::Node(_) => selected.nodes.extend(thing.nodes(resolver.inventory)),
+            }
+        }
+        Ok(selected)
+    }
+
+    /// Returns whether the node is selected, either directly or through its host.
+    pub fn means(&self, inventory: &Inventory, node: &NodeName) -> bool {
+        self.nodes.contains(node) || inventory.host_of(node).is_some_and(|host| self.hosts.contains(&host))
+    }
+
+    /// Returns the selected hosts and the hosts of the selected nodes.
+    pub fn all_hosts(&self, inventory: &Inventory) -> BTreeSet<HostAddress> {
+        let of_nodes = self.nodes.iter().filter_map(|node| inventory.host_of(node));
+        self.hosts.iter().cloned().chain(of_nodes).collect()
+    }
+}
