@@ -1,0 +1,447 @@
+//! Gives each bare word its place: a target goes to the option that takes its kind, and a remaining word to
+//! the command's main option.
+
+use clap::Arg;
+use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_inventory::edit::spare_hosts;
+use dkc_inventory::model::NodeName;
+
+use super::outline::Outline;
+use super::tree::{self, Positional, Slots};
+use super::{Context, Words, mistake};
+use crate::error::CommandError;
+use crate::spellings::{self, FILLERS, LOOKING, has};
+use crate::target::{self, Kind, Mention, Resolver, Thing};
+
+/// The words that a main option takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shape {
+    Any,
+    /// A file, a directory or a URL.
+    Path,
+    /// A path, or the name of a file that exists.
+    File,
+    /// `KEY=VALUE`.
+    Setting,
+    /// Anything but a path or a setting.
+    Name,
+}
+
+/// The options that take remaining words, in order of preference.
+const MAIN_OPTIONS: &[(&str, &[(&str, Shape)])] = &[
+    ("replace", &[("address", Shape::Any)]),
+    ("launch cluster, register cluster", &[("name", Shape::Name), ("config", Shape::Setting)]),
+    ("modify cluster", &[("config", Shape::Any)]),
+    ("register config", &[("name", Shape::Name)]),
+    ("register slave, adopt slave", &[("host", Shape::Any)]),
+    ("register pair, modify pair, unregister pair", &[("listen", Shape::Any)]),
+    ("backup create", &[("to", Shape::Path), ("name", Shape::Name)]),
+    ("backup follow", &[("to", Shape::Any)]),
+    ("backup schedule", &[("to", Shape::Path), ("every", Shape::Any)]),
+    ("backup list, backup prune", &[("from", Shape::Path)]),
+    ("backup show, backup verify, backup delete", &[("from", Shape::Path)]),
+    ("restore", &[("from", Shape::Path), ("name", Shape::Name), ("backup", Shape::Name)]),
+    ("standby create", &[("as", Shape::Name)]),
+    ("upgrade", &[("to", Shape::File)]),
+    ("report, prometheus, authority export, data export, undo", &[("to", Shape::Any)]),
+    ("authority import, data migrate", &[("from", Shape::Any)]),
+    ("join, userdata", &[("token", Shape::Any)]),
+    ("autoscale", &[("spares", Shape::Any)]),
+    ("web", &[("port", Shape::Any)]),
+    ("audit list", &[("last", Shape::Any)]),
+];
+
+/// Returns the main options that can still take a word.
+pub fn open_main_options(outline: &Outline) -> Vec<(&'static Arg, Shape)> {
+    let all = MAIN_OPTIONS.iter().filter(|(names, _)| outline.is_among(names)).flat_map(|(_, all)| *all);
+    let all = all.filter_map(|(long, shape)| Some((tree::option(outline.command(), long)?, *shape)));
+    let is_excluded = |arg: &Arg| arg.get_long() == Some("backup") && outline.has("at");
+    all.filter(|(arg, _)| (tree::is_repeatable(arg) || !outline.gives(arg)) && !is_excluded(arg)).collect()
+}
+
+impl Shape {
+    fn fits(self, word: &str) -> bool {
+        let is_path = word.contains('/') || word.starts_with(['.', '~']);
+        match self {
+            Shape::Any => true,
+            Shape::Path => is_path,
+            Shape::File => is_path || std::path::Path::new(word).is_file(),
+            Shape::Setting => word.contains('='),
+            Shape::Name => {
+                !is_path && !word.contains(['=', ':', '@', ',']) && word.parse::<std::net::IpAddr>().is_err()
+            }
+        }
+    }
+}
+
+/// Returns whether a line that parses has a name where its command would take it for something else.
+pub fn has_misplaced_name(outline: &Outline, context: &Context) -> bool {
+    let (slots, resolver) = (outline.slots(), context.resolver());
+    let takes_cluster = slots.cluster.is_none_or(|arg| !outline.gives(arg));
+    let is_misplaced = |(at, word): (usize, &String)| match (slots.positional, &resolver.meanings(word)[..]) {
+        _ if outline.verb() == "register" || outline.verb() == "data" => false,
+        (Positional::Hosts | Positional::Addresses, [Thing::Cluster(_)]) => takes_cluster,
+        (Positional::Hosts | Positional::Addresses, [Thing::Node(_), ..]) => !word.contains(':'),
+        (Positional::Hosts, [Thing::Group(_)]) => outline.verb() != "fetch",
+        (Positional::Hosts | Positional::Addresses, [Thing::Host(host)]) => {
+            host.as_str() != word.to_lowercase()
+        }
+        (Positional::Hosts | Positional::Addresses, []) => {
+            Kind::named(word).is_some() && at + 1 < outline.bare.len()
+        }
+        (Positional::Nothing, [Thing::Node(_) | Thing::Host(_), ..]) => slots.keyword.is_none(),
+        (Positional::Text(_), [Thing::Cluster(_)]) => has("resume modify", outline.verb()) && takes_cluster,
+        _ => false,
+    };
+    let is_config = outline.name() == "apply config" && outline.named == 1;
+    is_config
+        || super::special::has_line_count(outline, context)
+        || outline.bare.iter().enumerate().any(is_misplaced)
+}
+
+/// Returns the line with every bare word in its place.
+pub fn fill(mut outline: Outline, context: &Context) -> Result<Outline, CommandError> {
+    let slots = outline.slots();
+    let mut words = std::mem::take(&mut outline.bare);
+    let resolver = context.resolver();
+    // A server or slave may also be named in any form after its option.
+    for slot in [slots.server, slots.slave].into_iter().flatten() {
+        let is_name = |(arg, values): &mut (&Arg, Words)| {
+            arg.get_id() == slot.get_id() && values.iter().any(|it| resolver.is_name(it) || it.contains(','))
+        };
+        let noun = if Some(slot) == slots.server { Kind::Server } else { Kind::Slave }.noun();
+        let values = outline.options.extract_if(.., is_name).flat_map(|(_, values)| values);
+        words.extend(values.flat_map(|value| [noun.to_owned(), value]));
+    }
+    let keyword = slots.keyword.and_then(|arg| take_keyword(arg, &mut words));
+    if let Some(error) = slots
+        .keyword
+        .filter(|_| keyword.is_none())
+        .and_then(|arg| mistake::misspelt_keyword(arg, &words, context))
+    {
+        return Err(error);
+    }
+    let named = slots.cluster.and_then(|arg| outline.value(arg)?.parse::<ClusterName>().ok());
+    let mut filler = Filler { outline, slots, context, widened: None, unnamed: None, kinds: Vec::new() };
+    filler.take_all(words, Resolver::new(&context.inventory, named.as_ref().or(context.cluster.as_ref())))?;
+    filler.finish(keyword)
+}
+
+/// Removes the word that is one of the argument's fixed values, and returns that value.
+fn take_keyword(arg: &Arg, words: &mut Words) -> Option<String> {
+    let value_of = |word: &String| {
+        let noun = spellings::noun(word).unwrap_or(word);
+        let mut values = arg.get_possible_values().into_iter();
+        values.find(|value| value.matches(word, true) || value.matches(noun, true))
+    };
+    let (at, value) = words.iter().enumerate().find_map(|(at, word)| Some((at, value_of(word)?)))?;
+    // A noun also says what the names after it are.
+    if Kind::named(&words[at]).is_none() {
+        words.remove(at);
+    }
+    Some(value.get_name().to_owned())
+}
+
+struct Filler<'c> {
+    outline: Outline,
+    slots: Slots,
+    context: &'c Context,
+    /// A word that the command has no place for, and for which it shows more than was asked.
+    widened: Option<Mention>,
+    /// A noun that no name follows.
+    unnamed: Option<Kind>,
+    /// The kinds of the targets so far.
+    kinds: Vec<Kind>,
+}
+
+impl Filler<'_> {
+    fn take_all(&mut self, mut words: Words, resolver: Resolver<'_>) -> Result<(), CommandError> {
+        let is_text = matches!(self.slots.positional, Positional::Text(_));
+        if self.outline.verb() == "data" || self.outline.verb() == "help" {
+            // Keys and values are never names, except for a first word that is one too many.
+            let most = if let Positional::Text(most) = self.slots.positional { most } else { 0 };
+            if words.len() > most
+                && let [Thing::Cluster(name)] = &resolver.meanings(&words[0])[..]
+                && self.set_cluster(name)
+            {
+                words.remove(0);
+            }
+            return words.into_iter().try_for_each(|word| self.take_remaining(plain(word)));
+        }
+        if !is_text {
+            words.retain(|word| !has(FILLERS, word) || resolver.is_name(word));
+        }
+        let (mut mentions, unused) = resolver.mentions(&words, self.outline.kind);
+        self.kinds.extend(unused);
+        self.unnamed = unused;
+        let is_own_resolver = self.slots.positional == Positional::Selectors && self.slots.keyword.is_none();
+        if self.outline.creates_cluster() || self.outline.name() == "register host" {
+            let words = words.iter().flat_map(|word| word.split(|c| c == ',' && !word.contains('=')));
+            return words.map(|word| plain(word.into())).try_for_each(|word| self.take_remaining(word));
+        } else if is_own_resolver {
+            self.outline.bare = words;
+            return Ok(());
+        }
+        // In `stop slave c0 0`, the cluster only says where the slave is.
+        let is_slave = |it: &Mention| matches!(&it.meanings[..], [Thing::Node(node)] if !node.is_server());
+        if self.slots.cluster.is_none() && mentions.iter().any(is_slave) {
+            let own: Vec<Thing> = mentions
+                .iter()
+                .filter(|it| is_slave(it))
+                .flat_map(|it| it.meanings[0].nodes(&self.context.inventory))
+                .map(|node| Thing::Cluster(node.cluster().clone()))
+                .collect();
+            mentions.retain(|it| !matches!(&it.meanings[..], [thing] if own.contains(thing)));
+        }
+        mentions.into_iter().try_for_each(|mention| self.take(mention))
+    }
+
+    fn take(&mut self, mut mention: Mention) -> Result<(), CommandError> {
+        let Slots { server, slave, positional, .. } = self.slots;
+        if mention.is_number() {
+            // Where the noun was only implied, the number may as well name the other kind.
+            let is_open = self.outline.named < self.outline.commands.len() && mention.kind.is_none();
+            let takes_any = is_open || matches!(positional, Positional::Hosts | Positional::Selectors);
+            let has_slot = |kind| if kind == Kind::Server { server.is_some() } else { slave.is_some() };
+            let is_wanted = takes_any || mention.kind.is_some_and(|kind| kind != Kind::Cluster);
+            let fitting: Vec<Thing> =
+                mention.meanings.iter().filter(|it| takes_any || has_slot(it.kind())).cloned().collect();
+            if !fitting.is_empty()
+                || !is_wanted
+                    && (!open_main_options(&self.outline).is_empty() || positional != Positional::Nothing)
+            {
+                mention.meanings = fitting;
+            }
+        }
+        let thing = match &mention.meanings[..] {
+            [] => return self.take_remaining(mention),
+            [thing] => thing.clone(),
+            several => return Err(target::ambiguous(&mention.word, several)),
+        };
+        self.kinds.push(thing.kind());
+        if let Thing::Cluster(name) = &thing
+            && self.set_cluster(name)
+        {
+            // `stop slaves c0`
+            return if self.requires_slave() && mention.kind == Some(Kind::Slave) {
+                self.take_nodes(&thing, mention)
+            } else {
+                Ok(())
+            };
+        }
+        self.take_nodes(&thing, mention)
+    }
+
+    fn requires_slave(&self) -> bool {
+        self.slots.slave.is_some_and(Arg::is_required_set)
+    }
+
+    /// Places a target that is not the command's cluster.
+    fn take_nodes(&mut self, thing: &Thing, mention: Mention) -> Result<(), CommandError> {
+        let (inventory, Slots { server, slave, host, positional, .. }) =
+            (&self.context.inventory, &self.slots);
+        let (server, slave, host, positional) = (*server, *slave, *host, *positional);
+        let is_place = matches!(thing, Thing::Host(_) | Thing::Group(_));
+        let hosts = || thing.hosts(inventory).into_iter().map(|host| host.to_string());
+        if positional == Positional::Hosts {
+            self.outline.bare.extend(hosts());
+            return Ok(());
+        }
+        if is_place
+            && positional != Positional::Selectors
+            && host.is_some_and(|arg| !self.outline.gives(arg))
+            && !self.requires_slave()
+        {
+            hosts().for_each(|host| self.outline.set("host", host));
+            return Ok(());
+        }
+        let is_new_slave = self.outline.name() == "register slave";
+        let slot_of =
+            |node: &NodeName| if node.is_server() { server } else { slave.filter(|_| !is_new_slave) };
+        let named = self.slots.cluster.and_then(|arg| self.outline.value(arg));
+        let mut nodes = thing.nodes(inventory);
+        nodes.retain(|node| {
+            slot_of(node).is_some_and(|arg| tree::is_repeatable(arg) || !self.outline.gives(arg))
+                && mention.kind.is_none_or(|kind| {
+                    !matches!(kind, Kind::Server | Kind::Slave) || kind == Kind::of_node(node)
+                })
+                && (!is_place || named.is_none_or(|named| named == node.cluster().as_str()))
+        });
+        if positional == Positional::Selectors && (nodes.is_empty() || !matches!(thing, Thing::Node(_))) {
+            self.outline.bare.push(thing.to_string());
+            return Ok(());
+        }
+        let is_one_slot = |node: &NodeName| match node {
+            NodeName::Server(cluster, _) => nodes[0].is_server() && nodes[0].cluster() == cluster,
+            NodeName::Slave(..) => !nodes[0].is_server(),
+        };
+        if nodes.len() > 1
+            && !nodes.iter().all(|it| is_one_slot(it) && slot_of(it).is_some_and(tree::is_repeatable))
+        {
+            return Err(target::ambiguous(
+                &mention.word,
+                &Vec::from_iter(nodes.into_iter().map(Thing::Node)),
+            ));
+        }
+        if nodes.is_empty() {
+            return self.take_unplaced(thing, mention);
+        }
+        for node in nodes {
+            if node.is_server() && !self.set_cluster(node.cluster()) {
+                return Err(mistake::two_clusters(&self.outline, &mention.word));
+            }
+            // A slave's id is unique, but `tls revoke` also needs the cluster.
+            if self.outline.verb() == "tls" {
+                self.set_cluster(node.cluster());
+            }
+            let (arg, number) = match node {
+                NodeName::Server(_, number) => (server, number.0),
+                NodeName::Slave(_, id) => (slave, id.0),
+            };
+            let option = arg.map(|arg| (arg, vec![number.to_string()]));
+            self.outline.options.extend(option.filter(|option| !self.outline.options.contains(option)));
+        }
+        Ok(())
+    }
+
+    /// Places a target that has no option for its kind.
+    fn take_unplaced(&mut self, thing: &Thing, mention: Mention) -> Result<(), CommandError> {
+        let inventory = &self.context.inventory;
+        let is_place = matches!(thing, Thing::Host(_) | Thing::Group(_));
+        let main = open_main_options(&self.outline)
+            .into_iter()
+            .find(|(arg, _)| has("HOST HOST:PORT SELECTOR", tree::value_name(arg)));
+        if is_place && (main.is_some() || self.slots.positional == Positional::Addresses) {
+            let words: Words = match (thing, main) {
+                (Thing::Group(_), Some((arg, _))) if tree::is_repeatable(arg) => vec![thing.to_string()],
+                (Thing::Group(_), _) => {
+                    let spares = self.spares(thing).into_iter().map(|host| host.to_string());
+                    spares.take(if main.is_some() { 1 } else { usize::MAX }).collect()
+                }
+                _ => vec![thing.to_string()],
+            };
+            match main {
+                Some((arg, _)) => self.outline.options.push((arg, words)),
+                None => self.outline.bare.extend(words),
+            }
+            return Ok(());
+        }
+        let mut clusters: Vec<ClusterName> =
+            thing.nodes(inventory).iter().map(|it| it.cluster().clone()).collect();
+        clusters.dedup();
+        match &clusters[..] {
+            [cluster] if self.slots.cluster.is_none() || self.set_cluster(cluster) => {
+                // A cluster adds nothing to a command that has no place for one, such as `backup list`.
+                if thing.kind() != Kind::Cluster || !has("backup token resume", self.outline.verb()) {
+                    self.widened.get_or_insert(mention);
+                }
+                Ok(())
+            }
+            [_] => Err(mistake::two_clusters(&self.outline, &mention.word)),
+            _ => Err(mistake::wrong_target(&self.outline, &mention, self.context)),
+        }
+    }
+
+    fn spares(&self, group: &Thing) -> Vec<HostAddress> {
+        let inventory = &self.context.inventory;
+        let named = self.slots.cluster.and_then(|arg| self.outline.value(arg)?.parse().ok());
+        let cluster = named
+            .or_else(|| self.context.cluster.clone())
+            .or_else(|| inventory.clusters.keys().next().cloned());
+        cluster.map(|name| spare_hosts(inventory, &name, &group.hosts(inventory))).unwrap_or_default()
+    }
+
+    /// Sets the command's cluster. Returns false if it takes none, or already has another.
+    fn set_cluster(&mut self, name: &ClusterName) -> bool {
+        let Some(arg) = self.slots.cluster else { return false };
+        let given = if arg.is_positional() { self.outline.bare.first() } else { self.outline.value(arg) };
+        match given {
+            Some(given) => return given == name.as_str(),
+            None if arg.is_positional() => self.outline.bare.push(name.to_string()),
+            None => self.outline.options.insert(0, (arg, vec![name.to_string()])),
+        }
+        true
+    }
+
+    /// Places a word that names nothing.
+    fn take_remaining(&mut self, mention: Mention) -> Result<(), CommandError> {
+        let Slots { server, slave, positional, cluster, .. } = self.slots;
+        let word = mention.word.clone();
+        let numbered = if mention.kind == Some(Kind::Slave) { slave } else { server.or(slave) };
+        let main = open_main_options(&self.outline).into_iter().find(|(_, shape)| {
+            // `launch h1 h2 h3` lacks the cluster's name.
+            let is_host = self.context.resolver().meanings(&word).iter().any(|it| it.kind() != Kind::Cluster);
+            shape.fits(&word) && !(*shape == Shape::Name && is_host && !mention.is_number())
+        });
+        let is_config = self.context.inventory.configs.keys().any(|name| name.as_str() == word);
+        let config = self.outline.command().get_opts().find(|arg| arg.get_id() == crate::arguments::CONFIG);
+        let has_room = match positional {
+            Positional::Nothing => cluster.is_some_and(Arg::is_positional) && self.outline.bare.is_empty(),
+            Positional::Text(most) => self.outline.bare.len() < most,
+            Positional::Addresses => !mention.is_number(),
+            Positional::Hosts | Positional::Selectors => true,
+        };
+        if let Some(arg) = config.filter(|arg| is_config && !self.outline.gives(arg)) {
+            self.outline.options.push((arg, vec![word]));
+        } else if let Some(arg) = numbered.filter(|_| mention.is_number() && self.outline.verb() != "data") {
+            // The command knows more numbers than the inventory, such as those of slaves that joined.
+            self.outline.options.push((arg, vec![word]));
+        } else if let Some((arg, _)) = main {
+            self.outline.options.push((arg, vec![word]));
+        } else if has_room && (self.slots.keyword.is_none() || positional != Positional::Selectors) {
+            self.outline.bare.push(word);
+        } else if !(has(LOOKING, &word) || word == "all")
+            || !has(LOOKING, self.outline.verb()) && self.outline.verb() != "ring"
+        {
+            return Err(mistake::unexpected_word(&self.outline, &mention, self.context));
+        }
+        Ok(())
+    }
+
+    fn finish(mut self, keyword: Option<String>) -> Result<Outline, CommandError> {
+        let mut clusters = self.context.inventory.clusters.keys();
+        if let (Some(only), None) = (clusters.next(), clusters.next())
+            && self.outline.defaults_to_only_cluster()
+        {
+            self.set_cluster(only);
+        }
+        let keyword = match self.outline.verb() {
+            "ring" => keyword.or(Some("tablets".into())),
+            "status" | "check" => keyword.filter(|noun| noun != "cluster").or_else(|| self.implied_noun()),
+            _ => keyword,
+        };
+        self.outline.bare.splice(..0, keyword);
+        // `stop server` must not stop them all.
+        let is_for_all =
+            self.slots.server.is_some_and(|arg| !arg.is_required_set() && !self.outline.gives(arg));
+        if let Some(kind) = self.unnamed.filter(|kind| *kind != Kind::Cluster && is_for_all)
+            && !self.outline.is_plural
+            && self.slots.positional == Positional::Nothing
+            && !tree::only_reads(&self.outline.words())
+        {
+            return Err(mistake::missing_name(&self.outline, kind, self.context));
+        }
+        match self.widened {
+            Some(mention) if !tree::only_reads(&self.outline.words()) || self.outline.verb() == "bench" => {
+                Err(mistake::wrong_target(&self.outline, &mention, self.context))
+            }
+            _ => Ok(self.outline),
+        }
+    }
+
+    /// Returns the noun of `status` or `check`. A person gets the table of `status`, which needs no noun.
+    fn implied_noun(&self) -> Option<String> {
+        let noun = match self.kinds.iter().max().unwrap_or(&Kind::Cluster) {
+            Kind::Cluster | Kind::Server => "cluster",
+            Kind::Slave => "slave",
+            Kind::Host | Kind::Group => "host",
+        };
+        let has_form = ["output", "long", "short", "quiet"].iter().any(|option| self.outline.has(option));
+        let is_table = self.outline.verb() == "status" && self.context.is_terminal && !has_form;
+        (!is_table && !self.kinds.is_empty() || !self.outline.bare.is_empty()).then(|| noun.to_owned())
+    }
+}
+
+fn plain(word: String) -> Mention {
+    Mention { word, kind: None, meanings: Vec::new() }
+}
