@@ -1,0 +1,45 @@
+//! Makes the guessed lines that errors offer.
+//!
+//! *Invariant:* a line with guessed targets is offered only in a form that changes nothing.
+
+use super::{Context, Words, joined, tree, trial};
+
+/// The commands and options that can lose data or skip a question.
+pub const DANGEROUS: &str = "destroy recover restore rescue repair shrink delete prune revoke promote break \
+                             --yes --confirm --force --forget --keep-none --into-live --rollback";
+
+/// The cluster and the hosts in the examples of help pages.
+const EXAMPLE_CLUSTER: &str = "c0";
+const EXAMPLE_NETWORK: &str = "10.";
+
+/// Returns a registered host that has no node.
+pub fn spare_host(context: &Context) -> Option<String> {
+    let inventory = &context.inventory;
+    inventory.hosts.keys().find(|host| inventory.nodes_on(host).is_empty()).map(ToString::to_string)
+}
+
+/// Gives an example the operator's cluster. Returns `None` if it also has other names of the manual.
+pub fn with_own_names(mut line: Words, context: &Context) -> Option<Words> {
+    let own = context.cluster.as_ref().or(context.inventory.clusters.keys().next());
+    for word in line.iter_mut().filter(|word| *word == EXAMPLE_CLUSTER) {
+        *word = own?.to_string();
+    }
+    let is_foreign =
+        |word: &String| word.starts_with(EXAMPLE_NETWORK) || word.contains('@') || word.starts_with('>');
+    let is_registered = |name: &String| {
+        context.resolver().is_name(name) || context.inventory.configs.keys().any(|it| it.as_str() == name)
+    };
+    let names_stranger = line.windows(2).any(|two| two[0] == "-n" && !is_registered(&two[1]));
+    (!line.iter().any(is_foreign) && !names_stranger).then_some(line)
+}
+
+/// Returns a guessed line in a form that changes nothing, or `None` if it is invalid or has no such form.
+pub fn as_dry_run(mut line: Words, context: &Context) -> Option<String> {
+    let full = trial(&line, context)?;
+    if !full.iter().all(|words| tree::only_reads(words)) && !line.iter().any(|word| word == "--dry-run") {
+        full.iter().all(|words| tree::parse(words).is_ok_and(|it| it.command.has_dry_run())).then_some(())?;
+        let end = line.iter().position(|word| word == "--").unwrap_or(line.len());
+        line.insert(end, "--dry-run".into());
+    }
+    Some(joined(&line))
+}

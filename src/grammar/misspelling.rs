@@ -1,0 +1,114 @@
+//! Builds the errors for unknown verbs and subcommands, with the lines that were probably meant.
+//!
+//! *Invariant:* a misspelling leads to a command that can lose data only if one letter is wrong.
+
+use clap::Command;
+use clap::error::ErrorKind;
+use dkc_inventory::names::nearest;
+
+use super::guess::{self, DANGEROUS};
+use super::tree::{self, message};
+use super::{Context, Words, joined, split, trial};
+use crate::error::{CommandError, codes};
+use crate::spellings::{IMPOSSIBLE, VERBS, VERBS_WITH_NOUN, has};
+use crate::target::Kind;
+
+/// Returns the known words that are most similar to a misspelt one.
+pub fn similar(word: &str, known: impl IntoIterator<Item = String>) -> Words {
+    let word = word.to_lowercase();
+    let is_harmless = |name: &String| !has(DANGEROUS, name) && !name.starts_with("--allow");
+    let is_offered = |name: &String| is_harmless(name) || dkc_inventory::names::is_one_edit(&word, name);
+    nearest(&word, known.into_iter().filter(is_offered))
+}
+
+/// Returns the line with one word replaced by each candidate, or the candidate's help if that is no valid
+/// line.
+fn corrected(line: &[String], at: usize, candidates: &[String], above: &str, context: &Context) -> Words {
+    let correct = |candidate: &String| {
+        let mut line = line.to_vec();
+        line[at].clone_from(candidate);
+        let is_valid = trial(&line, context).is_some();
+        if is_valid { joined(&line) } else { format!("help {above} {candidate}").replace("  ", " ") }
+    };
+    candidates.iter().map(correct).collect()
+}
+
+pub fn no_command(line: &[String]) -> CommandError {
+    let what = match tree::parse(line) {
+        Err(error) if !line.is_empty() && error.kind() != ErrorKind::MissingSubcommand => message(&error),
+        _ => "a command is missing".into(),
+    };
+    CommandError::new(&codes::USAGE, what).next("help")
+}
+
+pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> CommandError {
+    // In `cluster stpo c0`, the noun is right.
+    let is_subject =
+        |word: &String| Kind::named(word).is_some() || !context.resolver().meanings(word).is_empty();
+    while at + 1 < line.len() && is_subject(&line[at]) {
+        at += 1;
+    }
+    let word = &line[at];
+    if let Some((_, what, help)) = IMPOSSIBLE.iter().find(|(words, ..)| has(words, &word.to_lowercase())) {
+        return CommandError::new(&codes::UNKNOWN_COMMAND, format!("dkc cannot {what}")).next(*help);
+    }
+    if tree::is_any_verb(&word.to_lowercase()) {
+        let mut helps: Words = Vec::new();
+        for (.., command) in VERBS_WITH_NOUN.iter().filter(|(verbs, ..)| has(verbs, &word.to_lowercase())) {
+            let help = format!("help {}", command.split(" --").next().unwrap_or(command));
+            helps.extend(Some(help).filter(|help| !helps.contains(help)));
+        }
+        let error = CommandError::new(&codes::USAGE, format!("{word} needs a noun, such as host or server"));
+        return error.next(if helps.is_empty() { "help".into() } else { helps.join("\n") });
+    }
+    let verbs = crate::complete::words_after(tree::root()).map(str::to_owned);
+    let mut near = similar(word, verbs);
+    if near.is_empty() {
+        near = similar(word, VERBS.iter().flat_map(|(words, _)| split(words)).filter(|it| it.len() > 3));
+    }
+    if near.is_empty() {
+        // A misspelling must not lead to a command that writes.
+        let reading = dkc_resp::COMMANDS.iter().filter(|row| !row.is_write && row.name.len() > 3);
+        near = similar(word, reading.map(|row| row.name.to_owned()));
+    }
+    let mut lines = corrected(line, at, &near, "", context);
+    if lines.is_empty() {
+        let is_found = crate::commands::help::is_mentioned(tree::root(), word);
+        lines.push(if is_found { format!("help {word}") } else { "help     (lists all commands)".into() });
+    }
+    CommandError::new(&codes::UNKNOWN_COMMAND, format!("unknown command '{word}'")).next(lines.join("\n"))
+}
+
+/// Returns the error for a word in the place of a subcommand. It is `None` if the command has a default and
+/// the word resembles no subcommand, because the word may then be a name.
+pub fn unknown_subcommand(
+    commands: &[&'static Command],
+    word: &str,
+    has_default: bool,
+    line: &[String],
+    context: &Context,
+) -> Option<CommandError> {
+    let names = || crate::complete::words_after(commands[commands.len() - 1]).map(str::to_owned);
+    let near = similar(word, names());
+    let is_new_name = has("launch register", commands[0].get_name()) && word.len() < 4;
+    if has_default && (near.is_empty() || is_new_name) {
+        return None;
+    }
+    let above = commands.iter().map(|command| command.get_name()).collect::<Vec<_>>().join(" ");
+    let at = line.iter().rposition(|typed| typed == word)?;
+    let mut lines = corrected(line, at, &near, &above, context);
+    let mut error = CommandError::new(&codes::UNKNOWN_COMMAND, format!("unknown command '{word}'"));
+    if lines.is_empty() {
+        error = error.cause(format!("{above} has {}", names().collect::<Vec<_>>().join(", ")));
+        // A batch may register the name before this line runs.
+        if has("backup modify unregister", &above) {
+            error.code = &codes::UNKNOWN_NAME;
+            error.what = format!("'{word}' is neither a command of {above} nor a registered name");
+        }
+        if above == "backup" {
+            lines.extend(guess::as_dry_run(split(&format!("backup create --name {word}")), context));
+        }
+        lines.push(format!("help {above}"));
+    }
+    Some(error.next(lines.join("\n")))
+}

@@ -1,0 +1,291 @@
+//! Builds the errors of lines whose command is known, but whose other words do not fit it. Each names the
+//! word at fault, and offers the line that was probably meant.
+
+use clap::Arg;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+use super::guess::{self, DANGEROUS};
+use super::misspelling::similar;
+use super::outline::Outline;
+use super::tree::{self, Positional, message};
+use super::{Context, Words, joined, split, trial};
+use crate::error::{CommandError, codes};
+use crate::legacy_words;
+use crate::spellings::{OPTIONS_ELSEWHERE, has};
+use crate::target::{Kind, Mention, Thing};
+
+/// The most examples that an error shows.
+const EXAMPLES_MAX: usize = 2;
+
+pub fn unknown_option(
+    outline: &Outline,
+    (option, value): &(String, Option<String>),
+    line: &[String],
+    context: &Context,
+) -> CommandError {
+    let error = CommandError::new(&codes::USAGE, format!("{} has no option '{option}'", outline.name()));
+    let elsewhere =
+        OPTIONS_ELSEWHERE.iter().find(|(name, options, _)| *name == outline.name() && has(options, option));
+    if let Some((.., advice)) = elsewhere {
+        return error.next(*advice);
+    }
+    let known = outline.command().get_arguments().filter(|arg| !arg.is_hide_set());
+    let known = known.flat_map(|arg| arg.get_long_and_visible_aliases().unwrap_or_default());
+    let known: Words = known.map(|name| format!("--{name}")).collect();
+    let mut near = similar(option, known.clone());
+    if near.is_empty() && option.len() > 4 {
+        let is_harmless = |name: &&String| !has(DANGEROUS, name) && !name.starts_with("--allow");
+        near.extend(known.iter().filter(is_harmless).filter(|name| name.contains(&option[2..])).cloned());
+    }
+    let Some(at) = line.iter().position(|word| word.split('=').next() == Some(option)) else { return error };
+    let help = format!("help {}     (lists its options)", outline.name());
+    let valid = |line: Words| trial(&line, context).is_some().then_some(line);
+    let respelt = near.iter().filter_map(|name| {
+        let mut line = line.to_vec();
+        line[at] = line[at].replacen(option, name, 1);
+        valid(line).map(|line| joined(&line))
+    });
+    let mut lines: Words = respelt.take(EXAMPLES_MAX).collect();
+    if lines.is_empty() {
+        let without = |count: usize| valid([&line[..at], &line[(at + count).min(line.len())..]].concat());
+        let has_value = value.is_some() && !line[at].contains('=');
+        let is_target = value.as_ref().is_some_and(|value| {
+            !context.resolver().meanings(value).is_empty() && value.parse::<u32>().is_err()
+        });
+        let shorter = without(1 + usize::from(has_value && !is_target)).or_else(|| without(1));
+        lines.extend(shorter.and_then(|line| guess::as_dry_run(line, context)));
+        lines.push(help);
+    }
+    error.next(lines.join("\n"))
+}
+
+/// Returns the error for a word that resembles one of the fixed values of an argument.
+pub fn misspelt_keyword(arg: &Arg, words: &[String], context: &Context) -> Option<CommandError> {
+    let word = words.first().filter(|word| context.resolver().meanings(word).is_empty())?;
+    let near = similar(word, arg.get_possible_values().iter().map(|value| value.get_name().to_owned()));
+    let error = CommandError::new(&codes::USAGE, format!("unknown word '{word}'"));
+    (!near.is_empty()).then(|| error.next(format!("did you mean {}?", near.join(", "))))
+}
+
+/// Returns the error for a noun without a name, as in `stop server`.
+pub fn missing_name(outline: &Outline, kind: Kind, context: &Context) -> CommandError {
+    let first =
+        context.resolver().every(kind).into_iter().find(|thing| !thing.nodes(&context.inventory).is_empty());
+    let guess =
+        first.and_then(|thing| guess::as_dry_run(vec![outline.verb().into(), thing.to_string()], context));
+    let lines: Words = guess.into_iter().chain(["show instance".into()]).collect();
+    let what = format!("{}: say which {}", outline.verb(), kind.noun());
+    CommandError::new(&codes::USAGE, what).next(lines.join("\n"))
+}
+
+pub fn unexpected_word(outline: &Outline, mention: &Mention, context: &Context) -> CommandError {
+    let slots = outline.slots();
+    let word = &mention.word;
+    let open = |slot: Option<&Arg>| slot.is_some_and(|arg| tree::is_repeatable(arg) || !outline.gives(arg));
+    let takes_name = [slots.cluster, slots.server, slots.slave].into_iter().any(open)
+        || slots.positional == Positional::Selectors;
+    if takes_name && outline.verb() != "data" && !word.contains('=') {
+        return context.resolver().unknown(mention);
+    }
+    let error = CommandError::new(&codes::USAGE, format!("{} does not take '{word}'", outline.name()));
+    let is_data = outline.verb() == "data" && !outline.bare.is_empty();
+    let error = if is_data { error.cause("put a value that contains spaces in quotes") } else { error };
+    error.next(examples(outline, context))
+}
+
+/// Returns the error for a target that the command cannot act on.
+pub fn wrong_target(outline: &Outline, mention: &Mention, context: &Context) -> CommandError {
+    let (name, word) = (outline.name(), &mention.word);
+    let Some(thing) = mention.meanings.first() else { return unexpected_word(outline, mention, context) };
+    let slots = outline.slots();
+    let is_place = matches!(thing, Thing::Host(_) | Thing::Group(_));
+    let what = match (slots.server, slots.slave, slots.cluster) {
+        (Some(arg), ..) if outline.gives(arg) => {
+            format!("{name} takes one server, so {word} is one too many")
+        }
+        (Some(_), ..) if is_place => format!("{name} needs a server, and {word} has none"),
+        (Some(_), ..) => format!("{name} needs a server, and {word} is a {}", thing.kind().noun()),
+        (_, Some(_), _) if is_place => format!("{name} needs a slave, and {word} has none"),
+        (_, Some(_), _) => format!("{name} needs a slave, and {word} is a {}", thing.kind().noun()),
+        (.., Some(_)) => format!("{name} works on a whole cluster, and {word} is a {}", thing.kind().noun()),
+        _ => format!("{name} takes no {}", thing.kind().noun()),
+    };
+    let instead = match (outline.verb(), thing.kind()) {
+        ("destroy" | "unregister", Kind::Server | Kind::Host) => Some(format!("remove {thing}")),
+        ("shrink" | "detach", Kind::Slave) => Some(format!("stop {thing}")),
+        ("modify", Kind::Server) => Some(format!("show {thing}")),
+        ("repair" | "recover" | "restore", Kind::Server | Kind::Host) => Some("help accidents".into()),
+        (_, Kind::Host | Kind::Group) => Some(format!("show instance {thing}")),
+        _ => None,
+    };
+    let instead =
+        instead.and_then(|line| guess::as_dry_run(trial(&split(&line), context)?.remove(0), context));
+    let lines: Words = instead.into_iter().chain([format!("help {name}")]).collect();
+    CommandError::new(&codes::UNKNOWN_NAME, what).now("nothing changed").next(lines.join("\n"))
+}
+
+pub fn two_clusters(outline: &Outline, word: &str) -> CommandError {
+    let what = format!("{} works on one cluster, and {word} belongs to another", outline.name());
+    CommandError::new(&codes::AMBIGUOUS, what).now("nothing changed").next("show instance")
+}
+
+pub fn too_few_spares(wanted: usize, free: usize) -> CommandError {
+    CommandError::new(&codes::UNKNOWN_NAME, format!("grow needs {wanted} free hosts, and has {free}"))
+        .now("nothing changed")
+        .next("show host\nhelp register host")
+}
+
+/// Converts the parser's error about a line whose words all have their places.
+pub fn of_parser(error: &clap::Error, outline: &Outline, context: &Context) -> CommandError {
+    let name = outline.name();
+    match error.kind() {
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
+            let names: Vec<&str> = crate::complete::words_after(outline.command()).collect();
+            let what = match &names[..] {
+                [] => format!("{name}: an argument is missing"),
+                names => format!("{name} needs one of: {}", names.join(", ")),
+            };
+            CommandError::new(&codes::USAGE, what).next(examples(outline, context))
+        }
+        ErrorKind::MissingRequiredArgument => missing(error, outline, context),
+        _ => {
+            let answer = CommandError::new(&codes::USAGE, message(error));
+            match error.get(ContextKind::SuggestedValue) {
+                Some(ContextValue::String(value)) => answer.next(format!("did you mean {value}?")),
+                _ => answer.next(examples(outline, context)),
+            }
+        }
+    }
+}
+
+/// Returns the error for missing arguments, with a line in which they have plausible values.
+fn missing(error: &clap::Error, outline: &Outline, context: &Context) -> CommandError {
+    let Some(ContextValue::Strings(names)) = error.get(ContextKind::InvalidArg) else {
+        return CommandError::new(&codes::USAGE, message(error));
+    };
+    // The parser writes an argument that only this line requires in other brackets.
+    let bare = |name: &str| name.replace(['<', '>', '[', ']'], "");
+    let is_missing = |arg: &&Arg| names.iter().any(|name| bare(name) == bare(&arg.to_string()));
+    let args = outline.command().get_arguments().filter(is_missing);
+    let (mut guess, slots) = (outline.clone(), outline.slots());
+    let mut is_about_names = false;
+    for arg in args {
+        is_about_names |= Some(arg) == slots.cluster && outline.defaults_to_only_cluster();
+        let Some(value) = plausible(arg, &guess, context) else { continue };
+        if arg.is_last_set() {
+            guess.program = split(&value);
+        } else if arg.is_positional() {
+            guess.bare.push(value);
+        } else {
+            guess.options.push((arg, vec![value]));
+        }
+    }
+    let mut lines = Vec::from_iter(guess::as_dry_run(guess.words(), context));
+    // Only a listing can tell these values.
+    if outline.name() == "maintenance exit" {
+        lines = vec!["status".into()];
+    }
+    for (value, listing) in [("<BACKUP>", "backup list"), ("<VERSION>", "plan show")] {
+        if names.iter().any(|name| name.ends_with(value)) {
+            lines = vec![listing.into()];
+        }
+    }
+    lines.push(if lines.is_empty() {
+        examples(outline, context)
+    } else {
+        format!("help {}", outline.name())
+    });
+    let code = if is_about_names { &codes::NO_CLUSTER_NAMED } else { &codes::USAGE };
+    let names = names.join(" and ").replace("--no <NO>", "a server");
+    CommandError::new(code, format!("{} needs {names}", outline.name())).next(lines.join("\n"))
+}
+
+/// Returns a value for a required argument, from the inventory or else from the command's examples.
+fn plausible(arg: &Arg, outline: &Outline, context: &Context) -> Option<String> {
+    let (inventory, slots) = (&context.inventory, outline.slots());
+    let named = slots.cluster.and_then(|arg| outline.value(arg)?.parse().ok());
+    let cluster =
+        named.or_else(|| context.cluster.clone()).or_else(|| inventory.clusters.keys().next().cloned());
+    let own = match tree::value_name(arg) {
+        _ if arg.is_last_set() => Some("uptime".into()),
+        "NAME" | "CLUSTER" if outline.creates_cluster() || arg.get_long() == Some("as") => {
+            (0..).map(|number| format!("c{number}")).find(|name| !context.resolver().is_name(name))
+        }
+        _ if Some(arg) == slots.cluster => cluster.map(|name| name.to_string()),
+        "NO" => {
+            cluster.and_then(|name| Some(inventory.clusters.get(&name)?.servers.last()?.number.to_string()))
+        }
+        _ if Some(arg) == slots.slave => inventory.slaves.keys().next().map(ToString::to_string),
+        "HOST:PORT" => guess::spare_host(context),
+        "SELECTOR" | "HOST" if has("autoscale launch", outline.verb()) => guess::spare_host(context),
+        "SELECTOR" | "HOST" if outline.verb() != "register" => {
+            inventory.hosts.keys().next().map(ToString::to_string)
+        }
+        _ => None,
+    };
+    own.or_else(|| {
+        let option = format!("--{}", arg.get_long()?);
+        let mut examples = example_lines(outline).into_iter().filter_map(|line| shlex::split(&line));
+        let value = examples.find_map(|words| words.into_iter().skip_while(|word| *word != option).nth(1));
+        // An address of the manual may be somebody's real host.
+        value.filter(|_| !tree::value_name(arg).starts_with("HOST"))
+    })
+}
+
+/// Returns the examples of the command, from its own page or from a page above it.
+fn example_lines(outline: &Outline) -> Words {
+    let pages = outline.commands.iter().rev().filter_map(|command| command.get_after_help());
+    let lines =
+        pages.flat_map(|page| Vec::from_iter(page.to_string().lines().map(|it| it.trim().to_owned())));
+    let mut found: Words = Vec::new();
+    for line in lines.filter(|line| format!("{line} ").starts_with(&format!("{} ", outline.name()))) {
+        found.extend(Some(line).filter(|line| !found.contains(line)));
+    }
+    found
+}
+
+/// Returns advice that consists of the command's first examples, with the operator's cluster, and its help.
+fn examples(outline: &Outline, context: &Context) -> String {
+    let lines = example_lines(outline).into_iter().filter_map(|line| shlex::split(&line));
+    let lines = lines.filter_map(|line| guess::as_dry_run(guess::with_own_names(line, context)?, context));
+    let mut found: Words = Vec::new();
+    for line in lines {
+        found.extend(Some(line).filter(|line| !found.contains(line) && found.len() < EXAMPLES_MAX));
+    }
+    found.push(format!("help {}", outline.name()));
+    found.join("\n")
+}
+
+/// Returns the error for `|` or `>` in a batch. The prompt removes them before a line is read.
+pub fn of_pipe(line: &[String]) -> CommandError {
+    let command: Words = line.iter().take_while(|word| !has("| >", word)).cloned().collect();
+    CommandError::new(&codes::USAGE, "| and > work only at the prompt")
+        .cause("in a script, use those of your own shell after dkc")
+        .next(joined(&command))
+}
+
+/// Returns the error for the label of a button in a predecessor's dashboard, such as `Apply Changes`.
+pub fn of_menu_label(line: &[String], context: &Context) -> Option<CommandError> {
+    let is_label = line.len() > 1 && line.iter().all(|word| word.starts_with(char::is_uppercase));
+    if !is_label || super::redis::Call::of(line).is_some() {
+        return None;
+    }
+    let advice = legacy_words::advice_for(line, Some(context.inventory.clone()))?;
+    Some(CommandError::new(&codes::UNKNOWN_COMMAND, format!("'{}' is no command here", line[0])).next(advice))
+}
+
+/// Replaces the advice for a line that is a command of one of dkc's predecessors.
+pub fn with_legacy_advice(error: CommandError, line: &[String], context: &Context) -> CommandError {
+    let is_own = Outline::of(line, context).is_ok_and(|outline| {
+        line.len() < 2 || outline.bare.is_empty() || line.iter().any(|word| context.resolver().is_name(word))
+    });
+    let is_one_word = legacy_words::advice(&line[..line.len().min(1)]) == legacy_words::advice(line);
+    let is_known = line.first().is_some_and(|word| tree::is_any_verb(word)) && is_one_word;
+    match legacy_words::advice_for(line, Some(context.inventory.clone())) {
+        Some(advice) if !is_own && !is_known => {
+            let word = line.iter().find(|word| !tree::is_any_verb(word)).unwrap_or(&line[0]);
+            CommandError::new(&codes::UNKNOWN_COMMAND, format!("'{word}' is no command here")).next(advice)
+        }
+        _ => error,
+    }
+}
