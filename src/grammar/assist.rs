@@ -1,0 +1,348 @@
+//! Completes, hints and classifies a line that is still being typed, with the stages that read a whole line.
+
+use clap::Arg;
+
+use super::outline::{Outline, is_option};
+use super::redis::Call;
+use super::tree::{self, Positional};
+use super::{Context, Words, fill, special};
+use crate::commands::data;
+use crate::commands::help::TOPICS;
+use crate::complete::{self, Suggestion};
+use crate::spellings;
+use crate::target::{Kind, Thing};
+
+/// Returns the candidates for `last`, the word being typed. `words` are the words before it.
+pub fn complete(words: &[String], last: &str, context: &Context) -> Vec<Suggestion> {
+    let engine = |words: &[String]| complete::line(crate::cli::line(), words, last);
+    let mut found = if let Some(call) = redis_call(words, context) {
+        complete_redis(&call.words, last)
+    } else if let Ok(outline) = Outline::of(words, context) {
+        complete_arguments(outline, last, context)
+    } else {
+        // A noun may come first, as in `cluster stop`.
+        let is_start = words.iter().all(|word| Kind::named(word).is_some());
+        engine(if is_start { &[] } else { words })
+    };
+    if found.is_empty() && (words.is_empty() || words == ["data"]) {
+        let synonyms = spellings::VERBS.iter().filter(|_| words.is_empty());
+        let synonyms =
+            synonyms.flat_map(|(all, meant)| all.split(' ').map(move |word| Suggestion::new(word, meant)));
+        found.extend(synonyms.chain(complete_redis(&[], last)));
+    }
+    let mut seen = std::collections::BTreeSet::new();
+    found.retain(|it| it.word.starts_with(last) && seen.insert(it.word.clone()));
+    found
+}
+
+/// Returns the line as a Redis command, unless dkc has a command of that name.
+fn redis_call(words: &[String], context: &Context) -> Option<Call> {
+    let call = Call::of(words)?;
+    let is_own = match Outline::of(words, context) {
+        Ok(outline) if outline.verb() == "data" => outline.commands.len() > 1 && outline.name() != "data run",
+        Ok(_) => !spellings::has("get set del", &call.words[0]) || call.is_about_inventory(context),
+        Err(_) => false,
+    };
+    (!is_own || call.words[0].chars().all(|c| !c.is_lowercase())).then_some(call)
+}
+
+fn complete_redis(words: &[String], last: &str) -> Vec<Suggestion> {
+    let cased = |word: &str| {
+        if last.starts_with(char::is_uppercase) { word.to_uppercase() } else { word.to_lowercase() }
+    };
+    let Some(command) = words.first().and_then(|name| dkc_resp::find(&name.to_lowercase())) else {
+        let names = dkc_resp::COMMANDS.iter().map(|row| row.name);
+        return names
+            .map(|name| Suggestion::new(cased(name), data::syntax(&[name.into()]).unwrap_or("")))
+            .collect();
+    };
+    if words.len() == 1 && !command.subcommands.is_empty() {
+        let names = command.subcommands.iter().filter_map(|it| it.command.name.split_once('|'));
+        return names.map(|(_, name)| Suggestion::new(cased(name), "")).collect();
+    }
+    let rest = data::remaining_syntax(words).unwrap_or_default();
+    if rest.trim_start_matches('[').starts_with("key") {
+        return complete::keys_with_prefix(last).into_iter().map(|key| Suggestion::new(key, "")).collect();
+    }
+    let keywords = rest.split(|c: char| !c.is_alphanumeric()).filter(|it| it.starts_with(char::is_uppercase));
+    keywords.map(|word| Suggestion::new(cased(word), "")).collect()
+}
+
+fn complete_arguments(outline: Outline, last: &str, context: &Context) -> Vec<Suggestion> {
+    let engine = |words: Words| complete::line(crate::cli::line(), &words, last);
+    let after =
+        |arg: &Arg| [outline.path(), vec![format!("--{}", arg.get_long().unwrap_or_default())]].concat();
+    if let Some(arg) = outline.awaited {
+        return engine(after(arg));
+    }
+    if outline.has_program() {
+        return Vec::new();
+    }
+    if last.starts_with('-') {
+        return engine(outline.path());
+    }
+    if outline.verb() == "help" {
+        let topics =
+            TOPICS.iter().filter(|_| outline.bare.is_empty()).filter_map(|it| it.0.split(' ').next());
+        return topics.map(|topic| Suggestion::new(topic, "")).chain(engine(outline.bare.clone())).collect();
+    }
+    let mut found = Vec::new();
+    let has_subcommands = outline.commands[outline.named - 1].has_subcommands();
+    if has_subcommands && outline.bare.len() <= 1 {
+        found = engine(outline.path()[..outline.named].to_vec());
+        found.retain(|it| {
+            !it.word.starts_with('-') && (outline.bare.is_empty() || outline.verb() == "backup")
+        });
+    }
+    found.extend(targets(&outline, last, context));
+    if let Some(filled) = filled(&outline, context).filter(|_| !has_subcommands || !outline.bare.is_empty()) {
+        let slots = filled.slots();
+        if matches!(slots.positional, Positional::Text(_))
+            || slots.keyword.is_some() && outline.bare.is_empty()
+        {
+            let bare = if slots.keyword.is_some() { Vec::new() } else { filled.bare.clone() };
+            found.extend(engine([filled.path(), bare].concat()));
+        }
+        // The many parameters would hide the hosts.
+        let is_offered = |shape: &fill::Shape| *shape != fill::Shape::Setting || !last.is_empty();
+        let main = fill::open_main_options(&filled)
+            .into_iter()
+            .filter(|(arg, shape)| !takes_hosts(arg) && is_offered(shape));
+        found.extend(main.flat_map(|(arg, _)| engine(after(arg))));
+    }
+    found.retain(|it| !it.word.starts_with('-'));
+    if found.is_empty() && last.is_empty() { engine(outline.path()) } else { found }
+}
+
+fn takes_hosts(arg: &Arg) -> bool {
+    spellings::has("HOST HOST:PORT SELECTOR", tree::value_name(arg))
+}
+
+fn filled(outline: &Outline, context: &Context) -> Option<Outline> {
+    fill::fill(special::outlines(outline.clone(), context).ok()?.remove(0), context).ok()
+}
+
+/// Returns the names that the line can take next. Each candidate is tried in the line, so completion accepts
+/// what the parser accepts. Other forms of a name are offered only once their start is typed.
+fn targets(outline: &Outline, last: &str, context: &Context) -> Vec<Suggestion> {
+    let (inventory, resolver) = (&context.inventory, context.resolver());
+    if matches!(outline.slots().positional, Positional::Text(_))
+        && outline.verb() != "modify"
+        && outline.verb() != "apply"
+    {
+        return Vec::new();
+    }
+    let line = [outline.path()[..outline.named].to_vec(), outline.rest.clone()].concat();
+    let noun = outline
+        .bare
+        .last()
+        .and_then(|word| Kind::named(word))
+        .or(outline.kind.filter(|_| outline.bare.is_empty()));
+    let mut found = Vec::new();
+    for kind in [Kind::Cluster, Kind::Server, Kind::Slave, Kind::Host, Kind::Group] {
+        let mut verdicts = std::collections::BTreeMap::new();
+        for thing in resolver.every(kind) {
+            // A cluster's servers are also in a group with its name.
+            if matches!(&thing, Thing::Group(name) if !last.starts_with('@') && !resolver.meanings(name).contains(&thing))
+            {
+                continue;
+            }
+            let (mut forms, about) = forms(&thing, context);
+            forms.retain(|form| form.starts_with(last) && !outline.bare.contains(form));
+            let is_number = |form: &&String| noun == Some(kind) && form.parse::<u32>().is_ok();
+            let Some(form) = forms.iter().find(is_number).or(forms.first()) else { continue };
+            // Things with the same kinds of nodes get the same verdict, so a large inventory costs little.
+            let mut profile: Vec<_> =
+                thing.nodes(inventory).iter().map(|it| (it.cluster().clone(), it.is_server())).collect();
+            profile.dedup();
+            let is_free = profile.is_empty();
+            let is_accepted =
+                *verdicts.entry(profile).or_insert_with(|| accepts(&line, outline, &thing, is_free, context));
+            if is_accepted && noun.is_none_or(|noun| noun == kind || !last.is_empty()) {
+                found.push(Suggestion::new(form, &about));
+            }
+        }
+    }
+    found
+}
+
+/// Returns whether the thing has a place of its own in the line.
+fn accepts(line: &[String], before: &Outline, thing: &Thing, is_free: bool, context: &Context) -> bool {
+    let line = [line, &[thing.to_string()]].concat();
+    let Some(after) = Outline::of(&line, context).ok().and_then(|outline| filled(&outline, context)) else {
+        return false;
+    };
+    let slots = after.slots();
+    let is_new = |arg: Option<&Arg>| arg.is_some_and(|arg| after.gives(arg));
+    let needs_free_host = slots.positional == Positional::Addresses || after.creates_cluster();
+    let is_first =
+        filled(before, context).is_none_or(|before| slots.cluster.is_none_or(|arg| !before.gives(arg)));
+    match thing.kind() {
+        _ if after.name() == "register host" => false,
+        Kind::Cluster => {
+            !after.creates_cluster()
+                && (slots.cluster.is_some() && is_first || slots.positional == Positional::Selectors)
+        }
+        _ if after.creates_cluster() => is_free && !is_first,
+        Kind::Host | Kind::Group if needs_free_host => is_free,
+        Kind::Host | Kind::Group => {
+            let main = fill::open_main_options(before).iter().any(|(arg, _)| takes_hosts(arg));
+            matches!(slots.positional, Positional::Hosts | Positional::Selectors)
+                || main && is_free
+                || !is_free
+                    && [slots.server, slots.slave, slots.host].into_iter().any(is_new)
+                    && after.options.len() > filled(before, context).map_or(0, |it| it.options.len())
+                    && !(main && filled(before, context).is_some_and(|it| it.has("no")))
+        }
+        Kind::Server => is_new(slots.server) || slots.positional == Positional::Selectors,
+        Kind::Slave => is_new(slots.slave) || slots.positional == Positional::Selectors,
+    }
+}
+
+/// Returns the forms of a name with the usual one first, and its description.
+fn forms(thing: &Thing, context: &Context) -> (Words, String) {
+    let inventory = &context.inventory;
+    let listed = |names: Words| if names.is_empty() { "free".to_owned() } else { names.join(", ") };
+    match thing {
+        Thing::Cluster(name) => (
+            vec![name.to_string()],
+            format!("cluster of {}", crate::ui::numbers::count(inventory.servers_of(name).len(), "server")),
+        ),
+        Thing::Host(host) => {
+            let alias = inventory.hosts.get(host).and_then(|it| it.ssh_alias.as_ref());
+            let nodes = inventory.nodes_on(host).iter().map(ToString::to_string).collect();
+            (
+                [host].into_iter().chain(alias).map(ToString::to_string).collect(),
+                format!("host: {}", listed(nodes)),
+            )
+        }
+        Thing::Group(name) => (
+            vec![thing.to_string(), name.clone()],
+            crate::ui::numbers::count(thing.hosts(inventory).len(), "host"),
+        ),
+        Thing::Node(node) => {
+            let host = inventory.host_of(node).map(|host| host.to_string()).unwrap_or_default();
+            let mut forms = vec![node.to_string(), thing.to_string()];
+            forms.extend(match node {
+                dkc_inventory::model::NodeName::Server(_, number) => {
+                    [number.to_string(), format!("No.{number}")]
+                }
+                dkc_inventory::model::NodeName::Slave(_, id) => [id.to_string(), format!("slave{id}")],
+            });
+            forms.retain(|form| context.resolver().meanings(form).contains(thing));
+            (forms, format!("{} on {host}", Kind::of_node(node).noun()))
+        }
+    }
+}
+
+/// Returns what may follow the words: the missing arguments, and then the options that are still unused.
+pub fn hint(words: &[String], context: &Context) -> Option<String> {
+    if let Some(call) = redis_call(words, context) {
+        return data::remaining_syntax(&call.words).filter(|rest| !rest.is_empty());
+    }
+    let outline = Outline::of(words, context).ok().filter(|it| it.unknown.is_empty() && !it.has_program())?;
+    if let Some(arg) = outline.awaited {
+        return Some(placeholder(arg));
+    }
+    let named = outline.commands[outline.named - 1];
+    if named.has_subcommands() && outline.rest.is_empty() && outline.verb() != "launch" {
+        let names: Vec<&str> =
+            named.get_subcommands().filter(|it| !it.is_hide_set()).map(|it| it.get_name()).collect();
+        let target = spellings::has("start stop restart show modify", outline.verb()).then_some("|TARGET");
+        return Some(names.join("|") + target.unwrap_or(""));
+    }
+    let filled = filled(&outline, context)?;
+    let slots = filled.slots();
+    let open = |arg: &&Arg| !filled.gives(arg) && !arg.is_positional();
+    let bracketed = |text: String, is_required: bool| if is_required { text } else { format!("[{text}]") };
+    let mut parts = Vec::new();
+    if slots.positional != Positional::Selectors && filled.verb() != "data" || filled.creates_cluster() {
+        for (slot, noun) in [(slots.cluster, "CLUSTER"), (slots.server, "SERVER"), (slots.slave, "SLAVE")] {
+            parts.extend(slot.filter(open).map(|arg| bracketed(noun.into(), arg.is_required_set())));
+        }
+    }
+    let main =
+        fill::open_main_options(&filled).into_iter().filter(|(_, shape)| *shape != fill::Shape::Setting);
+    let main: Vec<&Arg> = main.map(|(arg, _)| arg).collect();
+    let is_target = |arg: &Arg| [slots.cluster, slots.server, slots.slave].contains(&Some(arg));
+    parts.extend(
+        main.iter()
+            .filter(|arg| !is_target(arg))
+            .map(|arg| bracketed(placeholder(arg), arg.is_required_set())),
+    );
+    let typed = if slots.keyword.is_some() { outline.bare.len() } else { filled.bare.len() };
+    for (at, arg) in filled.command().get_positionals().enumerate() {
+        let dots = if tree::is_repeatable(arg) { "..." } else { "" };
+        let text = format!("{}{}{dots}", if arg.is_last_set() { "-- " } else { "" }, placeholder(arg));
+        if at >= typed || tree::is_repeatable(arg) {
+            parts.push(bracketed(text, arg.is_required_set() && (at >= typed || arg.is_last_set())));
+        }
+    }
+    let options = filled.command().get_arguments().filter(open).filter(|arg| {
+        !arg.is_global_set()
+            && !arg.is_hide_set()
+            && arg.get_id() != "help"
+            && !is_target(arg)
+            && !main.contains(arg)
+    });
+    let (required, optional): (Vec<&Arg>, Vec<&Arg>) = options.partition(|arg| arg.is_required_set());
+    for arg in required.into_iter().chain(optional) {
+        let value = if tree::takes_value(arg) { format!(" {}", placeholder(arg)) } else { String::new() };
+        parts.push(bracketed(
+            format!("--{}{value}", arg.get_long().unwrap_or_default()),
+            arg.is_required_set(),
+        ));
+    }
+    (!parts.is_empty()).then(|| parts.join(" "))
+}
+
+fn placeholder(arg: &Arg) -> String {
+    let values: Words = arg.get_possible_values().iter().map(|value| value.get_name().to_owned()).collect();
+    if values.is_empty() { tree::value_name(arg).to_owned() } else { values.join("|") }
+}
+
+/// The role of a word, for highlighting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    Command,
+    Option,
+    Name,
+    /// An unknown command or option.
+    Mistake,
+    Other,
+}
+
+/// Returns the role of each word.
+pub fn roles(words: &[String], context: &Context) -> Vec<Role> {
+    let (call, outline) = (redis_call(words, context), Outline::of(words, context).ok());
+    let is_data = call.is_some() || outline.as_ref().is_some_and(|outline| outline.verb() == "data");
+    let mut rest = match (&call, &outline) {
+        (Some(call), _) => call.words[1..].to_vec(),
+        (None, Some(outline)) => outline.rest.clone(),
+        (None, None) => words.iter().skip(1).cloned().collect(),
+    };
+    let is_known =
+        call.is_some() || outline.is_some() || words.first().is_some_and(|it| tree::is_any_verb(it));
+    let arguments = outline.as_ref().map_or(0, |outline| outline.program.len());
+    let role = |(at, word): (usize, &String)| {
+        let is_unknown =
+            |it: &Outline| it.unknown.iter().any(|(name, _)| word.split('=').next() == Some(name));
+        match rest.iter().position(|other| other == word).map(|at| rest.remove(at)) {
+            _ if at + arguments >= words.len() => Role::Other,
+            _ if is_option(word) && call.is_none() => {
+                if outline.as_ref().is_some_and(is_unknown) {
+                    Role::Mistake
+                } else {
+                    Role::Option
+                }
+            }
+            None if is_known => Role::Command,
+            None => Role::Mistake,
+            Some(_) if !is_data && context.resolver().is_name(word) => Role::Name,
+            Some(_) => Role::Other,
+        }
+    };
+    let mut roles: Vec<Role> = words.iter().enumerate().rev().map(role).collect();
+    roles.reverse();
+    roles
+}
