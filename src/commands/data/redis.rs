@@ -1,0 +1,204 @@
+//! `data run` sends any Redis command, and prints the reply as redis-cli does.
+//!
+//! The command goes to a slave that has a Redis pair for the namespace, so it sees what the applications see.
+//! Without such a slave, a server runs it if it is a command on keys.
+//!
+//! *Invariant:* a command that was sent but not answered is never sent again.
+
+mod console;
+mod reply;
+mod syntax;
+
+use bytes::{Bytes, BytesMut};
+use dkc_base::ids::{ClusterName, Namespace};
+use dkc_cluster::control::DataRequest;
+use dkc_resp::Request;
+
+use self::console::{Connection, Replies};
+use self::reply::{Parser, Reply};
+pub use self::syntax::{remaining_syntax, syntax, syntax_error};
+use super::server::Server;
+use crate::error::changes::{self, Change};
+use crate::error::{CommandError, codes};
+use crate::session::Session;
+use crate::ui::{Format, Listing};
+
+/// The commands that delete or exchange all keys of a database. They need the confirmation word.
+const WHOLESALE: [&str; 3] = ["flushall", "flushdb", "swapdb"];
+/// The commands that disturb other clients. They need a yes.
+const DISRUPTIVE: [&str; 7] = [
+    "acl|deluser",
+    "client|kill",
+    "client|pause",
+    "function|delete",
+    "function|flush",
+    "function|restore",
+    "script|flush",
+];
+/// The commands that change something although they write no key.
+const ADMINISTRATIVE: [&str; 6] =
+    ["exec", "acl|setuser", "config|set", "function|load", "publish", "spublish"];
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "You can leave out run, and also data if dkc has no command of that name. FLUSHALL and similar \
+                  commands ask first. SELECT changes the namespace, as use namespace does.\n\n\
+                  EXAMPLES\n  data run -n c0 hset user:1 name Ann\n  data run -n c0 -- lrange jobs 0 -1\n  \
+                  data run -n c0 ttl user:1 -o json"
+)]
+pub struct Args {
+    /// The command and its arguments; -- precedes words that begin with a dash
+    #[arg(required = true, value_name = "WORD", allow_negative_numbers = true)]
+    pub words: Vec<String>,
+}
+
+impl Args {
+    fn bytes(&self) -> Vec<Bytes> {
+        self.words.iter().cloned().map(Bytes::from).collect()
+    }
+
+    fn name(&self) -> &'static str {
+        dkc_resp::whole_name(&self.bytes())
+    }
+
+    pub fn is_changing(&self) -> bool {
+        let name = self.name();
+        dkc_resp::find_whole(name).is_some_and(|row| row.is_write)
+            || [&WHOLESALE[..], &DISRUPTIVE, &ADMINISTRATIVE].concat().contains(&name)
+    }
+
+    /// Returns the arguments that may be values or passwords. A first key and a subcommand are not.
+    pub fn values(&self) -> Vec<&str> {
+        let name = self.name();
+        let has_password = ["auth", "hello"].contains(&name);
+        let is_first_public =
+            name.contains('|') || dkc_resp::find_whole(name).is_some_and(|row| row.keys.0 == 1);
+        let arguments = self.words.iter().skip(1 + usize::from(is_first_public)).map(String::as_str);
+        arguments.filter(|_| has_password || self.is_changing() || name.is_empty()).collect()
+    }
+}
+
+pub async fn run(
+    session: &mut Session,
+    cluster: &ClusterName,
+    namespace: Namespace,
+    args: Args,
+) -> Result<(), CommandError> {
+    let (words, name) = (args.bytes(), args.name());
+    let request = dkc_resp::request(&words, 0).map_err(|why| syntax_error(&args.words, &why))?;
+    if name == "select" && !session.console.is_in_transaction {
+        return select(session, cluster, &namespace, &args.words[1]);
+    }
+    // DISCARD ends the open transaction, even if the session has moved to another namespace.
+    let open = session.console.kept.clone().filter(|_| name == "discard");
+    let (cluster, namespace) =
+        open.map_or((cluster.clone(), namespace), |it| (it.slave.cluster().clone(), it.namespace));
+    let cluster = &cluster;
+    if request.operation().is_none() && !console::has_pair(&session.inventory()?, cluster, &namespace) {
+        return Err(console::no_pair(session, cluster, &namespace, &args));
+    }
+    confirm(session, cluster, &namespace, name)?;
+    let replies = match request {
+        _ if session.console.is_in_transaction => Replies::One,
+        Request::Blocking(_) => Replies::Delayed,
+        _ if ["subscribe", "psubscribe", "ssubscribe", "monitor"].contains(&name) => Replies::Endless,
+        _ => Replies::One,
+    };
+    let reply = match Connection::find(session, cluster, &namespace).await? {
+        Some(connection) => {
+            if args.is_changing() {
+                changes::note(Change::Write);
+            }
+            connection.ask(session, &words, replies, &|session, reply| print(session, name, reply)).await?
+        }
+        None if request.operation().is_some() => ask_server(session, cluster, namespace, words).await?,
+        None => return Err(console::no_pair(session, cluster, &namespace, &args)),
+    };
+    if let Reply::Error(text) = reply {
+        return Err(CommandError::new(&codes::DATA_REFUSED, text)
+            .next(format!("help {}", args.words[0].to_uppercase())));
+    }
+    print(session, name, &reply);
+    Ok(())
+}
+
+/// Makes the namespace of a Redis database the session's own.
+fn select(
+    session: &mut Session,
+    cluster: &ClusterName,
+    now: &Namespace,
+    number: &str,
+) -> Result<(), CommandError> {
+    let bad =
+        |why: String| CommandError::new(&codes::USAGE, why).next(format!("list namespace -n {cluster}"));
+    let number = number.parse().ok().filter(|number| *number < dkc_cluster::config::DATABASES);
+    let number = number.ok_or_else(|| bad("ERR DB index is out of range".into()))?;
+    let inventory = session.inventory()?;
+    let pairs = inventory.slaves.values().filter(|slave| slave.cluster == *cluster).flat_map(|it| &it.pairs);
+    let mut owners = pairs.filter(|pair| pair.other_databases().any(|database| database == *now));
+    let first = owners.next().map_or(now, |pair| &pair.namespace);
+    let namespace = first.database(number).map_err(|error| bad(error.to_string()))?;
+    session.use_namespace(Some(namespace));
+    print(session, "select", &Reply::Status("OK".into()));
+    Ok(())
+}
+
+fn confirm(
+    session: &Session,
+    cluster: &ClusterName,
+    namespace: &Namespace,
+    name: &str,
+) -> Result<(), CommandError> {
+    let shown = name.replace('|', " ").to_uppercase();
+    if WHOLESALE.contains(&name) {
+        let effect = match name {
+            "flushall" => "deletes all keys of every database",
+            "flushdb" => "deletes all keys",
+            _ => "exchanges all keys of two databases",
+        };
+        session.confirm_word(&format!("{shown} {effect} of {namespace} in {cluster}."), cluster.as_str())
+    } else if DISRUPTIVE.contains(&name) {
+        session.confirm(&format!("{shown} affects the applications of {namespace} in {cluster}. Send it?"))
+    } else {
+        Ok(())
+    }
+}
+
+async fn ask_server(
+    session: &Session,
+    cluster: &ClusterName,
+    namespace: Namespace,
+    words: Vec<Bytes>,
+) -> Result<Reply, CommandError> {
+    let mut server = Server::find(session, cluster.clone(), namespace.clone()).await?;
+    let value = match server.ask(DataRequest::Run { namespace, commands: vec![words], watched: None }).await?
+    {
+        dkc_kv::Reply::Value(value) => value,
+        dkc_kv::Reply::TooLarge => {
+            return Ok(Reply::Error("ERR the value is longer than value_max_bytes".into()));
+        }
+        other => return Err(CommandError::bug(format!("unexpected reply to a command: {other:?}"))),
+    };
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let mut encoded = BytesMut::new();
+    dkc_resp::write_value(&mut encoded, &value, dkc_resp::Version::default(), now.as_millis() as u64);
+    let mut parser = Parser::default();
+    parser.push(&encoded);
+    parser.next().ok().flatten().ok_or_else(|| CommandError::bug("a value has no valid encoding"))
+}
+
+fn print(session: &Session, name: &str, reply: &Reply) {
+    let is_report = ["info", "client|list", "client|info", "cluster|info", "cluster|nodes", "latency|doctor"];
+    match session.settings.output {
+        Some(format) if format != Format::Table => {
+            let mut listing = Listing::default();
+            listing.push(Vec::new(), serde_json::json!({ "reply": reply.document() }));
+            session.ui.show(format, &listing);
+        }
+        _ if is_report.contains(&name) => {
+            session.ui.data_line(String::from_utf8_lossy(&reply.raw()).replace("\r\n", "\n").trim_end())
+        }
+        _ if session.ui.columns().is_some() => session.ui.data(&reply.text()),
+        _ => session.ui.data_bytes(&reply.raw()),
+    }
+}
