@@ -1,0 +1,73 @@
+//! `events` lists what has recently happened in clusters, from the nodes' histories and the audit log.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::error::CommandError;
+use crate::operation;
+use crate::session::Session;
+use crate::target::SelectorMatches;
+use crate::ui::{Format, Listing};
+
+/// The number of time steps to ask for. A node keeps a limited number of events in each step.
+const STEPS: u64 = 24 * 60;
+
+/// List recent events: starts, elections, failures, merges and operators' commands
+///
+/// Nodes keep the events of at least a day. The commands come from this machine's audit log.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "EXAMPLES\n  events\n  events c0 --since 30m\n  events 10.0.0.11 --last 10")]
+pub struct Args {
+    /// Only these clusters, servers, slaves, hosts or groups
+    #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
+    pub selectors: Vec<String>,
+    /// The period to list, such as 30m
+    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = crate::arguments::parse_duration)]
+    pub since: Duration,
+    /// List at most the newest COUNT events
+    #[arg(long, value_name = "COUNT", default_value_t = 50)]
+    pub last: usize,
+}
+
+#[derive(Serialize)]
+struct Event {
+    time: String,
+    cluster: String,
+    what: String,
+}
+
+pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let inventory = session.inventory()?;
+    if inventory.clusters.is_empty() {
+        return Err(session.nothing_to_check("events", "cluster"));
+    }
+    let selection = SelectorMatches::parse(session.resolver(&inventory), &args.selectors, None)?;
+    let mut events = Vec::new();
+    for name in inventory.clusters.keys() {
+        let mut nodes = inventory.nodes_of(name);
+        nodes.retain(|node| args.selectors.is_empty() || selection.means(&inventory, node));
+        if nodes.is_empty() {
+            continue;
+        }
+        operation::connect(session, &inventory, &nodes).await;
+        let past = operation::recall(session, &inventory, (name, &nodes), args.since, STEPS).await;
+        past.missing.iter().for_each(|cause| session.ui.warn(&format!("no events from {cause}")));
+        events.extend(past.events.into_iter().map(|event| (event, name)));
+    }
+    operation::pin_learned(session)?;
+    events.sort_by_key(|(event, _)| event.at_s);
+    let older = events.len().saturating_sub(args.last);
+    let mut listing = Listing::new(&["time", "cluster", "what"]);
+    for (event, cluster) in events.into_iter().skip(older) {
+        let at = std::time::UNIX_EPOCH + Duration::from_secs(event.at_s);
+        let time = humantime::format_rfc3339_seconds(at).to_string();
+        let event = Event { time, cluster: cluster.to_string(), what: event.what };
+        listing.push(vec![event.time.clone(), event.cluster.clone(), event.what.clone()], event);
+    }
+    session.show(Format::Table, &listing);
+    if older > 0 {
+        session.ui.say(&format!("{older} older events are left out; --last shows more"));
+    }
+    Ok(())
+}

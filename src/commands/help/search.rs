@@ -1,0 +1,134 @@
+//! Searches the help of all commands, options and parameters for words.
+
+use clap::Command;
+use dkc_cluster::config::PARAMETERS;
+
+use crate::spellings::{self, OBJECTS, VERBS, VERBS_WITH_NOUN, has, rows};
+
+/// The most results, which then still fit on a screen.
+const RESULTS_MAX: usize = 20;
+const NAME_COLUMNS: usize = 32;
+const LINE_COLUMNS: usize = 79;
+
+/// A command, an option or a parameter.
+struct Entry {
+    name: String,
+    summary: String,
+    /// The rest of its help.
+    details: String,
+}
+
+fn entries(command: &Command, above: &str, all: &mut Vec<Entry>) {
+    for page in command.get_subcommands().filter(|page| !page.is_hide_set()) {
+        let name = format!("{above}{}", page.get_name());
+        let text =
+            |text: Option<&clap::builder::StyledStr>| text.map(ToString::to_string).unwrap_or_default();
+        let remarks = text(page.get_after_help());
+        let remarks = remarks.split("EXAMPLES").next().and_then(|it| it.split("EXIT STATUS").next());
+        let details = text(page.get_long_about()) + remarks.unwrap_or_default();
+        all.push(Entry { name: name.clone(), summary: text(page.get_about()), details });
+        for arg in page.get_arguments().filter(|arg| !arg.is_global_set() && !arg.is_hide_set()) {
+            let entry = |word: &str, summary| Entry {
+                name: format!("{name} {word}"),
+                summary,
+                details: String::new(),
+            };
+            match arg.get_long() {
+                Some("help") => {}
+                Some(long) => all.push(entry(&format!("--{long}"), text(arg.get_help()))),
+                None => all.extend(
+                    arg.get_possible_values().iter().map(|it| entry(it.get_name(), text(it.get_help()))),
+                ),
+            }
+        }
+        entries(page, &format!("{name} "), all);
+    }
+}
+
+/// Returns the commands of which the word is another spelling.
+fn spelled(word: &str) -> Vec<&'static str> {
+    let with_noun = VERBS_WITH_NOUN.iter().filter(|(verbs, ..)| has(verbs, word)).map(|row| row.2);
+    let object = spellings::noun(word).into_iter().flat_map(|noun| rows(OBJECTS, noun));
+    rows(VERBS, word).chain(with_noun).chain(object).collect()
+}
+
+/// Returns the entries that have all the words, best first: in the name, in the summary, and in the details.
+fn find(root: &Command, words: &[String]) -> Vec<Entry> {
+    let mut all = Vec::new();
+    entries(root, "", &mut all);
+    all.extend(PARAMETERS.iter().map(|parameter| Entry {
+        name: parameter.name.into(),
+        summary: format!("parameter: {}", parameter.explanation),
+        details: String::new(),
+    }));
+    let words: Vec<(String, Vec<&str>)> = words
+        .iter()
+        .map(|word| word.to_lowercase())
+        .map(|word| {
+            let stem = word.strip_suffix('s').filter(|stem| stem.len() > 2).unwrap_or(&word).to_owned();
+            (stem, spelled(&word))
+        })
+        .collect();
+    let rank = |entry: &Entry| {
+        let texts = [&entry.name, &entry.summary, &entry.details].map(|text| text.to_lowercase());
+        let is_option = usize::from(entry.name.contains(" --"));
+        let of_word = |(stem, commands): &(String, Vec<&str>)| {
+            let starts_word = |text: &String| {
+                text.match_indices(stem).any(|(at, _)| !text[..at].ends_with(char::is_alphanumeric))
+            };
+            let place = texts.iter().position(starts_word).map(|place| 1 + 2 * place + is_option);
+            commands.contains(&entry.name.as_str()).then_some(0).or(place)
+        };
+        words.iter().map(of_word).sum::<Option<usize>>()
+    };
+    let mut found: Vec<(usize, Entry)> =
+        all.into_iter().filter_map(|entry| Some((rank(&entry)?, entry))).collect();
+    found.sort_by_key(|(rank, _)| *rank);
+    found.into_iter().map(|(_, entry)| entry).collect()
+}
+
+/// Returns whether a search for the word finds anything.
+pub fn is_mentioned(root: &Command, word: &str) -> bool {
+    word.len() > 2 && !find(root, &[word.to_owned()]).is_empty()
+}
+
+/// Returns the results as text, or `None` if there are none.
+pub fn results(root: &Command, words: &[String]) -> Option<String> {
+    let found = Some(find(root, words)).filter(|found| !found.is_empty())?;
+    let mut text = format!("Help that mentions {}:\n", words.join(" "));
+    for Entry { name, summary, .. } in found.iter().take(RESULTS_MAX) {
+        let mut line = format!("  {name:<NAME_COLUMNS$} {}", summary.lines().next().unwrap_or_default());
+        if line.len() > LINE_COLUMNS {
+            let end = line[..line.floor_char_boundary(LINE_COLUMNS - 1)].rfind(' ').unwrap_or(0);
+            line.replace_range(end.., " …");
+        }
+        text += &(line + "\n");
+    }
+    if found.len() > RESULTS_MAX {
+        text += &format!("  and {} more; add a word to narrow the search\n", found.len() - RESULTS_MAX);
+    }
+    Some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_finds_options_parameters_and_synonyms() {
+        let table = [
+            ("password", "register pair --password"),
+            ("quota", "quotas"),
+            ("zones", "register host --zone"),
+            ("drain", "maintenance enter"),
+            ("add server", "grow"),
+            ("leaders", "ring tablets"),
+        ];
+        for (words, want) in table {
+            let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
+            let text = results(&crate::cli::line(), &words).unwrap();
+            assert!(text.contains(&format!("\n  {want} ")), "{text}");
+        }
+        assert!(!is_mentioned(&crate::cli::line(), "frobnicate"));
+    }
+}

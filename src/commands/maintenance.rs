@@ -1,0 +1,131 @@
+//! `maintenance` takes the nodes of hosts away and brings them back, while their clusters keep serving.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dkc_base::ids::HostAddress;
+use dkc_inventory::model::Inventory;
+use dkc_inventory::plan::{self, MaintenanceAction, MaintenanceRequest};
+
+use crate::error::CommandError;
+use crate::operation::{self, InventoryChanges};
+use crate::session::Session;
+use crate::target::Thing;
+
+/// Take hosts away for maintenance, bring them back, or reboot them one by one
+///
+/// dkc first checks that every cluster keeps serving without the host. A server in maintenance keeps its
+/// replicas: serviceout_after_ms and autoscale leave it alone, and status shows its absence as planned. The
+/// name of a cluster selects the hosts of its servers.
+#[derive(Debug, clap::Subcommand)]
+#[command(
+    after_help = "EXAMPLES\n  maintenance enter 10.0.0.11\n  maintenance enter 10.0.0.11 --dry-run\n  \
+                  maintenance exit 10.0.0.11\n  maintenance reboot c0\n  \
+                  maintenance run @rack1 --reboot -- sudo apt-get -y upgrade"
+)]
+pub enum Args {
+    /// Move leadership away from hosts, and stop their nodes
+    Enter {
+        #[command(flatten)]
+        hosts: Hosts,
+        /// Also begin the maintenance of servers whose host is already down
+        #[arg(long)]
+        allow_silent: bool,
+    },
+    /// Start the nodes of hosts again, and wait until their clusters are healthy
+    Exit {
+        #[command(flatten)]
+        hosts: Hosts,
+        /// Also end the maintenance of hosts that do not answer; their servers then count as failed
+        #[arg(long)]
+        allow_silent: bool,
+    },
+    /// Reboot one host at a time, and wait for health in between
+    Reboot(Rolling),
+    /// Run a program on one host at a time while its nodes are stopped, and wait for health in between
+    Run {
+        #[command(flatten)]
+        rolling: Rolling,
+        /// Reboot each host after the program
+        #[arg(long)]
+        reboot: bool,
+        /// The program and its arguments, after --. They appear in the plan and in the audit log
+        #[arg(last = true, required = true, value_name = "PROGRAM")]
+        program: Vec<String>,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Hosts {
+    /// Hosts, groups, clusters, servers or slaves
+    #[arg(required = true, value_name = "SELECTOR", add = crate::complete::selectors())]
+    pub selectors: Vec<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Rolling {
+    #[command(flatten)]
+    pub hosts: Hosts,
+    /// Time limit for the program on each host, and again for its reboot
+    #[arg(long, value_name = "TIME", default_value = "30m", value_parser = crate::arguments::parse_duration)]
+    pub limit: Duration,
+}
+
+pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let roll = |Rolling { hosts, limit }, program, reboots| {
+        (hosts, MaintenanceAction::Rolling { program, reboots, limit_s: limit.as_secs().max(1) })
+    };
+    let (hosts, action) = match args {
+        Args::Enter { hosts, allow_silent } => (hosts, MaintenanceAction::Enter { allow_silent }),
+        Args::Exit { hosts, allow_silent } => (hosts, MaintenanceAction::Exit { allow_silent }),
+        Args::Reboot(rolling) => roll(rolling, Vec::new(), true),
+        // The program would return before the host goes down, and the next host would follow too early.
+        Args::Run { rolling, program, .. } if is_reboot(&program) => roll(rolling, Vec::new(), true),
+        Args::Run { rolling, reboot, program } => roll(rolling, program, reboot),
+    };
+    let inventory = session.inventory()?;
+    let hosts = selected(session, &inventory, &hosts.selectors)?;
+    let request = MaintenanceRequest { operation: operation::begin(session), hosts, action };
+    let (inventory, observed) = operation::observe(session, request.observed_hosts(&inventory)).await?;
+    let plan =
+        plan::maintenance(&inventory, &observed, &request).map_err(operation::refused("maintenance"))?;
+    operation::carry_out(session, plan, InventoryChanges::default()).await
+}
+
+fn selected(
+    session: &Session,
+    inventory: &Inventory,
+    words: &[String],
+) -> Result<BTreeSet<HostAddress>, CommandError> {
+    let things = session.resolver(inventory).all(words, None)?;
+    let hosts = |thing: &Thing| {
+        let mut nodes = thing.nodes(inventory);
+        match thing {
+            Thing::Cluster(_) => nodes.retain(|node| node.is_server()),
+            Thing::Host(_) | Thing::Group(_) => return thing.hosts(inventory),
+            Thing::Node(_) => {}
+        }
+        nodes.iter().filter_map(|node| inventory.host_of(node)).collect()
+    };
+    Ok(things.iter().flat_map(hosts).collect())
+}
+
+/// Returns the words of a program after `sudo` and its options, with the program's name without its
+/// directory.
+fn without_sudo(program: &[String]) -> Vec<&str> {
+    let names = program.iter().map(|word| word.rsplit('/').next().unwrap_or(word));
+    names.skip_while(|word| ["sudo", "doas"].contains(word) || word.starts_with('-')).collect()
+}
+
+fn is_reboot(program: &[String]) -> bool {
+    matches!(without_sudo(program)[..], ["reboot", ..] | ["systemctl", "reboot"] | ["shutdown", "-r", ..])
+}
+
+/// Returns whether the program is one of the usual commands that take a host down.
+pub(super) fn takes_host_down(program: &[String]) -> bool {
+    is_reboot(program)
+        || matches!(
+            without_sudo(program)[..],
+            ["shutdown" | "poweroff" | "halt", ..] | ["systemctl", "poweroff" | "halt" | "kexec"]
+        )
+}
