@@ -6,6 +6,7 @@ use clap::{Args, ValueEnum};
 use dkc_base::ids::{ClusterName, ConfigName, MemberNo, SlaveId};
 use dkc_base::units;
 
+use crate::target::Kind;
 use crate::ui::Format;
 
 /// Maximum length of a command line. The limit also quickly rejects a file that is not a list of commands.
@@ -70,6 +71,14 @@ pub enum Noun {
 }
 
 impl Noun {
+    pub(crate) fn kind(self) -> Kind {
+        match self {
+            Noun::Host => Kind::Host,
+            Noun::Cluster => Kind::Cluster,
+            Noun::Slave => Kind::Slave,
+        }
+    }
+
     pub fn word(self) -> &'static str {
         match self {
             Noun::Host => "host",

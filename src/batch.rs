@@ -1,15 +1,20 @@
 //! Runs a batch of commands from a file, standard input or `-c`. The syntax of the whole batch is checked
-//! first. Then the commands run in order until one fails. A batch asks no questions and accepts no
-//! abbreviated verbs.
+//! first. Then the commands run in order until one fails. Commands from a pipe are checked and run as they
+//! arrive. A batch asks no questions and accepts no abbreviated verbs.
 //!
 //! *Invariant:* a batch exits with the status of its first failed command, and prints that command's position
 //! (`FILE:LINE`).
 
+mod pipe;
+mod redis_quoting;
+
 use std::io::Read;
+use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
 
 use crate::arguments::LINE_MAX_BYTES;
 use crate::error::{CommandError, Exit, codes};
+use crate::grammar::Context;
 use crate::saved_text;
 use crate::session::Session;
 
@@ -40,60 +45,89 @@ impl Source {
             Source::File(path) => std::fs::File::open(path)
                 .and_then(|file| file.take(BATCH_MAX_BYTES + 1).read_to_end(&mut bytes)),
         };
-        let cannot = |cause: String| {
-            CommandError::new(&codes::CANNOT_READ_BATCH, format!("cannot read commands from {}", self.name()))
-                .cause(cause)
-        };
-        read.map_err(|e| cannot(e.to_string()))?;
+        read.map_err(|e| self.unreadable(e.to_string()))?;
         if bytes.len() as u64 > BATCH_MAX_BYTES {
-            Err(cannot(format!("more than {BATCH_MAX_BYTES} bytes")))
+            Err(self.unreadable(format!("more than {BATCH_MAX_BYTES} bytes")))
         } else {
             Ok(saved_text::plain(bytes))
         }
+    }
+
+    fn unreadable(&self, cause: String) -> CommandError {
+        CommandError::new(&codes::CANNOT_READ_BATCH, format!("cannot read commands from {}", self.name()))
+            .cause(cause)
     }
 }
 
 /// Runs a batch to its end or to the first command that fails.
 pub async fn run(session: &mut Session, source: Source) -> Exit {
-    let bytes = match source.read() {
-        Ok(bytes) => bytes,
-        Err(error) => {
-            session.report(&error);
-            return error.exit;
-        }
+    let pipe = if matches!(source, Source::Standard) { pipe::Pipe::of_standard_input() } else { None };
+    let result = match pipe {
+        Some(pipe) => run_piped(session, &source, pipe).await,
+        None => match source.read() {
+            Ok(bytes) => Ok(run_part(session, &source, &bytes, 0).await.break_value().unwrap_or(Exit::Done)),
+            Err(error) => Err(error),
+        },
     };
-    let found = statements(&bytes, matches!(source, Source::Words(_)));
-    if let Some((statement, error)) = first_mistake(&found) {
+    result.unwrap_or_else(|error| {
+        session.report(&error);
+        error.exit
+    })
+}
+
+async fn run_piped(
+    session: &mut Session,
+    source: &Source,
+    mut pipe: pipe::Pipe,
+) -> Result<Exit, CommandError> {
+    let (mut lines, interrupt) = (0, session.interrupt.clone());
+    loop {
+        let part = tokio::select! {
+            part = pipe.next(BATCH_MAX_BYTES as usize) => part.map_err(|cause| source.unreadable(cause))?,
+            () = interrupt.pressed(1) => return Ok(Exit::Interrupted),
+        };
+        let Some(part) = part else { return Ok(Exit::Done) };
+        if let ControlFlow::Break(exit) = run_part(session, source, &part, lines).await {
+            return Ok(exit);
+        }
+        lines += part.iter().filter(|byte| **byte == b'\n').count();
+    }
+}
+
+/// Checks and runs the commands that follow `lines` earlier lines. Breaks at a failure and at `quit`.
+async fn run_part(session: &mut Session, source: &Source, bytes: &[u8], lines: usize) -> ControlFlow<Exit> {
+    let found = statements(bytes, matches!(source, Source::Words(_)));
+    let place = |statement: &Statement| format!("{}:{}: stopped here", source.name(), lines + statement.line);
+    if let Some((statement, error)) = first_mistake(&found, &Context::of(session)) {
         let output = statement.words.as_ref().ok().and_then(|words| crate::cli::asked_output(words));
         session.ui.error(&error, output.or(session.settings.output));
+        let after = if lines == 0 { String::new() } else { format!(" after line {lines}") };
         session.ui.say(&format!(
-            "{}:{}: stopped here (exit {}); no command was run",
-            source.name(),
-            statement.line,
+            "{} (exit {}); no command was run{after}",
+            place(statement),
             error.exit.number()
         ));
-        return error.exit;
+        return ControlFlow::Break(error.exit);
     }
     for statement in found {
-        let place = format!("{}:{}:", source.name(), statement.line);
-        let words = statement.words.unwrap_or_default();
-        match crate::runner::run_words(session, words).await {
-            None => return Exit::Done,
+        let place = place(&statement);
+        match crate::runner::run_words(session, statement.words.unwrap_or_default()).await {
+            None => return ControlFlow::Break(Exit::Done),
             Some(Exit::Done) => {}
             Some(exit) => {
-                session.ui.say(&format!("{place} stopped here (exit {})", exit.number()));
-                return exit;
+                session.ui.say(&format!("{place} (exit {})", exit.number()));
+                return ControlFlow::Break(exit);
             }
         }
     }
-    Exit::Done
+    ControlFlow::Continue(())
 }
 
 /// Returns the first statement that has a syntax error, and that error.
-fn first_mistake(all: &[Statement]) -> Option<(&Statement, CommandError)> {
+fn first_mistake<'s>(all: &'s [Statement], context: &Context) -> Option<(&'s Statement, CommandError)> {
     // An unreadable line is checked as an empty line, which the parser also rejects.
-    let (index, error) =
-        crate::runner::first_invalid(all.iter().map(|one| one.words.as_deref().unwrap_or_default()))?;
+    let lines = all.iter().map(|one| one.words.as_deref().unwrap_or_default());
+    let (index, error) = crate::runner::first_invalid(lines, context)?;
     Some((&all[index], all[index].words.clone().err().unwrap_or(error)))
 }
 
@@ -103,8 +137,8 @@ pub struct Statement {
     /// The number of the line on which the command begins, counting from 1.
     pub line: usize,
     pub words: Result<Vec<String>, CommandError>,
-    /// Whether a word begins with an unquoted `>`, which the prompt treats as a redirection.
-    pub has_arrow: bool,
+    /// The command as it was typed, in which the prompt finds redirections and pipes.
+    pub text: String,
 }
 
 /// Splits a text into commands. A trailing `\` or an open quote continues a command on the next line, and `#`
@@ -118,9 +152,10 @@ pub fn statements(bytes: &[u8], has_semicolons: bool) -> Vec<Statement> {
             first_line = index + 1;
         }
         match line_text(line, pending.len()) {
+            Ok(text) if pending.is_empty() => pending.push_str(without_remark(text)),
             Ok(text) => pending.push_str(text),
             Err(error) => {
-                found.push(Statement { line: index + 1, words: Err(error), has_arrow: false });
+                found.push(Statement { line: index + 1, words: Err(error), text: String::new() });
                 return found;
             }
         }
@@ -137,6 +172,14 @@ pub fn statements(bytes: &[u8], has_semicolons: bool) -> Vec<Statement> {
         add(&mut found, first_line, &pending, has_semicolons);
     }
     found
+}
+
+/// Removes the remark of a line that was pasted from advice: several words in parentheses, after a gap of at
+/// least three spaces. The words after `--` belong to a program.
+fn without_remark(line: &str) -> &str {
+    let Some((command, remark)) = line.trim_end().split_once("   (") else { return line };
+    let is_remark = remark.ends_with(')') && remark.contains(' ');
+    if is_remark && !is_quote_open(command) && !command.contains(" -- ") { command } else { line }
 }
 
 /// Decodes a line, or fails if it is too long or not UTF-8. `before` is the length of the command's earlier
@@ -164,7 +207,7 @@ fn add(found: &mut Vec<Statement>, line: usize, text: &str, has_semicolons: bool
     for part in parts {
         match split(&part) {
             Ok(words) if words.is_empty() => {}
-            words => found.push(Statement { line, words, has_arrow: Scan::over(&part).has_arrow }),
+            words => found.push(Statement { line, words, text: part }),
         }
     }
 }
@@ -180,15 +223,47 @@ pub fn split(line: &str) -> Result<Vec<String>, CommandError> {
         c
     };
     let line: String = line.chars().map(spaced).collect();
-    shlex::split(&line).ok_or_else(|| {
+    let words = shlex::split(&line).ok_or_else(|| {
         CommandError::new(&codes::BAD_LINE, "the line ends inside a quote or after a backslash")
             .now("the line was not executed")
-    })
+    })?;
+    redis_quoting::check(&line, words)
 }
 
 /// Whether more lines are needed to close a quote.
 pub fn is_quote_open(text: &str) -> bool {
     Scan::over(text).quote.is_some()
+}
+
+/// Returns whether a word begins with an unquoted `>`.
+pub fn has_arrow(text: &str) -> bool {
+    Scan::over(text).has_arrow
+}
+
+/// Returns the byte offset of the first unquoted `|` that begins a word. Inside a word it may be part of a
+/// value or a pattern.
+pub fn pipe_at(text: &str) -> Option<usize> {
+    let mut scan = Scan::default();
+    text.char_indices().find_map(|(at, c)| {
+        let is_pipe = c == '|' && scan.is_word_begin && !scan.is_comment;
+        scan.step(c);
+        is_pipe.then_some(at)
+    })
+}
+
+/// Returns the byte ranges of the words, with their quotes.
+pub fn word_spans(text: &str) -> Vec<Range<usize>> {
+    let (mut scan, mut spans) = (Scan::default(), Vec::<Range<usize>>::new());
+    for (at, c) in text.char_indices() {
+        let is_between = scan.quote.is_none() && !scan.is_escaped && c.is_whitespace();
+        scan.step(c);
+        match spans.last_mut() {
+            _ if is_between || scan.is_comment => {}
+            Some(span) if span.end == at => span.end += c.len_utf8(),
+            _ => spans.push(at..at + c.len_utf8()),
+        }
+    }
+    spans
 }
 
 /// Returns the byte offset of the last word, which extends to the end of the text.
@@ -282,6 +357,13 @@ mod tests {
         let want: Vec<(usize, Vec<String>)> =
             want.iter().map(|(line, words)| (*line, words.iter().map(|w| w.to_string()).collect())).collect();
         assert_eq!(found, want, "{text:?}");
+    }
+
+    #[test]
+    fn only_the_remark_of_pasted_advice_is_dropped() {
+        check("help logs     (lists the command's options; all)", true, &[(1, &["help", "logs"])]);
+        check("restart c0 (server 2)", true, &[(1, &["restart", "c0", "(server", "2)"])]);
+        check("data set k '   (a b)'", true, &[(1, &["data", "set", "k", "   (a b)"])]);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 use crate::arguments::{EVERYWHERE, Settings};
 use crate::commands::*;
+use crate::complete::with_stored_names;
 use crate::ui::Format;
 
 /// Admin shell for an elastic, replicated key-value ring on plain hosts.
@@ -77,6 +78,8 @@ pub enum Command {
     Stop(stop::Args),
     #[command(subcommand)]
     Restart(restart::Args),
+    #[command(subcommand)]
+    Maintenance(maintenance::Args),
     Upgrade(upgrade::Args),
     Grow(grow::Args),
     Shrink(shrink::Args),
@@ -113,6 +116,7 @@ pub enum Command {
     Push(push::Args),
     Pull(pull::Args),
     Logs(logs::Args),
+    Events(events::Args),
     Report(report::Args),
     #[command(subcommand)]
     Trust(trust::Args),
@@ -148,7 +152,7 @@ pub enum Command {
 
 /// Returns the parser for the program's arguments, including the sections that every help page has.
 pub fn program() -> clap::Command {
-    help::with_sections(without_empty_variables(CommandLine::command()))
+    help::with_sections(with_stored_names(without_empty_variables(CommandLine::command())))
 }
 
 /// Returns the value of an argument's environment variable. An empty one counts as not set, because Compose
@@ -188,7 +192,7 @@ fn with_variable(mut error: clap::Error) -> clap::Error {
 
 /// Returns the parser for one line of the prompt or of a batch.
 pub fn line() -> clap::Command {
-    help::with_sections(Line::command())
+    help::with_sections(with_stored_names(Line::command()))
 }
 
 /// Parses the words of one line.

@@ -1,7 +1,7 @@
 //! Provides tab completion for both the OS shells and the prompt, on top of `clap_complete`.
 //!
 //! *Invariant:* completion reads only the local inventory file. It opens no connection and takes no lock. If
-//! the file is unreadable, it offers no candidates and prints no error. The one exception is the data prompt,
+//! the file is unreadable, it offers no candidates and prints no error. The one exception is the prompt,
 //! which asks the cluster for keys, with a short timeout.
 
 use std::cell::RefCell;
@@ -13,7 +13,7 @@ use clap_complete::env::{Bash, EnvCompleter, Fish, Zsh};
 use dkc_cluster::config::{Parameter, Range};
 use dkc_inventory::model::Inventory;
 
-use crate::store::Store;
+use crate::store::{BACKUPS_DIRECTORY, Store};
 use crate::ui::numbers;
 
 /// The environment variable with which an OS shell's completion script asks `dkc` for candidates.
@@ -56,11 +56,14 @@ pub fn use_keys(source: impl Fn(&str) -> Vec<String> + 'static) {
     KEYS.with(|slot| *slot.borrow_mut() = Some(Box::new(source)));
 }
 
-/// Completes the cluster's keys. It offers candidates only in a data prompt.
+/// Returns the cluster's keys that have a prefix. There are none outside the prompt.
+pub fn keys_with_prefix(prefix: &str) -> Vec<String> {
+    KEYS.with(|slot| slot.borrow().as_ref().map(|find| find(prefix)).unwrap_or_default())
+}
+
 pub fn keys() -> ArgValueCompleter {
     ArgValueCompleter::new(|typed: &std::ffi::OsStr| {
-        let typed = typed.to_string_lossy();
-        let found = KEYS.with(|slot| slot.borrow().as_ref().map(|find| find(&typed)).unwrap_or_default());
+        let found = keys_with_prefix(&typed.to_string_lossy());
         found.into_iter().map(CompletionCandidate::new).collect::<Vec<_>>()
     })
 }
@@ -72,10 +75,14 @@ pub fn use_directory(dir: PathBuf) {
 
 /// Loads the inventory to complete from. Returns `None` if it is unreadable.
 pub fn inventory() -> Option<Inventory> {
+    store()?.load().ok()
+}
+
+fn store() -> Option<Store> {
     let given = DIRECTORY.with(|slot| slot.borrow().clone());
     let given =
         given.or_else(|| std::env::var_os("DKC_INVENTORY").filter(|dir| !dir.is_empty()).map(PathBuf::from));
-    Store::choose(given).ok()?.load().ok()
+    Store::choose(given).ok()
 }
 
 /// Builds a completer from `list`, which extracts candidates and their descriptions from the inventory.
@@ -191,6 +198,41 @@ fn parameter_candidates() -> impl Iterator<Item = CompletionCandidate> {
     all.map(|p| CompletionCandidate::new(format!("{}=", p.name)).help(Some(p.explanation.into())))
 }
 
+/// Adds the completion of namespaces and backups to every argument that takes one.
+pub fn with_stored_names(command: clap::Command) -> clap::Command {
+    let is_new_backup = command.get_name() == "create";
+    let add =
+        |argument: clap::Arg| match argument.get_value_names().and_then(<[_]>::first).map(|it| it.as_str()) {
+            Some("NS") => argument.add(from_inventory(list_namespaces)),
+            Some("BACKUP") if !(is_new_backup && argument.get_long() == Some("name")) => {
+                argument.add(backups())
+            }
+            _ => argument,
+        };
+    command.mut_args(add).mut_subcommands(with_stored_names)
+}
+
+fn list_namespaces(inventory: &Inventory) -> Vec<(String, String)> {
+    let pairs = inventory.slaves.values().flat_map(|slave| &slave.pairs);
+    let of_pairs =
+        pairs.map(|pair| (pair.namespace.to_string(), format!("{} on {}", pair.protocol, pair.listen)));
+    let all: std::collections::BTreeMap<_, _> =
+        [("default".into(), String::new())].into_iter().chain(of_pairs).collect();
+    all.into_iter().collect()
+}
+
+/// Completes the backups in the default directory.
+fn backups() -> ArgValueCandidates {
+    ArgValueCandidates::new(|| {
+        let entries = store().and_then(|store| std::fs::read_dir(store.dir().join(BACKUPS_DIRECTORY)).ok());
+        let directories = entries.into_iter().flatten().flatten().filter(|entry| entry.path().is_dir());
+        let mut names: Vec<OsString> = directories.map(|entry| entry.file_name()).collect();
+        names.retain(|name| !name.as_encoded_bytes().starts_with(b"."));
+        names.sort();
+        names.into_iter().map(CompletionCandidate::new).collect()
+    })
+}
+
 /// Completes error ids.
 pub fn codes() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
@@ -258,6 +300,12 @@ pub fn answer_os_shell(program: fn() -> clap::Command) -> bool {
 pub struct Suggestion {
     pub word: String,
     pub help: String,
+}
+
+impl Suggestion {
+    pub fn new(word: impl Into<String>, help: &str) -> Suggestion {
+        Suggestion { word: word.into(), help: help.into() }
+    }
 }
 
 /// Returns the candidates for `last`, the word being typed. `words` are the words before it.

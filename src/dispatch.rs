@@ -53,6 +53,7 @@ impl Command {
             | Command::Start(_)
             | Command::Stop(_)
             | Command::Restart(_)
+            | Command::Maintenance(_)
             | Command::Upgrade(_)
             | Command::Destroy(_)
             | Command::Grow(_)
@@ -86,6 +87,7 @@ impl Command {
             | Command::Bench(_)
             | Command::Pull(_)
             | Command::Logs(_)
+            | Command::Events(_)
             | Command::Report(_)
             | Command::Trust(trust::Args::Show { .. })
             | Command::Tls(_)
@@ -147,6 +149,7 @@ impl Command {
             | Command::Start(_)
             | Command::Stop(_)
             | Command::Restart(_)
+            | Command::Maintenance(_)
             | Command::Upgrade(_)
             | Command::Grow(_)
             | Command::Shrink(_)
@@ -169,6 +172,7 @@ impl Command {
             | Command::Push(_)
             | Command::Pull(_)
             | Command::Logs(_)
+            | Command::Events(_)
             | Command::Trust(trust::Args::Show { .. })
             | Command::Tls(_)
             | Command::Authority(_)
@@ -210,6 +214,8 @@ pub async fn dispatch(session: &mut Session, command: Command) -> Result<(), Com
         Command::Start(args) => start::run(session, args).await,
         Command::Stop(args) => stop::run(session, args).await,
         Command::Restart(args) => restart::run(session, args).await,
+        Command::Maintenance(args) => maintenance::run(session, args).await,
+        Command::Events(args) => events::run(session, args).await,
         Command::Upgrade(args) => upgrade::run(session, args).await,
         Command::Grow(args) => grow::run(session, args).await,
         Command::Shrink(args) => shrink::run(session, args).await,
@@ -285,14 +291,15 @@ mod tests {
         tls rotate; tls revoke --slave 0; authority export --to f; authority import --from f; token issue
         token revoke 0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a01; join --token f; adopt slave --id 0; fetch h; fetch; resume; playground down
         playground list; repair skip --tablet 0 --entry 1; repair rebuild --tablet 0 --no 1; prometheus --to d
-        data migrate --from redis://h; backup follow; standby create -n c0 --as c1; standby promote -n c1; standby remove -n c1";
+        data migrate --from redis://h; backup follow; standby create -n c0 --as c1; standby promote -n c1; standby remove -n c1
+        maintenance enter h; maintenance exit h; maintenance reboot h; maintenance run h -- true";
     /// Commands that act at once and therefore refuse `--dry-run`.
     const REFUSE: &str = "
         data; data set k v; data rm k; data rename k l; data incr k; data decr k; data touch k; data export --to f
         data sub set k l v; data sub add k l; data sub rm k l; data queue push q v; data queue pop q; data queue remove q 1
         data keyqueue push q k v; data keyqueue pop q; data keyqueue remove q 1; data cas init k; data cas set k 1 2
         data cas incr k; data cas decr k; exec h -- true; trust update h; lock break; report; bench; playground; playground up
-        generate d; data user set u; data user rm u; web; serve --dir d; sidecar --dir d";
+        generate d; data user set u; data user rm u; web; serve --dir d; sidecar --dir d; data run set k v";
     /// Commands that write nothing, or that skip their writes with `--dry-run`.
     const READ: &str = "
         show host; show cluster; show slave; show pair; show instance; show config; list host; list cluster; list slave; list pair
@@ -302,7 +309,7 @@ mod tests {
         data sub list k; data queue length q; data queue dump q; data keyqueue length q; data keyqueue dump q; data cas get k
         data keys; data count; data export; backup list; backup show b; backup verify b; backup schedule list; backup key f
         pull h f d; use cluster c0; use none; set; audit list; audit verify; lock show; explain; completion bash; help; quit
-        data user list";
+        data user list; events; data locate k; data run get k; use namespace n";
 
     fn lines(text: &str) -> impl Iterator<Item = Vec<String>> {
         text.split([';', '\n']).filter_map(shlex::split).filter(|words| !words.is_empty())

@@ -12,7 +12,7 @@
 //! ```text
 //!  arguments      prompt (repl)      batch      web page (web)
 //!      └────────────────┴──────┬───────┴───────────────┘
-//!                            runner      parses (cli), handles Ctrl-C, writes the audit log
+//!                            runner      reads (grammar, cli), handles Ctrl-C, writes the audit log
 //!                              │
 //!                           dispatch
 //!                              │
@@ -44,7 +44,7 @@
 //! # Where to start reading
 //!
 //! 1. [`cli::Command`] lists all verbs, and `dispatch` maps each verb to its module in `commands`.
-//! 2. `runner` takes one line from parsing to its exit status.
+//! 2. `runner` takes one line from parsing to its exit status. `grammar` rewrites short forms before that.
 //! 3. [`session::Session`] is the context that every command receives.
 //! 4. `commands::stop` is a typical command that changes hosts. Follow it into [`operation`].
 //! 5. [`observe`] collects the facts about hosts, and [`world`] holds the connections to them.
@@ -60,6 +60,7 @@ mod commands;
 mod complete;
 mod dispatch;
 pub mod error;
+mod grammar;
 pub mod interrupt;
 mod legacy_words;
 pub mod moment;
@@ -69,10 +70,10 @@ mod passphrase;
 mod repl;
 mod runner;
 mod saved_text;
-mod selector;
 pub mod session;
-mod shorthand;
+mod spellings;
 pub mod store;
+mod target;
 pub mod ui;
 mod web;
 pub mod world;
@@ -86,6 +87,7 @@ use std::process::ExitCode;
 use cli::{Command, CommandLine};
 pub use dkc_archive as archive;
 use error::{CommandError, Exit};
+use grammar::Words;
 use interrupt::Interrupt;
 use session::Session;
 use store::Store;
@@ -131,16 +133,22 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
     let mut words: Vec<String> =
         arguments[1..].iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let output = cli::asked_output(&words);
+    let mut later = Vec::new();
     let mut parsed = cli::parse_program(arguments);
-    if parsed.is_err()
-        && let Some(meant) = shorthand::meant_after_options(&words, &names(&words))
-    {
-        words = meant;
-        parsed = cli::parse_program(program_arguments(&words));
+    match full_lines(&words, &parsed, &ui) {
+        Ok(None) => {}
+        Ok(Some((first, others))) => {
+            (words, later) = (first, others);
+            parsed = cli::parse_program(program_arguments(&words));
+        }
+        Err(error) => {
+            ui.error(&error, output);
+            return error.exit.number().into();
+        }
     }
     let program = match parsed {
         Ok(program) => program,
-        Err(error) => return runner::report_parse(&ui, error, &words, output).number().into(),
+        Err(error) => return runner::report_parse(&ui, error, output).number().into(),
     };
     // These need no inventory, and a container may have no place for one.
     match program.command {
@@ -149,7 +157,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         _ => {}
     }
     let line = runner::redact::redacted(words, program.command.as_ref(), cli::parse_command);
-    let exit = start(program, line, ui.clone(), interrupt).unwrap_or_else(|error| {
+    let exit = start(program, (line, later), ui.clone(), interrupt).unwrap_or_else(|error| {
         ui.error(&error, output);
         error.exit
     });
@@ -160,15 +168,39 @@ fn program_arguments(words: &[String]) -> Vec<OsString> {
     std::iter::once("dkc").chain(words.iter().map(String::as_str)).map(OsString::from).collect()
 }
 
-/// Returns the registered names in the inventory that these arguments select, for resolving shorthand.
-fn names(words: &[String]) -> shorthand::Names {
-    if let Some(dir) = cli::asked_inventory(words) {
+/// Rewrites the program's command into its full form. Returns the program's new arguments and any further
+/// commands, or `None` if the arguments stay as they are.
+fn full_lines(
+    arguments: &[String],
+    parsed: &Result<CommandLine, clap::Error>,
+    ui: &Ui,
+) -> Result<Option<(Words, Vec<Words>)>, CommandError> {
+    let (own, line) = grammar::program_options(arguments);
+    let is_settled = match parsed {
+        // Their variables may be the cause of an error, which only the program's parser can report.
+        _ if line.iter().take(1).any(|verb| verb == "serve" || verb == "sidecar") => true,
+        Ok(program) => program.command.is_none() || program.file.is_some() || program.commands.is_some(),
+        Err(error) => error.kind() == clap::error::ErrorKind::DisplayVersion || grammar::has_no_verb(&line),
+    };
+    if is_settled {
+        return Ok(None);
+    }
+    if let Some(dir) = cli::asked_inventory(arguments) {
         complete::use_directory(dir.into());
     }
-    complete::inventory().map(|inventory| shorthand::Names::of(&inventory)).unwrap_or_default()
+    let inventory = complete::inventory().unwrap_or_default();
+    let context = grammar::Context { inventory, is_terminal: ui.screen().is_some(), ..Default::default() };
+    let mut lines = grammar::read(&line, &context)?;
+    Ok((lines != [line]).then(|| ([own, lines.remove(0)].concat(), lines)))
 }
 
-fn start(program: CommandLine, line: String, ui: Ui, interrupt: Interrupt) -> Result<Exit, CommandError> {
+/// `later` are the commands that follow the program's own, if it stands for several.
+fn start(
+    program: CommandLine,
+    (line, later): (String, Vec<Words>),
+    ui: Ui,
+    interrupt: Interrupt,
+) -> Result<Exit, CommandError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -180,7 +212,7 @@ fn start(program: CommandLine, line: String, ui: Ui, interrupt: Interrupt) -> Re
     let mut session = Session::new(store, ui, program.settings, interrupt, is_interactive, command_loop);
     let exit = runtime.block_on(async {
         runner::listen_to_signals(session.interrupt.clone());
-        let exit = match mode {
+        let mut exit = match mode {
             Mode::Single => match program.command {
                 Some(command) => runner::run_command(&mut session, command, line).await,
                 None => Exit::Done,
@@ -188,6 +220,11 @@ fn start(program: CommandLine, line: String, ui: Ui, interrupt: Interrupt) -> Re
             Mode::Prompt => repl::interact(&mut session).await,
             Mode::Batch(source) => batch::run(&mut session, source).await,
         };
+        for words in later {
+            if exit == Exit::Done {
+                exit = runner::run_words(&mut session, words).await.unwrap_or(exit);
+            }
+        }
         session.close().await;
         exit
     });

@@ -6,15 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, ConfigName, Namespace};
+use dkc_cluster::config::{Pair, Protocol};
 use dkc_inventory::edit::{EditError, EditOutcome};
 use dkc_inventory::generation::Generation;
-use dkc_inventory::model::Inventory;
+use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{Detail, Plan, Screen, Target};
 
 use crate::arguments::{ConfigTarget, NodeTarget, OfConfig, Settings};
 use crate::error::{CommandError, Exit, changes, codes};
 use crate::interrupt::Interrupt;
 use crate::store::{InventoryGuard, Store};
+use crate::target::Resolver;
 use crate::ui::{Answer, Format, Listing, Ui};
 use crate::world::World;
 
@@ -31,6 +33,23 @@ pub type CommandLoop = for<'a> fn(&'a mut Session) -> Pin<Box<dyn Future<Output 
 pub struct DataPrompt {
     pub cluster: ClusterName,
     pub namespace: Namespace,
+}
+
+/// The state that Redis commands leave for the next one.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+pub struct RedisConsole {
+    pub(crate) kept: Option<KeptConnection>,
+    pub(crate) is_in_transaction: bool,
+}
+
+/// A connection that a slave keeps open for this session, because of a `MULTI`, `WATCH` or `AUTH`.
+#[derive(Debug, Clone)]
+pub(crate) struct KeptConnection {
+    pub slave: NodeName,
+    pub namespace: Namespace,
+    pub id: u64,
+    pub has_login: bool,
 }
 
 /// The state of one invocation of `dkc`, from its first command to its last.
@@ -59,6 +78,14 @@ pub struct Session {
     pub only_command: Option<Vec<String>>,
     /// The running line with its secrets redacted, for the lock file, the audit log and the plan.
     pub line: String,
+    /// The namespace that was chosen with `use namespace NS`.
+    #[doc(hidden)]
+    pub current_namespace: Option<Namespace>,
+    /// Whether the lines come from the prompt, where the default namespace is that of the applications.
+    #[doc(hidden)]
+    pub is_at_prompt: bool,
+    #[doc(hidden)]
+    pub console: RedisConsole,
 }
 
 impl Session {
@@ -85,6 +112,9 @@ impl Session {
             command_loop,
             only_command: None,
             line: String::new(),
+            current_namespace: None,
+            is_at_prompt: false,
+            console: RedisConsole::default(),
         }
     }
 
@@ -195,13 +225,37 @@ impl Session {
         let which = |what: &str| CommandError::new(&codes::NO_CLUSTER_NAMED, what);
         match registered.as_slice() {
             [only] => Ok(only.clone()),
-            [] => Err(which("no cluster is registered").next("register cluster -n NAME HOST…")),
+            [] => Err(which("no cluster is registered")
+                .next("launch NAME HOST…\nplayground     (starts a test cluster on this machine)")),
             several => {
                 let names: Vec<&str> = several.iter().map(|name| name.as_str()).collect();
                 Err(which("no cluster specified")
                     .cause(format!("registered are {}", names.join(", ")))
                     .next("add -n NAME, or set a default: use cluster NAME"))
             }
+        }
+    }
+
+    pub(crate) fn resolver<'a>(&'a self, inventory: &'a Inventory) -> Resolver<'a> {
+        Resolver::new(inventory, self.current_cluster.as_ref())
+    }
+
+    /// Returns the namespace of a `data` command that names none. At the prompt, that is the namespace of a
+    /// pair. Redis pairs come first, and among them that of `launch` and `playground`. A script gets
+    /// `default`, so that a new pair cannot change its meaning.
+    pub(crate) fn usual_namespace(&self, inventory: &Inventory, cluster: &ClusterName) -> Namespace {
+        let slaves = inventory.slaves.values().filter(|slave| slave.cluster == *cluster && self.is_at_prompt);
+        let pairs: Vec<&Pair> = slaves.flat_map(|slave| &slave.pairs).collect();
+        let rank = |pair: &&&Pair| (pair.protocol != Protocol::Redis, pair.namespace.as_str() != "{default}");
+        let first = pairs.iter().min_by_key(rank);
+        self.current_namespace.clone().or(first.map(|pair| pair.namespace.clone())).unwrap_or_default()
+    }
+
+    /// Chooses the namespace of the data prompt, or else that of the session.
+    pub(crate) fn use_namespace(&mut self, namespace: Option<Namespace>) {
+        match (&mut self.data_prompt, namespace) {
+            (Some(prompt), Some(namespace)) => prompt.namespace = namespace,
+            (_, namespace) => self.current_namespace = namespace,
         }
     }
 

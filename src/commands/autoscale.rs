@@ -21,8 +21,8 @@ use crate::arguments::{OfCluster, parse_duration};
 use crate::error::{CommandError, Exit, codes};
 use crate::observe::Scope;
 use crate::operation::{self, JournalContent};
-use crate::selector::SelectorMatches;
 use crate::session::Session;
+use crate::target::{Resolver, SelectorMatches};
 use crate::ui::{Format, Listing};
 
 /// Suffix of each step's command in the audit log and in journals. `autoscale` resumes only operations that
@@ -109,7 +109,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let name = session.cluster_name(args.of.name.as_ref())?;
     let inventory = session.inventory()?;
     operation::cluster_servers("autoscale", &inventory, &name)?;
-    SelectorMatches::parse(&inventory, &args.spares)?;
+    SelectorMatches::parse(session.resolver(&inventory), &args.spares, None)?;
     check_consent(session)?;
     let cut_off = if session.settings.dry_run { None } else { own_cut_off(session, &name, &inventory) };
     let mut loops = AutoscaleLoop {
@@ -299,7 +299,9 @@ impl AutoscaleLoop {
         inventory: &Inventory,
         unfit: &BTreeSet<HostAddress>,
     ) -> Result<Vec<NodeAddress>, CommandError> {
-        let hosts = SelectorMatches::parse(inventory, &self.args.spares)?.all_hosts(inventory);
+        let hosts =
+            SelectorMatches::parse(Resolver::new(inventory, Some(&self.name)), &self.args.spares, None)?
+                .all_hosts(inventory);
         let fit: BTreeSet<HostAddress> = hosts.into_iter().filter(|host| !unfit.contains(host)).collect();
         let spares = edit::spare_hosts(inventory, &self.name, &fit);
         Ok(spares.into_iter().map(|host| NodeAddress { host, port: self.args.port }).collect())

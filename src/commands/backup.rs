@@ -136,7 +136,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 /// Default location of backups, relative to the inventory's directory.
-pub const DEFAULT_DIRECTORY: &str = "backups";
+pub const DEFAULT_DIRECTORY: &str = crate::store::BACKUPS_DIRECTORY;
 
 /// Returns the given backup location or the default one. A local path is made absolute, because an operation
 /// may be resumed from another working directory.

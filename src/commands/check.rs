@@ -16,8 +16,8 @@ use crate::authority;
 use crate::error::{CommandError, Exit, codes};
 use crate::observe::{self, Scope};
 use crate::operation::{self, InventoryChanges};
-use crate::selector::SelectorMatches;
 use crate::session::Session;
+use crate::target::{Resolver, SelectorMatches};
 use crate::ui::{Format, Listing, numbers};
 use crate::world::names;
 
@@ -43,7 +43,7 @@ pub struct Args {
     /// What to check: host, cluster or slave (default: everything registered)
     #[arg(value_name = "NOUN")]
     pub noun: Option<Noun>,
-    /// Only these: HOST, @GROUP, CLUSTER or CLUSTER/NO
+    /// Only these: hosts, groups, clusters, servers or slaves
     #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
     pub selectors: Vec<String>,
     #[command(flatten)]
@@ -192,7 +192,11 @@ fn hosts(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAddress>, Co
     let mut words = args.selectors.clone();
     words.extend(args.group.iter().map(|group| format!("@{group}")));
     words.extend(args.of.name.iter().map(|name| name.to_string()));
-    let selected = SelectorMatches::parse(inventory, &words)?;
+    let selected = SelectorMatches::parse(
+        Resolver::new(inventory, args.of.name.as_ref()),
+        &words,
+        args.noun.map(Noun::kind),
+    )?;
     let is_meant = |node: &NodeName| match args.noun {
         Some(Noun::Cluster) => node.is_server(),
         Some(Noun::Slave) => !node.is_server(),

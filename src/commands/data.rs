@@ -15,6 +15,7 @@ pub mod namespaces;
 mod outcome;
 mod prompt;
 mod queue;
+mod redis;
 mod sealed;
 mod server;
 mod sub;
@@ -32,6 +33,7 @@ use dkc_cluster::control::DataRequest;
 use dkc_kv::{Command, Expiry, Key, Reply, StoreMode, Value, Write};
 use outcome::{print, print_done, print_number, print_outcome};
 pub use prompt::keys_with_prefix;
+pub use redis::{remaining_syntax, syntax, syntax_error};
 use sealed::{DecryptArgs, EncryptArgs};
 pub use server::Server;
 pub use sub::TREE_KEYS_MAX;
@@ -41,7 +43,6 @@ use crate::arguments::{CLUSTER, OfCluster};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 
-const DEFAULT_NAMESPACE: &str = "default";
 /// Maximum number of keys in one request for a key listing.
 const KEYS_PAGE: u32 = 1000;
 
@@ -49,7 +50,8 @@ const KEYS_PAGE: u32 = 1000;
 #[derive(Debug, clap::Args)]
 #[command(
     mut_arg(CLUSTER, |arg| arg.global(true)),
-    after_help = "Without an operation, `data` opens a prompt for the keys of one cluster, in which Tab completes keys.\n\n\
+    after_help = "Without an operation, `data` opens a prompt for the keys of one cluster. Any Redis command works as an \
+                  operation too, as in data hset user:1 name Ann.\n\n\
                   EXAMPLES\n  data set -n c0 test-key test-value\n  data print -n c0 test-key\n  data keys -n c0 --prefix user: --limit 20\n  \
                   data incr -n c0 counter 5\n  data sub set -n c0 user:1 user:1/mail ann@example.org\n  data queue push -n c0 jobs first\n  \
                   data export -n c0 --to c0.jsonl\n  data import -n c1 c0.jsonl"
@@ -59,7 +61,7 @@ pub struct Args {
     pub command: Option<DataCommand>,
     #[command(flatten)]
     pub of: OfCluster,
-    /// Namespace (default: default)
+    /// Namespace (default: the one that the prompt shows, or default in a script)
     #[arg(long, value_name = "NS", global = true)]
     pub namespace: Option<Namespace>,
 }
@@ -77,7 +79,7 @@ pub enum DataCommand {
         #[command(flatten)]
         given: ValueArgs,
         /// Time to live, such as 60s
-        #[arg(long, value_name = "TIME", value_parser = crate::arguments::parse_time_to_live)]
+        #[arg(long, alias = "ttl", value_name = "TIME", value_parser = crate::arguments::parse_time_to_live)]
         expires: Option<std::time::Duration>,
         /// Client flags stored with the value
         #[arg(long, default_value_t = 0)]
@@ -212,6 +214,14 @@ pub enum DataCommand {
     Watch(watch::Args),
     #[command(subcommand)]
     User(user::UserCommand),
+    /// Show the slot, the tablet and the servers of keys
+    #[command(after_help = "EXAMPLES\n  data locate -n c0 user:1")]
+    Locate {
+        #[arg(required = true, value_name = "KEY", add = crate::complete::keys())]
+        keys: Vec<String>,
+    },
+    /// Send any Redis command, as redis-cli does
+    Run(redis::Args),
 }
 
 impl Args {
@@ -222,12 +232,14 @@ impl Args {
             Some(DataCommand::Queue(command)) => command.is_changing(),
             Some(DataCommand::Keyqueue(command)) => command.is_changing(),
             Some(DataCommand::Cas(args)) => args.command.is_changing(),
+            Some(DataCommand::Run(args)) => args.is_changing(),
             Some(
                 DataCommand::Print { .. }
                 | DataCommand::Keys { .. }
                 | DataCommand::Attr { .. }
                 | DataCommand::History { .. }
                 | DataCommand::Count
+                | DataCommand::Locate { .. }
                 | DataCommand::Watch(_)
                 | DataCommand::User(user::UserCommand::List)
                 | DataCommand::Export { .. },
@@ -264,6 +276,7 @@ impl Args {
                 Vec::from_iter(args.may_have_password().then_some(args.from.as_str()))
             }
             Some(DataCommand::Sub(command)) => command.values(),
+            Some(DataCommand::Run(args)) => args.values(),
             Some(DataCommand::User(user::UserCommand::Set { rules, .. })) => rules
                 .iter()
                 .filter(|rules| rules.contains(['>', '<', '#', '!']))
@@ -278,13 +291,22 @@ impl Args {
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
-    let default: Namespace =
-        DEFAULT_NAMESPACE.parse().map_err(|_| CommandError::bug("invalid default namespace"))?;
+    // `dkc data` opens a prompt too, so it gets the prompt's default.
+    session.is_at_prompt |= args.command.is_none() && session.is_interactive;
+    let usual = session.usual_namespace(&session.inventory()?, &cluster);
     // The data prompt adds its namespace to every line, also if the operator did not choose one.
     let is_namespace_chosen =
-        args.namespace.as_ref().is_some_and(|named| session.data_prompt.is_none() || *named != default);
-    let namespace = args.namespace.unwrap_or(default);
-    let Some(command) = args.command else { return prompt::open(session, cluster, namespace).await };
+        args.namespace.as_ref().is_some_and(|named| session.data_prompt.is_none() || *named != usual);
+    let (command, namespace) = match (args.command, args.namespace.unwrap_or(usual)) {
+        (None, namespace) => return prompt::open(session, cluster, namespace).await,
+        (Some(DataCommand::Run(args)), namespace) => {
+            return redis::run(session, &cluster, namespace, args).await;
+        }
+        (Some(DataCommand::Locate { keys }), namespace) => {
+            return super::ring::locate(session, &cluster, &namespace, &keys).await;
+        }
+        (Some(command), namespace) => (command, namespace),
+    };
     let mut server = Server::find(session, cluster.clone(), namespace).await?;
     let result = run_command(session, &mut server, &cluster, command, is_namespace_chosen).await;
     let is_miss = |error: &CommandError| error.code == &codes::NO_KEY;

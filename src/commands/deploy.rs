@@ -12,8 +12,8 @@ use crate::authority;
 use crate::error::CommandError;
 use crate::observe::{DOWN_TIMEOUT, Scope};
 use crate::operation::{self, InventoryChanges};
-use crate::selector::SelectorMatches;
 use crate::session::Session;
+use crate::target::{Resolver, SelectorMatches};
 use crate::world::builds;
 
 /// Time that the servers need to notice that a peer's address no longer answers.
@@ -30,8 +30,9 @@ const SILENCE_NOTICED: std::time::Duration = std::time::Duration::from_secs(4);
     after_help = "EXAMPLES\n  deploy\n  deploy --dry-run\n  deploy -n c0 --config-only\n  deploy 10.0.0.10 @rack1"
 )]
 pub struct Args {
-    /// Only these hosts: HOST, @GROUP, CLUSTER or CLUSTER/NO (default: every host of a cluster or slave)
-    #[arg(value_name = "HOST", add = crate::complete::selectors())]
+    /// Only the hosts of these: hosts, groups, clusters, servers or slaves (default: every host of a cluster
+    /// or slave)
+    #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
     pub hosts: Vec<String>,
     #[command(flatten)]
     pub of: OnlyCluster,
@@ -101,7 +102,8 @@ pub async fn run_selection(
 }
 
 fn selection(inventory: &Inventory, args: &Args) -> Result<Selection, CommandError> {
-    let selected = SelectorMatches::parse(inventory, &args.hosts)?;
+    let selected =
+        SelectorMatches::parse(Resolver::new(inventory, args.of.name.as_ref()), &args.hosts, None)?;
     Ok(Selection {
         clusters: args.of.name.iter().cloned().collect(),
         groups: args.group.clone(),

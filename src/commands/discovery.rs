@@ -131,5 +131,5 @@ impl Search<'_> {
 pub fn usual_login<'a>(inventory: &Inventory, mut hosts: impl Iterator<Item = &'a HostAddress>) -> Host {
     let like = hosts.find_map(|host| inventory.hosts.get(host).filter(|host| !host.local));
     let like = like.cloned().unwrap_or_else(Host::with_defaults);
-    Host { group: Vec::new(), host_key: Vec::new(), zone: None, ..like }
+    Host { group: Vec::new(), host_key: Vec::new(), zone: None, ssh_alias: None, ..like }
 }

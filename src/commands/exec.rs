@@ -4,12 +4,14 @@
 use std::time::Duration;
 
 use dkc_base::ids::HostAddress;
+use dkc_inventory::model::Inventory;
 use serde::Serialize;
 
 use crate::error::{CommandError, codes};
 use crate::operation;
 use crate::session::Session;
-use crate::ui::{Format, Listing};
+use crate::target::SelectorMatches;
+use crate::ui::{Format, Listing, numbers};
 use crate::world::{Host, Input, Output, Script};
 
 /// Default time limit. `exec` is meant for short commands, and longer ones belong in a login session on the
@@ -22,7 +24,7 @@ const EXEC: &str = r#"exec "$@""#;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  exec 10.0.0.10 -- uptime\n  exec @rack1 c0/2 -- df -h /var/lib/dkc")]
 pub struct Args {
-    /// HOST, @GROUP, CLUSTER or CLUSTER/NO
+    /// Hosts, groups, clusters, servers or slaves
     #[arg(required = true, value_name = "SELECTOR", add = crate::complete::selectors())]
     pub selectors: Vec<String>,
     /// The program and its arguments, after --
@@ -40,6 +42,9 @@ struct ExecResult {
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
+    if session.is_interactive && super::maintenance::takes_host_down(&args.program) {
+        confirm_outage(session, &inventory, &args.selectors)?;
+    }
     let limit = session.settings.timeout.unwrap_or(EXEC_TIMEOUT);
     let arguments: Vec<&str> = args.program.iter().map(String::as_str).collect();
     let execute = async |host: Host| {
@@ -66,6 +71,25 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         session.show(Format::Table, &listing);
     }
     answers.ended("exec", &codes::EXEC_FAILED)
+}
+
+/// Asks before hosts with nodes go down together. A script keeps doing so without a question.
+fn confirm_outage(
+    session: &Session,
+    inventory: &Inventory,
+    selectors: &[String],
+) -> Result<(), CommandError> {
+    let hosts = SelectorMatches::parse(session.resolver(inventory), selectors, None)?.all_hosts(inventory);
+    let nodes = hosts.iter().flat_map(|host| inventory.nodes_on(host)).count();
+    if nodes == 0 {
+        return Ok(());
+    }
+    let instead = format!("maintenance reboot {}", selectors.join(" "));
+    session.ui.warn(&format!(
+        "this stops {} at once; `{instead}` keeps the cluster serving",
+        numbers::count(nodes, "node")
+    ));
+    session.confirm("Run it anyway?")
 }
 
 fn ended(host: &HostAddress, output: Output) -> ExecResult {

@@ -1,110 +1,144 @@
-//! `help` lists the verbs by task, or prints the page of one verb or parameter. This module also adds the
-//! EXAMPLES and EXIT STATUS sections to every help page.
+//! `help` lists the verbs by task, prints the page of a command, a parameter or a topic, or searches all of
+//! them. This module also adds the EXAMPLES and EXIT STATUS sections to every help page.
+
+mod search;
 
 use dkc_cluster::config::Parameter;
 
+pub use self::search::is_mentioned;
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
+use crate::spellings::has;
 
-/// List commands by task, or show help for one
+/// List commands by task, show help for one, or search all help
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  help\n  help deploy\n  help register cluster\n  help ring servicein\n  help log_level"
+    after_help = "EXAMPLES\n  help\n  help deploy\n  help register cluster\n  help ring servicein\n  help log_level\n  help password\n  help accidents\n  help targets"
 )]
 pub struct Args {
-    /// A command, optionally with its noun or word, or a parameter
+    /// A command, a parameter, a Redis command, accidents, targets, or words to search for
     #[arg(value_name = "TOPIC")]
     pub topic: Vec<String>,
 }
 
 /// Maximum number of topics that an error message lists. With more, it refers to `help`.
 const TOPICS_TOLD_MAX: usize = 20;
-const VERB_COLUMNS: usize = 11;
+
+/// The pages that are about no single command, with the words that name them.
+pub(crate) const TOPICS: [(&str, &str); 2] = [
+    ("accidents accident disaster emergency troubleshooting", include_str!("help/accidents.txt")),
+    ("targets target selector selectors", include_str!("help/targets.txt")),
+];
 
 /// The tasks in the order in which an operator meets them. Each lists its verbs with a typical example.
-pub(super) const TASKS: &[(&str, &[(&str, &str)])] = &[
-    ("Try it", &[("playground", "playground")]),
+pub(crate) const TASKS: &[(&str, &[(&str, &str)])] = &[
     (
-        "Run in a container",
-        &[("serve", "serve --dir data"), ("sidecar", "sidecar --dir /data --token-file token")],
-    ),
-    (
-        "Describe what you want (changes nothing on hosts)",
+        "Run on this machine",
         &[
-            ("register", "register host --user dkc 10.0.0.10 10.0.0.11 10.0.0.12"),
-            ("modify", "modify host --user admin 10.0.0.10"),
-            ("unregister", "unregister slave --id 0"),
-            ("show", "show cluster c0"),
-            ("list", "list host"),
-            ("history", "history"),
-            ("undo", "undo"),
+            ("playground", "playground"),
+            ("serve", "serve --dir data"),
+            ("sidecar", "sidecar --dir /data --token-file token"),
         ],
     ),
     (
-        "Install it on the hosts",
+        "Create and resize a cluster",
         &[
+            ("launch", "launch c0 10.0.0.10 10.0.0.11 10.0.0.12"),
+            ("apply", "apply cluster.yaml --dry-run"),
+            ("grow", "grow c0 10.0.0.13"),
+            ("shrink", "shrink c0 10.0.0.12"),
+            ("replace", "replace 10.0.0.12 10.0.0.13"),
+            ("autoscale", "autoscale c0 --min 3 --max 9 --spares @pool"),
+            ("detach", "detach server 2"),
+            ("attach", "attach server 2"),
+            ("plan", "plan show c0"),
+            ("destroy", "destroy slave 0"),
+        ],
+    ),
+    (
+        "Start, stop and upgrade",
+        &[
+            ("start", "start c0"),
+            ("stop", "stop server 1"),
+            ("restart", "restart c0 --rolling"),
+            ("upgrade", "upgrade c0 --dry-run"),
+            ("deploy", "deploy --dry-run"),
+            ("ring", "ring tablets c0"),
+        ],
+    ),
+    (
+        "Watch",
+        &[
+            ("status", "status c0"),
+            ("top", "top c0"),
+            ("logs", "logs 10.0.0.11 --since 1h"),
+            ("events", "events c0"),
+            ("web", "web"),
+            ("metrics", "metrics server 1"),
+            ("prometheus", "prometheus c0 --to monitoring"),
+            ("bench", "bench c0 --clients 64"),
+        ],
+    ),
+    (
+        "Keys and backups",
+        &[
+            ("data", "data hset user:1 name Ann"),
+            ("backup", "backup c0 /mnt/backups"),
+            ("restore", "restore -n c1 --backup before-upgrade"),
+            ("standby", "standby create c0 --as c1 10.1.0.11:8020"),
+        ],
+    ),
+    (
+        "After an accident (help accidents)",
+        &[
+            ("resume", "resume"),
+            ("rescue", "rescue server 2"),
+            ("repair", "repair rebuild server 2 --tablet 3"),
+            ("recover", "recover c0 --dry-run"),
+            ("report", "report c0"),
+            ("symbolize", "symbolize node.log"),
+        ],
+    ),
+    (
+        "Hosts",
+        &[
+            ("maintenance", "maintenance reboot c0"),
             ("check", "check"),
             ("trust", "trust show"),
-            ("deploy", "deploy --dry-run"),
-            ("diff", "diff config -n prod"),
-            ("apply", "apply cluster.yaml --dry-run"),
-            ("resume", "resume"),
-        ],
-    ),
-    (
-        "Run it",
-        &[
-            ("launch", "launch cluster --name c1 --servers 3 --from @rack1"),
-            ("start", "start cluster --name c0"),
-            ("stop", "stop slave --id 0"),
-            ("restart", "restart cluster --name c0 --rolling"),
-            ("upgrade", "upgrade -n c0 --dry-run"),
-            ("status", "status cluster --short"),
-            ("top", "top -n c0"),
-            ("web", "web"),
-            ("metrics", "metrics -n c0 --no 1"),
-            ("prometheus", "prometheus -n c0 --to monitoring"),
-            ("ring", "ring allstatus --name c0"),
-            ("grow", "grow -n c0 10.0.0.13:8020"),
-            ("shrink", "shrink -n c0 --no 3"),
-            ("replace", "replace -n c0 --no 2 --address 10.0.0.14:8020"),
-            ("rescue", "rescue -n c0 --no 2"),
-            ("repair", "repair rebuild -n c0 --tablet 3 --no 2"),
-            ("detach", "detach -n c0 --no 3"),
-            ("attach", "attach -n c0 --no 3"),
-            ("autoscale", "autoscale -n c0 --min 3 --max 9 --spares @pool"),
-            ("plan", "plan show -n c0"),
-            ("tls", "tls show -n c0"),
-            ("authority", "authority export -n c0 --to c0-authority.age"),
-            ("token", "token issue -n c0 --namespace sessions"),
-            ("userdata", "userdata -n c0 --token FILE"),
-            ("join", "join --token FILE"),
-            ("fetch", "fetch --follow 10.0.0.10"),
-            ("adopt", "adopt slave -n c0 --id 1000000 --host 10.0.0.20"),
-            ("logs", "logs --name c0"),
-            ("report", "report -n c0"),
-            ("symbolize", "symbolize node.log"),
             ("exec", "exec @rack1 -- uptime"),
             ("push", "push @rack1 sysctl.conf /etc/sysctl.d/60-dkc.conf"),
             ("pull", "pull c0 /var/log/syslog logs"),
-            ("destroy", "destroy slave --id 0"),
         ],
     ),
     (
-        "Use the data",
+        "The inventory",
         &[
-            ("data", "data set -n c0 test-key test-value"),
-            ("backup", "backup create -n c0 --name before-upgrade"),
-            ("restore", "restore -n c1 --backup before-upgrade"),
-            ("standby", "standby create -n c0 --as c1 10.1.0.11:8020"),
-            ("recover", "recover -n c0 --dry-run"),
-            ("bench", "bench -n c0 --clients 64"),
+            ("register", "register host dkc@10.0.0.13"),
+            ("modify", "modify c0 log_level=debug"),
+            ("unregister", "unregister slave 0"),
+            ("show", "show c0"),
+            ("list", "list hosts"),
+            ("diff", "diff c0"),
+            ("history", "history"),
+            ("undo", "undo"),
+            ("fetch", "fetch --follow 10.0.0.10"),
+        ],
+    ),
+    (
+        "Access for slaves",
+        &[
+            ("tls", "tls show c0"),
+            ("authority", "authority export c0 --to c0-authority.age"),
+            ("token", "token issue c0 --namespace sessions"),
+            ("userdata", "userdata c0 --token FILE"),
+            ("join", "join --token FILE"),
+            ("adopt", "adopt slave -n c0 --id 1000000 --host 10.0.0.20"),
         ],
     ),
     (
         "This shell",
         &[
-            ("use", "use cluster c0"),
+            ("use", "use c0"),
             ("set", "set output json"),
             ("audit", "audit list"),
             ("lock", "lock show"),
@@ -124,6 +158,7 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
         return Ok(());
     }
     page.build();
+    let root = page.clone();
     let mut told = None;
     for (at, word) in args.topic.iter().enumerate() {
         match page.find_subcommand(word).cloned() {
@@ -132,11 +167,28 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
                 let parameter =
                     Parameter::named(&word.to_lowercase()).filter(|_| at == 0).map(about_parameter);
                 told = parameter.or_else(|| about_value(&args.topic[..at], &page, word));
+                told = told.or_else(|| about_topic(word).filter(|_| at == 0));
+                let is_below_data = at == 1 && page.get_name() == "data";
+                let redis = about_redis(&args.topic[at..]).filter(|_| at == 0 || is_below_data);
+                let found = search::results(&root, &args.topic)
+                    .filter(|_| told.is_none() && (!word.starts_with(char::is_uppercase) || redis.is_none()));
                 told = told.or_else(|| {
                     crate::legacy_words::advice_for(&args.topic, crate::complete::inventory())
                         .map(|here| format!("here: {here}\n"))
                 });
-                told.is_some().then_some(()).ok_or_else(|| unknown_topic(word, &page))?;
+                let parts: Vec<String> = [told, redis, found].into_iter().flatten().collect();
+                told = (!parts.is_empty()).then(|| parts.join("\n"));
+                told.is_some().then_some(()).ok_or_else(|| {
+                    // A search finds only pages that have all its words.
+                    if args.topic.len() == 1 || at > 0 || !is_mentioned(&root, word) {
+                        return unknown_topic(word, &page);
+                    }
+                    CommandError::new(
+                        &codes::UNKNOWN_COMMAND,
+                        format!("no help has all of '{}'", args.topic.join(" ")),
+                    )
+                    .next(format!("help {word}"))
+                })?;
                 break;
             }
         }
@@ -155,6 +207,25 @@ fn about_parameter(parameter: &'static Parameter) -> String {
          default   {default}\n  allowed   {range}\n  changes   {change}\n  \
          to set    modify config -c c0 {name}={default}\n"
     )
+}
+
+/// Returns the page of a topic that is no command.
+fn about_topic(word: &str) -> Option<String> {
+    TOPICS.iter().find(|(words, _)| has(words, &word.to_lowercase())).map(|(_, text)| (*text).to_owned())
+}
+
+/// Returns the form of a Redis command, or of all its subcommands.
+fn about_redis(words: &[String]) -> Option<String> {
+    let command = dkc_resp::find(&words[0].to_lowercase())?;
+    let form = |name: &str| {
+        let words: Vec<String> = name.split('|').map(str::to_uppercase).collect();
+        Some(format!("  {}\n", format!("{} {}", words.join(" "), super::data::syntax(&words)?).trim_end()))
+    };
+    let names = [command.name].into_iter().chain(command.subcommands.iter().map(|it| it.command.name));
+    Some(format!(
+        "A Redis command, which you can type at the prompt or after data:\n{}",
+        names.filter_map(form).collect::<String>()
+    ))
 }
 
 /// Returns the help for one possible value of a positional argument, as in `help ring servicein`.
@@ -181,13 +252,17 @@ fn unknown_topic(word: &str, within: &clap::Command) -> CommandError {
 fn brief(columns: usize) -> String {
     let mut text = String::new();
     for (task, verbs) in TASKS {
+        let mut line = String::new();
         text += &format!("{task}\n");
-        for row in verbs.chunks((columns.saturating_sub(2) / VERB_COLUMNS).max(1)) {
-            let row: String = row.iter().map(|(verb, _)| format!("{verb:<VERB_COLUMNS$}")).collect();
-            text += &format!("  {}\n", row.trim_end());
+        for (verb, _) in *verbs {
+            if !line.is_empty() && line.len() + verb.len() + 2 > columns {
+                text += &(std::mem::take(&mut line) + "\n");
+            }
+            line += &format!("  {verb}");
         }
+        text += &(line + "\n");
     }
-    text + "\nhelp COMMAND, help PARAMETER: details. help --long: all commands, with examples.\n"
+    text + "help WORD shows a command or searches. help --long has examples.\n"
 }
 
 /// Lists the verbs by task, each with its summary and an example.
@@ -208,6 +283,7 @@ pub fn overview(page: &clap::Command) -> String {
         text.push('\n');
     }
     text.push_str("`help COMMAND` shows its options, more examples and its exit statuses.\n");
+    text.push_str("`help WORD` searches all help, and `help targets` shows how to name servers and hosts.\n");
     text
 }
 
@@ -222,7 +298,7 @@ fn exits_of(verb: &str) -> &'static [Exit] {
         "check" | "deploy" | "apply" | "launch" | "start" | "stop" | "restart" | "destroy" | "resume"
         | "playground" | "grow" | "shrink" | "replace" | "rescue" | "upgrade" | "detach" | "attach"
         | "autoscale" | "plan" | "ring" | "tls" | "token" | "join" | "backup" | "restore" | "standby"
-        | "recover" | "repair" => &[
+        | "recover" | "repair" | "maintenance" => &[
             Unknown,
             Refused,
             NotConfirmed,
@@ -241,7 +317,7 @@ fn exits_of(verb: &str) -> &'static [Exit] {
         "adopt" => &[Unknown, Refused, Busy, Unreachable],
         "authority" => &[Unknown, Refused, NotConfirmed, Busy, Unreachable],
         "fetch" | "prometheus" => &[Unknown, Refused, Busy, Unreachable, Pending, Interrupted],
-        "report" => &[Unknown, Interrupted],
+        "report" | "events" => &[Unknown, Interrupted],
         "lock" => &[NotConfirmed],
         "dkc" => &Exit::ALL,
         _ => &[],
@@ -308,6 +384,7 @@ mod tests {
             .map(|sub| sub.get_name().to_owned())
             .collect();
         assert_eq!(told, there);
+        assert!(TASKS.iter().all(|(_, verbs)| verbs.len() <= 10));
     }
 
     /// Strips the output redirection from an example.
@@ -315,12 +392,10 @@ mod tests {
         line.trim().split(" > ").next().unwrap_or_default().to_owned()
     }
 
-    /// Commands shown in help must parse.
+    /// The examples on the pages are in full form. `grammar` tests those of the overview.
     #[test]
     fn every_example_is_understood() {
-        let overview =
-            TASKS.iter().flat_map(|(_, verbs)| verbs.iter()).map(|(_, example)| example.to_string());
-        let mut examples: Vec<String> = overview.collect();
+        let mut examples = Vec::new();
         let mut commands = vec![crate::cli::line()];
         while let Some(sub) = commands.pop() {
             commands.extend(sub.get_subcommands().cloned());

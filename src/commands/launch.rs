@@ -1,5 +1,7 @@
 //! `launch cluster` registers, deploys and starts a new cluster on free hosts, as one plan.
 
+mod hosts;
+
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -10,6 +12,7 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{self, LaunchRequest, Operation};
 use uuid::Uuid;
 
+use self::hosts::LoginArgs;
 use super::backup::{CheckedBackup, IdentityArgs, Source};
 use super::register::{one_slot, parse_config};
 use super::{deploy, status};
@@ -18,18 +21,22 @@ use crate::arguments::{NewCluster, NewShape};
 use crate::error::CommandError;
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
-use crate::selector::SelectorMatches;
 use crate::session::Session;
+use crate::target::{Resolver, SelectorMatches};
 
-/// Launch a new cluster on free hosts
+const REDIS_DEFAULT: &str = "127.0.0.1:6379";
+
+/// Launch a new cluster, from its hosts to its clients' addresses
 ///
-/// Chooses free hosts from different zones, then registers, installs and starts the cluster in one plan, and
-/// waits until the cluster accepts a write. With --backup, dkc verifies the whole backup first and restores
+/// launch NAME HOST... registers and checks the hosts, installs and starts a server and a slave on each, and
+/// says where clients connect. It logs in as ~/.ssh/config says. With --from instead, dkc chooses free
+/// registered hosts from different zones, and adds slaves only if you ask for them. Either way, you confirm
+/// one plan. With --backup, dkc verifies the whole backup first and restores
 /// it into the new cluster. If the launch is interrupted, run resume or the same command again. Both continue
 /// on the hosts that were already chosen.
 #[derive(Debug, clap::Subcommand)]
 #[command(
-    after_help = "EXAMPLES\n  launch cluster --name c1 --servers 3 --from @rack1 --dry-run\n  launch cluster --name c1 --servers 3 --from @rack1 --config prod --slaves @apps --redis 6379\n  launch cluster --name c2 --servers 1 --from 10.0.0.14\n  launch cluster --name c3 --servers 3 --from @rack1 --backup nightly --backup-from /mnt/backups --identity key.txt"
+    after_help = "EXAMPLES\n  launch cluster -n c1 10.0.0.10 10.0.0.11 10.0.0.12\n  launch cluster -n c1 admin@db1 admin@db2 admin@db3 --slaves admin@app1\n  launch cluster --name c1 --servers 3 --from @rack1 --dry-run\n  launch cluster --name c1 --servers 3 --from @rack1 --config prod --slaves @apps --redis 6379\n  launch cluster --name c2 --servers 1 --from 10.0.0.14\n  launch cluster --name c3 --servers 3 --from @rack1 --backup nightly --backup-from /mnt/backups --identity key.txt"
 )]
 pub enum Args {
     /// Launch a cluster and its slaves
@@ -41,23 +48,31 @@ pub enum Args {
 pub struct ClusterArgs {
     #[command(flatten)]
     pub of: NewCluster,
-    /// Number of servers
+    /// The servers' hosts: HOST, USER@HOST, an alias of ~/.ssh/config or @GROUP. New hosts are registered
+    #[arg(value_name = "HOST", required_unless_present_any = ["from", "servers"], conflicts_with = "from",
+        add = crate::complete::hosts())]
+    pub hosts: Vec<String>,
+    /// Number of servers (default: one on each host)
     #[arg(long, value_name = "COUNT")]
-    pub servers: usize,
-    /// Hosts to choose from: HOST or @GROUP; repeatable. Hosts that already have a node are skipped
-    #[arg(long, required = true, num_args = 1.., value_name = "SELECTOR", add = crate::complete::selectors())]
+    pub servers: Option<usize>,
+    /// Registered hosts to choose from: HOST, @GROUP or all; repeatable. Hosts that have a node are skipped
+    #[arg(long, num_args = 1.., value_name = "SELECTOR", add = crate::complete::selectors())]
     pub from: Vec<String>,
     /// Node port of the servers
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_NODE_PORT,
         value_parser = clap::value_parser!(u16).range(1..))]
     pub port: u16,
-    /// Hosts that get a slave: HOST or @GROUP; repeatable. Each slave serves memcached clients on
-    /// 127.0.0.1:11211
-    #[arg(long, num_args = 1.., value_name = "SELECTOR", add = crate::complete::selectors())]
+    /// The applications' hosts, which each get a slave (default with HOST: the servers' hosts). Each slave
+    /// serves memcached clients on 127.0.0.1:11211
+    #[arg(long, visible_alias = "apps", num_args = 1.., value_name = "SELECTOR", add = crate::complete::selectors())]
     pub slaves: Vec<String>,
-    /// Also serve Redis clients on each slave: a port such as 6379, a loopback ADDRESS:PORT, or the path of a
-    /// Unix socket. The pair uses the one-slot namespace {default}, so transactions and job queues work
-    #[arg(long, value_name = "ADDRESS", value_parser = redis_address, requires = "slaves")]
+    /// Launch only the servers
+    #[arg(long, conflicts_with_all = ["slaves", "redis"])]
+    pub no_slaves: bool,
+    /// Also serve Redis clients on each slave: a port (default with HOST: 6379), a loopback ADDRESS:PORT, or
+    /// the path of a Unix socket. The pair uses the one-slot namespace {default}, so transactions and job
+    /// queues work
+    #[arg(long, value_name = "ADDRESS", value_parser = redis_address)]
     pub redis: Option<String>,
     /// Restore this backup into the new cluster. The slaves start after all its records are stored
     #[arg(long, value_name = "BACKUP", value_parser = archive::check_name)]
@@ -70,6 +85,8 @@ pub struct ClusterArgs {
     pub key: IdentityArgs,
     #[command(flatten)]
     pub shape: NewShape,
+    #[command(flatten)]
+    pub login: LoginArgs,
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
@@ -86,16 +103,30 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         // does not cause a refusal.
         edited = self::edited(session, &args)?;
     }
-    carry_out(session, "launch", &args.of.name, edited, records).await
+    carry_out(session, "launch", &args.of.name, edited, records).await?;
+    if !session.settings.dry_run {
+        let lines = status::connections(&session.inventory()?, args.of.name.as_str());
+        lines.iter().for_each(|line| session.ui.say(line));
+    }
+    Ok(())
 }
 
 fn edited(session: &Session, args: &ClusterArgs) -> Result<EditOutcome, CommandError> {
-    let inventory = session.inventory()?;
-    let request = wanted(&inventory, args)?;
-    let launched = edit::launch_cluster(&inventory, &request, &mut Uuid::new_v4)?;
-    match &args.redis {
-        Some(listen) => with_redis_pairs(launched, &request, listen),
-        None => Ok(launched),
+    let mut edited = EditOutcome::nothing(&session.inventory()?);
+    let mut request = wanted(&mut edited, args)?;
+    let launch =
+        |request: &LaunchCluster| edit::launch_cluster(&edited.inventory, request, &mut Uuid::new_v4);
+    let redis = args.redis.clone().or_else(|| (!args.hosts.is_empty()).then(|| REDIS_DEFAULT.to_owned()));
+    let redis = redis.filter(|_| !args.no_slaves);
+    if redis.is_some() && request.slaves.is_empty() {
+        let chosen = launch(&request)?.inventory;
+        request.slaves =
+            chosen.servers_of(&request.name).iter().filter_map(|it| chosen.host_of(it)).collect();
+    }
+    let launched = launch(&request)?;
+    match redis {
+        Some(listen) => with_redis_pairs(edited.and(launched), &request, &listen),
+        None => Ok(edited.and(launched)),
     }
 }
 
@@ -191,21 +222,39 @@ pub async fn carry_out(
     Ok(())
 }
 
-fn wanted(inventory: &Inventory, args: &ClusterArgs) -> Result<LaunchCluster, CommandError> {
+/// Returns the request, and adds the new hosts to `edited`.
+fn wanted(edited: &mut EditOutcome, args: &ClusterArgs) -> Result<LaunchCluster, CommandError> {
     let (config, parameters) = parse_config(&args.shape.config)?;
+    let (from, slaves) = if args.hosts.is_empty() {
+        let from = if args.from.is_empty() { &["all".to_owned()] } else { &args.from[..] };
+        (registered(&edited.inventory, from)?, registered(&edited.inventory, &args.slaves)?)
+    } else {
+        (
+            hosts::register(edited, &args.hosts, &args.login)?,
+            hosts::register(edited, &args.slaves, &args.login)?,
+        )
+    };
+    // Only a group or `--from` leaves a choice. A host that is named must get a server.
+    let has_choice = args.hosts.iter().all(|word| word.starts_with('@') || word == "all");
+    let is_used = |host: &&HostAddress| {
+        let nodes = edited.inventory.nodes_on(host);
+        !has_choice
+            || nodes.is_empty()
+            || nodes.iter().any(|it| it.is_server() && *it.cluster() == args.of.name)
+    };
     Ok(LaunchCluster {
         name: args.of.name.clone(),
-        servers: args.servers,
-        from: hosts(inventory, &args.from)?,
+        servers: args.servers.unwrap_or(from.iter().filter(is_used).count().max(1)),
+        from,
         port: args.port,
         replicas: args.shape.replicas,
         tablets: args.shape.tablets,
         config,
         parameters,
-        slaves: hosts(inventory, &args.slaves)?,
+        slaves,
     })
 }
 
-fn hosts(inventory: &Inventory, words: &[String]) -> Result<BTreeSet<HostAddress>, CommandError> {
-    Ok(SelectorMatches::parse(inventory, words)?.all_hosts(inventory))
+fn registered(inventory: &Inventory, words: &[String]) -> Result<BTreeSet<HostAddress>, CommandError> {
+    Ok(SelectorMatches::parse(Resolver::new(inventory, None), words, None)?.all_hosts(inventory))
 }

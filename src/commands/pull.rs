@@ -19,7 +19,7 @@ use crate::world::{Host, OnBytes};
     after_help = "EXAMPLES\n  pull c0 /var/log/syslog logs\n  pull @rack1 10.0.0.14 /etc/chrony/chrony.conf /tmp/chrony -o json"
 )]
 pub struct Args {
-    /// HOST, @GROUP, CLUSTER or CLUSTER/NO, several if need be; then the file on the hosts, and the directory
+    /// Hosts, groups, clusters, servers or slaves; then the file on the hosts, and the directory
     /// here
     #[arg(required = true, num_args = 3.., value_name = "SELECTOR FILE DIR", add = crate::complete::selectors())]
     pub words: Vec<String>,

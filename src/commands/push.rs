@@ -21,7 +21,7 @@ use crate::world::{Host, OnBytes};
     after_help = "EXAMPLES\n  push 10.0.0.10 chrony.conf /tmp\n  push @rack1 c0/2 sysctl.conf /etc/sysctl.d/60-dkc.conf\n  push c0 big.tar /var/tmp --dry-run"
 )]
 pub struct Args {
-    /// HOST, @GROUP, CLUSTER or CLUSTER/NO, several if need be; then the file here, and its path on the hosts
+    /// Hosts, groups, clusters, servers or slaves; then the file here, and its path on the hosts
     #[arg(required = true, num_args = 3.., value_name = "SELECTOR FILE DEST", add = crate::complete::selectors())]
     pub words: Vec<String>,
 }

@@ -1,6 +1,8 @@
 //! `ring` offers the control commands of CHMPX, one of dkc's predecessors. A query goes to every server. A
 //! change is a plan that is sent to any server that answers.
 
+mod tablets;
+
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, MemberNo, TabletId};
@@ -13,6 +15,7 @@ use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 use uuid::Uuid;
 
+pub use self::tablets::locate;
 use super::change_members::{new_lock, observe_with};
 use crate::arguments::OfCluster;
 use crate::error::{CommandError, Exit, codes};
@@ -32,7 +35,7 @@ use crate::world::{World, WorldError};
 /// moving data, so that more servers can lead a part of it; grow does this by itself where it is needed.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  ring version -n c0\n  ring allstatus -n c0 --no 1\n  ring serviceout -n c0 --no 2\n  ring abortmerge -n c0\n  ring split -n c0 --tablet 3"
+    after_help = "EXAMPLES\n  ring tablets -n c0\n  ring version -n c0\n  ring allstatus -n c0 --no 1\n  ring serviceout -n c0 --no 2\n  ring abortmerge -n c0\n  ring split -n c0 --tablet 3"
 )]
 pub struct Args {
     /// Query or change
@@ -85,6 +88,8 @@ pub enum Word {
     Nosuspendmerge,
     /// Cut a tablet in the middle of its slots; no data moves
     Split,
+    /// The table of tablets, with their slots, leaders and replicas
+    Tablets,
 }
 
 impl Word {
@@ -103,6 +108,7 @@ impl Word {
             Word::Suspendmerge => "SUSPENDMERGE",
             Word::Nosuspendmerge => "NOSUSPENDMERGE",
             Word::Split => "SPLIT",
+            Word::Tablets => "TABLETS",
         }
     }
 
@@ -117,7 +123,12 @@ impl Word {
             Word::Suspendmerge => RingSubcommand::SuspendMerge,
             Word::Nosuspendmerge => RingSubcommand::NoSuspendMerge,
             Word::Split => RingSubcommand::Split(tablet),
-            Word::Version | Word::Selfstatus | Word::Allstatus | Word::Dump | Word::Updatestatus => {
+            Word::Version
+            | Word::Selfstatus
+            | Word::Allstatus
+            | Word::Dump
+            | Word::Updatestatus
+            | Word::Tablets => {
                 return None;
             }
         })
@@ -210,6 +221,9 @@ async fn ask_all(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Target::Servers { cluster: session.cluster_name(args.of.name.as_ref())?, numbers: args.no.clone() };
     let inventory = session.inventory()?;
     let nodes = target.nodes(&inventory).map_err(operation::refused("ring"))?;
+    if let (Word::Tablets, Target::Servers { cluster, .. }) = (args.word, &target) {
+        return tablets::list(session, cluster, &args.no).await;
+    }
     session.world.expect(inventory.hosts.iter());
     let ask = |node| ask(&session.world, &inventory, node, args.word.line(), session.timeout());
     let (answers, failures) = operation::ask_each(session, &nodes, ask).await?;

@@ -16,8 +16,8 @@ use crate::arguments::{CLUSTER, ConfigTarget, OfCluster, OfConfig, OnlyCluster};
 use crate::error::CommandError;
 use crate::observe::Scope;
 use crate::operation;
-use crate::selector::SelectorMatches;
 use crate::session::Session;
+use crate::target::{Resolver, SelectorMatches};
 use crate::ui::{Format, Listing};
 
 /// Show registered hosts, clusters, slaves, pairs and parameters, and the nodes of all clusters
@@ -108,7 +108,7 @@ pub struct PairWords {
 
 #[derive(Debug, clap::Args)]
 pub struct InstanceWords {
-    /// Only these: HOST, @GROUP, CLUSTER or CLUSTER/NO (default: all)
+    /// Only these: hosts, groups, clusters, servers or slaves (default: all)
     #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
     pub selectors: Vec<String>,
     #[command(flatten)]
@@ -216,7 +216,8 @@ impl PairWords {
 
 /// Returns the selected nodes, servers first within each cluster.
 pub fn nodes(inventory: &Inventory, words: &InstanceWords) -> Result<Vec<NodeName>, CommandError> {
-    let selected = SelectorMatches::parse(inventory, &words.selectors)?;
+    let selected =
+        SelectorMatches::parse(Resolver::new(inventory, words.of.name.as_ref()), &words.selectors, None)?;
     let filter = ClusterFilter { name: words.of.name.clone(), host: None };
     show::list_clusters(inventory, &filter)?;
     let is_meant = |node: &NodeName| {

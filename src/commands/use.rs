@@ -1,13 +1,15 @@
-//! `use` sets the default cluster for this session. Commands that lose data ignore it.
+//! `use` sets the default cluster or namespace for this session. Commands that lose data ignore the cluster.
 
-use dkc_base::ids::ClusterName;
+use dkc_base::ids::{ClusterName, Namespace};
+
+use dkc_inventory::names::suggestion;
 
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 
-/// Choose the default cluster for this session
+/// Choose the default cluster or namespace for this session
 #[derive(Debug, clap::Subcommand)]
-#[command(after_help = "EXAMPLES\n  use cluster c0\n  use none")]
+#[command(after_help = "EXAMPLES\n  use cluster c0\n  use namespace sessions\n  use none")]
 pub enum Args {
     /// Use this cluster
     #[command(alias = "css")]
@@ -15,12 +17,21 @@ pub enum Args {
         #[arg(value_name = "NAME", add = crate::complete::clusters())]
         name: ClusterName,
     },
-    /// Clear the default cluster
+    /// Use this namespace for keys
+    Namespace {
+        #[arg(value_name = "NS")]
+        namespace: Namespace,
+    },
+    /// Clear the default cluster and namespace
     None,
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     session.current_cluster = match args {
+        Args::Namespace { namespace } => {
+            session.use_namespace(Some(namespace));
+            return Ok(());
+        }
         Args::None => None,
         Args::Cluster { name } if session.inventory()?.clusters.contains_key(&name) => Some(name),
         Args::Cluster { name } => {
@@ -28,8 +39,16 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
                 &codes::UNKNOWN_CLUSTER,
                 format!("cluster {name} is not registered"),
             )
-            .next("list cluster"));
+            .next(
+                suggestion(
+                    name.as_str(),
+                    session.inventory()?.clusters.keys().map(ToString::to_string),
+                    "cluster",
+                )
+                .join("\n"),
+            ));
         }
     };
+    session.use_namespace(None);
     Ok(())
 }

@@ -181,6 +181,11 @@ impl CommandError {
         if self.code == &codes::INTERRUPTED { Ok(()) } else { Err(self) }
     }
 
+    /// Returns whether the operator has declined or interrupted the command, which needs no advice.
+    pub(crate) fn is_own_decision(&self) -> bool {
+        [&codes::DECLINED, &codes::INTERRUPTED].contains(&self.code)
+    }
+
     /// Renders the error as one line of JSON, for scripts.
     pub fn json(&self) -> String {
         let document = serde_json::json!({

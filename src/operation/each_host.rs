@@ -7,8 +7,8 @@ use futures::StreamExt;
 use super::pin_learned;
 use crate::error::{Code, CommandError, Exit};
 use crate::observe::{self, WIDTH};
-use crate::selector::SelectorMatches;
 use crate::session::Session;
+use crate::target::SelectorMatches;
 use crate::world::{Host, WorldError};
 
 /// The results of the hosts that succeeded, and the error messages of the others.
@@ -38,7 +38,7 @@ pub async fn on_each_host<T>(
     selectors: &[String],
     act: impl AsyncFn(Host) -> Result<T, WorldError>,
 ) -> Result<HostResults<T>, CommandError> {
-    let hosts = SelectorMatches::parse(inventory, selectors)?.all_hosts(inventory);
+    let hosts = SelectorMatches::parse(session.resolver(inventory), selectors, None)?.all_hosts(inventory);
     let meant = || inventory.hosts.iter().filter(|(address, _)| hosts.contains(*address));
     session.world.expect(meant());
     session.world.meet(meant()).await;

@@ -91,12 +91,22 @@ fn refuse_unknown_logins(
             (Silence::Login, "apply") => {
                 format!("in the file, give {host} its user, or install your key: ssh-copy-id")
             }
+            (Silence::HostKeyUnknown, "launch") => {
+                "add --accept-new, to trust the keys that the hosts present".into()
+            }
+            (Silence::Login, "launch") => {
+                let own = std::env::var("USER").unwrap_or_else(|_| "root".into());
+                format!("add --user {own}, or the user that you log in as on {host}")
+            }
             (Silence::HostKeyUnknown, _) => {
                 format!(
                     "register host --accept-new {host}     (or --host-key SHA256:…), then run the command again"
                 )
             }
             (Silence::Login, _) => format!("register host --user USER {host}, then run the command again"),
+            (_, "launch") => format!(
+                "correct the name {host}, or make the host reachable with ssh, and run the command again"
+            ),
             _ => continue,
         };
         let error = super::unreachable_error(*kind, format!("{verb}: {host}: {message}"));

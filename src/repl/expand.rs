@@ -2,6 +2,7 @@
 //! before it runs. Batches do not accept abbreviations.
 
 use crate::error::{CommandError, codes};
+use crate::grammar::{self, Context};
 
 /// A line whose abbreviated verbs and nouns have been written out.
 #[derive(Debug, PartialEq, Eq)]
@@ -10,18 +11,27 @@ pub struct ExpandedLine {
     pub is_changed: bool,
 }
 
-/// Expands the verb and the nouns after it. Unknown words are left to the parser, which reports them.
-pub fn expand(mut words: Vec<String>) -> Result<ExpandedLine, CommandError> {
-    let mut command = crate::cli::line();
+/// Expands the verb and the nouns after it. Unknown words are left to the parser, which reports them. A word
+/// with a meaning of its own, such as `user`, is expanded only if that gives a line in full form.
+pub fn expand(words: Vec<String>, context: &Context) -> Result<ExpandedLine, CommandError> {
+    match expand_prefixes(words.clone()) {
+        Ok(line) if !line.is_changed || grammar::is_full(&line.words) => Ok(line),
+        _ if grammar::has_command(&words, context) => Ok(ExpandedLine { words, is_changed: false }),
+        expanded => expanded,
+    }
+}
+
+fn expand_prefixes(mut words: Vec<String>) -> Result<ExpandedLine, CommandError> {
+    let mut command = grammar::root();
     let mut is_changed = false;
     for word in &mut words {
-        let Some(full) = full_word(&command, word)? else { break };
+        let Some(full) = full_word(command, word)? else { break };
         if *word != full {
             word.clone_from(&full);
             is_changed = true;
         }
         match command.find_subcommand(&full) {
-            Some(next) => command = next.clone(),
+            Some(next) => command = next,
             None => break,
         }
     }
@@ -45,7 +55,7 @@ fn full_word(command: &clap::Command, word: &str) -> Result<Option<String>, Comm
             &codes::AMBIGUOUS,
             format!("'{word}' is ambiguous: {}", several.join(", ")),
         )
-        .next("type one more letter")),
+        .next(format!("did you mean {}?", several.join(", ")))),
     }
 }
 
@@ -55,7 +65,7 @@ mod tests {
 
     fn check(line: &str, want: &str) {
         let words = line.split(' ').map(str::to_owned).collect();
-        let got = match expand(words) {
+        let got = match expand(words, &Context::default()) {
             Ok(expanded) => {
                 format!("{}{}", if expanded.is_changed { "= " } else { "" }, expanded.words.join(" "))
             }
@@ -74,6 +84,8 @@ mod tests {
         check("show css", "show css");
         check("st", "'st' is ambiguous: start, stop, status, standby");
         check("xyz host", "xyz host");
+        check("user add ann", "user add ann");
+        check("user --token f", "= userdata --token f");
         check("exi", "= exit");
     }
 }

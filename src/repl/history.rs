@@ -41,9 +41,7 @@ impl History {
 }
 
 /// Returns the text to store in the history file: `typed` itself, or its redacted commands if it contains
-/// secrets. Each element of `commands` holds a command's complete words and its redacted form.
-///
-/// Returns `None` if a command does not parse, because its secrets cannot be identified.
+/// secrets. Each element of `commands` holds a command's full form and its redacted text.
 pub fn kept(typed: &str, commands: &[(Vec<String>, String)]) -> Option<String> {
     // As in bash, a leading space keeps a line out of the history.
     if typed.starts_with(char::is_whitespace) {

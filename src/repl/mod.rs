@@ -15,12 +15,14 @@ mod reader;
 use std::time::Duration;
 
 use dkc_base::ids::Namespace;
-use output::OutputFile;
+use helper::LineHelper;
+use output::Output;
 use reader::{KeyCompletionRequest, PromptInput, Reader};
 
 use crate::batch::{Statement, statements};
 use crate::commands::data;
 use crate::error::{CommandError, Exit, codes};
+use crate::grammar::{self, Context};
 use crate::runner::{redact, run_words};
 use crate::session::{DataPrompt, Session};
 use crate::ui::{Answer, numbers};
@@ -31,14 +33,14 @@ const BAD_LINES_MAX: u32 = 20;
 /// Reads and runs lines until the operator leaves. The exit status does not depend on the last command,
 /// because each command has already reported its own result.
 pub async fn interact(session: &mut Session) -> Exit {
-    let (reader, mut keys_wanted, mut history) =
-        match Reader::start(session.store.dir(), session.ui.has_color()) {
-            Ok(reader) => reader,
-            Err(error) => {
-                session.report(&error);
-                return error.exit;
-            }
-        };
+    let (reader, mut keys_wanted, mut history) = match Reader::start(session.store.dir()) {
+        Ok(reader) => reader,
+        Err(error) => {
+            session.report(&error);
+            return error.exit;
+        }
+    };
+    session.is_at_prompt = true;
     greet(session);
     let mut bad_lines = 0;
     loop {
@@ -47,7 +49,14 @@ pub async fn interact(session: &mut Session) -> Exit {
             return Exit::Interrupted;
         }
         let interrupt = session.interrupt.clone();
-        let mut reading = std::pin::pin!(reader.read(prompt(session), words_before(session)));
+        let prompt = prompt(session);
+        let helper = LineHelper {
+            has_color: session.ui.has_color(),
+            before: words_before(session),
+            context: Context::of(session),
+            indent: prompt.chars().count(),
+        };
+        let mut reading = std::pin::pin!(reader.read(prompt, helper));
         let typed = loop {
             tokio::select! {
                 typed = &mut reading => break typed,
@@ -93,8 +102,8 @@ fn greet(session: &Session) {
     match session.inventory() {
         Ok(inventory) if inventory.generation == dkc_inventory::generation::Generation::NONE => {
             session.ui.say(
-                "The inventory is empty. `help` lists the commands, `playground` starts a test cluster, \
-             Ctrl-D leaves.",
+                "The inventory is empty. `launch NAME HOST…` makes a cluster, and `playground` a test cluster.\n\
+                 `help` lists the commands, Ctrl-D leaves.",
             )
         }
         Ok(_) => {}
@@ -108,20 +117,26 @@ fn greet(session: &Session) {
 /// |---|---|
 /// | `(dkc)` | the default |
 /// | `(dkc:c0)` | cluster `c0` is in use |
+/// | `(dkc app)`, `(dkc:c0 app)` | commands on keys use the namespace `app` |
 /// | `(dkc*)` | the inventory has changes that are not deployed yet |
 /// | `(dkc play)` | inside a playground |
 /// | `(dkc data c0)`, `(dkc data c0/namespace)` | inside a data prompt |
+/// | `(dkc TX)` | a Redis transaction is open |
 pub fn prompt(session: &Session) -> String {
+    let transaction = if session.console.is_in_transaction { " TX" } else { "" };
     if let Some(DataPrompt { cluster, namespace }) = &session.data_prompt {
         let namespace =
             if namespace == &Namespace::default() { String::new() } else { format!("/{namespace}") };
-        return format!("(dkc data {cluster}{namespace}) ");
+        return format!("(dkc data {cluster}{namespace}{transaction}) ");
     }
     let play = if session.is_playground { " play" } else { "" };
     let cluster = session.current_cluster.as_ref().map(|name| format!(":{name}")).unwrap_or_default();
-    let is_dirty = session.inventory().is_ok_and(|inventory| inventory.is_dirty());
-    let mark = if is_dirty && !session.is_playground { "*" } else { "" };
-    format!("(dkc{play}{cluster}{mark}) ")
+    let inventory = session.inventory().unwrap_or_default();
+    let mark = if inventory.is_dirty() && !session.is_playground { "*" } else { "" };
+    let usual = session.cluster_name(None).ok().map(|name| session.usual_namespace(&inventory, &name));
+    let namespace = usual.or(session.current_namespace.clone()).filter(|it| *it != Namespace::default());
+    let namespace = namespace.map(|namespace| format!(" {namespace}")).unwrap_or_default();
+    format!("(dkc{play}{cluster}{mark}{namespace}{transaction}) ")
 }
 
 /// Returns the implicit first words of every line: `data` in a data prompt, otherwise none.
@@ -159,11 +174,16 @@ fn expanded(session: &Session, mut words: Vec<String>) -> Result<expand::Expande
     let before = words_before(session);
     operations::drop_prefix(&mut words, &before);
     let is_own = matches!(words.first().map(String::as_str), None | Some("quit" | "exit" | "help"));
+    let context = Context::of(session);
+    let expand = |words: Vec<String>| {
+        let explained = |error| grammar::advice::completed(error, &words, &context);
+        expand::expand(words.clone(), &context).map_err(explained)
+    };
     if before.is_empty() || is_own {
-        return expand::expand(words);
+        return expand(words);
     }
     let count = before.len();
-    let mut expanded = expand::expand(before.into_iter().chain(words).collect())?;
+    let mut expanded = expand(before.into_iter().chain(words).collect())?;
     expanded.words.drain(..count);
     if let Some(word) = expanded.words.first().filter(|word| !operations::is_one(word)) {
         return Err(CommandError::new(&codes::UNKNOWN_COMMAND, format!("data has no operation '{word}'"))
@@ -217,28 +237,30 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
 fn checked(
     session: &Session,
     found: Vec<Statement>,
-) -> Result<Vec<(expand::ExpandedLine, Option<OutputFile>)>, CommandError> {
+) -> Result<Vec<(expand::ExpandedLine, Option<Output>)>, CommandError> {
     let mut commands = Vec::new();
     for mut statement in found {
-        let file = OutputFile::take(&mut statement);
+        let file = Output::take(&mut statement);
         commands.push((expanded(session, statement.words?)?, file));
     }
     if matches!(commands[..], [(_, None)]) {
         return Ok(commands);
     }
     let lines: Vec<_> = commands.iter().map(|(line, _)| completed(session, line.words.clone())).collect();
-    match crate::runner::first_invalid(lines.iter().map(Vec::as_slice)) {
+    match crate::runner::first_invalid(lines.iter().map(Vec::as_slice), &Context::of(session)) {
         Some((_, error)) => Err(error.now("no command was run")),
         None => Ok(commands),
     }
 }
 
-/// Returns the form of a typed text to store in the history file, if any.
+/// Returns the form of a typed text to store in the history file. Returns `None` if a command cannot be read,
+/// because its secrets cannot be identified.
 fn kept(session: &Session, text: &str) -> Option<String> {
     let mut commands = Vec::new();
     for (expand::ExpandedLine { words, .. }, _) in checked(session, statements(text.as_bytes(), true)).ok()? {
         let shown = shown(session, &words);
-        commands.push((completed(session, words), shown));
+        let full = grammar::read(&completed(session, words), &Context::of(session)).ok()?;
+        commands.push((full.into_iter().next()?, shown));
     }
     history::kept(text, &commands)
 }
@@ -248,7 +270,9 @@ fn shown(session: &Session, words: &[String]) -> String {
     let (before, mut words) = (words_before(session), words.to_vec());
     operations::drop_prefix(&mut words, &before);
     let whole: Vec<String> = before.iter().cloned().chain(words).collect();
-    let line = redact::line(&whole);
+    // Only the full form shows which words are secrets.
+    let mut full = grammar::read(&whole, &Context::of(session)).into_iter().flatten();
+    let line = redact::line(&full.find(|it| redact::leaves_out(it) == Some(true)).unwrap_or(whole));
     before
         .iter()
         .fold(line.as_str(), |line, word| line.strip_prefix(word).unwrap_or(line).trim_start())

@@ -1,5 +1,7 @@
 //! Lists and checks the operations of a data prompt, which are the subcommands of `data`.
 
+use crate::grammar;
+
 /// Returns the text that `help` shows in a data prompt, with one line per operation.
 pub fn all() -> String {
     let line = crate::cli::line();
@@ -15,14 +17,13 @@ pub fn all() -> String {
         let about = operation.get_about().map(ToString::to_string).unwrap_or_default();
         text += &format!("  {name:<38} {about}\n");
     }
-    text + "\n`help OPERATION` shows its options and examples, Tab completes keys, `quit` or Ctrl-D goes back.\n"
+    text + "\nAny Redis command works too.\n`help OPERATION` shows its options and examples, Tab completes keys, `quit` or Ctrl-D goes back.\n"
 }
 
-/// Returns whether a line of the data prompt may begin with this word, which must be an operation or a flag.
+/// Returns whether a line of the data prompt may begin with this word: an operation, a Redis command or a
+/// flag.
 pub fn is_one(word: &str) -> bool {
-    let line = crate::cli::line();
-    line.find_subcommand("data")
-        .is_some_and(|data| word.starts_with('-') || data.find_subcommand(word).is_some())
+    word.starts_with('-') || grammar::has_command(&["data".into(), word.into()], &grammar::Context::default())
 }
 
 /// Returns a suggestion for a word that is not an operation.

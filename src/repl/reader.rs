@@ -43,8 +43,7 @@ pub struct KeyCompletionRequest {
 
 struct Request {
     prompt: String,
-    /// Implicit words that precede the typed line, such as `data` in a data prompt.
-    before: Vec<String>,
+    helper: LineHelper,
     answer: oneshot::Sender<PromptInput>,
 }
 
@@ -70,14 +69,12 @@ impl Reader {
     /// the history file if one could be opened.
     pub fn start(
         inventory_dir: &Path,
-        has_color: bool,
     ) -> Result<(Reader, tokio::sync::mpsc::Receiver<KeyCompletionRequest>, Option<History>), CommandError>
     {
         let broken = |e: ReadlineError| CommandError::bug(format!("cannot start the line editor: {e}"));
         let config = config().map_err(broken)?;
         let history = History::open(&config);
         let mut editor = Editor::<LineHelper, FileHistory>::with_config(config).map_err(broken)?;
-        editor.set_helper(Some(LineHelper { has_color, before: Vec::new() }));
         if let Some(history) = &history {
             // An unreadable history starts empty.
             let _ = editor.load_history(history.file());
@@ -97,9 +94,7 @@ impl Reader {
                     found.recv_timeout(KEYS_WAIT).unwrap_or_default()
                 });
                 while let Ok(request) = inbox.recv() {
-                    if let Some(helper) = editor.helper_mut() {
-                        helper.before = request.before;
-                    }
+                    editor.set_helper(Some(request.helper));
                     let typed = read(&mut editor, &request.prompt);
                     if request.answer.send(typed).is_err() {
                         return;
@@ -111,9 +106,9 @@ impl Reader {
     }
 
     /// Asks for one line.
-    pub async fn read(&self, prompt: String, before: Vec<String>) -> PromptInput {
+    pub async fn read(&self, prompt: String, helper: LineHelper) -> PromptInput {
         let (answer, typed) = oneshot::channel();
-        if self.requests.send(Request { prompt, before, answer }).is_err() {
+        if self.requests.send(Request { prompt, helper, answer }).is_err() {
             return PromptInput::End;
         }
         typed.await.unwrap_or(PromptInput::End)

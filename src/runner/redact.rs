@@ -4,11 +4,14 @@
 //! *Invariant:* the parser decides which word holds a value. A word is redacted if replacing it changes the
 //! parsed value, so this module never has to guess at the syntax.
 
+use std::collections::HashSet;
 use std::path::Path;
 
 use dkc_platform::secrets;
 
 use crate::cli::Command;
+use crate::commands::data::DataCommand;
+use crate::grammar::joined;
 
 /// The endings of the options that name the file of a secret that has no recognisable form.
 const SECRET_FILE_OPTIONS: [&str; 2] = ["password-file", "passphrase-file"];
@@ -63,10 +66,6 @@ fn misplaced_secrets(words: &[String]) -> Vec<usize> {
     words.iter().enumerate().filter_map(misplaced).collect()
 }
 
-fn joined(words: &[String]) -> String {
-    words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
-}
-
 fn secret_places(
     words: &[String],
     command: Option<&Command>,
@@ -75,6 +74,12 @@ fn secret_places(
     match command {
         // Redact the program's arguments, which are the last words, but not its name.
         Some(Command::Exec(args)) => (words.len() + 1 - args.program.len()..words.len()).collect(),
+        // A Redis command may have thousands of arguments, so its words are not tried one by one.
+        Some(Command::Data(args)) if matches!(args.command, Some(DataCommand::Run(_))) => {
+            let values: HashSet<&str> = args.values().into_iter().collect();
+            let name = words.iter().position(|word| word == "run").unwrap_or(0);
+            (name + 1..words.len()).filter(|at| values.contains(words[*at].as_str())).collect()
+        }
         Some(Command::Data(args)) => places_of_values(words, &args.values(), parse),
         _ => Vec::new(),
     }
@@ -103,18 +108,6 @@ fn places_of_values(
         found.len() == values.len() && matches!(differing[..], [(found, _)] if *found == other)
     };
     (0..words.len()).filter(is_value).collect()
-}
-
-fn quoted(word: &str) -> String {
-    match word {
-        word if !word.is_empty() && word.chars().all(is_plain) => word.to_owned(),
-        word => shlex::try_quote(word).unwrap_or_default().into_owned(),
-    }
-}
-
-/// Returns whether a character needs no quoting in any shell.
-fn is_plain(c: char) -> bool {
-    c.is_alphanumeric() || "_-./:@=,+%…".contains(c)
 }
 
 #[cfg(test)]
@@ -149,6 +142,10 @@ mod tests {
         check("data sub add p k S -n c0", "data sub add p k S -n c0");
         check("data migrate --from redis://:S@h", "data migrate --from …");
         check("data migrate --from=redis://u:S@h -n c0", "data migrate … -n c0");
+        check("data run hset user:1 name S --yes", "data run hset user:1 … … --yes");
+        check("data run -n c0 -- auth ann S", "data run -n c0 -- auth … …");
+        check("data run acl setuser ann '>S'", "data run acl setuser … …");
+        check("data run hget user:1 name", "data run hget user:1 name");
         check("data migrate --from=redis://h", "data migrate --from=redis://h");
     }
 

@@ -18,6 +18,7 @@ mod redirect;
 pub mod remote;
 pub mod top;
 mod transfers;
+mod wrap;
 
 use std::borrow::Cow;
 use std::io::{IsTerminal, Write};
@@ -204,10 +205,15 @@ impl Ui {
         if error.is_silent {
             return;
         }
+        // An error without advice of its own still ends with a line that can be typed.
+        let explained = (error.next.is_none() && !error.is_own_decision())
+            .then(|| error.clone().next(format!("explain {}", error.code)));
+        let error = explained.as_ref().unwrap_or(error);
         if matches!(format, Some(Format::Json | Format::Jsonl)) {
             return self.talk(&format!("{}\n", error.json()));
         }
-        let text = error.to_string();
+        let columns = terminal_size::terminal_size_of(std::io::stderr()).filter(|_| !self.is_remote());
+        let text = columns.map_or_else(|| error.to_string(), |(width, _)| wrap::error(error, width.0.into()));
         let (head, rest) = text.split_once(':').unwrap_or((&text, ""));
         self.write_error(&format!("{}:{}\n", self.paint("31;1", &self.quiet(head)), self.quiet(rest)));
     }

@@ -1,4 +1,4 @@
-//! Redirects standard output to a file for one command, to implement `> FILE` at the prompt.
+//! Redirects standard output for one command, to implement `> FILE` and `| PROGRAM` at the prompt.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek};
@@ -26,10 +26,17 @@ impl Ui {
         let mut options = OpenOptions::new();
         let file = options.create(true).write(true).append(appends).truncate(false).mode(MODE).open(path)?;
         let is_replaced = !appends && file.metadata()?.is_file();
+        let mut redirection = self.redirect_to(file.try_clone()?.into())?;
+        redirection.replaced = is_replaced.then_some(file);
+        Ok(redirection)
+    }
+
+    /// The descriptor is closed when the redirection ends.
+    pub(crate) fn redirect_to(&self, to: OwnedFd) -> io::Result<Redirection> {
         let before = io::stdout().as_fd().try_clone_to_owned()?;
-        nix::unistd::dup2_stdout(&file)?;
+        nix::unistd::dup2_stdout(to)?;
         let was_terminal = self.inner.is_stdout_terminal.swap(false, Relaxed);
-        Ok(Redirection { ui: self.clone(), before, was_terminal, replaced: is_replaced.then_some(file) })
+        Ok(Redirection { ui: self.clone(), before, was_terminal, replaced: None })
     }
 }
 

@@ -155,7 +155,7 @@ fn the_data_prompt_knows_its_cluster_completes_keys_and_leaves_no_value_behind()
     terminal.line("print absent").expect("value is not found").expect("(dkc data c0) ");
     terminal.line("status").expect("data has no operation 'status'").expect("(dkc data c0) ");
     terminal.line("prnt k").expect("print     (help lists all").expect("(dkc data c0) ");
-    terminal.line("print").expect("data print [OPTIONS] <KEY>").expect("(dkc data c0) ");
+    terminal.line("print").expect("data print needs <KEY>").expect("(dkc data c0) ");
     // As in examples and advice.
     terminal.line("data print user:2").expect("\"user:2\" => \"two\"").expect("(dkc data c0) ");
     terminal.line("print user:2 --raw").expect("two\r\n").expect("(dkc data c0) ");

@@ -44,7 +44,7 @@ fn a_restore_into_new_members_is_killed_after_each_step_and_ends_in_the_same_rec
     let said = here.exits(&format!("{line} --yes"), 4);
     assert!(said.contains("DKC-E0732") && said.contains("nothing changed"), "{said}");
     fs::write(&chunk, whole).unwrap();
-    assert_eq!(here.exits("restore -n c1 --backup one --replicas 1", 2).matches("HOST:PORT").count(), 2);
+    assert!(here.exits("restore -n c1 --backup one --replicas 1", 2).contains("restore needs <HOST:PORT>"));
     let plan = here.exits(&format!("{line} --dry-run --exit-code"), 10);
     assert!(plan.contains("create the ring through c1-0") && plan.contains("c1 begins with"), "{plan}");
     assert_eq!(here.ok("history -o json"), before, "neither a refusal nor a dry run writes the inventory");

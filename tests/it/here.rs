@@ -165,6 +165,7 @@ impl Here {
         let said =
             format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert_eq!(output.status.code(), Some(status), "{line}\n{said}");
+        crate::support::advice::every_error_has_a_line_that_works(line, &said);
         said
     }
 

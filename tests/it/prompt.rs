@@ -195,7 +195,7 @@ fn a_playground_whose_port_is_taken_while_it_starts_tries_other_ports() {
 fn top_fills_the_screen_and_gives_it_back() {
     let stage = Stage::empty();
     let mut terminal = open(&stage);
-    terminal.line("playground --servers 1 --slaves 1").expect("quit removes it").expect("(dkc play:c0) ");
+    terminal.line("playground --servers 1 --slaves 1").expect("quit removes it").prompt();
     // The second look has rates.
     terminal.line("top --interval 500ms").expect("\x1b[?1049h").expect_screen("0 writes/s  write p50");
     let ring = "0".repeat(140);

@@ -65,9 +65,11 @@ fn status_plans_help_and_parameters_fit() {
 fn only_what_is_taller_than_the_screen_goes_to_the_pager_if_there_is_one() {
     let stage = Stage::empty();
     let mut shell = open(&stage, &[], "sed s/^/paged:/");
-    assert!(seen(&mut shell, "help --long").starts_with("paged:Try it"));
-    assert!(seen(&mut shell, "help").starts_with("Try it"));
-    assert!(seen(&mut open(&stage, &[], "no-such-pager -R"), "help --long").starts_with("Try it"));
+    assert!(seen(&mut shell, "help --long").starts_with("paged:Run on this machine"));
+    assert!(seen(&mut shell, "help").starts_with("Run on this machine"));
+    assert!(
+        seen(&mut open(&stage, &[], "no-such-pager -R"), "help --long").starts_with("Run on this machine")
+    );
 }
 
 #[test]
@@ -118,7 +120,7 @@ fn tab_offers_members_parameters_and_their_values() {
 fn at_the_prompt_bench_removes_what_it_wrote_and_plans_say_what_is_lost() {
     let stage = Stage::empty();
     let mut shell = open(&stage, &["playground"], "");
-    seen(&mut shell, "bench --fill --keys 2; bench --seconds 1 --keys 2 --reads 100");
+    seen(&mut shell, "use namespace default; bench --fill --keys 2; bench --seconds 1 --keys 2 --reads 100");
     let kept = seen(&mut shell, "data keys");
     seen(&mut shell, "data set other v; bench --seconds 1 --keys 3000; bench --fill --keys 2 --remove");
     let [left, out, short] = ["data keys", "SERVICEOUT --no 2 --dry-run", "status cluster --short -o jsonl"]

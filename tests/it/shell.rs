@@ -51,7 +51,8 @@ fn each_outcome_has_its_exit_status() {
         ("register host 10.0.0.9", 0),
         ("register host 10.0.0.9", 0),
         ("sho host", 2),
-        ("show", 2),
+        ("show", 0),
+        ("unregister", 2),
         ("register host", 2),
         ("register host 'no such!'", 2),
         ("register cluster -n c1 10.0.0.1:99999", 2),
@@ -135,7 +136,7 @@ fn the_only_cluster_needs_no_name_unless_data_is_lost() {
     let stage = registered();
     check_exit(&stage, "modify config heartbeat_ms=60", 0);
     check_exit(&stage, "destroy cluster", 2);
-    check_exit(&stage, "shrink --no 1", 2);
+    check_exit(&stage, "restore --backup one --into-live", 2);
     check_exit(&stage, "unregister cluster", 2);
     check_exit(&stage, "register cluster -n c1 10.0.0.4", 0);
     let output = run(&stage, &["modify", "config", "heartbeat_ms=70"], b"");

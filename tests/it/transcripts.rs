@@ -64,6 +64,7 @@ impl Stage {
         let status = command.stdout(append()).stderr(append()).status().expect("the program runs");
         let mut text = String::new();
         std::io::Read::read_to_string(&mut both(&seen), &mut text).expect("text");
+        crate::support::advice::every_error_has_a_line_that_works(&line, &text);
         if !status.success() {
             text.push_str(&format!("[exit {}]\n", status.code().unwrap_or(-1)));
         }

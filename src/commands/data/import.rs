@@ -14,8 +14,8 @@ use dkc_base::units::format_size;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedRecord, IMPORT_RECORDS};
 use dkc_kv::quota::Policy;
 
+use super::Server;
 use super::server::evicted;
-use super::{DEFAULT_NAMESPACE, Server};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::ui::numbers;
@@ -75,8 +75,7 @@ pub async fn run(
         return show_dry(session, &format!("{cluster}, {target}"), &args, &mut source);
     }
     // Do not mention the namespace when an export of the default namespace goes back into it.
-    let is_usual =
-        origin.as_ref() == Some(&server.namespace) && server.namespace.as_str() == DEFAULT_NAMESPACE;
+    let is_usual = origin.as_ref() == Some(&server.namespace) && server.namespace == Namespace::default();
     let place = if is_usual { String::new() } else { format!(" in {target}") };
     let before = if may_evict { evicted(session, cluster, &server.namespace).await } else { None };
     let stored = store(session, server, &args, &mut source, total, &place).await;

@@ -21,7 +21,7 @@ pub async fn open(
 ) -> Result<(), CommandError> {
     if !session.is_interactive {
         return Err(CommandError::new(&codes::USAGE, "which operation?")
-            .next("data set|print|rm|keys|…     (help data lists all)"));
+            .next("data keys\nhelp data     (lists all operations)"));
     }
     // Report an unreachable cluster now, rather than for every line typed.
     Server::find(session, cluster.clone(), namespace.clone()).await?;
@@ -32,11 +32,17 @@ pub async fn open(
     if exit == Exit::Done { Ok(()) } else { Err(CommandError::silent(exit)) }
 }
 
-/// Returns up to `limit` keys with this prefix, for Tab completion at the data prompt. On an error or after
+/// Returns up to `limit` keys with this prefix, for Tab completion at the prompt. On an error or after
 /// `time`, returns the keys found so far.
 pub async fn keys_with_prefix(session: &Session, prefix: &str, limit: usize, time: Duration) -> Vec<String> {
     let until = Instant::now() + time;
-    let Some(DataPrompt { cluster, namespace }) = session.data_prompt.clone() else { return Vec::new() };
+    let usual = || {
+        let cluster = session.cluster_name(None).ok()?;
+        Some(DataPrompt { namespace: session.usual_namespace(&session.inventory().ok()?, &cluster), cluster })
+    };
+    let Some(DataPrompt { cluster, namespace }) = session.data_prompt.clone().or_else(usual) else {
+        return Vec::new();
+    };
     let Ok(mut server) = Server::find(session, cluster, namespace).await else { return Vec::new() };
     let (mut found, mut cursor) = (Vec::new(), None);
     while found.len() < limit {

@@ -2,13 +2,16 @@
 //! follows all selected nodes there.
 
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 use dkc_base::ids::HostAddress;
 use dkc_inventory::model::{Inventory, NodeName, node_dir, this_machine};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use serde::Serialize;
 
+use super::since::Since;
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::ui::{Format, Ui};
@@ -50,7 +53,12 @@ struct Line<'a> {
     line: &'a str,
 }
 
-pub async fn run(session: &mut Session, nodes: &[NodeName], lines: u32) -> Result<(), CommandError> {
+pub async fn run(
+    session: &mut Session,
+    nodes: &[NodeName],
+    lines: u32,
+    since: Option<SystemTime>,
+) -> Result<(), CommandError> {
     check(session, nodes)?;
     let inventory = session.inventory()?;
     operation::connect(session, &inventory, nodes).await;
@@ -58,13 +66,16 @@ pub async fn run(session: &mut Session, nodes: &[NodeName], lines: u32) -> Resul
     let session = &*session;
     let ui = session.ui.clone();
     let is_json = session.settings.output.is_some();
-    let mut following: FuturesUnordered<_> = hosts
-        .iter()
-        .map(|(address, nodes)| {
-            let (inventory, ui) = (&inventory, &ui);
-            async move { (address, follow(session, inventory, address, nodes, lines, ui, is_json).await) }
-        })
-        .collect();
+    let mut following: FuturesUnordered<_> =
+        hosts
+            .iter()
+            .map(|(address, nodes)| {
+                let (inventory, ui) = (&inventory, &ui);
+                async move {
+                    (address, follow(session, inventory, address, nodes, (lines, since), ui, is_json).await)
+                }
+            })
+            .collect();
     let interrupt = session.interrupt.clone();
     let ended = async {
         let mut failures = Vec::new();
@@ -111,7 +122,7 @@ async fn follow(
     inventory: &Inventory,
     address: &HostAddress,
     nodes: &[&NodeName],
-    lines: u32,
+    (lines, since): (u32, Option<SystemTime>),
     ui: &Ui,
     is_json: bool,
 ) -> Result<(), WorldError> {
@@ -128,8 +139,12 @@ async fn follow(
         input: Input::Nothing,
         limit: FOLLOW_LIMIT,
     };
+    let filters = Mutex::new(BTreeMap::new());
     let on_line = |line: &str| {
         let (node, line) = line.split_once('\t').unwrap_or(("", line));
+        if !filters.lock().entry(node.to_owned()).or_insert_with(|| Since::new(since)).admits(line) {
+            return;
+        }
         if is_json {
             ui.data_line(&serde_json::to_string(&Line { node, line }).unwrap_or_default())
         } else {

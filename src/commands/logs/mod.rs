@@ -1,32 +1,47 @@
 //! `logs` prints the last lines of node logs and the location of each log, or follows new lines.
 
 pub mod follow;
+mod since;
+
+use std::time::SystemTime;
 
 use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::plan::Target;
 use serde::Serialize;
 
+use self::since::{Since, parse_since};
 use crate::arguments::NodeTarget;
 use crate::error::{CommandError, codes};
 use crate::observe;
 use crate::operation;
 use crate::session::Session;
+use crate::target::{Kind, Resolver, Thing};
 use crate::ui::numbers;
 use crate::ui::{Format, Listing};
 use crate::world::{World, WorldError};
 
 /// Show the last log lines of servers or slaves
 ///
-/// With --follow, also new lines as they come, of up to 64 nodes at once, until Ctrl-C or for a day.
+/// A cluster selects its servers, and a host all its nodes. With --follow, also new lines as they come, of up
+/// to 64 nodes at once, until Ctrl-C or for a day.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  logs -n c0\n  logs -n c0 --no 1 --lines 200\n  logs --id 0\n  logs -n c0 --follow\n  logs -n c0 -f --lines 1 -o jsonl"
+    after_help = "EXAMPLES\n  logs -n c0\n  logs 10.0.0.11 --since 1h\n  logs c0-1 --tail 100\n  logs -n c0 --no 1 --lines 200\n  logs --id 0\n  logs -n c0 --follow\n  logs -n c0 -f --lines 1 -o jsonl"
 )]
 pub struct Args {
+    /// Clusters, servers, slaves, hosts or groups (default: the servers of the cluster)
+    #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
+    pub selectors: Vec<String>,
     #[command(flatten)]
     pub nodes: NodeTarget,
-    /// Lines per node
-    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    /// Lines per node (default: 50, or up to 10000 with --since)
+    #[arg(long, visible_alias = "tail", default_value_t = 50, hide_default_value = true,
+        default_value_if("since", clap::builder::ArgPredicate::IsPresent, "10000"),
+        value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub lines: u32,
+    /// Only lines of the last TIME, such as 10m, or since a moment, such as '2026-12-24 14:30'
+    #[arg(long, value_name = "TIME", value_parser = parse_since)]
+    pub since: Option<SystemTime>,
     /// Show new lines as they come, until Ctrl-C
     #[arg(short = 'f', long)]
     pub follow: bool,
@@ -43,12 +58,20 @@ pub struct Log {
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
-    let nodes = session.target(&args.nodes)?.nodes(&inventory).map_err(operation::refused("logs"))?;
+    let nodes = selected(session, &inventory, &args)?;
     if args.follow {
-        return follow::run(session, &nodes, args.lines).await;
+        return follow::run(session, &nodes, args.lines, args.since).await;
     }
     operation::connect(session, &inventory, &nodes).await;
-    let read = |node| read(&session.world, &inventory, node, args.lines);
+    let read = async |node| {
+        let mut log = read(&session.world, &inventory, node, args.lines).await?;
+        let (all, mut filter) = (log.lines.len(), Since::new(args.since));
+        log.lines.retain(|line| filter.admits(line));
+        if args.since.is_some() && log.lines.len() == all && all == args.lines as usize {
+            session.ui.warn(&format!("{node}: these are only the last {all} lines of that period"));
+        }
+        Ok(log)
+    };
     let (logs, failures) = operation::ask_each(session, &nodes, read).await?;
     let mut listing = Listing::new(&["node", "host", "log", "lines"]);
     for (_, log) in logs {
@@ -70,6 +93,39 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         format!("logs: {} could not be read", numbers::count(failures.len(), "node")),
     );
     Err(failures.into_iter().fold(error, |error, cause| error.cause(cause)))
+}
+
+fn selected(session: &Session, inventory: &Inventory, args: &Args) -> Result<Vec<NodeName>, CommandError> {
+    let cluster = args.nodes.of.name.as_ref().or(session.current_cluster.as_ref());
+    let things = Resolver::new(inventory, cluster).all(&args.selectors, None)?;
+    let (clusters, parts): (Vec<Thing>, Vec<Thing>) =
+        things.into_iter().partition(|it| it.kind() == Kind::Cluster);
+    let mut nodes: Vec<NodeName> = parts.iter().flat_map(|thing| thing.nodes(inventory)).collect();
+    let mut targets = Vec::new();
+    if args.selectors.is_empty()
+        || !args.nodes.id.is_empty()
+        || clusters.is_empty() && !args.nodes.no.is_empty()
+    {
+        targets.push(session.target(&args.nodes)?);
+    } else if parts.is_empty() {
+        let servers = |cluster: &Thing| match cluster {
+            Thing::Cluster(name) => {
+                Some(Target::Servers { cluster: name.clone(), numbers: args.nodes.no.clone() })
+            }
+            _ => None,
+        };
+        targets.extend(clusters.iter().filter_map(servers));
+    }
+    for target in targets {
+        nodes.extend(target.nodes(inventory).map_err(operation::refused("logs"))?);
+    }
+    nodes.sort();
+    nodes.dedup();
+    if nodes.is_empty() && !args.selectors.is_empty() {
+        let what = format!("logs: {} has no server or slave", args.selectors.join(" "));
+        return Err(CommandError::new(&codes::UNKNOWN_NAME, what).next("show instance"));
+    }
+    Ok(nodes)
 }
 
 /// Reads the last `lines` lines of a node's log.

@@ -298,7 +298,7 @@ fn introduce(inner: &Session, place: &PlaygroundDir, args: &Args) {
         let port = address.rsplit(':').next().unwrap_or_default();
         inner.ui.say(&format!("  Redis clients:      {address} (redis-cli -p {port})"));
     }
-    inner.ui.say("  try:                data set test-key test-value; data print test-key; status");
+    inner.ui.say("  try:                set test-key test-value; get test-key; status");
     let inventory_dir = place.inventory_dir();
     inner.ui.say(&format!("  from another shell: dkc --inventory {} status", inventory_dir.display()));
     if args.keep {

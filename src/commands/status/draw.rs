@@ -100,7 +100,7 @@ pub fn answer_of_slave(slave: &SlaveReport) -> String {
 /// Maps a state to the exit status for scripts.
 pub fn exit_of(state: State) -> Exit {
     match state {
-        State::Running | State::Merging => Exit::Done,
+        State::Running | State::Merging | State::Maintenance => Exit::Done,
         State::Degraded => Exit::Degraded,
         State::Unknown => Exit::StatusUnknown,
         State::Stopped | State::Error => Exit::NotServing,
@@ -195,12 +195,28 @@ fn uptime(said: Option<&NodeStatus>) -> String {
 /// Converts a report to a document. The daemon's raw status is omitted unless `is_long` is set.
 pub fn document(report: &impl Serialize, is_long: bool) -> serde_yaml::Value {
     let mut value = serde_yaml::to_value(report).unwrap_or_default();
-    change_mappings(&mut value, if is_long { spread_configuration } else { drop_long });
+    change_mappings(&mut value, if is_long { &spread_configuration } else { &drop_long });
     value
 }
 
+/// Adds `leader_no` beside each `leader` and `meta_leader`. Those fields hold Raft ids, which differ from the
+/// numbers that operators use. `numbers` maps the ids to the numbers.
+pub fn with_leader_numbers(
+    mut document: serde_yaml::Value,
+    numbers: &BTreeMap<u64, u32>,
+) -> serde_yaml::Value {
+    change_mappings(&mut document, &|fields| {
+        for name in ["leader", "meta_leader"] {
+            if let Some(number) = fields.get(name).and_then(|id| numbers.get(&id.as_u64()?)) {
+                fields.insert(format!("{name}_no").into(), (*number).into());
+            }
+        }
+    });
+    document
+}
+
 /// Applies `change` to every mapping of a document, outer mappings first.
-fn change_mappings(value: &mut serde_yaml::Value, change: fn(&mut serde_yaml::Mapping)) {
+fn change_mappings(value: &mut serde_yaml::Value, change: &dyn Fn(&mut serde_yaml::Mapping)) {
     match value {
         serde_yaml::Value::Mapping(fields) => {
             change(fields);
@@ -209,6 +225,7 @@ fn change_mappings(value: &mut serde_yaml::Value, change: fn(&mut serde_yaml::Ma
         serde_yaml::Value::Sequence(items) => {
             items.iter_mut().for_each(|item| change_mappings(item, change));
         }
+        serde_yaml::Value::Tagged(tagged) => change_mappings(&mut tagged.value, change),
         _ => {}
     }
 }

@@ -1,6 +1,7 @@
 //! `status` reports the state of clusters, slaves and hosts. It queries hosts and daemons concurrently, each
 //! with a timeout.
 
+mod clients;
 mod draw;
 mod drift;
 mod since;
@@ -17,13 +18,14 @@ use dkc_inventory::plan::Target;
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::status::{ClusterReport, JoinedSlave, SlaveReport, State, joined_slaves};
 
+pub use self::clients::connections;
 use super::top;
 use crate::arguments::{Noun, OfCluster, OnlyCluster};
 use crate::error::{CommandError, Exit};
 use crate::observe::{DOWN_TIMEOUT, OnView, Scope};
 use crate::operation;
-use crate::selector::SelectorMatches;
 use crate::session::Session;
+use crate::target::{Resolver, SelectorMatches};
 use crate::ui::{Format, Listing, numbers};
 
 /// How long [`verdict`] waits for every tablet to have a leader. It allows for several elections.
@@ -35,9 +37,9 @@ const LEADERS_SPREAD_MAX: Duration = Duration::from_secs(20);
 /// servers that can accept a write now. Problems follow, worst first, each with a remedy or a next step. With
 /// -o json and -o yaml they are in the field troubles.
 ///
-/// States: running, merging, degraded, stopped, error, unknown (no answer before the timeout). With --drift,
-/// shows instead each file that a deploy would change, with its diff, and whether it was edited by hand or
-/// the inventory is newer. With --exit-code or --quiet, drift gives exit status 10.
+/// States: running, merging, maintenance, degraded, stopped, error, unknown (no answer before the timeout).
+/// With --drift, shows instead each file that a deploy would change, with its diff, and whether it was edited
+/// by hand or the inventory is newer. With --exit-code or --quiet, drift gives exit status 10.
 ///
 /// In a cluster of more than 16 servers, status learns about most servers from the others, so it does not
 /// notice a host that only refuses your login. --long and check log in to every host.
@@ -53,7 +55,7 @@ pub struct Args {
     /// host, cluster or slave (default: clusters and slaves)
     #[arg(value_name = "NOUN")]
     pub noun: Option<Noun>,
-    /// Only these: HOST, @GROUP, CLUSTER or CLUSTER/NO
+    /// Only these: hosts, groups, clusters, servers or slaves
     #[arg(value_name = "SELECTOR", add = crate::complete::selectors())]
     pub selectors: Vec<String>,
     #[command(flatten)]
@@ -247,12 +249,20 @@ async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
         show_short(session, &reports, &observed, &wanted);
         return Ok(());
     }
-    show(session, args, &reports, &observed, &wanted);
+    if args.noun == Some(Noun::Host) {
+        show_hosts(session, &observed, &wanted);
+    } else {
+        show(session, args, &reports, &inventory);
+    }
     Ok(())
 }
 
 fn wanted(inventory: &Inventory, args: &Args) -> Result<StatusScope, CommandError> {
-    let selected = SelectorMatches::parse(inventory, &args.selectors)?;
+    let selected = SelectorMatches::parse(
+        Resolver::new(inventory, args.of.name.as_ref()),
+        &args.selectors,
+        args.noun.map(Noun::kind),
+    )?;
     check_names(inventory, args)?;
     let is_everything = args.selectors.is_empty() && args.of.name.is_none() && args.id.is_empty();
     let wants = |noun: Noun| args.noun.is_none_or(|asked| asked == noun);
@@ -339,20 +349,24 @@ fn show_short(session: &Session, reports: &Reports, observed: &ObservedState, wa
     }
 }
 
-fn show(session: &Session, args: &Args, reports: &Reports, observed: &ObservedState, wanted: &StatusScope) {
-    let usual = if args.noun.is_some_and(|noun| noun != Noun::Host) { Format::Yaml } else { Format::Table };
-    if args.noun == Some(Noun::Host) {
-        return show_hosts(session, observed, wanted);
-    }
+fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory) {
+    let usual = if args.noun.is_some() { Format::Yaml } else { Format::Table };
+    let is_alone = |slave: &&SlaveReport| reports.clusters.iter().all(|c| c.name != slave.cluster);
+    let of_clusters = reports.clusters.iter().map(|cluster| {
+        // During an incident, the problems need the room.
+        let is_calm = cluster.troubles.is_empty() && session.ui.columns().is_some();
+        let clients = if is_calm { connections(inventory, &cluster.name) } else { Vec::new() };
+        clients.iter().fold(draw::answer(cluster, &reports.slaves), |text, line| format!("{text}  {line}\n"))
+    });
+    let answers: Vec<String> =
+        of_clusters.chain(reports.slaves.iter().filter(is_alone).map(draw::answer_of_slave)).collect();
     // The summaries are for people. An explicit `-o table` prints only the table.
-    if session.settings.output.is_none() && usual == Format::Table {
-        let is_alone = |slave: &&SlaveReport| reports.clusters.iter().all(|c| c.name != slave.cluster);
-        let of_clusters = reports.clusters.iter().map(|cluster| draw::answer(cluster, &reports.slaves));
-        let of_slaves = reports.slaves.iter().filter(is_alone).map(draw::answer_of_slave);
+    let leads = session.settings.output.is_none() && usual == Format::Table;
+    if leads {
         // A pipe gets only the table, so that its first line is the header.
         let is_read = session.ui.columns().is_some() || session.ui.is_remote();
-        for answer in of_clusters.chain(of_slaves) {
-            if is_read { session.ui.data_line(&answer) } else { session.ui.say(&answer) }
+        for answer in &answers {
+            if is_read { session.ui.data_line(answer) } else { session.ui.say(answer) }
         }
     }
     let columns = session.ui.columns().filter(|_| !args.long);
@@ -365,7 +379,11 @@ fn show(session: &Session, args: &Args, reports: &Reports, observed: &ObservedSt
         listing.rows.push(draw::cluster_row(cluster));
         let servers = cluster.server.iter().map(draw::server_row).collect();
         listing.rows.extend(listed(servers, "servers", draw::is_usual));
-        listing.documents.push(draw::document(cluster, args.long).into());
+        let servers = inventory.clusters.iter().filter(|(name, _)| name.as_str() == cluster.name);
+        let numbers = servers.flat_map(|(_, it)| &it.servers).map(|it| (it.node_id.0, it.number.0)).collect();
+        listing
+            .documents
+            .push(draw::with_leader_numbers(draw::document(cluster, args.long), &numbers).into());
     }
     let slaves = reports.slaves.iter().map(draw::slave_row).collect();
     listing.rows.extend(listed(slaves, "slaves", draw::is_usual));
@@ -383,6 +401,13 @@ fn show(session: &Session, args: &Args, reports: &Reports, observed: &ObservedSt
     passing("joined slaves", &|to| reports.joined.iter().for_each(|it| to.push(draw::joined_row(it), it)));
     passing("unknown slaves", &|to| reports.unknown.iter().for_each(|it| to.push(draw::unknown_row(it), it)));
     session.show(usual, &listing);
+    // The verdict follows output that would scroll it off the screen.
+    if let Some(screen) = session.ui.screen() {
+        let summary = if leads { answers.join("\n") + "\n" } else { String::new() };
+        if !screen.fits(&(summary + &listing.render(session.settings.output.unwrap_or(usual), true))) {
+            answers.iter().for_each(|answer| session.ui.say(answer));
+        }
+    }
 }
 
 fn show_hosts(session: &Session, observed: &ObservedState, wanted: &StatusScope) {

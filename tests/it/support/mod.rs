@@ -1,5 +1,6 @@
 //! What the whole-program tests stand on: the lab of real hosts, and a terminal that a test can type into.
 
+pub mod advice;
 pub mod browser;
 pub mod cluster;
 pub mod elastic;
@@ -97,6 +98,7 @@ impl Ran {
             "{}\n--- stdout\n{}\n--- stderr\n{}",
             self.command, self.stdout, self.stderr
         );
+        advice::every_error_has_a_line_that_works(&self.command, &self.stderr);
         self
     }
 
