@@ -17,7 +17,7 @@ fn pages(dir: &Path) -> Vec<PathBuf> {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             found.extend(pages(&path))
-        } else if path.extension().is_none_or(|kind| kind != "png") {
+        } else if path.extension().is_none_or(|kind| kind != "png" && kind != "svg") {
             found.push(path)
         }
     }
@@ -111,7 +111,9 @@ fn the_summary_of_each_book_has_every_page_once() {
 fn only_pages_that_a_test_plays_have_console_blocks() {
     for page in BOOKS.iter().flat_map(|dir| pages(Path::new(dir))) {
         let text = std::fs::read_to_string(&page).expect("text");
-        let is_played = page.ends_with("tutorial.md") || PLAYED.map(Path::new).contains(&page.as_path());
+        let is_played = page.ends_with("tutorial.md")
+            || crate::tour::PAGES.map(Path::new).contains(&page.as_path())
+            || PLAYED.map(Path::new).contains(&page.as_path());
         let has_blocks = text.lines().any(|line| line == "```console");
         assert_eq!(has_blocks, is_played, "{}", page.display());
         let console =

@@ -97,9 +97,34 @@ impl Page {
 
     /// Runs every line of its blocks and compares.
     #[track_caller]
-    pub fn play(mut self, place: &mut impl Place) {
+    pub fn play(self, place: &mut impl Place) {
+        let all = 0..self.parts.len();
+        self.play_parts(place, all);
+    }
+
+    /// Runs only the lines before the first one that begins with `line`.
+    #[track_caller]
+    pub fn play_before(self, line: &str, place: &mut impl Place) {
+        let end = self.position(line);
+        self.play_parts(place, 0..end);
+    }
+
+    /// Runs the first line that begins with `line`, and all later ones.
+    #[track_caller]
+    pub fn play_from(self, line: &str, place: &mut impl Place) {
+        let rest = self.position(line)..self.parts.len();
+        self.play_parts(place, rest);
+    }
+
+    fn position(&self, line: &str) -> usize {
+        let is_it = |part: &Part| part.step().is_some_and(|step| step.line.starts_with(line));
+        self.parts.iter().position(is_it).unwrap_or_else(|| panic!("the page has no line {line}"))
+    }
+
+    #[track_caller]
+    fn play_parts(mut self, place: &mut impl Place, parts: std::ops::Range<usize>) {
         let is_update = std::env::var_os("UPDATE").is_some();
-        for at in 0..self.parts.len() {
+        for at in parts {
             let changed = match &self.parts[at] {
                 Part::Prose(_) => None,
                 Part::Aside(line) => {

@@ -44,13 +44,17 @@ pub fn played_in(directory: &str) -> impl Iterator<Item = &'static str> {
 const SERVERS_OF_C0: [(&str, &str); 3] = [("h1", "c0-0"), ("h2", "c0-1"), ("h5", "c0-3")];
 
 /// An operator on the admin's machine, with a prompt and a shell, who may log in to hosts as `dkc`.
-struct Desk {
-    lab: Lab,
+pub struct Desk {
+    pub lab: Lab,
     prompt: Option<Terminal>,
 }
 
 impl Desk {
-    fn open(&mut self) -> String {
+    pub fn at(lab: Lab) -> Desk {
+        Desk { lab, prompt: None }
+    }
+
+    pub fn open(&mut self) -> String {
         let mut terminal = self.lab.terminal_wide(BOOK_COLUMNS, &[]);
         let seen = terminal.seen_until_asked(|| panic!("nothing is asked"));
         self.prompt = Some(terminal);
@@ -160,7 +164,7 @@ impl Place for Desk {
 
 #[test]
 fn every_procedure_does_what_it_says() {
-    let mut desk = Desk { lab: Lab::up(6, &[]), prompt: None };
+    let mut desk = Desk::at(Lab::up(6, &[]));
     for path in played_in("docs/src/operations") {
         let page = Page::read(path);
         assert!(!page.steps().is_empty(), "{path}");

@@ -175,7 +175,7 @@ fn every_line_of_the_tutorial_does_what_it_says() {
 #[test]
 fn the_session_of_the_readme_reads_a_key_after_a_server_was_killed() {
     let mut here = Here::new();
-    Page::read("README.md").play(&mut here);
+    Page::read("README.md").play_from("dkc playground", &mut here);
     let terminal = here.prompt.as_mut().expect("the session starts a playground");
     let shown = terminal.run("show instance c0/1", || panic!("nothing is asked"));
     assert!(shown.contains("stopped"), "{shown}");

@@ -1,0 +1,126 @@
+//! Tests Redis commands at the prompt and in scripts, and the everyday questions, on one cluster on loopback.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::Stdio;
+
+use crate::here::Here;
+use crate::support::shared::free_port;
+use crate::support::talk;
+
+/// Returns a cluster whose slave also has a one-slot Redis pair, and that pair's port.
+fn with_redis_pair() -> (Here, u16) {
+    let ((here, _), port) = (Here::founded(), free_port());
+    here.ok(&format!("register pair --id 0 --protocol redis --one-slot --listen 127.0.0.1:{port}"));
+    here.ok("deploy --yes");
+    (here, port)
+}
+
+#[test]
+fn the_prompt_sees_what_the_application_sees() {
+    let (here, port) = with_redis_pair();
+    let redis = |command: &str| talk(port, &format!("{command}\r\nQUIT\r\n"));
+    let mut terminal = here.terminal(&[]);
+    terminal.prompt();
+    assert_eq!(terminal.shell_prompt(), "(dkc {default}) ");
+    let mut check = |line: &str, want: &str| {
+        let seen = terminal.run(line, || "c0".into());
+        assert!(seen.contains(want), "{line}: {seen}");
+    };
+    check("data set own 1", "stored");
+    check("hset user:1 name Ann", "(integer) 1");
+    assert_eq!(redis("GET own\r\nHGET user:1 name"), "$1\r\n1\r\n$3\r\nAnn\r\n+OK\r\n");
+    check("data hgetall user:1", "1) \"name\"\n2) \"Ann\"");
+    check("lpush user:1 x", "WRONGTYPE");
+    check("multi", "OK");
+    check("set a 1", "QUEUED");
+    check("data incr a", "QUEUED");
+    assert!(redis("EXISTS a").starts_with(":0"));
+    check("exec", "1) OK\n2) (integer) 2");
+    check("watch a", "OK");
+    redis("SET a 9");
+    check("multi; incr a; exec", "(nil)");
+    check("keys * | sort | head -n 2 | tr a-z A-Z", "A\nOWN");
+    check("select 1; set b 1; flushdb; dbsize", "(integer) 0");
+    check("select 0; rpush list a -y b", "(integer) 3");
+    check("set c0 1", "SET c0 1");
+    check("SET c0 1; exists c0", "(integer) 1");
+    check("del c0", "(integer) 1");
+    check("multi; keys l*; use namespace other; discard; use none; get a", "QUEUED");
+    check("set j {\"a\":1}", "try:   set j '{\"a\":1}'");
+    check("reset", "RESET");
+    check("use namespace default; get a", "(nil)");
+    check("dbsize", "try:   use namespace '{default}'");
+    check("use none; flushall", "deletes all keys");
+    assert!(redis("DBSIZE").starts_with(":0"));
+
+    // A blocked command that was interrupted takes no element later.
+    terminal.line("subscribe news").expect("\"subscribe\"");
+    redis("PUBLISH news hello");
+    terminal.expect("\"hello\"").type_text("\x03").prompt().line("blpop jobs 0");
+    crate::support::wait_for("the pop to block", std::time::Duration::from_secs(60), || {
+        redis("CLIENT LIST").contains("cmd=blpop").then_some(())
+    });
+    terminal.type_text("\x03").prompt();
+    crate::support::wait_for("the pop to end", std::time::Duration::from_secs(60), || {
+        (!redis("CLIENT LIST").contains("cmd=blpop")).then_some(())
+    });
+    assert!(redis("RPUSH jobs one\r\nLLEN jobs").starts_with(":1\r\n:1"));
+    terminal.line("quit").ends();
+    let history = std::fs::read_to_string(here.stage.state().join("dkc/history")).unwrap();
+    let audit = here.ok("audit list");
+    assert!(
+        history.contains("hset user:1") && !history.contains("Ann") && !audit.contains("Ann"),
+        "{history}"
+    );
+
+    scripts_keep_their_namespace_and_need_the_word(&here, port);
+    questions_have_answers(&here);
+}
+
+fn scripts_keep_their_namespace_and_need_the_word(here: &Here, port: u16) {
+    // The namespace `default` has no Redis pair, so a server runs these.
+    here.dkc("-c 'set k v EX 600; data get k; rpush l a b; lrange l 0 -1'").ok().says("\"v\"").says("a\nb\n");
+    assert!(talk(port, "EXISTS k\r\nQUIT\r\n").starts_with(":0"));
+    here.dkc("llen l -o json").ok().says("\"reply\": 2");
+    here.dkc("flushdb --namespace {default} --yes").exits(5).says("--confirm c0");
+    here.dkc("llen jobs --namespace {default}").ok().prints("1");
+    here.dkc("-c 'set before 1; hset k'")
+        .exits(2)
+        .says("its form is HSET key field value")
+        .says("no command was run");
+
+    // A reply that needs several requests arrives whole.
+    let fill = "for i = 1, 30 do redis.call('rpush', KEYS[1], string.rep('x', 100000)) end";
+    here.dkc(&format!("eval \"{fill}\" 1 large --namespace {{default}}")).ok();
+    assert_eq!(here.dkc("lrange large 0 -1 --namespace {default}").ok().stdout.len(), 30 * 100_001);
+
+    // Each command of a pipe runs before the next is written.
+    let mut dkc = here.stage.program().stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let (mut input, mut output) =
+        (dkc.stdin.take().unwrap(), BufReader::new(dkc.stdout.take().unwrap()).lines());
+    for number in ["1", "2"] {
+        writeln!(input, "incr counter").unwrap();
+        assert_eq!(output.next().unwrap().unwrap(), number);
+    }
+    drop(input);
+    assert!(dkc.wait().unwrap().success());
+}
+
+fn questions_have_answers(here: &Here) {
+    let json = |line: &str| serde_json::from_str::<serde_json::Value>(&here.dkc(line).ok().stdout).unwrap();
+    let (tablets, place) = (json("ring -o json"), json("where k -o json")[0].take());
+    let tablet = tablets.as_array().unwrap().iter().find(|it| it["tablet"] == place["tablet"]).unwrap();
+    assert!((tablet["first_slot"].as_u64()..=tablet["last_slot"].as_u64()).contains(&place["slot"].as_u64()));
+    assert_eq!((&place["replicas"], place["leader"].is_u64()), (&serde_json::json!([0, 1, 2]), true));
+
+    here.dkc("logs 127.0.0.1 --tail 1").ok().says("[c0-2]").says("[c0-slave0]");
+    here.dkc("logs server 1 --since 1h").ok().says("INFO").never_says("[c0-0]");
+    here.dkc("logs slave 0 --since 1ms").ok().prints("");
+    here.dkc("events").ok().says("start cluster -n c0");
+    here.dkc("status c0 --long").ok().says("leader_no:");
+    here.dkc("maintenance reboot 127.0.0.1 --yes").exits(4).says("this machine");
+
+    let mut terminal = here.terminal(&["status", "c0", "--long"]);
+    terminal.ends();
+    assert!(terminal.screen().contains("c0 is serving"), "{}", terminal.screen());
+}

@@ -1,0 +1,57 @@
+//! Plays whole sessions on real hosts: that of the README with the pages that continue it, and a
+//! predecessor's.
+
+use crate::console::Page;
+use crate::procedures::Desk;
+use crate::support::cluster::{preinstall_on, talk};
+use crate::support::lab::Lab;
+
+/// The pages that use the README's cluster, in the order in which they are played.
+pub const PAGES: [&str; 2] = ["docs/src/operations/prompt.md", "docs/src/operations/maintenance.md"];
+
+#[test]
+fn the_readme_goes_from_hosts_to_a_cluster_and_the_tour_continues_there() {
+    let mut desk = Desk::at(Lab::up(5, &[]));
+    preinstall_on(&desk.lab, &["h1", "h2", "h3", "h4", "h5"]);
+    desk.open();
+    Page::read("README.md").play_before("dkc playground", &mut desk);
+    assert_eq!(talk(&desk.lab, "h4", 6379, "GET greeting\r\nQUIT\r\n"), "$5\r\nhello\r\n+OK\r\n");
+    PAGES.into_iter().for_each(|path| Page::read(path).play(&mut desk));
+}
+
+/// The commands are those of the manual of the PAXOS memcache shell, with the addresses of the lab.
+#[test]
+fn the_session_of_the_paxos_shell_works_as_it_stands() {
+    let lab = Lab::up(4, &[]);
+    preinstall_on(&lab, &["h1", "h2", "h3", "h4"]);
+    let servers = [11, 11, 12, 12, 13, 13].map(|host| format!("10.77.0.{host}:24111")).join(" ");
+    let register = format!("register css --name css0 {servers}");
+    let session = [
+        (register.as_str(), ""),
+        ("show css", "name: css0"),
+        ("show host -g css0", "10.77.0.13"),
+        ("register memcache --css css0", ""),
+        ("register pair --id 0 --server-address 10.77.0.14", ""),
+        ("show memcache", "11211"),
+        ("show pair", "10.77.0.14:11211"),
+        ("deploy", ""),
+        ("start css --name css0", ""),
+        ("status css --short", "css0: running"),
+        ("start memcache", ""),
+        ("status memcache --short", "0: running"),
+        ("stop memcache", ""),
+        ("status memcache --short", "0: stopped"),
+        ("register host 10.77.0.14", ""),
+        ("replace --name css0 --no 0 --address 10.77.0.14:24222 10.77.0.14:24222", ""),
+        ("status css", "port: 24222"),
+        ("stop css --name css0", ""),
+        ("status css --short", "css0: stopped"),
+    ];
+    let mut terminal = lab.terminal(&[]);
+    terminal.prompt();
+    for (line, want) in session {
+        let seen = terminal.run(line, || "y".into());
+        assert!(seen.contains(want) && !seen.contains("error["), "{line}: {seen}");
+    }
+    terminal.line("quit").ends();
+}
