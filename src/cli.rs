@@ -195,9 +195,10 @@ pub fn line() -> clap::Command {
     help::with_sections(with_stored_names(Line::command()))
 }
 
-/// Parses the words of one line.
+/// Parses the words of one line. Building the parser is slow, so each thread keeps one.
 pub fn parse_line(words: &[String]) -> Result<Line, clap::Error> {
-    let mut matches = line().try_get_matches_from(words)?;
+    thread_local!(static PARSER: std::cell::RefCell<clap::Command> = line().into());
+    let mut matches = PARSER.with_borrow_mut(|parser| parser.try_get_matches_from_mut(words))?;
     Line::from_arg_matches_mut(&mut matches)
 }
 

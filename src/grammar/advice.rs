@@ -9,6 +9,7 @@ use dkc_inventory::names::nearest;
 
 use super::guess::{DANGEROUS, as_dry_run, spare_host};
 use super::{Context, Words, joined, split, tree, trial};
+use crate::cli::parse_line;
 use crate::error::{CommandError, codes};
 use crate::spellings::has;
 use crate::target::Kind;
@@ -109,7 +110,7 @@ fn applied(text: &str, line: &[String], context: &Context) -> Option<String> {
     } else if !["command again", "repeat the", "export again"].iter().any(|words| text.contains(words)) {
         return None;
     }
-    tree::parse(&changed).is_ok().then(|| joined(&changed))
+    parse_line(&changed).is_ok().then(|| joined(&changed))
 }
 
 /// Returns a command that helps with any error of this kind.

@@ -3,6 +3,7 @@
 //! *Invariant:* a line with guessed targets is offered only in a form that changes nothing.
 
 use super::{Context, Words, joined, tree, trial};
+use crate::cli::parse_line;
 
 /// The commands and options that can lose data or skip a question.
 pub const DANGEROUS: &str = "destroy recover restore rescue repair shrink delete prune revoke promote break \
@@ -37,7 +38,7 @@ pub fn with_own_names(mut line: Words, context: &Context) -> Option<Words> {
 pub fn as_dry_run(mut line: Words, context: &Context) -> Option<String> {
     let full = trial(&line, context)?;
     if !full.iter().all(|words| tree::only_reads(words)) && !line.iter().any(|word| word == "--dry-run") {
-        full.iter().all(|words| tree::parse(words).is_ok_and(|it| it.command.has_dry_run())).then_some(())?;
+        full.iter().all(|words| parse_line(words).is_ok_and(|it| it.command.has_dry_run())).then_some(())?;
         let end = line.iter().position(|word| word == "--").unwrap_or(line.len());
         line.insert(end, "--dry-run".into());
     }

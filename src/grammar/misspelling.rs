@@ -9,6 +9,7 @@ use dkc_inventory::names::nearest;
 use super::guess::{self, DANGEROUS};
 use super::tree::{self, message};
 use super::{Context, Words, joined, split, trial};
+use crate::cli::parse_line;
 use crate::error::{CommandError, codes};
 use crate::spellings::{IMPOSSIBLE, VERBS, VERBS_WITH_NOUN, has};
 use crate::target::Kind;
@@ -34,7 +35,7 @@ fn corrected(line: &[String], at: usize, candidates: &[String], above: &str, con
 }
 
 pub fn no_command(line: &[String]) -> CommandError {
-    let what = match tree::parse(line) {
+    let what = match parse_line(line) {
         Err(error) if !line.is_empty() && error.kind() != ErrorKind::MissingSubcommand => message(&error),
         _ => "a command is missing".into(),
     };

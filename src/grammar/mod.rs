@@ -37,6 +37,7 @@ use dkc_inventory::model::Inventory;
 
 use self::outline::Outline;
 pub use self::tree::root;
+use crate::cli::parse_line;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::target::Resolver;
@@ -135,7 +136,7 @@ pub fn only_reads(words: &[String], context: &Context) -> bool {
 
 /// Returns whether the words are a valid line in full form.
 pub fn is_full(words: &[String]) -> bool {
-    tree::parse(words).is_ok()
+    parse_line(words).is_ok()
 }
 
 /// Reads a line that an error wants to offer. The errors of such a line offer nothing in turn, because that
@@ -151,7 +152,7 @@ fn trial(words: &[String], context: &Context) -> Option<Vec<Words>> {
 }
 
 fn rewrite(words: &[String], context: &Context) -> Result<Vec<Words>, CommandError> {
-    let parsed = tree::parse(words);
+    let parsed = parse_line(words);
     let words = &special::without_decoration(words, parsed.is_ok());
     if let Some(line) = redis::before_other_readings(words, parsed.is_ok(), context) {
         return line.map(|line| vec![line]);
@@ -188,7 +189,7 @@ fn lines_of(outline: Outline, words: &[String], context: &Context) -> Result<Vec
         }
         let filled = fill::fill(outline, context)?;
         let line = filled.words();
-        tree::parse(&line).map_err(|error| mistake::of_parser(&error, &filled, context))?;
+        parse_line(&line).map_err(|error| mistake::of_parser(&error, &filled, context))?;
         lines.push(line);
     }
     Ok(lines)

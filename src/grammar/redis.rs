@@ -9,6 +9,7 @@ use dkc_inventory::names::nearest;
 
 use super::outline::is_option;
 use super::{Context, Words, path, split, tree};
+use crate::cli::parse_line;
 use crate::commands::data;
 use crate::error::CommandError;
 use crate::spellings::{self, has};
@@ -75,7 +76,7 @@ impl Call {
         }
         let separator = self.words.iter().any(|word| word.starts_with('-')).then(|| "--".to_owned());
         let line = [split("data run"), self.options, separator.into_iter().collect(), self.words].concat();
-        match tree::parse(&line) {
+        match parse_line(&line) {
             Err(error) if error.use_stderr() => Err(super::usage_error(&error).next("help data run")),
             _ => Ok(line),
         }

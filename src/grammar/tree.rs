@@ -1,12 +1,11 @@
 //! Keeps one built copy of the command tree, and says which targets each command takes.
 
-use std::cell::RefCell;
 use std::sync::LazyLock;
 
-use clap::{Arg, ArgAction, Command, FromArgMatches};
+use clap::{Arg, ArgAction, Command};
 
 use crate::arguments::CLUSTER;
-use crate::cli::Line;
+use crate::cli::parse_line;
 use crate::dispatch::Effect;
 use crate::spellings::{VERBS, VERBS_WITH_NOUN, has, rows};
 
@@ -20,16 +19,9 @@ pub fn root() -> &'static Command {
     &ROOT
 }
 
-/// Parses a line in full form. Building the parser takes much longer than using it, so it is kept.
-pub fn parse(words: &[String]) -> Result<Line, clap::Error> {
-    thread_local!(static PARSER: RefCell<Command> = RefCell::new(crate::cli::line()));
-    let mut matches = PARSER.with_borrow_mut(|parser| parser.try_get_matches_from_mut(words))?;
-    Line::from_arg_matches_mut(&mut matches)
-}
-
 /// Returns whether the line is valid and changes nothing.
 pub fn only_reads(words: &[String]) -> bool {
-    parse(words).is_ok_and(|line| matches!(line.command.kind(), Effect::Read | Effect::Nested))
+    parse_line(words).is_ok_and(|line| matches!(line.command.kind(), Effect::Read | Effect::Nested))
 }
 
 /// Finds an option by its long name, an alias or its letter.

@@ -4,8 +4,7 @@ use crate::grammar;
 
 /// Returns the text that `help` shows in a data prompt, with one line per operation.
 pub fn all() -> String {
-    let line = crate::cli::line();
-    let Some(data) = line.find_subcommand("data") else { return String::new() };
+    let Some(data) = grammar::root().find_subcommand("data") else { return String::new() };
     let mut text = String::new();
     for operation in data.get_subcommands().filter(|operation| !operation.is_hide_set()) {
         let nouns: Vec<&str> = operation.get_subcommands().map(clap::Command::get_name).collect();
@@ -28,8 +27,7 @@ pub fn is_one(word: &str) -> bool {
 
 /// Returns a suggestion for a word that is not an operation.
 pub fn advice(word: &str) -> String {
-    let line = crate::cli::line();
-    let near = line.find_subcommand("data").map(|data| crate::complete::nearest_after(data, word));
+    let near = grammar::root().find_subcommand("data").map(|data| crate::complete::nearest_after(data, word));
     let near = near.filter(|near| !near.is_empty()).map_or("help".to_owned(), |near| near.join(", "));
     format!("{near}     (help lists all, quit leaves the data prompt)")
 }
