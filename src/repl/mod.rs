@@ -170,14 +170,17 @@ fn completed(session: &Session, mut words: Vec<String>) -> Vec<String> {
 
 /// Expands the abbreviations in a line. In a data prompt a leading `data` is ignored, because examples and
 /// suggestions begin with it.
-fn expanded(session: &Session, mut words: Vec<String>) -> Result<expand::ExpandedLine, CommandError> {
+fn expanded(
+    session: &Session,
+    context: &Context,
+    mut words: Vec<String>,
+) -> Result<expand::ExpandedLine, CommandError> {
     let before = words_before(session);
     operations::drop_prefix(&mut words, &before);
     let is_own = matches!(words.first().map(String::as_str), None | Some("quit" | "exit" | "help"));
-    let context = Context::of(session);
     let expand = |words: Vec<String>| {
-        let explained = |error| grammar::advice::completed(error, &words, &context);
-        expand::expand(words.clone(), &context).map_err(explained)
+        let explained = |error| grammar::advice::completed(error, &words, context);
+        expand::expand(words.clone(), context).map_err(explained)
     };
     if before.is_empty() || is_own {
         return expand(words);
@@ -198,11 +201,12 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
     session.ui.allow_questions();
     let found = statements(text.as_bytes(), true);
     let is_paste = found.windows(2).any(|pair| pair[0].line != pair[1].line);
-    if is_paste && !agreed_to(session, &found) {
+    let context = Context::of(session);
+    if is_paste && !agreed_to(session, &context, &found) {
         return Continue(());
     }
     let is_alone = found.len() == 1;
-    let commands = match checked(session, found) {
+    let commands = match checked(session, &context, found) {
         Ok(commands) => commands,
         Err(error) => {
             session.report(&error);
@@ -215,7 +219,9 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
             continue;
         }
         if expanded.is_changed || !is_alone {
-            session.ui.say(&format!("{}{}", prompt(session), shown(session, &expanded.words)));
+            // An earlier command may have changed the inventory.
+            let line = shown(session, &Context::of(session), &expanded.words);
+            session.ui.say(&format!("{}{line}", prompt(session)));
         }
         let words = completed(session, expanded.words);
         let exit = match file {
@@ -236,18 +242,19 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
 /// example, `data set k a;b` stores nothing, because `b` is not a command.
 fn checked(
     session: &Session,
+    context: &Context,
     found: Vec<Statement>,
 ) -> Result<Vec<(expand::ExpandedLine, Option<Output>)>, CommandError> {
     let mut commands = Vec::new();
     for mut statement in found {
         let file = Output::take(&mut statement);
-        commands.push((expanded(session, statement.words?)?, file));
+        commands.push((expanded(session, context, statement.words?)?, file));
     }
     if matches!(commands[..], [(_, None)]) {
         return Ok(commands);
     }
     let lines: Vec<_> = commands.iter().map(|(line, _)| completed(session, line.words.clone())).collect();
-    match crate::runner::first_invalid(lines.iter().map(Vec::as_slice), &Context::of(session)) {
+    match crate::runner::first_invalid(lines.iter().map(Vec::as_slice), context) {
         Some((_, error)) => Err(error.now("no command was run")),
         None => Ok(commands),
     }
@@ -256,22 +263,23 @@ fn checked(
 /// Returns the form of a typed text to store in the history file. Returns `None` if a command cannot be read,
 /// because its secrets cannot be identified.
 fn kept(session: &Session, text: &str) -> Option<String> {
+    let (context, found) = (Context::of(session), statements(text.as_bytes(), true));
     let mut commands = Vec::new();
-    for (expand::ExpandedLine { words, .. }, _) in checked(session, statements(text.as_bytes(), true)).ok()? {
-        let shown = shown(session, &words);
-        let full = grammar::read(&completed(session, words), &Context::of(session)).ok()?;
+    for (expand::ExpandedLine { words, .. }, _) in checked(session, &context, found).ok()? {
+        let shown = shown(session, &context, &words);
+        let full = grammar::read(&completed(session, words), &context).ok()?;
         commands.push((full.into_iter().next()?, shown));
     }
     history::kept(text, &commands)
 }
 
 /// Returns a line for display, with secrets redacted and without the data prompt's implicit words.
-fn shown(session: &Session, words: &[String]) -> String {
+fn shown(session: &Session, context: &Context, words: &[String]) -> String {
     let (before, mut words) = (words_before(session), words.to_vec());
     operations::drop_prefix(&mut words, &before);
     let whole: Vec<String> = before.iter().cloned().chain(words).collect();
     // Only the full form shows which words are secrets.
-    let mut full = grammar::read(&whole, &Context::of(session)).into_iter().flatten();
+    let mut full = grammar::read(&whole, context).into_iter().flatten();
     let line = redact::line(&full.find(|it| redact::leaves_out(it) == Some(true)).unwrap_or(whole));
     before
         .iter()
@@ -279,11 +287,11 @@ fn shown(session: &Session, words: &[String]) -> String {
         .to_owned()
 }
 
-fn agreed_to(session: &Session, found: &[Statement]) -> bool {
+fn agreed_to(session: &Session, context: &Context, found: &[Statement]) -> bool {
     session.ui.say(&format!("{}:", numbers::count(found.len(), "command")));
     for statement in found {
         let line = match &statement.words {
-            Ok(words) => shown(session, words),
+            Ok(words) => shown(session, context, words),
             Err(error) => error.what.clone(),
         };
         session.ui.say(&format!("  {line}"));
