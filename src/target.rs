@@ -43,7 +43,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    const ALL: [Kind; 5] = [Kind::Cluster, Kind::Server, Kind::Slave, Kind::Host, Kind::Group];
+    pub const ALL: [Kind; 5] = [Kind::Cluster, Kind::Server, Kind::Slave, Kind::Host, Kind::Group];
 
     pub fn noun(self) -> &'static str {
         match self {
@@ -74,6 +74,11 @@ impl Thing {
             Thing::Host(_) => Kind::Host,
             Thing::Group(_) => Kind::Group,
         }
+    }
+
+    /// Returns whether this is a host or a group of hosts.
+    pub fn is_place(&self) -> bool {
+        matches!(self, Thing::Host(_) | Thing::Group(_))
     }
 
     /// Returns the servers and slaves that belong to this thing or run on it.

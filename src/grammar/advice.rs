@@ -12,7 +12,6 @@ use super::{Context, Words, joined, split, tree, trial};
 use crate::cli::parse_line;
 use crate::error::{CommandError, codes};
 use crate::spellings::has;
-use crate::target::Kind;
 
 /// Like [`completed`], for a redacted line in full form, which may begin with options of the program.
 pub fn completed_for(error: CommandError, line: &str, context: &Context) -> CommandError {
@@ -51,9 +50,7 @@ pub fn is_command(text: &str, context: &Context) -> bool {
             || word.ends_with([',', ';', ':'])
     };
     let is_prose = |word: &String| has("or then and the it with", word);
-    let is_subject =
-        |word: &String| Kind::named(word).is_some() || !context.resolver().meanings(word).is_empty();
-    let verb = words.iter().find(|word| !is_subject(word));
+    let verb = words.iter().find(|word| !context.is_subject(word));
     // Prose often begins with one of these three.
     let is_own = verb.is_some_and(|verb| tree::is_any_verb(verb) && !has("add remove run", verb));
     is_own

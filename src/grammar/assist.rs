@@ -4,7 +4,7 @@ use clap::Arg;
 
 use super::outline::{Outline, is_option};
 use super::redis::Call;
-use super::tree::{self, Positional};
+use super::tree::{self, Positional, takes_hosts};
 use super::{Context, Words, fill, special};
 use crate::commands::data;
 use crate::commands::help::TOPICS;
@@ -114,10 +114,6 @@ fn complete_arguments(outline: Outline, last: &str, context: &Context) -> Vec<Su
     if found.is_empty() && last.is_empty() { engine(outline.path()) } else { found }
 }
 
-fn takes_hosts(arg: &Arg) -> bool {
-    spellings::has("HOST HOST:PORT SELECTOR", tree::value_name(arg))
-}
-
 fn filled(outline: &Outline, context: &Context) -> Option<Outline> {
     fill::fill(special::outlines(outline.clone(), context).ok()?.remove(0), context).ok()
 }
@@ -139,7 +135,7 @@ fn targets(outline: &Outline, last: &str, context: &Context) -> Vec<Suggestion> 
         .and_then(|word| Kind::named(word))
         .or(outline.kind.filter(|_| outline.bare.is_empty()));
     let mut found = Vec::new();
-    for kind in [Kind::Cluster, Kind::Server, Kind::Slave, Kind::Host, Kind::Group] {
+    for kind in Kind::ALL {
         let mut verdicts = std::collections::BTreeMap::new();
         for thing in resolver.every(kind) {
             // A cluster's servers are also in a group with its name.
@@ -175,8 +171,8 @@ fn accepts(line: &[String], before: &Outline, thing: &Thing, is_free: bool, cont
     let slots = after.slots();
     let is_new = |arg: Option<&Arg>| arg.is_some_and(|arg| after.gives(arg));
     let needs_free_host = slots.positional == Positional::Addresses || after.creates_cluster();
-    let is_first =
-        filled(before, context).is_none_or(|before| slots.cluster.is_none_or(|arg| !before.gives(arg)));
+    let earlier = filled(before, context);
+    let is_first = earlier.as_ref().is_none_or(|before| slots.cluster.is_none_or(|arg| !before.gives(arg)));
     match thing.kind() {
         _ if after.name() == "register host" => false,
         Kind::Cluster => {
@@ -191,8 +187,8 @@ fn accepts(line: &[String], before: &Outline, thing: &Thing, is_free: bool, cont
                 || main && is_free
                 || !is_free
                     && [slots.server, slots.slave, slots.host].into_iter().any(is_new)
-                    && after.options.len() > filled(before, context).map_or(0, |it| it.options.len())
-                    && !(main && filled(before, context).is_some_and(|it| it.has("no")))
+                    && after.options.len() > earlier.as_ref().map_or(0, |it| it.options.len())
+                    && !(main && earlier.is_some_and(|it| it.has("no")))
         }
         Kind::Server => is_new(slots.server) || slots.positional == Positional::Selectors,
         Kind::Slave => is_new(slots.slave) || slots.positional == Positional::Selectors,

@@ -241,7 +241,7 @@ impl Filler<'_> {
         let (inventory, Slots { server, slave, host, positional, .. }) =
             (&self.context.inventory, &self.slots);
         let (server, slave, host, positional) = (*server, *slave, *host, *positional);
-        let is_place = matches!(thing, Thing::Host(_) | Thing::Group(_));
+        let is_place = thing.is_place();
         let hosts = || thing.hosts(inventory).into_iter().map(|host| host.to_string());
         if positional == Positional::Hosts {
             self.outline.bare.extend(hosts());
@@ -307,10 +307,8 @@ impl Filler<'_> {
     /// Places a target that has no option for its kind.
     fn take_unplaced(&mut self, thing: &Thing, mention: Mention) -> Result<(), CommandError> {
         let inventory = &self.context.inventory;
-        let is_place = matches!(thing, Thing::Host(_) | Thing::Group(_));
-        let main = open_main_options(&self.outline)
-            .into_iter()
-            .find(|(arg, _)| has("HOST HOST:PORT SELECTOR", tree::value_name(arg)));
+        let is_place = thing.is_place();
+        let main = open_main_options(&self.outline).into_iter().find(|(arg, _)| tree::takes_hosts(arg));
         if is_place && (main.is_some() || self.slots.positional == Positional::Addresses) {
             let words: Words = match (thing, main) {
                 (Thing::Group(_), Some((arg, _))) if tree::is_repeatable(arg) => vec![thing.to_string()],
@@ -345,9 +343,7 @@ impl Filler<'_> {
     fn spares(&self, group: &Thing) -> Vec<HostAddress> {
         let inventory = &self.context.inventory;
         let named = self.slots.cluster.and_then(|arg| self.outline.value(arg)?.parse().ok());
-        let cluster = named
-            .or_else(|| self.context.cluster.clone())
-            .or_else(|| inventory.clusters.keys().next().cloned());
+        let cluster = named.or_else(|| self.context.likely_cluster().cloned());
         cluster.map(|name| spare_hosts(inventory, &name, &group.hosts(inventory))).unwrap_or_default()
     }
 
@@ -373,7 +369,7 @@ impl Filler<'_> {
             let is_host = self.context.resolver().meanings(&word).iter().any(|it| it.kind() != Kind::Cluster);
             shape.fits(&word) && !(*shape == Shape::Name && is_host && !mention.is_number())
         });
-        let is_config = self.context.inventory.configs.keys().any(|name| name.as_str() == word);
+        let is_config = self.context.is_config(&word);
         let config = self.outline.command().get_opts().find(|arg| arg.get_id() == crate::arguments::CONFIG);
         let has_room = match positional {
             Positional::Nothing => cluster.is_some_and(Arg::is_positional) && self.outline.bare.is_empty(),

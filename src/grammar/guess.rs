@@ -4,6 +4,7 @@
 
 use super::{Context, Words, joined, tree, trial};
 use crate::cli::parse_line;
+use crate::spellings::has;
 
 /// The commands and options that can lose data or skip a question.
 pub const DANGEROUS: &str = "destroy recover restore rescue repair shrink delete prune revoke promote break \
@@ -13,6 +14,11 @@ pub const DANGEROUS: &str = "destroy recover restore rescue repair shrink delete
 const EXAMPLE_CLUSTER: &str = "c0";
 const EXAMPLE_NETWORK: &str = "10.";
 
+/// Returns whether a command or an option can neither lose data nor skip a question or a check.
+pub fn is_harmless(word: &str) -> bool {
+    !has(DANGEROUS, word) && !word.starts_with("--allow")
+}
+
 /// Returns a registered host that has no node.
 pub fn spare_host(context: &Context) -> Option<String> {
     let inventory = &context.inventory;
@@ -21,15 +27,13 @@ pub fn spare_host(context: &Context) -> Option<String> {
 
 /// Gives an example the operator's cluster. Returns `None` if it also has other names of the manual.
 pub fn with_own_names(mut line: Words, context: &Context) -> Option<Words> {
-    let own = context.cluster.as_ref().or(context.inventory.clusters.keys().next());
+    let own = context.likely_cluster();
     for word in line.iter_mut().filter(|word| *word == EXAMPLE_CLUSTER) {
         *word = own?.to_string();
     }
     let is_foreign =
         |word: &String| word.starts_with(EXAMPLE_NETWORK) || word.contains('@') || word.starts_with('>');
-    let is_registered = |name: &String| {
-        context.resolver().is_name(name) || context.inventory.configs.keys().any(|it| it.as_str() == name)
-    };
+    let is_registered = |name: &String| context.resolver().is_name(name) || context.is_config(name);
     let names_stranger = line.windows(2).any(|two| two[0] == "-n" && !is_registered(&two[1]));
     (!line.iter().any(is_foreign) && !names_stranger).then_some(line)
 }

@@ -6,18 +6,16 @@ use clap::Command;
 use clap::error::ErrorKind;
 use dkc_inventory::names::nearest;
 
-use super::guess::{self, DANGEROUS};
+use super::guess::{self, is_harmless};
 use super::tree::{self, message};
 use super::{Context, Words, joined, split, trial};
 use crate::cli::parse_line;
 use crate::error::{CommandError, codes};
 use crate::spellings::{IMPOSSIBLE, VERBS, VERBS_WITH_NOUN, has};
-use crate::target::Kind;
 
 /// Returns the known words that are most similar to a misspelt one.
 pub fn similar(word: &str, known: impl IntoIterator<Item = String>) -> Words {
     let word = word.to_lowercase();
-    let is_harmless = |name: &String| !has(DANGEROUS, name) && !name.starts_with("--allow");
     let is_offered = |name: &String| is_harmless(name) || dkc_inventory::names::is_one_edit(&word, name);
     nearest(&word, known.into_iter().filter(is_offered))
 }
@@ -44,9 +42,7 @@ pub fn no_command(line: &[String]) -> CommandError {
 
 pub fn unknown_verb(line: &[String], mut at: usize, context: &Context) -> CommandError {
     // In `cluster stpo c0`, the noun is right.
-    let is_subject =
-        |word: &String| Kind::named(word).is_some() || !context.resolver().meanings(word).is_empty();
-    while at + 1 < line.len() && is_subject(&line[at]) {
+    while at + 1 < line.len() && context.is_subject(&line[at]) {
         at += 1;
     }
     let word = &line[at];

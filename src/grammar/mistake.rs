@@ -4,7 +4,7 @@
 use clap::Arg;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use super::guess::{self, DANGEROUS};
+use super::guess::{self, is_harmless};
 use super::misspelling::similar;
 use super::outline::Outline;
 use super::tree::{self, Positional, message};
@@ -12,7 +12,7 @@ use super::{Context, Words, joined, split, trial};
 use crate::error::{CommandError, codes};
 use crate::legacy_words;
 use crate::spellings::{OPTIONS_ELSEWHERE, has};
-use crate::target::{Kind, Mention, Thing};
+use crate::target::{Kind, Mention};
 
 /// The most examples that an error shows.
 const EXAMPLES_MAX: usize = 2;
@@ -34,8 +34,7 @@ pub fn unknown_option(
     let known: Words = known.map(|name| format!("--{name}")).collect();
     let mut near = similar(option, known.clone());
     if near.is_empty() && option.len() > 4 {
-        let is_harmless = |name: &&String| !has(DANGEROUS, name) && !name.starts_with("--allow");
-        near.extend(known.iter().filter(is_harmless).filter(|name| name.contains(&option[2..])).cloned());
+        near.extend(known.into_iter().filter(|name| is_harmless(name) && name.contains(&option[2..])));
     }
     let Some(at) = line.iter().position(|word| word.split('=').next() == Some(option)) else { return error };
     let help = format!("help {}     (lists its options)", outline.name());
@@ -98,7 +97,7 @@ pub fn wrong_target(outline: &Outline, mention: &Mention, context: &Context) -> 
     let (name, word) = (outline.name(), &mention.word);
     let Some(thing) = mention.meanings.first() else { return unexpected_word(outline, mention, context) };
     let slots = outline.slots();
-    let is_place = matches!(thing, Thing::Host(_) | Thing::Group(_));
+    let is_place = thing.is_place();
     let what = match (slots.server, slots.slave, slots.cluster) {
         (Some(arg), ..) if outline.gives(arg) => {
             format!("{name} takes one server, so {word} is one too many")
@@ -204,8 +203,7 @@ fn missing(error: &clap::Error, outline: &Outline, context: &Context) -> Command
 fn plausible(arg: &Arg, outline: &Outline, context: &Context) -> Option<String> {
     let (inventory, slots) = (&context.inventory, outline.slots());
     let named = slots.cluster.and_then(|arg| outline.value(arg)?.parse().ok());
-    let cluster =
-        named.or_else(|| context.cluster.clone()).or_else(|| inventory.clusters.keys().next().cloned());
+    let cluster = named.or_else(|| context.likely_cluster().cloned());
     let own = match tree::value_name(arg) {
         _ if arg.is_last_set() => Some("uptime".into()),
         "NAME" | "CLUSTER" if outline.creates_cluster() || arg.get_long() == Some("as") => {

@@ -40,7 +40,7 @@ pub use self::tree::root;
 use crate::cli::parse_line;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
-use crate::target::Resolver;
+use crate::target::{Kind, Resolver};
 
 pub type Words = Vec<String>;
 
@@ -69,6 +69,21 @@ impl Context {
 
     fn resolver(&self) -> Resolver<'_> {
         Resolver::new(&self.inventory, self.cluster.as_ref())
+    }
+
+    /// Returns the cluster that was chosen with `use`, or else the first registered one.
+    fn likely_cluster(&self) -> Option<&ClusterName> {
+        self.cluster.as_ref().or(self.inventory.clusters.keys().next())
+    }
+
+    /// Returns whether the word is the name of a registered configuration.
+    fn is_config(&self, word: &str) -> bool {
+        self.inventory.configs.keys().any(|name| name.as_str() == word)
+    }
+
+    /// Returns whether the word is a noun or a target, either of which may precede the verb.
+    fn is_subject(&self, word: &str) -> bool {
+        Kind::named(word).is_some() || !self.resolver().meanings(word).is_empty()
     }
 }
 

@@ -196,7 +196,7 @@ impl Path {
         let kind = named.filter_map(|mention| mention.meanings.first().map(Thing::kind)).max();
         let has_word =
             |words: &str| self.rest.iter().any(|word| has(words, word.split('=').next().unwrap_or("")));
-        let is_config = |word: &String| context.inventory.configs.keys().any(|it| it.as_str() == word);
+        let is_config = |word: &String| context.is_config(word);
         let is_joined = |word: &String| {
             word.parse::<SlaveId>().is_ok_and(|id| id >= dkc_cluster::meta::ENROLLED_ID_FIRST)
         };

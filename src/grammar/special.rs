@@ -78,7 +78,6 @@ pub fn outlines(mut outline: Outline, context: &Context) -> Result<Vec<Outline>,
 fn by_cluster(outline: Outline, context: &Context) -> Result<Vec<Outline>, CommandError> {
     let (inventory, resolver) = (&context.inventory, context.resolver());
     let (mentions, _) = resolver.mentions(&outline.bare, outline.kind);
-    let is_place = |thing: &Thing| matches!(thing, Thing::Host(_) | Thing::Group(_));
     let things: Vec<&Thing> =
         mentions.iter().filter(|it| it.meanings.len() == 1).flat_map(|it| &it.meanings).collect();
     let has_noun =
@@ -88,7 +87,7 @@ fn by_cluster(outline: Outline, context: &Context) -> Result<Vec<Outline>, Comma
     let clusters: Vec<&Thing> = things.iter().copied().filter(|it| it.kind() == Kind::Cluster).collect();
     let named = outline.slots().cluster.and_then(|arg| outline.value(arg));
     let mut given = clusters.iter().map(ToString::to_string).chain(named.cloned());
-    if let Some(given) = given.next().filter(|_| things.iter().any(|thing| is_place(thing))) {
+    if let Some(given) = given.next().filter(|_| things.iter().any(|thing| thing.is_place())) {
         nodes.retain(|node| node.cluster().as_str() == given);
     }
     if has_noun || nodes.is_empty() || things.len() < mentions.len() || clusters.len() > 1 {
@@ -195,8 +194,7 @@ fn with_count(outline: &mut Outline, context: &Context) -> Result<(), CommandErr
         .first()
         .map(ToString::to_string)
         .or_else(|| outline.value(outline.slots().cluster?).cloned());
-    let cluster = named.and_then(|name| name.parse().ok()).or_else(|| context.cluster.clone());
-    let cluster = cluster.or_else(|| inventory.clusters.keys().next().cloned());
+    let cluster = named.and_then(|name| name.parse().ok()).or_else(|| context.likely_cluster().cloned());
     let spares = cluster.map(|name| spare_hosts(inventory, &name, &hosts)).unwrap_or_default();
     if spares.len() < count {
         return Err(mistake::too_few_spares(count, spares.len()));

@@ -37,6 +37,10 @@ pub fn takes_value(arg: &Arg) -> bool {
     arg.get_action().takes_values() && !arg.is_require_equals_set()
 }
 
+pub fn takes_hosts(arg: &Arg) -> bool {
+    has("HOST HOST:PORT SELECTOR", value_name(arg))
+}
+
 pub fn is_repeatable(arg: &Arg) -> bool {
     matches!(arg.get_action(), ArgAction::Append)
 }
