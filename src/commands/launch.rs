@@ -24,8 +24,6 @@ use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::target::{Resolver, SelectorMatches};
 
-const REDIS_DEFAULT: &str = "127.0.0.1:6379";
-
 /// Launch a new cluster, from its hosts to its clients' addresses
 ///
 /// launch NAME HOST... registers and checks the hosts, installs and starts a server and a slave on each, and
@@ -116,7 +114,8 @@ fn edited(session: &Session, args: &ClusterArgs) -> Result<EditOutcome, CommandE
     let mut request = wanted(&mut edited, args)?;
     let launch =
         |request: &LaunchCluster| edit::launch_cluster(&edited.inventory, request, &mut Uuid::new_v4);
-    let redis = args.redis.clone().or_else(|| (!args.hosts.is_empty()).then(|| REDIS_DEFAULT.to_owned()));
+    let redis =
+        args.redis.as_deref().or((!args.hosts.is_empty()).then_some(Protocol::Redis.default_listen()));
     let redis = redis.filter(|_| !args.no_slaves);
     if redis.is_some() && request.slaves.is_empty() {
         let chosen = launch(&request)?.inventory;
@@ -125,7 +124,7 @@ fn edited(session: &Session, args: &ClusterArgs) -> Result<EditOutcome, CommandE
     }
     let launched = launch(&request)?;
     match redis {
-        Some(listen) => with_redis_pairs(edited.and(launched), &request, &listen),
+        Some(listen) => with_redis_pairs(edited.and(launched), &request, listen),
         None => Ok(edited.and(launched)),
     }
 }
