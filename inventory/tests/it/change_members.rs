@@ -37,6 +37,10 @@ fn node(number: u32) -> NodeName {
 
 impl Stage {
     pub fn three() -> Stage {
+        Stage::three_with_replicas(3)
+    }
+
+    pub fn three_with_replicas(replicas: u32) -> Stage {
         let (inventory, observed) = running();
         let founders: Vec<InitialMember> =
             inventory.server_entries(&"c0".parse().unwrap()).iter().map(InitialMember::from).collect();
@@ -46,7 +50,7 @@ impl Stage {
         (0..10).for_each(|_| _ = uuids());
         let up = vec![0, 1, 2];
         let mut stage = Stage { inventory, observed, meta: MetaState::default(), up, silent_ms: None, uuids };
-        stage.tell(MetaCommand::Found { cluster, nodes: founders, tablets: 6, replicas: 3 });
+        stage.tell(MetaCommand::Found { cluster, nodes: founders, tablets: 6, replicas });
         stage
     }
 

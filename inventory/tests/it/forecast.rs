@@ -2,9 +2,14 @@
 
 use dkc_base::ids::MemberNo;
 use dkc_cluster::config::Setting;
+use dkc_cluster::control::RunningProgram;
+use dkc_cluster::versions::ProgramVersions;
 use dkc_inventory::model::NodeName;
 use dkc_inventory::observed::{NodeView, RunState};
-use dkc_inventory::plan::{self, ClusterAction, Danger, RestartRequest, StartRequest, StopRequest};
+use dkc_inventory::plan::{
+    self, ClusterAction, Danger, MaintenanceAction, MaintenanceRequest, RestartRequest, StartRequest,
+    StopRequest,
+};
 use dkc_inventory::status::ClusterReport;
 
 use crate::change_members::Stage;
@@ -91,4 +96,21 @@ fn the_rest_of_a_plan_is_checked_against_the_servers_that_run_now() {
     let later = stage.down(1);
     let said = refused(plan.check_rest(&later.inventory, &later.observed, &first_turn));
     assert_eq!(said, "Refused: c0 would lose its quorum: 2 of 3 servers down, it tolerates 1");
+}
+
+#[test]
+fn a_refused_resume_of_maintenance_does_not_advise_stopping_the_cluster() {
+    let mut stage = Stage::three();
+    let program = RunningProgram { digest: None, versions: ProgramVersions::own("0.3.0"), disk: None };
+    view(&mut stage, 0).status.as_mut().unwrap().program = Some(program);
+    let request = MaintenanceRequest {
+        operation: operation("maintenance"),
+        hosts: ["10.77.0.12".parse().unwrap()].into(),
+        action: MaintenanceAction::Enter { allow_silent: false },
+    };
+    let plan = plan::maintenance(&stage.inventory, &stage.observed, &request).unwrap();
+    // With two replicas the cluster tolerates no failure, although all its servers run.
+    let later = Stage::three_with_replicas(2);
+    let refused = plan.check_rest(&later.inventory, &later.observed, &Default::default()).unwrap_err();
+    assert_eq!(refused.reasons[0].advice(), ["status cluster -n c0"]);
 }

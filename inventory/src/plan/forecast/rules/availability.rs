@@ -88,8 +88,7 @@ fn refuse_quorum(case: &Case<'_>, Moment { assessment, .. }: &Moment) -> Refusal
         (before.unable > 0).then(|| format!("status cluster -n {name}   (says what the others need)")),
         (before.unable == 0 && tolerates > 0 && case.course.after.stopped > 1)
             .then(|| "name fewer servers".into()),
-        (case.accepted.requires_service && before.unable == 0)
-            .then(|| format!("stop cluster -n {name}   (stops the whole cluster)")),
+        (case.accepted.requires_service && before.unable == 0).then(|| format!("status cluster -n {name}")),
         case.accepted.no_quorum.map(|_| "or add --allow-no-quorum".into()),
     ];
     Refusal::new(error_ids::QUORUM, what).advise(advice.into_iter().flatten())
