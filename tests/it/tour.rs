@@ -27,6 +27,10 @@ fn the_session_of_the_paxos_shell_works_as_it_stands() {
     let servers = [11, 11, 12, 12, 13, 13].map(|host| format!("10.77.0.{host}:24111")).join(" ");
     let register = format!("register css --name css0 {servers}");
     let session = [
+        ("register host --user dkc 10.77.0.11", ""),
+        ("show host", "10.77.0.11"),
+        ("register host 10.77.0.12", ""),
+        ("show host 10.77.0.12", "10.77.0.12"),
         (register.as_str(), ""),
         ("show css", "name: css0"),
         ("show host -g css0", "10.77.0.13"),
