@@ -81,7 +81,7 @@ pub struct Session {
     /// The namespace that was chosen with `use namespace NS`.
     #[doc(hidden)]
     pub current_namespace: Option<Namespace>,
-    /// Whether the lines come from the prompt, where the default namespace is that of the applications.
+    /// Whether an operator types the lines at the prompt. `data` commands then default to a pair's namespace.
     #[doc(hidden)]
     pub is_at_prompt: bool,
     #[doc(hidden)]
@@ -240,9 +240,9 @@ impl Session {
         Resolver::new(inventory, self.current_cluster.as_ref())
     }
 
-    /// Returns the namespace of a `data` command that names none. At the prompt, that is the namespace of a
-    /// pair. Redis pairs come first, and among them that of `launch` and `playground`. A script gets
-    /// `default`, so that a new pair cannot change its meaning.
+    /// Returns the namespace of a `data` command that names none. `use namespace` takes precedence.
+    /// Otherwise the prompt uses a pair's namespace, and prefers Redis pairs and then `{default}`. A script
+    /// uses `default`, so that a new pair cannot change its meaning.
     pub(crate) fn usual_namespace(&self, inventory: &Inventory, cluster: &ClusterName) -> Namespace {
         let slaves = inventory.slaves.values().filter(|slave| slave.cluster == *cluster && self.is_at_prompt);
         let pairs: Vec<&Pair> = slaves.flat_map(|slave| &slave.pairs).collect();
@@ -251,7 +251,8 @@ impl Session {
         self.current_namespace.clone().or(first.map(|pair| pair.namespace.clone())).unwrap_or_default()
     }
 
-    /// Chooses the namespace of the data prompt, or else that of the session.
+    /// Changes the namespace of an open data prompt, or the session's namespace if none is open. `None`
+    /// always resets the session's namespace.
     pub(crate) fn use_namespace(&mut self, namespace: Option<Namespace>) {
         match (&mut self.data_prompt, namespace) {
             (Some(prompt), Some(namespace)) => prompt.namespace = namespace,

@@ -3,7 +3,8 @@
 //!
 //! In each table, the first column holds alternatives that are separated by spaces.
 //!
-//! *Invariant:* a spelling names an existing command, and never one that does more harm than its words say.
+//! *Invariant:* every synonym maps to an existing command, which is no more destructive than the synonym
+//! suggests. For example, `remove cluster` only unregisters the cluster.
 
 /// The spellings of each noun. The first one is dkc's own. A final `s` may be added to any.
 const NOUNS: &[&str] = &[

@@ -61,7 +61,7 @@ pub struct Args {
     pub command: Option<DataCommand>,
     #[command(flatten)]
     pub of: OfCluster,
-    /// Namespace (default: the one that the prompt shows, or default in a script)
+    /// Namespace (default: the one shown in the prompt; in a script, "default")
     #[arg(long, value_name = "NS", global = true)]
     pub namespace: Option<Namespace>,
 }

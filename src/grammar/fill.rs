@@ -380,7 +380,7 @@ impl Filler<'_> {
         if let Some(arg) = config.filter(|arg| is_config && !self.outline.gives(arg)) {
             self.outline.options.push((arg, vec![word]));
         } else if let Some(arg) = numbered.filter(|_| mention.is_number() && self.outline.verb() != "data") {
-            // The command knows more numbers than the inventory, such as those of slaves that joined.
+            // The command checks the number, because a slave that joined with a token is not in the inventory.
             self.outline.options.push((arg, vec![word]));
         } else if let Some((arg, _)) = main {
             self.outline.options.push((arg, vec![word]));

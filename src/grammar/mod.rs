@@ -121,7 +121,7 @@ pub fn program_options(arguments: &[String]) -> (Words, Words) {
     (own, line)
 }
 
-/// Returns whether the line has only options up to one that no command shares, such as `-c` or `--help`.
+/// Returns whether the line lacks a verb, or an option of the program such as `-c` or `--help` comes first.
 pub fn has_no_verb(line: &[String]) -> bool {
     path::bare_places(tree::root(), line).next().is_none() || line[0] == "--help" || line[0] == "-h"
 }

@@ -60,7 +60,7 @@ pub struct Slots {
     pub keyword: Option<&'static Arg>,
 }
 
-/// What a command takes as bare words in its full form.
+/// The kind of positional arguments that a command's parser accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Positional {
     Nothing,

@@ -2,7 +2,7 @@
 
 use crate::error::CommandError;
 
-/// The indentation of an error's later lines, which is that of the text after `try:`.
+/// Aligns a wrapped line with the text after `try:`.
 const INDENT: &str = "         ";
 /// A narrower terminal wraps the lines itself.
 const COLUMNS_MIN: usize = 40;

@@ -102,14 +102,14 @@ impl Page {
         self.play_parts(place, all);
     }
 
-    /// Runs only the lines before the first one that begins with `line`.
+    /// Runs the page's commands, and stops before the first command that begins with `line`.
     #[track_caller]
     pub fn play_before(self, line: &str, place: &mut impl Place) {
         let end = self.position(line);
         self.play_parts(place, 0..end);
     }
 
-    /// Runs the first line that begins with `line`, and all later ones.
+    /// Runs the page's commands, starting at the first command that begins with `line`.
     #[track_caller]
     pub fn play_from(self, line: &str, place: &mut impl Place) {
         let rest = self.position(line)..self.parts.len();

@@ -1,5 +1,5 @@
-//! Plays whole sessions on real hosts: that of the README with the pages that continue it, and a
-//! predecessor's.
+//! Runs two sessions at the prompt on real hosts. One is the README's example with the pages that use its
+//! cluster. The other comes from the manual of the PAXOS memcache shell.
 
 use crate::console::Page;
 use crate::procedures::Desk;
@@ -19,7 +19,8 @@ fn the_readme_goes_from_hosts_to_a_cluster_and_the_tour_continues_there() {
     PAGES.into_iter().for_each(|path| Page::read(path).play(&mut desk));
 }
 
-/// The commands are those of the manual of the PAXOS memcache shell, with the addresses of the lab.
+/// Types the commands from the manual of the PAXOS memcache shell, with the lab's addresses and user. The
+/// manual describes `replace` last, but on a running cluster, so here it comes before the cluster stops.
 #[test]
 fn the_session_of_the_paxos_shell_works_as_it_stands() {
     let lab = Lab::up(4, &[]);

@@ -65,7 +65,8 @@ pub enum MaintenanceAction {
 }
 
 impl MaintenanceRequest {
-    /// Returns the hosts to observe: the request's own, and those of the servers of every affected cluster.
+    /// Returns the hosts to observe. These are the named hosts, and every server's host in each cluster that
+    /// has a node on a named host.
     pub fn observed_hosts(&self, inventory: &Inventory) -> BTreeSet<HostAddress> {
         let nodes = nodes_on(inventory, &self.hosts);
         let servers = clusters_of(&nodes).into_iter().flat_map(|name| inventory.servers_of(name));
