@@ -392,8 +392,8 @@ mod tests {
         line.trim().split(" > ").next().unwrap_or_default().to_owned()
     }
 
-    /// Each example on a command's help page must parse. The examples in `TASKS` use short forms, so the tests
-    /// in `grammar` check them.
+    /// Each example on a command's help page must parse. The examples in `TASKS` use short forms, so the
+    /// tests in `grammar` check them.
     #[test]
     fn every_example_is_understood() {
         let mut examples = Vec::new();

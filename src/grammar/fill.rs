@@ -380,7 +380,8 @@ impl Filler<'_> {
         if let Some(arg) = config.filter(|arg| is_config && !self.outline.gives(arg)) {
             self.outline.options.push((arg, vec![word]));
         } else if let Some(arg) = numbered.filter(|_| mention.is_number() && self.outline.verb() != "data") {
-            // The command checks the number, because a slave that joined with a token is not in the inventory.
+            // The command checks the number, because a slave that joined with a token is not in the
+            // inventory.
             self.outline.options.push((arg, vec![word]));
         } else if let Some((arg, _)) = main {
             self.outline.options.push((arg, vec![word]));
