@@ -1,18 +1,19 @@
 //! Defines the grammar of `dkc`. [`CommandLine`] parses the program's arguments, and [`Line`] parses one line
 //! of the prompt or of a batch. Both contain a [`Command`].
 //!
-//! The arguments and the help text of each verb are in its own file under `commands/`. Completions, man pages
-//! and `help` are generated from those definitions.
-//!
-//! *Invariant:* every verb that is listed here is implemented.
+//! The table in `verbs` lists the verbs. The arguments and the help text of each verb are in its own file
+//! under `commands/`. Completions, man pages and `help` are generated from those definitions.
+
+mod verbs;
 
 use std::path::PathBuf;
 
 use clap::error::{ContextKind, ContextValue};
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{CommandFactory, FromArgMatches, Parser, ValueEnum};
 
+pub use self::verbs::Command;
 use crate::arguments::{EVERYWHERE, Settings};
-use crate::commands::*;
+use crate::commands::help;
 use crate::complete::with_stored_names;
 use crate::ui::Format;
 
@@ -51,108 +52,9 @@ pub struct Line {
     pub command: Command,
 }
 
-/// Every verb.
-#[derive(Debug, Subcommand)]
-pub enum Command {
-    #[command(subcommand)]
-    Register(register::Args),
-    #[command(subcommand)]
-    Unregister(unregister::Args),
-    #[command(subcommand)]
-    Modify(modify::Args),
-    #[command(subcommand)]
-    Show(show::Args),
-    List(list::Args),
-    History(history::Args),
-    Undo(undo::Args),
-    Check(check::Args),
-    #[command(subcommand)]
-    Diff(diff::Args),
-    Apply(apply::Args),
-    Deploy(deploy::Args),
-    #[command(subcommand)]
-    Launch(launch::Args),
-    #[command(subcommand)]
-    Start(start::Args),
-    #[command(subcommand)]
-    Stop(stop::Args),
-    #[command(subcommand)]
-    Restart(restart::Args),
-    #[command(subcommand)]
-    Maintenance(maintenance::Args),
-    Upgrade(upgrade::Args),
-    Grow(grow::Args),
-    Shrink(shrink::Args),
-    Replace(replace::Args),
-    Rescue(rescue::Args),
-    #[command(subcommand)]
-    Repair(repair::Args),
-    Detach(detach::Args),
-    Attach(attach::Args),
-    Autoscale(autoscale::Args),
-    #[command(subcommand)]
-    Plan(plan::Args),
-    #[command(subcommand)]
-    Destroy(destroy::Args),
-    Status(status::Args),
-    Top(top::Args),
-    #[command(visible_alias = "dashboard")]
-    Web(web::Args),
-    Metrics(metrics::Args),
-    Prometheus(prometheus::Args),
-    Ring(ring::Args),
-    Data(data::Args),
-    #[command(subcommand)]
-    Backup(backup::Args),
-    Restore(restore::Args),
-    #[command(subcommand)]
-    Standby(standby::Args),
-    Recover(recover::Args),
-    Bench(bench::Args),
-    Playground(playground::Args),
-    Serve(dkcd::container::ServeArguments),
-    Sidecar(dkcd::container::SidecarArguments),
-    Exec(exec::Args),
-    Push(push::Args),
-    Pull(pull::Args),
-    Logs(logs::Args),
-    Events(events::Args),
-    Report(report::Args),
-    #[command(subcommand)]
-    Trust(trust::Args),
-    #[command(subcommand)]
-    Tls(tls::Args),
-    #[command(subcommand)]
-    Authority(authority::Args),
-    #[command(subcommand)]
-    Token(token::Args),
-    Userdata(userdata::Args),
-    Join(join::Args),
-    #[command(subcommand)]
-    Adopt(adopt::Args),
-    Fetch(fetch::Args),
-    Resume(resume::Args),
-    #[command(subcommand)]
-    Use(r#use::Args),
-    Set(set::Args),
-    #[command(subcommand)]
-    Audit(audit::Args),
-    #[command(subcommand)]
-    Lock(lock::Args),
-    Symbolize(symbolize::Args),
-    Explain(explain::Args),
-    Completion(completion::Args),
-    #[command(alias = "?")]
-    Help(help::Args),
-    #[command(visible_alias = "exit")]
-    Quit(quit::Args),
-    #[command(hide = true)]
-    Generate(generate::Args),
-}
-
 /// Returns the parser for the program's arguments, including the sections that every help page has.
 pub fn program() -> clap::Command {
-    help::with_sections(with_stored_names(without_empty_variables(CommandLine::command())))
+    help::with_sections(with_stored_names(without_empty_variables(CommandLine::command())), verbs::exits_of)
 }
 
 /// Returns the value of an argument's environment variable. An empty one counts as not set, because Compose
@@ -192,7 +94,7 @@ fn with_variable(mut error: clap::Error) -> clap::Error {
 
 /// Returns the parser for one line of the prompt or of a batch.
 pub fn line() -> clap::Command {
-    help::with_sections(with_stored_names(Line::command()))
+    help::with_sections(with_stored_names(Line::command()), verbs::exits_of)
 }
 
 /// Parses the words of one line. Building the parser is slow, so each thread keeps one.

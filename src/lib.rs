@@ -14,7 +14,7 @@
 //!      └────────────────┴──────┬───────┴───────────────┘
 //!                            runner      reads (grammar, cli), handles Ctrl-C, writes the audit log
 //!                              │
-//!                           dispatch
+//!                         cli::verbs     one row for each verb
 //!                              │
 //!                           commands     one module for each verb
 //!                              │
@@ -43,7 +43,7 @@
 //!
 //! # Where to start reading
 //!
-//! 1. [`cli::Command`] lists all verbs, and `dispatch` maps each verb to its module in `commands`.
+//! 1. [`cli::Command`] lists all verbs. Its table in `cli::verbs` maps each verb to its module in `commands`.
 //! 2. `runner` takes one line from parsing to its exit status. `grammar` rewrites short forms before that.
 //! 3. [`session::Session`] is the context that every command receives.
 //! 4. `commands::stop` is a typical command that changes hosts. Follow it into [`operation`].
@@ -55,10 +55,10 @@
 mod arguments;
 mod authority;
 mod batch;
+mod behaviour;
 pub mod cli;
 mod commands;
 mod complete;
-mod dispatch;
 pub mod error;
 mod grammar;
 pub mod interrupt;

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use dkc_inventory::generation::Generation;
 
+use crate::behaviour::Effect;
 use crate::cli::Command;
-use crate::dispatch::{Effect, dispatch};
 use crate::error::{CommandError, Exit, changes, codes};
 use crate::grammar::{self, Context};
 use crate::interrupt::Interrupt;
@@ -127,7 +127,7 @@ fn no_dry_run() -> CommandError {
 async fn interruptible(session: &mut Session, kind: Effect, command: Command) -> Result<(), CommandError> {
     // A nested command handles Ctrl-C itself.
     if kind == Effect::Nested {
-        return dispatch(session, command).await;
+        return command.run(session).await;
     }
     let interrupt = session.interrupt.clone();
     let presses = if kind == Effect::Read { 1 } else { 2 };
@@ -148,7 +148,7 @@ async fn interruptible(session: &mut Session, kind: Effect, command: Command) ->
     };
     tokio::select! {
         biased;
-        result = dispatch(session, command) => result,
+        result = command.run(session) => result,
         () = give_up => Err(interrupted(kind)),
         () = notice => Ok(()),
     }

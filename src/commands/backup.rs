@@ -32,6 +32,7 @@ use self::windows::Window;
 use crate::archive::continuous;
 use crate::archive::owners::Owners;
 use crate::archive::{self, ArchiveError, Backup, BackupLocation, Manifest, RecordCounts, Selection};
+use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
@@ -112,11 +113,11 @@ pub struct IdentityArgs {
 }
 
 impl Args {
-    pub fn is_changing(&self) -> bool {
+    pub(crate) fn behaviour(&self) -> Behaviour {
         match self {
-            Args::Schedule(args) => args.is_changing(),
-            Args::List { .. } | Args::Show(_) | Args::Verify(_) | Args::Key(_) => false,
-            Args::Create(_) | Args::Follow(_) | Args::Delete(_) | Args::Prune(_) => true,
+            Args::Schedule(args) => args.behaviour(),
+            Args::List { .. } | Args::Show(_) | Args::Verify(_) | Args::Key(_) => Read(DryRun),
+            Args::Create(_) | Args::Follow(_) | Args::Delete(_) | Args::Prune(_) => Remote(DryRun),
         }
     }
 }

@@ -13,6 +13,7 @@ use dkc_inventory::plan::{self, RepairRequest};
 use super::{deploy, repair};
 use crate::arguments::{Noun, OnlyCluster};
 use crate::authority;
+use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
 use crate::observe::{self, Scope};
 use crate::operation::{self, InventoryChanges};
@@ -57,6 +58,12 @@ pub struct Args {
     /// Also compare the replicas of every tablet
     #[arg(long)]
     pub data: bool,
+}
+
+impl Args {
+    pub(crate) fn behaviour(&self) -> Behaviour {
+        if self.fix { Remote(DryRun) } else { Read(DryRun) }
+    }
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -40,6 +40,7 @@ pub use sub::TREE_KEYS_MAX;
 use values::{Style, ValueArgs};
 
 use crate::arguments::{CLUSTER, OfCluster};
+use crate::behaviour::{Behaviour, DryRun, Nested, NoDryRun, Read, Remote};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 
@@ -225,46 +226,36 @@ pub enum DataCommand {
 }
 
 impl Args {
-    pub fn is_changing(&self) -> bool {
-        match &self.command {
-            None => false,
-            Some(DataCommand::Sub(command)) => command.is_changing(),
-            Some(DataCommand::Queue(command)) => command.is_changing(),
-            Some(DataCommand::Keyqueue(command)) => command.is_changing(),
-            Some(DataCommand::Cas(args)) => args.command.is_changing(),
-            Some(DataCommand::Run(args)) => args.is_changing(),
-            Some(
-                DataCommand::Print { .. }
-                | DataCommand::Keys { .. }
-                | DataCommand::Attr { .. }
-                | DataCommand::History { .. }
-                | DataCommand::Count
-                | DataCommand::Locate { .. }
-                | DataCommand::Watch(_)
-                | DataCommand::User(user::UserCommand::List)
-                | DataCommand::Export { .. },
-            ) => false,
-            Some(
-                DataCommand::Set { .. }
-                | DataCommand::Rm { .. }
-                | DataCommand::Rename { .. }
-                | DataCommand::Incr { .. }
-                | DataCommand::Decr { .. }
-                | DataCommand::Touch { .. }
-                | DataCommand::Import(_)
-                | DataCommand::Migrate(_)
-                | DataCommand::User(user::UserCommand::Set { .. } | user::UserCommand::Rm { .. }),
-            ) => true,
-        }
-    }
-
-    pub fn has_dry_run(&self) -> bool {
-        match &self.command {
-            // `--dry-run` would not apply to the lines typed at the prompt.
-            None => false,
-            Some(DataCommand::Import(_) | DataCommand::Migrate(_)) => true,
-            Some(DataCommand::Export(args)) => !args.is_to_file(),
-            Some(_) => !self.is_changing(),
+    pub(crate) fn behaviour(&self) -> Behaviour {
+        // `--dry-run` would not apply to the lines typed at the prompt.
+        let Some(command) = &self.command else { return Nested(NoDryRun) };
+        match command {
+            DataCommand::Sub(command) => command.behaviour(),
+            DataCommand::Queue(command) => command.behaviour(),
+            DataCommand::Keyqueue(command) => command.behaviour(),
+            DataCommand::Cas(args) => args.command.behaviour(),
+            DataCommand::Run(args) if args.is_changing() => Remote(NoDryRun),
+            DataCommand::Export(args) if args.is_to_file() => Read(NoDryRun),
+            DataCommand::Print { .. }
+            | DataCommand::Keys { .. }
+            | DataCommand::Attr { .. }
+            | DataCommand::History { .. }
+            | DataCommand::Count
+            | DataCommand::Locate { .. }
+            | DataCommand::Watch(_)
+            | DataCommand::User(user::UserCommand::List)
+            | DataCommand::Run(_)
+            | DataCommand::Export(_) => Read(DryRun),
+            DataCommand::Import(_) | DataCommand::Migrate(_) => Remote(DryRun),
+            DataCommand::Set { .. }
+            | DataCommand::Rm { .. }
+            | DataCommand::Rename { .. }
+            | DataCommand::Incr { .. }
+            | DataCommand::Decr { .. }
+            | DataCommand::Touch { .. }
+            | DataCommand::User(user::UserCommand::Set { .. } | user::UserCommand::Rm { .. }) => {
+                Remote(NoDryRun)
+            }
         }
     }
 

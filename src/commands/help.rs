@@ -287,45 +287,13 @@ pub fn overview(page: &clap::Command) -> String {
     text
 }
 
-/// Returns a verb's exit statuses other than 0, 1 and 2.
-fn exits_of(verb: &str) -> &'static [Exit] {
-    use Exit::*;
-    match verb {
-        "register" | "unregister" | "modify" | "undo" => &[Unknown, Refused, Busy],
-        "show" | "list" => &[Unknown, Unreachable, Interrupted],
-        "history" | "use" | "explain" => &[Unknown],
-        "exec" | "push" | "pull" | "logs" | "trust" => &[Unknown, NotConfirmed, Unreachable, Interrupted],
-        "check" | "deploy" | "apply" | "launch" | "start" | "stop" | "restart" | "destroy" | "resume"
-        | "playground" | "grow" | "shrink" | "replace" | "rescue" | "upgrade" | "detach" | "attach"
-        | "autoscale" | "plan" | "ring" | "tls" | "token" | "join" | "backup" | "restore" | "standby"
-        | "recover" | "repair" | "maintenance" => &[
-            Unknown,
-            Refused,
-            NotConfirmed,
-            Busy,
-            Unreachable,
-            PartlyApplied,
-            OutcomeUnknown,
-            Pending,
-            Interrupted,
-        ],
-        "diff" => &[Unknown, Unreachable, Pending, Interrupted],
-        "status" => &[Unknown, Unreachable, Pending, Degraded, NotServing, StatusUnknown, Interrupted],
-        "data" => &[Unknown, Refused, NotConfirmed, Unreachable, OutcomeUnknown, Interrupted],
-        "bench" => &[Unknown, Unreachable, Interrupted],
-        "userdata" => &[Unknown, Refused, Unreachable, Interrupted],
-        "adopt" => &[Unknown, Refused, Busy, Unreachable],
-        "authority" => &[Unknown, Refused, NotConfirmed, Busy, Unreachable],
-        "fetch" | "prometheus" => &[Unknown, Refused, Busy, Unreachable, Pending, Interrupted],
-        "report" | "events" => &[Unknown, Interrupted],
-        "lock" => &[NotConfirmed],
-        "dkc" => &Exit::ALL,
-        _ => &[],
-    }
-}
-
-/// Adds the exit statuses after the examples, on this page and on every page below it.
-pub fn with_sections(command: clap::Command) -> clap::Command {
+/// Adds the exit statuses after the examples, on this page and on every page below it. `exits_of` returns a
+/// verb's statuses other than 0, 1 and 2.
+pub fn with_sections(command: clap::Command, exits_of: fn(&str) -> &'static [Exit]) -> clap::Command {
+    let add_sections = |command: clap::Command, verb: &str| {
+        let examples = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default();
+        command.after_help(format!("{examples}{}", exit_section(verb, exits_of(verb))))
+    };
     let verb = command.get_name().to_owned();
     let sectioned = add_sections(command, &verb);
     sectioned.mut_subcommands(|sub| {
@@ -346,15 +314,10 @@ pub fn with_sections(command: clap::Command) -> clap::Command {
     })
 }
 
-fn add_sections(command: clap::Command, verb: &str) -> clap::Command {
-    let examples = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default();
-    command.after_help(format!("{examples}{}", exit_section(verb)))
-}
-
 /// Returns the EXIT STATUS section of a verb's page.
-pub fn exit_section(verb: &str) -> String {
+fn exit_section(verb: &str, own: &[Exit]) -> String {
     let always = [Exit::Done, Exit::Failed, Exit::Usage];
-    let mut exits: Vec<Exit> = always.iter().chain(exits_of(verb)).copied().collect();
+    let mut exits: Vec<Exit> = always.iter().chain(own).copied().collect();
     exits.sort();
     exits.dedup();
     let lines = exits.iter().map(|exit| format!("  {:>3}  {}\n", exit.number(), exit.meaning()));

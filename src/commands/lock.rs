@@ -1,6 +1,7 @@
 //! `lock` shows who holds the inventory lock or a claim on a cluster, and breaks them for an operation that
 //! hangs.
 
+use crate::behaviour::{Behaviour, DryRun, Local, NoDryRun, Read};
 use crate::error::CommandError;
 use crate::session::Session;
 use crate::ui::{Format, Listing};
@@ -15,6 +16,15 @@ pub enum Args {
     Show,
     /// Break the lock: its holder can no longer write the inventory
     Break,
+}
+
+impl Args {
+    pub(crate) fn behaviour(&self) -> Behaviour {
+        match self {
+            Args::Show => Read(DryRun),
+            Args::Break => Local(NoDryRun),
+        }
+    }
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::change_members::{self, MemberChanges, PreparedChange};
 use crate::arguments::{CLUSTER, OfCluster};
+use crate::behaviour::{Behaviour, DryRun, Local, Read, Remote};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::store::StagedChange;
@@ -50,6 +51,16 @@ pub enum Args {
 pub struct TargetArgs {
     #[command(flatten)]
     pub of: OfCluster,
+}
+
+impl Args {
+    pub(crate) fn behaviour(&self) -> Behaviour {
+        match self {
+            Args::Show { .. } | Args::List => Read(DryRun),
+            Args::Discard { .. } => Local(DryRun),
+            Args::Apply { .. } => Remote(DryRun),
+        }
+    }
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

@@ -18,6 +18,7 @@ use uuid::Uuid;
 pub use self::tablets::locate;
 use super::change_members::{new_lock, observe_with};
 use crate::arguments::OfCluster;
+use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
 use crate::observe;
 use crate::operation::{self, InventoryChanges};
@@ -55,8 +56,8 @@ pub struct Args {
 }
 
 impl Args {
-    pub fn is_changing(&self) -> bool {
-        self.word.change(None).is_some()
+    pub(crate) fn behaviour(&self) -> Behaviour {
+        if self.word.change(None).is_some() { Remote(DryRun) } else { Read(DryRun) }
     }
 }
 

@@ -20,6 +20,7 @@ use super::launch;
 use super::partner::observe_pair;
 use super::register::parse_config;
 use crate::arguments::{NamedCluster, NewShape, OnlyCluster};
+use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
@@ -98,10 +99,10 @@ pub struct CreateArgs {
 }
 
 impl Args {
-    pub fn is_changing(&self) -> bool {
+    pub(crate) fn behaviour(&self) -> Behaviour {
         match self {
-            Args::Status { .. } => false,
-            Args::Create(_) | Args::Promote { .. } | Args::Remove { .. } => true,
+            Args::Status { .. } => Read(DryRun),
+            Args::Create(_) | Args::Promote { .. } | Args::Remove { .. } => Remote(DryRun),
         }
     }
 }

@@ -12,6 +12,7 @@ use super::partner::observe_pair;
 use super::token::anchors_pem;
 use crate::arguments::OfCluster;
 use crate::authority;
+use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
@@ -59,10 +60,10 @@ pub enum Args {
 }
 
 impl Args {
-    pub fn is_changing(&self) -> bool {
+    pub(crate) fn behaviour(&self) -> Behaviour {
         match self {
-            Args::Show { .. } => false,
-            Args::Rotate { .. } | Args::Revoke { .. } => true,
+            Args::Show { .. } => Read(DryRun),
+            Args::Rotate { .. } | Args::Revoke { .. } => Remote(DryRun),
         }
     }
 }

@@ -25,6 +25,7 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::arguments::{OfCluster, parse_duration};
 use crate::authority::{self, Authority};
+use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
@@ -126,10 +127,10 @@ fn parse_label(word: &str) -> Result<String, String> {
 }
 
 impl Args {
-    pub fn is_changing(&self) -> bool {
+    pub(crate) fn behaviour(&self) -> Behaviour {
         match self {
-            Args::List { .. } => false,
-            Args::Issue(_) | Args::Revoke { .. } => true,
+            Args::List { .. } => Read(DryRun),
+            Args::Issue(_) | Args::Revoke { .. } => Remote(DryRun),
         }
     }
 }

@@ -6,6 +6,7 @@ use dkc_inventory::edit;
 use dkc_inventory::model::{DEFAULT_SSH_PORT, Host, Inventory};
 use serde::Serialize;
 
+use crate::behaviour::{Behaviour, DryRun, Local, NoDryRun, Read};
 use crate::error::{CommandError, codes};
 use crate::operation;
 use crate::session::Session;
@@ -38,6 +39,15 @@ struct Pins<'a> {
     hostname: &'a str,
     is_jump_host: bool,
     host_key: &'a [String],
+}
+
+impl Args {
+    pub(crate) fn behaviour(&self) -> Behaviour {
+        match self {
+            Args::Show { .. } => Read(DryRun),
+            Args::Update { .. } => Local(NoDryRun),
+        }
+    }
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {

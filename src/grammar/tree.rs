@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 use clap::{Arg, ArgAction, Command};
 
 use crate::arguments::CLUSTER;
+use crate::behaviour::Effect;
 use crate::cli::parse_line;
-use crate::dispatch::Effect;
 use crate::spellings::{VERBS, VERBS_WITH_NOUN, has, rows};
 
 static ROOT: LazyLock<Command> = LazyLock::new(|| {

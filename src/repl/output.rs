@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::batch::{self, Statement};
-use crate::dispatch::Effect;
+use crate::behaviour::Effect;
 use crate::error::{CommandError, Exit, codes};
 use crate::grammar::{self, Context};
 use crate::runner::run_words;

@@ -17,6 +17,7 @@ use super::systemd::{Units, UnitsArg, failed};
 use super::{absolute_text, location, place_text, text_of};
 use crate::archive::retention::Rules;
 use crate::arguments::{NamedCluster, OfCluster};
+use crate::behaviour::{Behaviour, DryRun, Read, Remote};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
@@ -72,10 +73,10 @@ pub enum Command {
 }
 
 impl ScheduleArgs {
-    pub fn is_changing(&self) -> bool {
+    pub(crate) fn behaviour(&self) -> Behaviour {
         match self.command {
-            Some(Command::List { .. }) => false,
-            None | Some(Command::Remove { .. }) => true,
+            Some(Command::List { .. }) => Read(DryRun),
+            None | Some(Command::Remove { .. }) => Remote(DryRun),
         }
     }
 }

@@ -11,6 +11,7 @@ use dkc_kv::Value;
 
 use super::server::{Server, fault};
 use super::{print_number, quoted, words};
+use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
@@ -106,13 +107,13 @@ impl Width {
 }
 
 impl CasCommand {
-    pub fn is_changing(&self) -> bool {
+    pub(crate) fn behaviour(&self) -> Behaviour {
         match self {
-            CasCommand::Get { .. } => false,
+            CasCommand::Get { .. } => Read(DryRun),
             CasCommand::Init { .. }
             | CasCommand::Set { .. }
             | CasCommand::Incr { .. }
-            | CasCommand::Decr { .. } => true,
+            | CasCommand::Decr { .. } => Remote(NoDryRun),
         }
     }
 }

@@ -10,6 +10,7 @@ use super::sealed::{DecryptArgs, EncryptArgs};
 use super::server::{Server, fault};
 use super::values::{Style, of_word, print_elements};
 use super::{answer, quoted, texts, words};
+use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::ui::numbers;
@@ -128,10 +129,10 @@ pub struct Dump {
 }
 
 impl QueueCommand {
-    pub fn is_changing(&self) -> bool {
+    pub(crate) fn behaviour(&self) -> Behaviour {
         match self {
-            QueueCommand::Length(_) | QueueCommand::Dump(_) => false,
-            QueueCommand::Push { .. } | QueueCommand::Pop(_) | QueueCommand::Remove(_) => true,
+            QueueCommand::Length(_) | QueueCommand::Dump(_) => Read(DryRun),
+            QueueCommand::Push { .. } | QueueCommand::Pop(_) | QueueCommand::Remove(_) => Remote(NoDryRun),
         }
     }
 
@@ -144,10 +145,12 @@ impl QueueCommand {
 }
 
 impl KeyQueueCommand {
-    pub fn is_changing(&self) -> bool {
+    pub(crate) fn behaviour(&self) -> Behaviour {
         match self {
-            KeyQueueCommand::Length(_) | KeyQueueCommand::Dump(_) => false,
-            KeyQueueCommand::Push { .. } | KeyQueueCommand::Pop(_) | KeyQueueCommand::Remove(_) => true,
+            KeyQueueCommand::Length(_) | KeyQueueCommand::Dump(_) => Read(DryRun),
+            KeyQueueCommand::Push { .. } | KeyQueueCommand::Pop(_) | KeyQueueCommand::Remove(_) => {
+                Remote(NoDryRun)
+            }
         }
     }
 

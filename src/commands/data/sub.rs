@@ -16,6 +16,7 @@ use super::sealed::{EncryptArgs, Opener};
 use super::server::{Server, fault};
 use super::values::{Style, ValueArgs, document, shown};
 use super::{answer, quoted, texts, words};
+use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing, in_one_line, numbers};
@@ -71,10 +72,10 @@ pub enum SubCommand {
 }
 
 impl SubCommand {
-    pub fn is_changing(&self) -> bool {
+    pub(crate) fn behaviour(&self) -> Behaviour {
         match self {
-            SubCommand::List { .. } => false,
-            SubCommand::Set { .. } | SubCommand::Add { .. } | SubCommand::Rm { .. } => true,
+            SubCommand::List { .. } => Read(DryRun),
+            SubCommand::Set { .. } | SubCommand::Add { .. } | SubCommand::Rm { .. } => Remote(NoDryRun),
         }
     }
 

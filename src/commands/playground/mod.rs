@@ -15,6 +15,7 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{Selection, Target};
 pub use redis_pair::RedisPair;
 
+use crate::behaviour::{Behaviour, DryRun, Nested, NoDryRun};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::store::Store;
@@ -71,8 +72,11 @@ pub enum PlaygroundAction {
 }
 
 impl Args {
-    pub fn has_dry_run(&self) -> bool {
-        matches!(self.action, Some(PlaygroundAction::Down | PlaygroundAction::List))
+    pub(crate) fn behaviour(&self) -> Behaviour {
+        match self.action {
+            Some(PlaygroundAction::Down | PlaygroundAction::List) => Nested(DryRun),
+            None | Some(PlaygroundAction::Up) => Nested(NoDryRun),
+        }
     }
 }
 
