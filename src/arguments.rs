@@ -14,6 +14,22 @@ pub const LINE_MAX_BYTES: usize = 1024 * 1024;
 /// Help heading of the flags that every command accepts.
 pub const EVERYWHERE: &str = "Global options";
 
+/// Marks an argument that must not reach the audit log, a journal or the history file:
+/// `#[arg(add = Secret::Always)]`.
+#[derive(Debug, Clone, Copy)]
+pub enum Secret {
+    Always,
+    /// Only the values for which the function returns true.
+    If(fn(&str) -> bool),
+    /// The argument is a program after `--`. The program's arguments are secret, and its name is not.
+    ProgramArguments,
+    /// The function selects values, and every word that equals one of them is secret. Use it for an argument
+    /// that may have thousands of values, which are too many to locate one by one.
+    Among(fn(&[String]) -> Vec<&str>),
+}
+
+impl clap::builder::ArgExt for Secret {}
+
 /// Flags that any command accepts, from the OS shell and at the prompt.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Settings {

@@ -97,16 +97,29 @@ pub fn line() -> clap::Command {
     help::with_sections(with_stored_names(Line::command()), verbs::exits_of)
 }
 
-/// Parses the words of one line. Building the parser is slow, so each thread keeps one.
-pub fn parse_line(words: &[String]) -> Result<Line, clap::Error> {
+/// Calls `action` with the parser for one line. Building the parser is slow, so each thread keeps one.
+pub(crate) fn with_line_parser<T>(action: impl FnOnce(&mut clap::Command) -> T) -> T {
     thread_local!(static PARSER: std::cell::RefCell<clap::Command> = line().into());
-    let mut matches = PARSER.with_borrow_mut(|parser| parser.try_get_matches_from_mut(words))?;
+    PARSER.with_borrow_mut(action)
+}
+
+/// Parses the words of one line.
+pub fn parse_line(words: &[String]) -> Result<Line, clap::Error> {
+    let mut matches = with_line_parser(|parser| parser.try_get_matches_from_mut(words))?;
     Line::from_arg_matches_mut(&mut matches)
 }
 
 /// Parses the program's arguments. The first argument is the program's name.
 pub fn parse_program(arguments: Vec<std::ffi::OsString>) -> Result<CommandLine, clap::Error> {
-    let mut matches = program().try_get_matches_from(arguments).map_err(with_variable)?;
+    parse_program_with(&mut program(), arguments)
+}
+
+/// Like [`parse_program`], for a caller that needs the parser again.
+pub(crate) fn parse_program_with(
+    parser: &mut clap::Command,
+    arguments: Vec<std::ffi::OsString>,
+) -> Result<CommandLine, clap::Error> {
+    let mut matches = parser.try_get_matches_from_mut(arguments).map_err(with_variable)?;
     CommandLine::from_arg_matches_mut(&mut matches)
 }
 

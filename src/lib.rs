@@ -134,7 +134,8 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         arguments[1..].iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let output = cli::asked_output(&words);
     let mut later = Vec::new();
-    let mut parsed = cli::parse_program(arguments);
+    let mut parser = cli::program();
+    let mut parsed = cli::parse_program_with(&mut parser, arguments);
     match full_lines(&words, &parsed, &ui) {
         Ok(None) => {}
         Ok(Some((first, others))) => {
@@ -150,13 +151,14 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         Ok(program) => program,
         Err(error) => return runner::report_parse(&ui, error, output).number().into(),
     };
+    let line = runner::redact::redacted(words, &mut parser);
+    drop(parser);
     // These need no inventory, and a container may have no place for one.
     match program.command {
         Some(Command::Serve(args)) if !program.settings.dry_run => return dkcd::container::serve(args),
         Some(Command::Sidecar(args)) if !program.settings.dry_run => return dkcd::container::sidecar(args),
         _ => {}
     }
-    let line = runner::redact::redacted(words, program.command.as_ref(), cli::parse_command);
     let exit = start(program, (line, later), ui.clone(), interrupt).unwrap_or_else(|error| {
         ui.error(&error, output);
         error.exit

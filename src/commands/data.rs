@@ -16,6 +16,7 @@ mod outcome;
 mod prompt;
 mod queue;
 mod redis;
+mod released;
 mod sealed;
 mod server;
 mod sub;
@@ -256,26 +257,6 @@ impl Args {
             | DataCommand::User(user::UserCommand::Set { .. } | user::UserCommand::Rm { .. }) => {
                 Remote(NoDryRun)
             }
-        }
-    }
-
-    /// Returns the arguments that are values or passwords. They must not appear in any log.
-    pub fn values(&self) -> Vec<&str> {
-        match &self.command {
-            Some(DataCommand::Set { given, .. }) => given.value.as_deref().into_iter().collect(),
-            Some(DataCommand::Migrate(args)) => {
-                Vec::from_iter(args.may_have_password().then_some(args.from.as_str()))
-            }
-            Some(DataCommand::Sub(command)) => command.values(),
-            Some(DataCommand::Run(args)) => args.values(),
-            Some(DataCommand::User(user::UserCommand::Set { rules, .. })) => rules
-                .iter()
-                .filter(|rules| rules.contains(['>', '<', '#', '!']))
-                .map(String::as_str)
-                .collect(),
-            Some(DataCommand::Queue(command)) => command.values(),
-            Some(DataCommand::Keyqueue(command)) => command.values(),
-            _ => Vec::new(),
         }
     }
 }

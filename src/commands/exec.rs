@@ -7,6 +7,7 @@ use dkc_base::ids::HostAddress;
 use dkc_inventory::model::Inventory;
 use serde::Serialize;
 
+use crate::arguments::Secret;
 use crate::error::{CommandError, codes};
 use crate::operation;
 use crate::session::Session;
@@ -28,7 +29,7 @@ pub struct Args {
     #[arg(required = true, value_name = "SELECTOR", add = crate::complete::selectors())]
     pub selectors: Vec<String>,
     /// The program and its arguments, after --
-    #[arg(last = true, required = true, value_name = "PROGRAM")]
+    #[arg(last = true, required = true, value_name = "PROGRAM", add = Secret::ProgramArguments)]
     pub program: Vec<String>,
 }
 

@@ -1,5 +1,5 @@
-//! Redacts a command line for the audit log, journals, the lock file and the history file. It removes stored
-//! values, the arguments of programs that `exec` runs, tokens and private keys.
+//! Redacts a command line for the audit log, journals, the lock file and the history file. It removes the
+//! arguments that are marked as [`Secret`], tokens and private keys.
 //!
 //! *Invariant:* the parser decides which word holds a value. A word is redacted if replacing it changes the
 //! parsed value, so this module never has to guess at the syntax.
@@ -9,8 +9,7 @@ use std::path::Path;
 
 use dkc_platform::secrets;
 
-use crate::cli::Command;
-use crate::commands::data::DataCommand;
+use crate::arguments::Secret;
 use crate::grammar::joined;
 
 /// The endings of the options that name the file of a secret that has no recognisable form.
@@ -18,14 +17,10 @@ const SECRET_FILE_OPTIONS: [&str; 2] = ["password-file", "passphrase-file"];
 /// Replaces a redacted word.
 const LEFT_OUT: &str = "…";
 
-/// Joins the words of a line, redacting secrets and quoting where necessary. `command` is the parsed line,
-/// and `parse` must be the parser that produced it.
-pub fn redacted(
-    mut words: Vec<String>,
-    command: Option<&Command>,
-    parse: impl Fn(&[String]) -> Option<Command>,
-) -> String {
-    for place in secret_places(&words, command, parse) {
+/// Joins the words of a line, redacting secrets and quoting where necessary. The words do not include the
+/// program's name.
+pub fn redacted(mut words: Vec<String>, parser: &mut clap::Command) -> String {
+    for place in secret_places(&words, parser) {
         words[place] = LEFT_OUT.into();
     }
     for place in misplaced_secrets(&words) {
@@ -40,8 +35,7 @@ pub fn redacted(
 /// Redacts one line of the prompt or of a batch. A line that does not parse is neither run nor stored, so it
 /// is shown as typed.
 pub fn line(words: &[String]) -> String {
-    let parse = |words: &[String]| crate::cli::parse_line(words).ok().map(|line| line.command);
-    redacted(words.to_vec(), parse(words).as_ref(), parse)
+    crate::cli::with_line_parser(|parser| redacted(words.to_vec(), parser))
 }
 
 /// Returns whether a line of the prompt contains words to redact, or `None` if it does not parse.
@@ -66,46 +60,77 @@ fn misplaced_secrets(words: &[String]) -> Vec<usize> {
     words.iter().enumerate().filter_map(misplaced).collect()
 }
 
-fn secret_places(
-    words: &[String],
-    command: Option<&Command>,
-    parse: impl Fn(&[String]) -> Option<Command>,
-) -> Vec<usize> {
-    match command {
-        // Redact the program's arguments, which are the last words, but not its name.
-        Some(Command::Exec(args)) => (words.len() + 1 - args.program.len()..words.len()).collect(),
-        // A Redis command may have thousands of arguments, so its words are not tried one by one.
-        Some(Command::Data(args)) if matches!(args.command, Some(DataCommand::Run(_))) => {
-            let values: HashSet<&str> = args.values().into_iter().collect();
-            let name = words.iter().position(|word| word == "run").unwrap_or(0);
-            (name + 1..words.len()).filter(|at| values.contains(words[*at].as_str())).collect()
-        }
-        Some(Command::Data(args)) => places_of_values(words, &args.values(), parse),
-        _ => Vec::new(),
-    }
+/// An argument of a parsed line that is marked as [`Secret`].
+struct MarkedArgument {
+    secret: Secret,
+    /// The name of the command or subcommand that has the argument.
+    command: String,
+    values: Vec<String>,
 }
 
-/// Returns the indexes of the words that hold `values`. A word qualifies if it equals a value or has the form
-/// `--option=value`, and if replacing the value changes exactly that parsed value.
+/// Parses a line and returns its marked arguments. A line that does not parse has none.
+fn marked_arguments(words: &[String], parser: &mut clap::Command) -> Vec<MarkedArgument> {
+    let program = (!parser.is_no_binary_name_set()).then_some("dkc");
+    let line = program.into_iter().chain(words.iter().map(String::as_str));
+    let Ok(matches) = parser.try_get_matches_from_mut(line) else { return Vec::new() };
+    let mut marked = Vec::new();
+    let mut level = Some((&*parser, &matches));
+    while let Some((command, matches)) = level {
+        marked.extend(command.get_arguments().filter_map(|argument| {
+            let secret = *argument.get::<Secret>()?;
+            let values = matches.get_raw(argument.get_id().as_str())?;
+            let values = values.map(|value| value.to_string_lossy().into_owned()).collect();
+            Some(MarkedArgument { secret, command: command.get_name().to_owned(), values })
+        }));
+        level = matches.subcommand().and_then(|(name, below)| Some((command.find_subcommand(name)?, below)));
+    }
+    marked
+}
+
+/// Returns the indexes of the words that hold the secrets of marked arguments.
+fn secret_places(words: &[String], parser: &mut clap::Command) -> Vec<usize> {
+    let mut places = Vec::new();
+    for (index, argument) in marked_arguments(words, parser).iter().enumerate() {
+        let values = &argument.values;
+        let values_in =
+            |changed: &[String]| Some(marked_arguments(changed, parser).into_iter().nth(index)?.values);
+        match argument.secret {
+            Secret::Always => places.extend(places_of_values(words, values, |_| true, values_in)),
+            Secret::If(is_secret) => places.extend(places_of_values(words, values, is_secret, values_in)),
+            Secret::ProgramArguments => places.extend(words.len() + 1 - values.len()..words.len()),
+            Secret::Among(select) => {
+                let secrets: HashSet<&str> = select(values).into_iter().collect();
+                let name = words.iter().position(|word| *word == argument.command).unwrap_or(0);
+                places.extend((name + 1..words.len()).filter(|at| secrets.contains(words[*at].as_str())));
+            }
+        }
+    }
+    places
+}
+
+/// Returns the indexes of the words that hold the secret `values` of one argument. A word qualifies if it
+/// equals such a value or has the form `--option=value`, and if replacing the value changes exactly that
+/// parsed value. `values_in` returns the argument's values in a changed line.
 fn places_of_values(
     words: &[String],
-    values: &[&str],
-    parse: impl Fn(&[String]) -> Option<Command>,
+    values: &[String],
+    is_secret: fn(&str) -> bool,
+    mut values_in: impl FnMut(&[String]) -> Option<Vec<String>>,
 ) -> Vec<usize> {
+    let is_secret_value = |text: &&str| values.iter().any(|value| value == text) && is_secret(text);
     let is_value = |place: &usize| {
         let word = words[*place].as_str();
         let joined =
             word.split_once('=').filter(|(option, _)| option.starts_with("--")).map(|(_, value)| value);
-        let Some(value) = [Some(word), joined].into_iter().flatten().find(|it| values.contains(it)) else {
+        let Some(value) = [Some(word), joined].into_iter().flatten().find(is_secret_value) else {
             return false;
         };
         let other = if value == "x" { "y" } else { "x" };
         let mut changed = words.to_vec();
         changed[*place] = format!("{}{other}", &word[..word.len() - value.len()]);
-        let Some(Command::Data(args)) = parse(&changed) else { return false };
-        let found = args.values();
+        let Some(found) = values_in(&changed) else { return false };
         let differing: Vec<_> = found.iter().zip(values).filter(|(found, value)| found != value).collect();
-        found.len() == values.len() && matches!(differing[..], [(found, _)] if *found == other)
+        found.len() == values.len() && matches!(differing[..], [(found, _)] if found == other)
     };
     (0..words.len()).filter(is_value).collect()
 }
@@ -115,6 +140,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::cli::Command;
 
     fn check(typed: &str, want: &str) {
         assert_eq!(line(&shlex::split(typed).unwrap()), want, "{typed}");
@@ -147,6 +173,43 @@ mod tests {
         check("data run acl setuser ann '>S'", "data run acl setuser … …");
         check("data run hget user:1 name", "data run hget user:1 name");
         check("data migrate --from=redis://h", "data migrate --from=redis://h");
+    }
+
+    #[test]
+    fn user_rules_with_a_password_are_redacted() {
+        check("data user set ann on '>S3CRET' -n c0", "data user set ann on … -n c0");
+        check("data user set ann 'on >S3CRET ~shop:*'", "data user set ann …");
+        check("data user set ann on", "data user set ann on");
+    }
+
+    #[test]
+    fn a_mark_on_an_argument_is_enough_to_redact_it() {
+        let option = |name: &'static str| clap::Arg::new(name).long(name);
+        let login = clap::Command::new("login").args([option("user"), option("pin").add(Secret::Always)]);
+        let words = ["login", "--user", "1", "--pin", "1"].map(str::to_owned).to_vec();
+        assert_eq!(
+            redacted(words, &mut clap::Command::new("dkc").subcommand(login)),
+            "login --user 1 --pin …"
+        );
+    }
+
+    /// A new argument with such a name fails this test until it is marked, or listed here as public.
+    #[test]
+    fn arguments_that_are_named_like_secrets_are_marked() {
+        const NAMES: [&str; 6] = ["VALUE", "VALUES", "PASSWORD", "PASSPHRASE", "SECRET", "URL"];
+        fn unmarked(command: &clap::Command, path: &str) -> Vec<String> {
+            let is_suspect = |argument: &&clap::Arg| {
+                let names = argument.get_value_names().unwrap_or_default();
+                argument.get_action().takes_values()
+                    && names.iter().any(|name| NAMES.contains(&name.as_str()))
+                    && argument.get::<Secret>().is_none()
+            };
+            let own = command.get_arguments().filter(is_suspect).map(|it| format!("{path} {}", it.get_id()));
+            let below =
+                command.get_subcommands().flat_map(|it| unmarked(it, &format!("{path} {}", it.get_name())));
+            own.chain(below).collect()
+        }
+        assert_eq!(unmarked(&crate::cli::line(), "dkc"), ["dkc set value"]);
     }
 
     #[test]
@@ -186,9 +249,7 @@ mod tests {
     fn a_line_of_the_os_shell_is_treated_alike() {
         let words: Vec<String> =
             ["--inventory", "S", "data", "set", "k", "S", "-nS"].map(str::to_owned).to_vec();
-        let parse = crate::cli::parse_command;
-        let command = parse(&words);
-        assert_eq!(redacted(words, command.as_ref(), parse), "--inventory S data set k … -nS");
+        assert_eq!(redacted(words, &mut crate::cli::program()), "--inventory S data set k … -nS");
     }
 
     /// Generates options in all spellings, each with a flag that says whether it may precede the noun `set`.

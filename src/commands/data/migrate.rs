@@ -14,7 +14,7 @@ use dkc_platform::secrets;
 use tokio::sync::mpsc;
 
 use super::server::{self, Server, word};
-use crate::arguments::parse_duration;
+use crate::arguments::{Secret, parse_duration};
 use crate::error::{CommandError, Exit, codes};
 use crate::interrupt::Interrupt;
 use crate::session::Session;
@@ -40,7 +40,7 @@ const PASSWORD_FILE_MAX_BYTES: usize = 4096;
                   data migrate -n c0 --from redis://10.0.0.9 --keep-existing"
 )]
 pub struct Args {
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", add = Secret::If(may_have_password))]
     #[arg(help = "The source: redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS")]
     pub from: String,
     /// File whose first line is the source's password
@@ -75,11 +75,9 @@ pub struct Args {
     start_over: bool,
 }
 
-impl Args {
-    /// Returns whether the URL must be kept out of logs. That holds for anything but a plain address.
-    pub fn may_have_password(&self) -> bool {
-        !self.from.contains("://") || !self.from.parse::<SourceUrl>().is_ok_and(|url| url.password.is_none())
-    }
+/// Returns whether the URL must be kept out of logs. That holds for anything but a plain address.
+pub fn may_have_password(url: &str) -> bool {
+    !url.contains("://") || !url.parse::<SourceUrl>().is_ok_and(|url| url.password.is_none())
 }
 
 /// A call from the migration's thread.

@@ -10,6 +10,7 @@ use super::sealed::{DecryptArgs, EncryptArgs};
 use super::server::{Server, fault};
 use super::values::{Style, of_word, print_elements};
 use super::{answer, quoted, texts, words};
+use crate::arguments::Secret;
 use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
@@ -33,7 +34,7 @@ pub enum QueueCommand {
         #[arg(value_name = "NAME", add = crate::complete::keys())]
         queue: String,
         /// The values; - reads one from standard input, -- precedes values that begin with a dash
-        #[arg(required = true, value_name = "VALUE")]
+        #[arg(required = true, value_name = "VALUE", add = Secret::Always)]
         values: Vec<String>,
         #[command(flatten)]
         encrypt: EncryptArgs,
@@ -135,13 +136,6 @@ impl QueueCommand {
             QueueCommand::Push { .. } | QueueCommand::Pop(_) | QueueCommand::Remove(_) => Remote(NoDryRun),
         }
     }
-
-    pub fn values(&self) -> Vec<&str> {
-        match self {
-            QueueCommand::Push { values, .. } => values.iter().map(String::as_str).collect(),
-            _ => Vec::new(),
-        }
-    }
 }
 
 impl KeyQueueCommand {
@@ -151,13 +145,6 @@ impl KeyQueueCommand {
             KeyQueueCommand::Push { .. } | KeyQueueCommand::Pop(_) | KeyQueueCommand::Remove(_) => {
                 Remote(NoDryRun)
             }
-        }
-    }
-
-    pub fn values(&self) -> Vec<&str> {
-        match self {
-            KeyQueueCommand::Push { given, .. } => given.value.as_deref().into_iter().collect(),
-            _ => Vec::new(),
         }
     }
 }

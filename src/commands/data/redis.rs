@@ -18,6 +18,7 @@ use self::console::{Connection, Replies};
 use self::reply::{Parser, Reply};
 pub use self::syntax::{remaining_syntax, syntax, syntax_error};
 use super::server::Server;
+use crate::arguments::Secret;
 use crate::error::changes::{self, Change};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -48,7 +49,7 @@ const ADMINISTRATIVE: [&str; 6] =
 )]
 pub struct Args {
     /// The command and its arguments; -- precedes words that begin with a dash
-    #[arg(required = true, value_name = "WORD", allow_negative_numbers = true)]
+    #[arg(required = true, value_name = "WORD", allow_negative_numbers = true, add = Secret::Among(secrets))]
     pub words: Vec<String>,
 }
 
@@ -66,16 +67,17 @@ impl Args {
         dkc_resp::find_whole(name).is_some_and(|row| row.is_write)
             || [&WHOLESALE[..], &DISRUPTIVE, &ADMINISTRATIVE].concat().contains(&name)
     }
+}
 
-    /// Returns the arguments that may be values or passwords. A first key and a subcommand are not.
-    pub fn values(&self) -> Vec<&str> {
-        let name = self.name();
-        let has_password = ["auth", "hello"].contains(&name);
-        let is_first_public =
-            name.contains('|') || dkc_resp::find_whole(name).is_some_and(|row| row.keys.0 == 1);
-        let arguments = self.words.iter().skip(1 + usize::from(is_first_public)).map(String::as_str);
-        arguments.filter(|_| has_password || self.is_changing() || name.is_empty()).collect()
+/// Returns the arguments of a command that may be values or passwords. A first key and a subcommand are not.
+pub fn secrets(words: &[String]) -> Vec<&str> {
+    let args = Args { words: words.to_vec() };
+    let name = args.name();
+    if !(["auth", "hello", ""].contains(&name) || args.is_changing()) {
+        return Vec::new();
     }
+    let is_first_public = name.contains('|') || dkc_resp::find_whole(name).is_some_and(|row| row.keys.0 == 1);
+    words.iter().skip(1 + usize::from(is_first_public)).map(String::as_str).collect()
 }
 
 pub async fn run(

@@ -78,13 +78,6 @@ impl SubCommand {
             SubCommand::Set { .. } | SubCommand::Add { .. } | SubCommand::Rm { .. } => Remote(NoDryRun),
         }
     }
-
-    pub fn values(&self) -> Vec<&str> {
-        match self {
-            SubCommand::Set { given, .. } => given.value.as_deref().into_iter().collect(),
-            _ => Vec::new(),
-        }
-    }
 }
 
 pub async fn run(session: &Session, server: &mut Server, command: SubCommand) -> Result<(), CommandError> {

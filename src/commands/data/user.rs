@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::server::Server;
 use super::{answer, texts, words};
+use crate::arguments::Secret;
 use crate::commands::register::{NewPassword, print_password};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -26,7 +27,7 @@ pub enum UserCommand {
     Set {
         user: String,
         /// -- precedes rules that begin with a dash
-        #[arg(value_name = "RULES")]
+        #[arg(value_name = "RULES", add = Secret::If(may_have_password))]
         rules: Vec<String>,
         /// Add a new password, and print it once
         #[arg(long)]
@@ -36,6 +37,11 @@ pub enum UserCommand {
     List,
     /// Remove a user; its connections end
     Rm { user: String },
+}
+
+/// Returns whether the rules may add or remove a password or its digest.
+pub fn may_have_password(rules: &str) -> bool {
+    rules.contains(['>', '<', '#', '!'])
 }
 
 #[derive(Serialize)]

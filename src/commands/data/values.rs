@@ -8,6 +8,7 @@ use dkc_cluster::control::Blob;
 
 use super::quoted;
 use super::sealed::{Opener, is_sealed};
+use crate::arguments::Secret;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
@@ -19,7 +20,8 @@ const HEX_LINE_BYTES: usize = 16;
 #[derive(Debug, clap::Args)]
 pub struct ValueArgs {
     /// The value; - reads it from standard input
-    #[arg(allow_hyphen_values = true, required_unless_present = "file", conflicts_with = "file")]
+    #[arg(allow_hyphen_values = true, required_unless_present = "file", conflicts_with = "file",
+        add = Secret::Always)]
     pub value: Option<String>,
     /// Read the value from a file
     #[arg(long, value_name = "FILE")]
