@@ -20,9 +20,7 @@ use crate::world::{Input, STEP_LIMIT, Script, Secret, World, WorldError};
 use crate::{observe, operation, passphrase};
 
 const FILE_MODE: u32 = 0o600;
-/// Shell script that prints the trust anchors of the node whose directory is `$1`. It prints nothing if the
-/// node is not installed.
-const ANCHORS: &str = r#"if [ -e "$1/tls/ca.pem" ]; then cat "$1/tls/ca.pem"; fi"#;
+const ANCHORS: &str = include_str!("scripts/trust_anchors.sh");
 
 /// Keep an encrypted copy of a cluster's certificate authority, and bring it back
 ///

@@ -13,23 +13,10 @@ use crate::session::Session;
 use crate::world::{Host, Input, STEP_LIMIT, Script};
 
 /// Shell script that prints the process, the service manager and the directory of a slave.
-const FIND: &str = concat!(include_str!("../world/in_container.sh"), include_str!("joined.sh"));
-/// Shell script that terminates the process `$1` and waits for it to exit.
-const END: &str =
-    r#"kill "$1" && while [ -n "$(head -c 1 "/proc/$1/cmdline" 2>/dev/null)" ]; do sleep 1; done"#;
-/// Shell script that moves a slave's directory into the host's data directory. `$1` is the current directory,
-/// `$2` the slave's UUID, `$3` the host's data directory, and `$4` the new directory.
-const MOVE: &str = r#"set -e
-refuse() { echo "$1" >&2; exit 1; }
-[ "$(cat "$1/.dkc-node")" = "$2" ] || refuse "$1 is not that slave's directory"
-[ ! -e "$4" ] || refuse "$4 exists"
-mkdir -p "$3"
-if [ ! -e "$3/.dkc-root" ]; then
-  [ -z "$(ls -A "$3" | grep -v -x lost+found)" ] || refuse "$3 contains files that are not dkc's"
-  echo "managed by dkc" > "$3/.dkc-root"
-fi
-mv -- "$1" "$4"
-rm -f "$4/dkcd""#;
+const FIND: &str =
+    concat!(include_str!("../world/scripts/in_container.sh"), include_str!("scripts/joined.sh"));
+const END: &str = include_str!("scripts/end_process.sh");
+const MOVE: &str = include_str!("scripts/move_slave.sh");
 
 pub struct Process {
     pid: String,

@@ -27,7 +27,7 @@ use crate::error::{CommandError, codes};
 use crate::observe;
 use crate::session::Session;
 
-const SCRIPT: &str = include_str!("userdata.sh");
+const SCRIPT: &str = include_str!("scripts/userdata.sh");
 /// The path to which cloud-init writes the script. It is on an in-memory file system.
 const CLOUD_PATH: &str = "/run/dkc-join.sh";
 

@@ -12,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(5);
 /// milliseconds.
 pub async fn offset_and_doubt_ms(host: &Host) -> Result<(i64, i64), WorldError> {
     let asked_ns = now_ns();
-    let text = include_str!("clock.sh");
+    let text = include_str!("scripts/clock.sh");
     let script = Script { what: "the clock", text, arguments: &[], input: Input::Nothing, limit: LIMIT };
     let said = host.must(script).await?;
     reading_in(&said.text(), asked_ns).ok_or_else(|| host.failed("the clock", 0, &said.stdout))

@@ -33,7 +33,7 @@ pub async fn root_of(
     }
     let script = Script {
         what: "the probe",
-        text: concat!(include_str!("root.sh"), "printf '%s' \"$root\"\n"),
+        text: concat!(include_str!("scripts/root.sh"), "printf '%s' \"$root\"\n"),
         arguments: &["-"],
         input: Input::Nothing,
         limit: ROOT_LIMIT,

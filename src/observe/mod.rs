@@ -42,20 +42,13 @@ const PROBE_LIMIT: Duration = Duration::from_secs(20);
 const PROBE_LIMIT_PER_NODE: Duration = Duration::from_secs(1);
 
 const PROBE: &str = concat!(
-    include_str!("../world/alive.sh"),
-    include_str!("../world/in_container.sh"),
-    include_str!("clock.sh"),
-    include_str!("root.sh"),
-    include_str!("probe.sh")
+    include_str!("../world/scripts/alive.sh"),
+    include_str!("../world/scripts/in_container.sh"),
+    include_str!("scripts/clock.sh"),
+    include_str!("scripts/root.sh"),
+    include_str!("scripts/probe.sh")
 );
-/// A script that prints one line for each program below root directory $1: its digest, and its versions as
-/// JSON.
-const PROGRAMS: &str = r#"for program in "$1"/bin/*/dkc; do
-  [ -x "$program" ] || continue
-  digest=${program%/dkc}
-  printf '%s\t%s\n' "${digest##*/}" "$("$program" daemon version --json 2>/dev/null </dev/null | head -n 1)"
-done
-true"#;
+const PROGRAMS: &str = include_str!("scripts/programs.sh");
 
 /// The hosts to observe, and the optional facts to collect.
 pub struct Scope {
@@ -277,7 +270,7 @@ async fn replaced_config(
     let path = format!("{root}/{}/.replaced-{node}/{digest}", layout::RECEIPTS_DIR);
     let script = Script {
         what: "the replaced file",
-        text: r#"[ ! -f "$1" ] || cat "$1" 2>/dev/null || true"#,
+        text: include_str!("scripts/read_optional.sh"),
         arguments: &[&path],
         input: Input::Nothing,
         limit: PROBE_LIMIT,

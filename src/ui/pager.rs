@@ -28,7 +28,7 @@ impl Ui {
         let mut command = Command::new("sh");
         // These flags make `less` leave the text on the screen when it exits.
         command.env("LESS", std::env::var_os("LESS").unwrap_or_else(|| "FRX".into()));
-        command.args(["-c", r#"trap : INT; command -v "${0%% *}" >/dev/null || exit 127; eval "$0""#]);
+        command.args(["-c", include_str!("pager.sh")]);
         let Ok(mut child) = command.arg(pager).stdin(Stdio::piped()).spawn() else { return false };
         if let Some(mut input) = child.stdin.take() {
             // The operator may quit the pager before it has read everything.

@@ -13,15 +13,7 @@ pub const MARK: &str = "dkc-output-begins";
 /// Length at which a new word begins. The original csh accepts at most 1,024 bytes per word.
 const WORD_BYTES: usize = 900;
 
-/// A wrapper that runs a script with a timeout on the host, so that a lost connection leaves nothing running.
-///
-/// The `timeout` of BusyBox 1.30 (Debian 11) has no `-k`. The `timeout` of early uutils takes 100 ms to run
-/// any command, so the wrapper first tries the faster `--version`.
-const UNDER_LIMIT: &str = r#"limit=$1 script=$2; shift 2
-if { timeout --version || timeout -k 5 5 true; } >/dev/null 2>&1; then
-  exec timeout -k 5 "$limit" sh -c "$script" dkc "$@"; fi
-if timeout 5 true 2>/dev/null; then exec timeout "$limit" sh -c "$script" dkc "$@"; fi
-exec sh -c "$script" dkc "$@""#;
+const UNDER_LIMIT: &str = include_str!("scripts/under_limit.sh");
 
 pub fn command_line(text: &str, arguments: &[&str], limit: Duration) -> String {
     let words: Vec<String> = [text].iter().chain(arguments).map(|word| quote(word)).collect();

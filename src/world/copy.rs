@@ -23,48 +23,8 @@ const SLOWEST_BYTES_PER_S: u64 = 25_000;
 const DIGEST_LIMIT: Duration = Duration::from_secs(3600);
 const MODE_BITS: u32 = 0o777;
 
-/// A script that writes its standard input to a file and prints the file's path.
-///
-/// Arguments: $1 destination, $2 file name to use if $1 is a directory, $3 mode, $4 digest. If $5 is `look`,
-/// the script only checks the destination.
-const PUSH: &str = with_digest!(
-    r#"set -eu
-umask 077
-to=$1
-if [ -d "$to" ]; then to=${to%/}/$2; fi
-if [ -L "$to" ]; then to=$(readlink -f "$to"); fi
-if [ -d "$to" ]; then echo "$to is a directory" >&2; exit 65; fi
-case $to in
-  */) echo "there is no directory $to" >&2; exit 65;;
-  /*) dir=${to%/*}/;;
-  */*) dir=${to%/*};;
-  *) dir=.;;
-esac
-[ -d "$dir" ] || { echo "there is no directory $dir" >&2; exit 65; }
-[ -w "$dir" ] || { echo "$(id -un) may not write in $dir" >&2; exit 65; }
-if [ "$5" = look ]; then printf '%s' "$to"; exit 0; fi
-part=$(mktemp "${dir%/}/.dkc-push.XXXXXX")
-trap 'rm -f "$part"' EXIT
-trap 'exit 69' HUP INT TERM
-cat > "$part"
-[ "$(digest < "$part")" = "$4" ] || { echo "digest mismatch after transfer" >&2; exit 65; }
-chmod "$3" "$part"
-settle "$part"
-mv -f "$part" "$to"
-settle "$dir"
-printf '%s' "$to""#
-);
-
-/// A script that prints the size and mode of file $1, and the digest of its content up to that size.
-const LOOK: &str = with_digest!(
-    r#"set -eu
-[ -e "$1" ] || { echo "there is no $1" >&2; exit 65; }
-[ -f "$1" ] || { echo "$1 is not a file" >&2; exit 65; }
-[ -r "$1" ] || { echo "$(id -un) may not read $1" >&2; exit 65; }
-bytes=$(wc -c < "$1" | tr -d ' ')
-mode=$(stat -L -c %a "$1" 2>/dev/null || stat -L -f %Lp "$1")
-echo "$bytes $mode $(head -c "$bytes" < "$1" | digest)""#
-);
+const PUSH: &str = with_digest!(include_str!("scripts/push.sh"));
+const LOOK: &str = with_digest!(include_str!("scripts/file_info.sh"));
 
 /// A script that prints one piece of a file. Arguments: $1 file, $2 index of the piece, $3 piece size in
 /// bytes.

@@ -17,43 +17,8 @@ const UPLOAD_LIMIT: Duration = Duration::from_secs(600);
 /// Exit status of our scripts if a file changed since the plan was made.
 const STATUS_CHANGED: i32 = 66;
 
-/// A script that prints `present` if the program at path $1 has digest $2. Otherwise it prints the command
-/// with which the host can unpack an upload.
-const HAS_PROGRAM: &str = with_digest!(
-    r#"if [ -x "$1" ] && [ "$(digest_of_large "$1")" = "$2" ]; then settle "$1"; settle "${1%/*}"; echo present
-elif command -v gzip >/dev/null 2>&1; then echo gzip -dc
-else echo cat; fi"#
-);
-
-/// A script that installs the program from its standard input.
-///
-/// Arguments: $1 directory below `bin`, $2 file name, $3 operation id, $4 digest, $5 size in bytes, $6
-/// command that unpacks the input.
-const UPLOAD: &str = with_digest!(
-    r#"set -eu
-umask 022
-mkdir -p "$1"
-free=$(df -Pk "$1" | awk 'NR==2 {print $4}')
-need=$(( $5 / 1024 + 1024 ))
-if [ "$free" -lt "$need" ]; then
-  echo "no space left on device ($1, $((free / 1024)) MiB free, $((need / 1024)) MiB needed)" >&2; exit 67
-fi
-own_part "$1/$2.part-$3"
-$6 > "$part"
-got=$(digest_of_large "$part")
-if [ "$got" != "$4" ]; then rm -f "$part"; echo "digest mismatch after transfer" >&2; exit 65; fi
-chmod 755 "$part"
-# Tried before a node can depend on it.
-if ! said=$("$part" --version 2>&1 </dev/null); then
-  rm -f "$part"; rmdir "$1" 2>/dev/null || :
-  printf 'the program does not run on this host: %.300s\n' "$said" >&2; exit 1
-fi
-settle "$part"
-mv -f "$part" "$1/$2"
-settle "$1"
-# The folder is new as well: its name lies in the one above.
-settle "${1%/*}""#
-);
+const HAS_PROGRAM: &str = with_digest!(include_str!("scripts/has_program.sh"));
+const UPLOAD: &str = with_digest!(include_str!("scripts/upload.sh"));
 
 /// The expected content before a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -58,9 +58,11 @@ pub const OUTPUT_MAX_BYTES: u64 = 16 * 1024 * 1024;
 const SOCKET_PATH_MAX_BYTES: usize = 80;
 /// Prefixes a script with the shell function `as_root`, which runs its arguments as root, using `sudo -n` if
 /// necessary.
+///
+/// The text is not in a file, because `include_str!` would look for that file beside the caller.
 #[macro_export]
 macro_rules! with_root {
-    ($script:literal) => {
+    ($script:expr) => {
         concat!("as_root() { if [ \"$(id -u)\" = 0 ]; then \"$@\"; else sudo -n \"$@\"; fi; }\n", $script)
     };
 }

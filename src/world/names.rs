@@ -21,17 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The user that ssh reports if the operator's configuration sets none.
 const NO_USER: &str = "dkc.no-user";
 
-/// A script that prints each argument that the host cannot resolve. It looks up 16 names at a time. Only
-/// status 2 of `getent` means "not found", so a host without `getent` prints nothing.
-const UNKNOWN_NAMES: &str = r#"is_unknown() { getent "$1" "$2" >/dev/null 2>&1 </dev/null; [ $? = 2 ]; }
-count=0
-for name in "$@"; do
-  { is_unknown ahosts "$name" && is_unknown hosts "$name" && printf '%s\n' "$name"; } &
-  count=$((count + 1))
-  [ $((count % 16)) != 0 ] || wait
-done
-wait
-true"#;
+const UNKNOWN_NAMES: &str = include_str!("scripts/unknown_names.sh");
 
 /// Returns the names that `host` cannot resolve. A name counts as known if the host gives no answer about it.
 pub async fn unknown_to(host: &Host, names: &BTreeSet<HostAddress>) -> BTreeSet<HostAddress> {

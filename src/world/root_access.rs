@@ -11,31 +11,8 @@ use parking_lot::Mutex;
 
 use super::login::Secret;
 
-/// A script prefix that reads the sudo password from the first line of input and overrides `sudo -n` to use
-/// it.
-///
-/// It sets `cat` as sudo's askpass program and the path of a pipe as the prompt, so `cat` prints the password
-/// from that pipe. The password is therefore in no argument, environment variable or file. It is tried only
-/// once, and the command keeps its own standard input.
-///
-/// sudo-rs (Ubuntu since 25.10) rewrites the prompt or lacks `-A`. There, a first call validates the password
-/// and a second call runs the command with the cached credentials.
-pub const WITH_PASSWORD: &str = r#"IFS= read -r sudo_password
-sudo() {
-  shift
-  { printf '%s\n' "$sudo_password" |
-    sh -c 'case $(sudo -V 2>&1) in
-      sudo-rs*) [ "$1" != -k ] || shift; sudo -S -v <&7 && sudo -n "$@" ;;
-      *) SUDO_ASKPASS=$(command -v cat) sudo -A -p "/proc/$$/fd/7" "$@" ;;
-    esac; exit' dkc "$@" 7<&0 <&8; } 8<&0
-}
-"#;
-
-/// A script that tests the password. It must follow [`WITH_PASSWORD`]. It prints a hint on SUSE, whose
-/// sudoers has `Defaults targetpw` (see README.SUSE in its sudo package).
-pub const TRY_PASSWORD: &str = r#"sudo -n -k true && exit
-if grep -q -s '^ID.*=.*suse' /etc/os-release; then echo "on SUSE it may want the password of root (targetpw)" >&2; fi
-exit 1"#;
+pub const WITH_PASSWORD: &str = include_str!("scripts/sudo_password.sh");
+pub const TRY_PASSWORD: &str = include_str!("scripts/try_password.sh");
 
 /// How long the result is cached. This equals the lifetime of an idle connection.
 const VERDICT_MAX: Duration = Duration::from_secs(600);

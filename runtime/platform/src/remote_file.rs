@@ -2,9 +2,11 @@
 //! files of nodes, and `dkc-archive` runs them for backups.
 
 /// Prefixes a script with the shell functions for hashing, syncing and naming a temporary file.
+///
+/// The text is not in a file, because `include_str!` would look for that file beside the caller.
 #[macro_export]
 macro_rules! with_digest {
-    ($script:literal) => {
+    ($script:expr) => {
         concat!(
             r#"digest() {
   if command -v sha256sum >/dev/null 2>&1; then set -- sha256sum; elif command -v shasum >/dev/null 2>&1; then set -- shasum -a 256
@@ -26,25 +28,6 @@ own_part() {
     };
 }
 
-/// A script that atomically replaces a small file with its standard input.
-///
-/// Arguments: $1 path, $2 operation id, $3 mode, $4 digest of the new text, $5 expected digest of the current
-/// file (`-` for no file, `*` for any).
-pub const WRITE: &str = with_digest!(
-    r#"set -eu
-umask 077
-present=-
-if [ -e "$1" ]; then present=$(digest < "$1"); fi
-if [ "$5" != '*' ] && [ "$present" != "$5" ] && [ "$present" != "$4" ]; then exit 66; fi
-own_part "$1.part-$2"
-# Made new: what has this name may be a link that somebody else put there.
-rm -f "$part"
-set -C
-cat > "$part"
-got=$(digest < "$part")
-if [ "$got" != "$4" ]; then rm -f "$part"; echo "digest mismatch after transfer" >&2; exit 65; fi
-chmod "$3" "$part"
-settle "$part"
-mv -f "$part" "$1"
-settle "${1%/*}""#
-);
+/// A script that atomically replaces a small file with its standard input. Its first comment lists the
+/// arguments.
+pub const WRITE: &str = with_digest!(include_str!("write_file.sh"));

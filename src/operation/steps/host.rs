@@ -83,214 +83,24 @@ pub enum StepError {
 /// The exit status of a script that found a foreign file or marker.
 const STATUS_NOT_OURS: i32 = 69;
 
-/// Creates the root directory `$1`. The marker is written first, so that a partly created root has it too.
-const MAKE_ROOT: &str = with_root!(
-    r#"set -eu
-umask 022
-if [ ! -e "$1/.dkc-root" ] && [ -n "$(ls -A "$1" 2>/dev/null | grep -v -x "lost+found")" ]; then
-  echo "it contains files that are not dkc's" >&2; exit 69
-fi
-# Where the login user may not make it but root may, it is the login user's all the same.
-mkdir -p "$1" 2>/dev/null || as_root install -d -m 755 -o "$(id -u)" -g "$(id -g)" "$1"
-[ -e "$1/.dkc-root" ] || echo "managed by dkc" > "$1/.dkc-root"
-mkdir -p "$1/bin" "$1/receipts"
-sync"#
-);
-
-/// Makes the root directory `$1` writable only by its owner.
-const CLOSE_ROOT: &str = r#"set -eu
-[ -e "$1/.dkc-root" ] || { echo "it has no dkc marker" >&2; exit 69; }
-chmod go-w "$1"
-sync"#;
-
-/// Removes the leftover `$2` of an interrupted step below the root directory `$1`.
-const REMOVE_LEFTOVER: &str = with_root!(
-    r#"set -eu
-[ -e "$1/.dkc-root" ] || { echo "it has no dkc marker" >&2; exit 69; }
-case $2 in "$1"/*.part-op-*|"$1"/*.gone-op-*) ;; *) echo "$2 is not left of a step" >&2; exit 69;; esac
-rm -rf "$2" 2>/dev/null || as_root rm -rf "$2"
-rmdir "${2%/*}" 2>/dev/null || :"#
-);
-
-/// Creates the system user `$1`. It has no home directory and no shell, so it cannot log in.
-const MAKE_USER: &str = with_root!(
-    r#"set -eu
-id -u "$1" >/dev/null 2>&1 ||
-  PATH=$PATH:/usr/sbin:/sbin as_root useradd --system --user-group --no-create-home --home-dir /nonexistent \
-    --shell /usr/sbin/nologin --comment "dkc, nodes of one cluster" "$1"
-sync"#
-);
-
-/// Creates the node directory `$1` for the UUID `$2`. `$3` is the operation id, and `$4` is the system user
-/// that owns the directory, or `-` for the login user.
-///
-/// The directory is built under a temporary name and then renamed, so it appears with its marker and owner or
-/// not at all. The login user's group may read it and use its control socket, but cannot access keys or data.
-/// An empty marker is accepted and rewritten: a power cut left it, since no other program creates that file.
-///
-/// If the shell is killed, its script may keep running concurrently with the script of `resume`. Each script
-/// therefore builds in its own temporary directory. A stale temporary directory is renamed before it is
-/// removed, so that the other script cannot move it into place during the removal.
-const MAKE_NODE: &str = with_root!(
-    r#"set -eu
-umask 077
-as_maker() { if [ "$owner" = - ]; then "$@"; else as_root "$@"; fi; }
-owner=$4
-if [ ! -e "$1" ]; then
-  for left in "$1.part-$3".*; do
-    if [ -e "$left" ] && [ ! -e "/proc/${left##*.}" ] && mv "$left" "$1.gone-$3.$$" 2>/dev/null; then
-      as_maker rm -rf "$1.gone-$3.$$"
-    fi
-  done
-  part="$1.part-$3.$$"
-  mkdir -p "$part/tls" "$part/run" "$part/log"
-  echo "$2" > "$part/.dkc-node"
-  if [ "$owner" != - ]; then
-    mkdir "$part/data"
-    chmod 640 "$part/.dkc-node"
-    as_root chown -R "$owner:$(id -g)" "$part"
-    # What is made in them later has the same group.
-    as_root chmod 2750 "$part" "$part/tls" "$part/run" "$part/log" "$part/data"
-  fi
-  sync
-  if [ ! -e "$1" ] && mv "$part" "$1" && [ ! -e "$1/${part##*/}" ]; then sync; exit 0; fi
-  # Another script of this step was faster; ours may have been moved into its directory.
-  as_maker rm -rf "$part" "$1/${part##*/}"
-fi
-marker=$(tr -d '\0' 2>/dev/null < "$1/.dkc-node" | head -n 1)
-if [ -f "$1/.dkc-node" ] && [ -z "$marker" ]; then
-  echo "$2" > "$1/.dkc-node.part-$3"
-  chmod 640 "$1/.dkc-node.part-$3"
-  sync
-  mv -f "$1/.dkc-node.part-$3" "$1/.dkc-node"
-elif [ "$marker" != "$2" ]; then echo "it has a different marker" >&2; exit 69; fi
-mkdir -p "$1/tls" "$1/run" "$1/log"
-sync"#
-);
-
-/// Links the node directory `$1` to the program with the digest `$2`. `$3` is the operation id. `$4` is
-/// `remember` to keep the previous program for a rollback, or `forget` to drop it.
-const LINK: &str = r#"set -eu
-target="../bin/$2/dkc"
-[ -x "$1/$target" ] || { echo "$1/$target is missing" >&2; exit 1; }
-before=$(readlink "$1/dkcd" 2>/dev/null) || before=
-if [ "$4" = remember ] && [ -n "$before" ] && [ "$before" != "$target" ]; then
-  rm -f "$1/dkcd.before.part-$3"
-  ln -s "$before" "$1/dkcd.before.part-$3"
-  mv -f "$1/dkcd.before.part-$3" "$1/dkcd.before"
-fi
-rm -f "$1/dkcd.part-$3"
-ln -s "$target" "$1/dkcd.part-$3"
-mv -f "$1/dkcd.part-$3" "$1/dkcd"
-[ "$4" = remember ] || rm -f "$1/dkcd.before"
-sync "$1" 2>/dev/null || sync"#;
-
-/// Checks the node directory `$1` with the program that has the digest `$2`. The check runs on the node's
-/// host while the current program keeps running.
-const CHECK_PROGRAM: &str = r#"exec "$1/../bin/$2/dkc" daemon check-directory --dir "$1""#;
-
-/// Removes the unused programs below the root directory `$1`, except for the newest `$2`.
-///
-/// If a node directory or a dkc process cannot be inspected, it could be using any program, so nothing is
-/// removed. Processes of a cluster's system user are inspected as root. Such a user exists only if the login
-/// user can become root.
-const PRUNE: &str = with_root!(
-    r#"set -eu
-for node in "$1"/*/; do
-  case $node in */lost+found/) continue;; esac
-  [ -r "$node" ] && [ -x "$node" ] || exit 0
-done
-running=$(for comm in /proc/[0-9]*/comm; do
-  { read -r name < "$comm"; } 2>/dev/null || continue
-  case $name in dkc|dkcd) ;; *) continue;; esac
-  process=${comm%/comm}
-  readlink "$process/exe" 2>/dev/null && continue
-  # One that has ended has no command line, even where nobody has collected it yet.
-  [ -n "$(head -c 1 "$process/cmdline" 2>/dev/null)" ] || continue
-  case $(ls -ld "$process" 2>/dev/null | awk '{print $3}') in
-    dkc-*) as_root readlink "$process/exe" 2>/dev/null || echo //;;
-    *) echo //;;
-  esac
-done)
-case $running in *//*) exit 0;; esac
-used=" $(for link in "$1"/*/dkcd "$1"/*/dkcd.before; do
-  to=$(readlink "$link" 2>/dev/null) || continue
-  to=${to%/dkc}
-  printf '%s ' "${to##*/}"
-done; printf '%s\n' "$running" | while read -r to; do
-  to=${to%/dkc*}
-  printf '%s ' "${to##*/}"
-done)"
-left=$2
-ls -t "$1/bin" | while read -r program; do
-  case $used in *" $program "*) continue;; esac
-  left=$((left - 1))
-  [ "$left" -ge 0 ] || rm -rf "$1/bin/$program"
-done
-sync"#
-);
+const MAKE_ROOT: &str = with_root!(include_str!("scripts/make_root.sh"));
+const CLOSE_ROOT: &str = include_str!("scripts/close_root.sh");
+const REMOVE_LEFTOVER: &str = with_root!(include_str!("scripts/remove_leftover.sh"));
+const MAKE_USER: &str = with_root!(include_str!("scripts/make_user.sh"));
+const MAKE_NODE: &str = with_root!(include_str!("scripts/make_node.sh"));
+const LINK: &str = include_str!("scripts/link.sh");
+const PRUNE: &str = with_root!(include_str!("scripts/prune.sh"));
+const REMOVE_NODE: &str = with_root!(include_str!("scripts/remove_node.sh"));
+const MARK_REMOVED: &str = include_str!("scripts/mark_removed.sh");
+const REMOVE_ROOT: &str = include_str!("scripts/remove_root.sh");
+const RECEIPT: &str = include_str!("scripts/receipt.sh");
+const KEEP_REPLACED: &str = include_str!("scripts/keep_replaced.sh");
 
 const INITIALISE: &str = r#"exec "$1/dkcd" init --dir "$1" --uuid "$2""#;
 const CHECK_CONFIGURATION: &str = r#"exec "$1/dkcd" check-config --dir "$1""#;
-
-/// Removes the node directory `$1`, provided that its marker has the UUID `$2`.
-const REMOVE_NODE: &str = with_root!(
-    r#"set -eu
-[ -e "$1" ] || exit 0
-[ "$(head -n 1 "$1/.dkc-node" 2>/dev/null)" = "$2" ] || { echo "it has a different marker" >&2; exit 69; }
-case $(ls -ld "$1" | awk '{print $3}') in dkc-*) as_remover=as_root;; *) as_remover=;; esac
-$as_remover rm -rf "$1/data" "$1/run" "$1/log" "$1/tls"
-# The marker goes last, also for a power cut: files left without it could never be removed.
-sync
-$as_remover rm -rf "$1"
-sync"#
-);
-
-/// Marks the node directory `$1` as removed, provided that its marker has the UUID `$2`. `$3` is the
-/// operation id.
-const MARK_REMOVED: &str = r#"set -eu
-[ -e "$1" ] || exit 0
-[ "$(head -n 1 "$1/.dkc-node" 2>/dev/null)" = "$2" ] || { echo "it has a different marker" >&2; exit 69; }
-umask 022
-echo "removed from its cluster by $3; it can never return, and this directory is no longer needed" > "$1/REMOVED"
-sync"#;
-
-/// Removes the root directory `$1`. Refuses while it contains nodes.
-const REMOVE_ROOT: &str = r#"set -eu
-[ -e "$1" ] || exit 0
-[ -e "$1/.dkc-root" ] || { echo "it has no dkc marker" >&2; exit 69; }
-for left in "$1"/*/.dkc-node; do
-  [ ! -e "$left" ] || { echo "it still contains a node: ${left%/.dkc-node}" >&2; exit 69; }
-done
-rm -rf "$1/bin" "$1/receipts"
-rm -f "$1/.dkc-root"
-rmdir "$1" 2>/dev/null || true"#;
-
-/// Writes the receipt named `$2` with the text `$3` below the root directory `$1`, and keeps the newest 300
-/// receipts. Unless `$4` is empty, it also replaces the author record `$4` with the text `$5`. If the disk is
-/// full, both are skipped and the step still counts as done.
-const RECEIPT: &str = r#"set -eu
-[ -e "$1/.dkc-root" ] || exit 0
-umask 022
-[ -d "$1/receipts" ] || mkdir -p "$1/receipts" 2>/dev/null || exit 0
-part="$1/receipts/.part$4"
-[ -z "$4" ] || {
-  rm -f "$part" && printf '%s\n' "$5" > "$part" && { sync "$part" || sync; } && mv -f "$part" "$1/receipts/$4"
-} 2>/dev/null || rm -f "$part" "$1/receipts/$4" 2>/dev/null || true
-{ echo "$3" > "$1/receipts/$2" && { sync "$1/receipts/$2" "$1/receipts" || sync; }; } 2>/dev/null || true
-set -- "$1" "$1"/receipts/*
-[ $# -le 301 ] || ls -t "$1/receipts" | tail -n +301 | while read -r old; do rm -f "$1/receipts/$old"; done"#;
-
-/// Copies the configuration file `$3` of the node `$2`, before it is replaced, to the receipts below the root
-/// directory `$1`. The copy is named after its digest `$4`, and the newest 200 of each node are kept. A shell
-/// with an older inventory reads it to tell its own changes from those of others. Without the copy that shell
-/// refuses to deploy, so a failure here is harmless.
-const KEEP_REPLACED: &str = r#"umask 022
-kept="$1/receipts/.replaced-$2"
-[ -e "$1/.dkc-root" ] && mkdir -p "$kept" || exit 0
-[ -s "$kept/$4" ] || cp -p "$3" "$kept/$4"
-ls -t "$kept" | tail -n +201 | while read -r old; do rm -f "$kept/$old"; done
-exit 0"#;
+/// Checks the node directory `$1` with the program that has the digest `$2`. The check runs on the node's
+/// host while the current program keeps running.
+const CHECK_PROGRAM: &str = r#"exec "$1/../bin/$2/dkc" daemon check-directory --dir "$1""#;
 
 /// A host action with the context that its execution needs.
 pub struct HostStep<'a> {
@@ -440,7 +250,7 @@ impl HostStep<'_> {
         self.in_node("make directory", MAKE_NODE, &arguments).await
     }
 
-    /// Points the node at a program. `previous` is `remember` or `forget`, as described for [`LINK`].
+    /// Points the node at a program. `previous` is `remember` or `forget`, as `link.sh` describes.
     async fn link_program(&self, dir: &str, digest: &str, previous: &str) -> Result<(), StepError> {
         self.in_node("link program", LINK, &[dir, digest, self.plan.operation.as_str(), previous]).await
     }

@@ -19,15 +19,9 @@ const STATUS_REFUSED: i32 = 69;
 
 /// Runs its arguments. Standard input stays open while a script is followed, so the program gets another.
 const RUN: &str = r#"exec "$@" </dev/null 2>&1"#;
-/// Prints a text that changes with every boot. A container shares the kernel's boot id, but has a new first
-/// process, whose start time is the 22nd field of its `stat`.
-const BOOT_IDENTITY: &str = r#"cat /proc/sys/kernel/random/boot_id
-sed 's/.*) //' /proc/1/stat 2>/dev/null | cut -d' ' -f20"#;
-const CHECK_REBOOT: &str = r#"[ "$(id -u)" = 0 ] || sudo -n -l reboot >/dev/null ||
-  { echo "sudo does not let the login user run reboot" >&2; exit 1; }"#;
-/// A status above 128 means that the shutdown has already ended the command.
-const REBOOT: &str =
-    crate::with_root!(r#"PATH=$PATH:/usr/sbin:/sbin; as_root reboot || [ $? -gt 128 ] || exit 69"#);
+const BOOT_IDENTITY: &str = include_str!("scripts/boot_identity.sh");
+const CHECK_REBOOT: &str = include_str!("scripts/check_reboot.sh");
+const REBOOT: &str = crate::with_root!(include_str!("scripts/reboot.sh"));
 
 fn script<'a>(what: &'static str, text: &'a str, limit: Duration) -> Script<'a> {
     Script { what, text, arguments: &[], input: Input::Nothing, limit }

@@ -24,201 +24,25 @@ pub const STATUS_FOR_NOW: i32 = 68;
 /// The number of log lines shown after a failure.
 pub const LAST_LINES: u32 = 12;
 
-/// Prepends shell helpers to a script, such as `manage`, which calls the right systemd instance. The first
-/// argument is always the manager. It is shifted away, so the script sees the caller's `$2` as `$1`.
+/// Includes a script after the helpers in `systemd.sh`.
 macro_rules! with_systemd {
-    ($script:literal) => {
+    ($file:literal) => {
         concat!(
-            include_str!("../../world/alive.sh"),
-            $crate::with_root!(r#"XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}; export XDG_RUNTIME_DIR
-manage() {
-  case $manager in
-    system) as_root systemctl "$@";;
-    user) systemctl --user "$@";;
-  esac
-}
-# `refused` is why that command failed, or empty.
-attempt() { refused=$("$@" 2>&1) && refused= || refused=${refused:-$1 failed}; }
-# What systemd knows, which everybody may ask.
-seen() {
-  case $manager in
-    system) systemctl "$@";;
-    user) systemctl --user "$@";;
-  esac
-}
-is_down() { case $(seen show -p ActiveState --value "$1") in inactive|failed) ;; *) return 1;; esac; }
-unit_dir() {
-  case $manager in
-    system) echo /etc/systemd/system;;
-    user) echo "${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user";;
-  esac
-}
-# Lines of the user's crontab that begin the node in directory $1: with $2 it gets one, else it has none afterwards.
-# One at a time on a host: whoever reads the crontab and writes it back undoes what another wrote in between.
-begin_at_reboot() {
-  command -v crontab >/dev/null 2>&1 || return 0
-  (
-    command -v flock >/dev/null 2>&1 && [ -r "${1%/*}" ] && { exec 9< "${1%/*}" && flock 9; }
-    # To cron, a percent sign that nothing protects is the end of the line.
-    line=$(printf "@reboot '%s/dkcd' supervise --dir '%s'" "$1" "$1" | sed 's/%/\\%/g')
-    before=$(crontab -l 2>/dev/null)
-    after=$(printf '%s\n' "$before" | grep -vxF -e "$line")
-    [ -z "${2:-}" ] || after="$after${after:+
-}$line"
-    if [ "$before" = "$after" ]; then exit 0; fi
-    if [ -z "$after" ]; then crontab -r; else printf '%s\n' "$after" | crontab -; fi
-  )
-}
-manager=$1; shift
-"#),
-            $script
+            include_str!("../../world/scripts/alive.sh"),
+            $crate::with_root!(include_str!("scripts/systemd.sh")),
+            include_str!($file)
         )
     };
 }
 
-/// Installs a unit from standard input. Arguments: manager, unit name, operation id and the digest of the
-/// text. The digest detects input that was truncated because the shell was killed.
-const INSTALL: &str = concat!(
-    with_digest!(""),
-    with_systemd!(
-        r#"set -eu
-umask 022
-part=$(mktemp "${TMPDIR:-/tmp}/dkc-unit-$2.XXXXXX")
-trap 'rm -f "$part"' EXIT
-cat > "$part"
-[ "$(digest < "$part")" = "$3" ] || { echo "digest mismatch after transfer" >&2; exit 65; }
-dir=$(unit_dir)
-if [ "$manager" = system ]; then as_root install -m 644 "$part" "$dir/$1"
-else
-  mkdir -p "$dir"
-  install -m 644 "$part" "$dir/$1"
-  loginctl enable-linger
-fi
-manage daemon-reload
-sync"#
-    )
-);
+const INSTALL: &str = concat!(with_digest!(""), with_systemd!("scripts/install_service.sh"));
+const START: &str = with_systemd!("scripts/start_node.sh");
+const STOP: &str = with_systemd!("scripts/stop_node.sh");
+const REMOVE: &str = with_systemd!("scripts/remove_service.sh");
 
-/// Starts a node. Arguments: manager, node directory and unit name. If the node cannot be enabled for
-/// reboots, it is still started, and the script exits with [`STATUS_FOR_NOW`].
-const START: &str = with_systemd!(
-    r#"refused=
-case $manager in
-  cron|supervise)
-    [ "$manager" = supervise ] || attempt begin_at_reboot "$1" yes
-    # One that pauses before its next attempt would start only when the pause has ended.
-    if [ -s "$1/run/restarts" ] && [ ! -s "$1/run/waiting" ] && [ -n "$(holder "$1" dkcd.pid)" ] &&
-      [ -z "$(holder "$1" daemon.lock)" ]; then "$1/dkcd" stop --dir "$1" || exit; fi
-    if [ -z "$(holder "$1" dkcd.pid)" ]; then
-      mkdir -p "$1/log"
-      # The supervisor detaches; its output is kept if the disk has room.
-      said=$("$1/dkcd" supervise --dir "$1" </dev/null 2>&1) || {
-        status=$?
-        { printf '%s\n' "$said" > "$1/log/start.log"; } 2>/dev/null
-        printf '%s\n' "$said" | tail -n 5 >&2
-        exit $status
-      }
-    fi;;
-  *)
-    manage reset-failed "$2" 2>/dev/null
-    attempt manage enable "$2"
-    sync
-    # A start of a unit that pauses before its next attempt would wait for the pause to end.
-    case $(seen show -p SubState --value "$2") in
-      auto-restart*) manage restart --no-block "$2" || exit;;
-      *) manage start --no-block "$2" || exit;;
-    esac;;
-esac
-[ -z "$refused" ] || { echo "it was started, but will not be after a reboot: $refused" >&2; exit 68; }"#
-);
-
-/// Stops a node and disables its start after a reboot. Arguments: manager, node directory and unit name.
-const STOP: &str = with_systemd!(
-    r#"refused=
-case $manager in
-  cron|supervise)
-    attempt begin_at_reboot "$1"
-    if [ -x "$1/dkcd" ]; then "$1/dkcd" stop --dir "$1" || exit; fi
-    # From now on it is stopped because somebody wants it.
-    rm -f "$1/run/gave-up";;
-  *)
-    # A unit whose file is gone may still run.
-    if [ -e "$(unit_dir)/$2" ] || ! is_down "$2"; then
-      attempt manage disable "$2"
-      manage stop "$2"
-      manage reset-failed "$2" 2>/dev/null
-      is_down "$2" || { echo "$2 still runs" >&2; exit 1; }
-      case $(seen is-enabled "$2" 2>/dev/null) in enabled*) ;; *) refused=;; esac
-    fi;;
-esac
-for lock in dkcd.pid daemon.lock; do
-  pid=$(holder "$1" "$lock")
-  [ -z "$pid" ] || { echo "process $pid still runs in $1" >&2; exit 1; }
-done
-[ -z "$refused" ] || { echo "it was stopped, but starts after a reboot: $refused" >&2; exit 68; }"#
-);
-
-const REMOVE: &str = with_systemd!(
-    r#"case $manager in cron|supervise) exit 0;; esac
-file=$(unit_dir)/$2
-[ -e "$file" ] || exit 0
-if [ "$manager" = system ]; then as_root rm -f "$file"; else rm -f "$file"; fi || exit
-manage daemon-reload"#
-);
-
-/// Prints `running`, `waiting for …` while the node's start is delayed, or the reason why it is not running.
-/// Arguments: node directory and unit name. The script detects the service manager itself.
-const STATE: &str = concat!(
-    include_str!("../../world/alive.sh"),
-    r#"XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}; export XDG_RUNTIME_DIR
-waiting=$(head -n 1 "$1/run/waiting" 2>/dev/null)
-if [ -n "$(holder "$1" dkcd.pid)" ]; then
-  if [ -n "$waiting" ]; then echo "waiting for $waiting"
-  elif [ -n "$(holder "$1" daemon.lock)" ] || [ ! -s "$1/run/restarts" ]; then echo running
-  else echo "it keeps crashing: $(head -n 1 "$1/run/restarts" | cut -d' ' -f2-)"; fi
-  exit 0
-fi
-if [ -e "/etc/systemd/system/$2" ]; then user=
-elif [ -e "${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user/$2" ]; then user=--user
-elif [ -s "$1/run/gave-up" ]; then echo "supervisor $(head -n 1 "$1/run/gave-up")"; exit 0
-else echo "the process has ended"; exit 0; fi
-state=$(systemctl $user show -p ActiveState -p SubState -p Result -p Job "$2")
-# What the daemon said when it ended.
-cause=$(systemctl $user show -p StatusText --value "$2")
-cause=${cause:+: $cause}
-case $state in
-  *auto-restart*) echo "it keeps crashing$cause; systemd is restarting it";;
-  *ActiveState=activating*) if [ -n "$waiting" ]; then echo "waiting for $waiting"; else echo running; fi;;
-  *ActiveState=active*) echo running;;
-  *Job=[1-9]*) echo "waiting for units that systemd starts first";;
-  *Result=*) echo "systemd: $(echo "${state##*Result=}" | head -n 1)$cause";;
-  *) echo "the process has ended";;
-esac"#
-);
-
-/// Prints the location of a node's log, followed by its last lines. Arguments: node directory, unit name and
-/// line count. It avoids `journalctl --user`, which reads only the per-user journal that not every host
-/// keeps.
-const LOG: &str = crate::with_root!(
-    r#"XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}; export XDG_RUNTIME_DIR
-if [ -e "/etc/systemd/system/$2" ]; then
-  echo "journalctl -u $2"
-  # Of a service of another user, a login may see nothing, which is no error.
-  said=$(journalctl -q -n "$3" -o cat -u "$2" 2>/dev/null)
-  if [ -n "$said" ]; then printf '%s\n' "$said"; else as_root journalctl -q -n "$3" -o cat -u "$2"; fi
-elif [ -e "${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user/$2" ]; then
-  echo "journalctl --user-unit $2"
-  journalctl -q -n "$3" -o cat --user-unit "$2"
-elif [ -s "$1/log/dkcd.log" ]; then
-  echo "$1/log/dkcd.log"
-  # The file may have been rotated a moment ago.
-  { tail -n "$3" "$1/log/dkcd.log.1"; tail -n "$3" "$1/log/dkcd.log"; } | tail -n "$3"
-else
-  echo "$1/log/start.log"
-  tail -n "$3" "$1/log/start.log"
-fi 2>/dev/null
-exit 0"#
-);
+const STATE: &str =
+    concat!(include_str!("../../world/scripts/alive.sh"), include_str!("scripts/node_state.sh"));
+const LOG: &str = crate::with_root!(include_str!("scripts/node_log.sh"));
 
 fn word(manager: ServiceManager) -> &'static str {
     match manager {

@@ -30,29 +30,17 @@ const OPTIONS: [&str; 8] = [
 /// Maximum number of bytes to read from ssh's standard error.
 const REASON_MAX_BYTES: u64 = 4096;
 
+const CREATE: &str = with_digest!(include_str!("scripts/create.sh"));
+const SYNC: &str = with_digest!(include_str!("scripts/sync.sh"));
+const NAMES: &str = include_str!("scripts/names.sh");
+const SIZES: &str = include_str!("scripts/sizes.sh");
+
+// The next two scripts are one line without a comment, which also passes through a login shell such as csh.
 /// A script that prints `yes` and the content of file $1, or `no` if it does not exist.
-const READ: &str = r#"if [ -f "$1" ]; then echo yes; exec cat "$1"; else echo no; fi"#;
-/// A script that writes its input to a new file $1. It never writes into an existing file or through a
-/// symlink, because other users may have write access to the directory.
-const CREATE: &str =
-    with_digest!(r#"umask 077; mkdir -p "${1%/*}" && rm -f "$1" && set -C && cat > "$1" && settle "$1""#);
-/// A script that syncs directory $1, and also its parent because the directory may be new.
-const SYNC: &str = with_digest!(r#"settle "$1" && settle "${1%/*}""#);
-/// A script that lists directory $1, with a slash after each subdirectory.
-const NAMES: &str = r#"[ -e "$1" ] || exit 0
-cd "$1" && for name in * .[!.]*; do
-  if [ -d "$name" ]; then printf '%s/\n' "$name"; elif [ -e "$name" ]; then printf '%s\n' "$name"; fi
-done"#;
-/// A script that prints the size and the name of each file in directory $1. The size is `?` if the file
-/// cannot be read.
-const SIZES: &str = r#"[ -e "$1" ] || exit 0
-cd "$1" && for name in * .[!.]*; do
-  if [ -d "$name" ]; then printf '? %s/\n' "$name"
-  elif [ -f "$name" ]; then printf '%s %s\n' "$(wc -c < "$name" || echo '?')" "$name"; fi
-done"#;
+const READ: &str = include_str!("scripts/read.sh").trim_ascii_end();
 /// A script that removes file $1, and its directory if that is then empty. This matches a bucket, which has
 /// no empty directories.
-const REMOVE: &str = r#"rm -f "$1" && { rmdir "${1%/*}" 2>/dev/null || true; }"#;
+const REMOVE: &str = include_str!("scripts/remove.sh").trim_ascii_end();
 
 pub struct HostStore {
     /// `[USER@]HOST[:PORT]`
@@ -193,7 +181,7 @@ impl Store for HostStore {
     }
 
     fn replace(&self, file: &str, bytes: &[u8]) -> Result<(), ArchiveError> {
-        let script = format!("umask 077; mkdir -p \"${{1%/*}}\" || exit\n{WRITE}");
+        let script = [include_str!("scripts/make_parent.sh"), WRITE].concat();
         let digest = hex::encode(Sha256::digest(bytes));
         let written = self.run(&script, file, &["new", &format!("{FILE_MODE:o}"), &digest, "*"], bytes);
         written.map(drop).map_err(ArchiveError::file("write", &self.path(file)))

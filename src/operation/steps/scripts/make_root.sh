@@ -1,0 +1,11 @@
+# Creates the root directory $1. The marker is written first, so that a partly created root has it too.
+set -eu
+umask 022
+if [ ! -e "$1/.dkc-root" ] && [ -n "$(ls -A "$1" 2>/dev/null | grep -v -x "lost+found")" ]; then
+  echo "it contains files that are not dkc's" >&2; exit 69
+fi
+# Where the login user may not make it but root may, it is the login user's all the same.
+mkdir -p "$1" 2>/dev/null || as_root install -d -m 755 -o "$(id -u)" -g "$(id -g)" "$1"
+[ -e "$1/.dkc-root" ] || echo "managed by dkc" > "$1/.dkc-root"
+mkdir -p "$1/bin" "$1/receipts"
+sync

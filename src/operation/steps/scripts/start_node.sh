@@ -1,0 +1,30 @@
+# Starts a node. Arguments: manager, node directory and unit name. If the node cannot be enabled for reboots,
+# it is still started, and the script exits with status 68.
+refused=
+case $manager in
+  cron|supervise)
+    [ "$manager" = supervise ] || attempt begin_at_reboot "$1" yes
+    # One that pauses before its next attempt would start only when the pause has ended.
+    if [ -s "$1/run/restarts" ] && [ ! -s "$1/run/waiting" ] && [ -n "$(holder "$1" dkcd.pid)" ] &&
+      [ -z "$(holder "$1" daemon.lock)" ]; then "$1/dkcd" stop --dir "$1" || exit; fi
+    if [ -z "$(holder "$1" dkcd.pid)" ]; then
+      mkdir -p "$1/log"
+      # The supervisor detaches; its output is kept if the disk has room.
+      said=$("$1/dkcd" supervise --dir "$1" </dev/null 2>&1) || {
+        status=$?
+        { printf '%s\n' "$said" > "$1/log/start.log"; } 2>/dev/null
+        printf '%s\n' "$said" | tail -n 5 >&2
+        exit $status
+      }
+    fi;;
+  *)
+    manage reset-failed "$2" 2>/dev/null
+    attempt manage enable "$2"
+    sync
+    # A start of a unit that pauses before its next attempt would wait for the pause to end.
+    case $(seen show -p SubState --value "$2") in
+      auto-restart*) manage restart --no-block "$2" || exit;;
+      *) manage start --no-block "$2" || exit;;
+    esac;;
+esac
+[ -z "$refused" ] || { echo "it was started, but will not be after a reboot: $refused" >&2; exit 68; }

@@ -1,0 +1,23 @@
+# Stops a node and disables its start after a reboot. Arguments: manager, node directory and unit name.
+refused=
+case $manager in
+  cron|supervise)
+    attempt begin_at_reboot "$1"
+    if [ -x "$1/dkcd" ]; then "$1/dkcd" stop --dir "$1" || exit; fi
+    # From now on it is stopped because somebody wants it.
+    rm -f "$1/run/gave-up";;
+  *)
+    # A unit whose file is gone may still run.
+    if [ -e "$(unit_dir)/$2" ] || ! is_down "$2"; then
+      attempt manage disable "$2"
+      manage stop "$2"
+      manage reset-failed "$2" 2>/dev/null
+      is_down "$2" || { echo "$2 still runs" >&2; exit 1; }
+      case $(seen is-enabled "$2" 2>/dev/null) in enabled*) ;; *) refused=;; esac
+    fi;;
+esac
+for lock in dkcd.pid daemon.lock; do
+  pid=$(holder "$1" "$lock")
+  [ -z "$pid" ] || { echo "process $pid still runs in $1" >&2; exit 1; }
+done
+[ -z "$refused" ] || { echo "it was stopped, but starts after a reboot: $refused" >&2; exit 68; }

@@ -1,0 +1,11 @@
+# Runs another script as the directory's owner. Arguments: $1 directory, $2 timeout in seconds, $3 the script,
+# then that script's arguments.
+dir=$1 limit=$2 script=$3; shift 3
+set_owner() { owner=${3:-}; }
+set_owner $(exec ls -ld "$dir" 2>/dev/null)
+case $owner in dkc-*) [ "$owner" = "$(id -un)" ] && owner=;; *) owner=;; esac
+[ -n "$owner" ] || { eval "$script"; exit; }
+# The limit is root's to keep: the login user could not end what runs as somebody else.
+as_root timeout -k 5 "$limit" setpriv --reuid "$owner" --regid "$(id -g "$owner")" --clear-groups \
+  env -i PATH="$PATH" sh -c "umask 022
+$script" dkc "$@"
