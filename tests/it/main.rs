@@ -80,6 +80,7 @@ mod rotation;
 mod screens;
 mod shared_place;
 mod shell;
+mod shellcheck;
 mod shrink;
 mod slow;
 mod spine;

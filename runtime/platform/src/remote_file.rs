@@ -15,7 +15,9 @@ macro_rules! with_digest {
   echo "${1%% *}"
 }
 # OpenSSL knows the processor's own instructions, and is several times as fast for a program.
-digest_of_large() { sum=$(openssl dgst -sha256 -r < "$1" 2>/dev/null) && echo "${sum%% *}" || digest < "$1"; }
+digest_of_large() {
+  if sum=$(openssl dgst -sha256 -r < "$1" 2>/dev/null); then echo "${sum%% *}"; else digest < "$1"; fi
+}
 settle() { sync "$1" 2>/dev/null || sync; }
 # Sets part. The script of a killed shell may still run beside that of the resumed one.
 own_part() {

@@ -2,6 +2,7 @@
 #
 # Arguments: $1 path, $2 operation id, $3 mode, $4 digest of the new text, $5 expected digest of the current
 # file (`-` for no file, `*` for any).
+# shellcheck disable=SC2154 # own_part sets $part.
 set -eu
 umask 077
 present=-

@@ -1,4 +1,5 @@
 # The process of the slave with identity $1 and name $2, wherever its directory is: pid, who keeps it, directory.
+# shellcheck disable=SC2013 # Paths in /proc contain no spaces.
 for file in $(grep -l -a -e '--dir' /proc/[0-9]*/cmdline 2>/dev/null); do
   process=${file%/cmdline}
   words=$({ tr '\0' '\n' < "$file"; } 2>/dev/null) || continue

@@ -6,6 +6,7 @@ refuse() { echo "$1" >&2; exit 1; }
 [ ! -e "$4" ] || refuse "$4 exists"
 mkdir -p "$3"
 if [ ! -e "$3/.dkc-root" ]; then
+  # shellcheck disable=SC2010,SC2143 # This only asks whether another name exists, so odd names do no harm.
   [ -z "$(ls -A "$3" | grep -v -x lost+found)" ] || refuse "$3 contains files that are not dkc's"
   echo "managed by dkc" > "$3/.dkc-root"
 fi

@@ -1,3 +1,4 @@
+# shellcheck disable=SC2154 # dkc userdata writes the variables above this line.
 set -eu
 umask 077
 # This script holds a token: cloud-init's copy of it goes however it ends. One that an operator has stored is theirs.

@@ -3,6 +3,8 @@
 # are there matters, else "any": what would keep a node that is installed now; $3 whether this login may sudo: "yes", "no", or "try",
 # which leaves a line in a log when it is refused and is only done for "any"; $4 how many nodes follow, then the nodes, then
 # HOST:PORT words to try to reach.
+# shellcheck disable=SC2154 # first_line in alive.sh sets $line.
+# shellcheck disable=SC2015 # In each A && B || C here, C is also meant to run if B fails.
 LC_ALL=C; export LC_ALL
 # GNU ls would print sizes in these units.
 unset BLOCK_SIZE LS_BLOCK_SIZE
@@ -13,6 +15,7 @@ say_first() { first_line "$2"; say "$1" "$line"; }
 if command -v sha256sum >/dev/null 2>&1; then digests=sha256sum; elif command -v shasum >/dev/null 2>&1; then digests='shasum -a 256'
 else digests='openssl dgst -sha256 -r'; fi
 # Splits its arguments at white space, without expanding patterns, and passes the words to the function $1.
+# shellcheck disable=SC2048 # The splitting is the purpose.
 with_words() { set -f; $*; set +f; }
 asked_root=$1 service=$2 wanted=$2 sudo=$3 count=$4; shift 4
 
@@ -85,6 +88,7 @@ fi
 say root "$root"
 [ -e "$root/.dkc-root" ] && say marker yes
 # A file system of its own has lost+found, which is nobody's.
+# shellcheck disable=SC2010,SC2143 # This only asks whether another name exists, so odd names do no harm.
 if [ ! -e "$root/.dkc-root" ] && [ -n "$(ls -A "$root" 2>/dev/null | grep -v -x "lost+found")" ]; then say foreign yes; fi
 at=$root
 while [ ! -e "$at" ] && [ "$at" != / ] && [ -n "$at" ]; do at=${at%/*}; [ -n "$at" ] || at=/; done
@@ -92,6 +96,7 @@ while [ ! -e "$at" ] && [ "$at" != / ] && [ -n "$at" ]; do at=${at%/*}; [ -n "$a
 # Any other user who may write there could replace the program. The sticky bit is not enough.
 is_exposed() { # is_exposed DIR: if it is, $why holds the reason
   [ -d "$1" ] && listed=$(exec ls -ldnL "$1" 2>/dev/null) || return 1
+  # shellcheck disable=SC2086 # The output of ls is split into its fields.
   set -- $listed
   if [ "$3" != "$uid" ] && [ "$3" != 0 ]; then why="it belongs to user $3"
   else case $1 in ?????w*|????????w*) why=$(printf 'others may write there (%.10s)' "$1");; *) return 1;; esac; fi
@@ -136,6 +141,7 @@ if [ "$service" = user ]; then
     if [ "${version%%[!0-9]*}" -ge 247 ] 2>/dev/null; then
       newer='-p ProtectHostname=yes -p ProtectKernelLogs=yes -p ProtectClock=yes -p ProtectProc=invisible -p ProcSubset=pid'
     fi
+    # shellcheck disable=SC2086 # $newer holds several options.
     if XDG_RUNTIME_DIR=$user_dir timeout 10 systemd-run --user --quiet --collect --wait -p PrivateUsers=yes \
       -p ProtectSystem=strict -p ProtectHome=read-only -p PrivateTmp=yes -p PrivateDevices=yes -p ProtectKernelTunables=yes \
       -p ProtectKernelModules=yes -p ProtectControlGroups=yes -p CapabilityBoundingSet= $newer \
@@ -213,6 +219,7 @@ node() {
   say node "$name"
   [ -d "$dir" ] || return
   say exists yes
+  # shellcheck disable=SC2046 # The output of ls is split into its fields.
   say_third owner $(exec ls -ld "$dir")
   [ -r "$dir" ] && cd "$dir" 2>/dev/null || { say closed yes; return; }
   say_first node_marker "$dir/.dkc-node"
@@ -287,6 +294,7 @@ reach() {
   host=${1%:*} port=${1##*:}
   host=${host#[}; host=${host%]}
   if command -v bash >/dev/null 2>&1; then
+    # shellcheck disable=SC2016 # The inner shell expands the variables.
     said=$(timeout 3 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$host" "$port" 2>&1) && { say reach "$1 yes"; return; }
   elif command -v nc >/dev/null 2>&1; then
     # That of Alpine's BusyBox is silent about a refusal unless -v is given twice (networking/nc_bloaty.c).

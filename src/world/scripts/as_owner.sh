@@ -2,6 +2,7 @@
 # then that script's arguments.
 dir=$1 limit=$2 script=$3; shift 3
 set_owner() { owner=${3:-}; }
+# shellcheck disable=SC2046 # The output of ls is split into its fields.
 set_owner $(exec ls -ld "$dir" 2>/dev/null)
 case $owner in dkc-*) [ "$owner" = "$(id -un)" ] && owner=;; *) owner=;; esac
 [ -n "$owner" ] || { eval "$script"; exit; }

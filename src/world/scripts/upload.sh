@@ -2,6 +2,7 @@
 #
 # Arguments: $1 directory below `bin`, $2 file name, $3 operation id, $4 digest, $5 size in bytes, $6 command
 # that unpacks the input.
+# shellcheck disable=SC2154 # own_part sets $part.
 set -eu
 umask 022
 mkdir -p "$1"

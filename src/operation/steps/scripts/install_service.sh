@@ -1,5 +1,6 @@
 # Installs a unit from standard input. Arguments: manager, unit name, operation id and the digest of the text.
 # The digest detects input that was truncated because the shell was killed.
+# shellcheck disable=SC2154 # systemd.sh sets $manager.
 set -eu
 umask 022
 part=$(mktemp "${TMPDIR:-/tmp}/dkc-unit-$2.XXXXXX")

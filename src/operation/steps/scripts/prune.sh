@@ -3,6 +3,7 @@
 # If a node directory or a dkc process cannot be inspected, it could be using any program, so nothing is
 # removed. Processes of a cluster's system user are inspected as root. Such a user exists only if the login
 # user can become root.
+# shellcheck disable=SC2012 # Only ls prints owners and sorts by time on every host, and dkc chose these names.
 set -eu
 for node in "$1"/*/; do
   case $node in */lost+found/) continue;; esac
@@ -33,6 +34,6 @@ left=$2
 ls -t "$1/bin" | while read -r program; do
   case $used in *" $program "*) continue;; esac
   left=$((left - 1))
-  [ "$left" -ge 0 ] || rm -rf "$1/bin/$program"
+  [ "$left" -ge 0 ] || rm -rf "${1:?}/bin/${program:?}"
 done
 sync

@@ -11,4 +11,5 @@ part="$1/receipts/.part$4"
 } 2>/dev/null || rm -f "$part" "$1/receipts/$4" 2>/dev/null || true
 { echo "$3" > "$1/receipts/$2" && { sync "$1/receipts/$2" "$1/receipts" || sync; }; } 2>/dev/null || true
 set -- "$1" "$1"/receipts/*
+# shellcheck disable=SC2012 # Only ls sorts by time on every host, and dkc chose these names.
 [ $# -le 301 ] || ls -t "$1/receipts" | tail -n +301 | while read -r old; do rm -f "$1/receipts/$old"; done

@@ -2,6 +2,7 @@
 set -eu
 [ -e "$1" ] || exit 0
 [ "$(head -n 1 "$1/.dkc-node" 2>/dev/null)" = "$2" ] || { echo "it has a different marker" >&2; exit 69; }
+# shellcheck disable=SC2012 # Only ls prints the owner on every host.
 case $(ls -ld "$1" | awk '{print $3}') in dkc-*) as_remover=as_root;; *) as_remover=;; esac
 $as_remover rm -rf "$1/data" "$1/run" "$1/log" "$1/tls"
 # The marker goes last, also for a power cut: files left without it could never be removed.

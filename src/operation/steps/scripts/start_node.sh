@@ -1,5 +1,6 @@
 # Starts a node. Arguments: manager, node directory and unit name. If the node cannot be enabled for reboots,
 # it is still started, and the script exits with status 68.
+# shellcheck disable=SC2154 # systemd.sh sets $manager.
 refused=
 case $manager in
   cron|supervise)

@@ -1,4 +1,5 @@
 # Stops a node and disables its start after a reboot. Arguments: manager, node directory and unit name.
+# shellcheck disable=SC2154 # systemd.sh sets $manager.
 refused=
 case $manager in
   cron|supervise)
