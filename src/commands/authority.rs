@@ -16,7 +16,7 @@ use crate::authority::{AuthorityCopy, COPY_MAX_BYTES, CopyError, Opener, Readers
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::store::Claim;
-use crate::world::{Input, STEP_LIMIT, Script, Secret, World, WorldError};
+use crate::world::{STEP_LIMIT, Script, Secret, World, WorldError};
 use crate::{observe, operation, passphrase};
 
 const FILE_MODE: u32 = 0o600;
@@ -266,14 +266,7 @@ pub(super) async fn anchors(
     node: &NodeName,
 ) -> Result<String, WorldError> {
     let (host, dir) = observe::home_of(world, inventory, node).await?;
-    let script = Script {
-        what: "the trust anchors",
-        text: ANCHORS,
-        arguments: &[&dir],
-        input: Input::Nothing,
-        limit: STEP_LIMIT,
-    };
-    Ok(host.must(script).await?.text())
+    Ok(host.must(Script::new("the trust anchors", ANCHORS, &[&dir], STEP_LIMIT)).await?.text())
 }
 
 fn unknown(what: &str) -> CommandError {

@@ -13,7 +13,7 @@ use crate::operation;
 use crate::session::Session;
 use crate::target::SelectorMatches;
 use crate::ui::{Format, Listing, numbers};
-use crate::world::{Host, Input, Output, Script};
+use crate::world::{Host, Output, Script};
 
 /// Default time limit. `exec` is meant for short commands, and longer ones belong in a login session on the
 /// host.
@@ -49,8 +49,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let limit = session.settings.timeout.unwrap_or(EXEC_TIMEOUT);
     let arguments: Vec<&str> = args.program.iter().map(String::as_str).collect();
     let execute = async |host: Host| {
-        let script =
-            Script { what: "the program", text: EXEC, arguments: &arguments, input: Input::Nothing, limit };
+        let script = Script::new("the program", EXEC, &arguments, limit);
         host.run(script).await
     };
     let mut answers = operation::on_each_host(session, &inventory, &args.selectors, execute).await?;

@@ -10,7 +10,7 @@ use crate::error::{CommandError, Exit, codes};
 use crate::observe;
 use crate::operation::{self, world_error};
 use crate::session::Session;
-use crate::world::{Host, Input, STEP_LIMIT, Script};
+use crate::world::{Host, STEP_LIMIT, Script};
 
 /// Shell script that prints the process, the service manager and the directory of a slave.
 const FIND: &str =
@@ -31,7 +31,7 @@ async fn run(
     text: &str,
     arguments: &[&str],
 ) -> Result<String, CommandError> {
-    let script = Script { what, text, arguments, input: Input::Nothing, limit: STEP_LIMIT };
+    let script = Script::new(what, text, arguments, STEP_LIMIT);
     Ok(host.must(script).await.map_err(world_error)?.text())
 }
 

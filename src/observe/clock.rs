@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dkc_inventory::plan::CLOCK_OFFSET_MAX_MS;
 
-use crate::world::{Host, Input, Script, WorldError};
+use crate::world::{Host, Script, WorldError};
 
 const LIMIT: Duration = Duration::from_secs(5);
 
@@ -13,7 +13,7 @@ const LIMIT: Duration = Duration::from_secs(5);
 pub async fn offset_and_doubt_ms(host: &Host) -> Result<(i64, i64), WorldError> {
     let asked_ns = now_ns();
     let text = include_str!("scripts/clock.sh");
-    let script = Script { what: "the clock", text, arguments: &[], input: Input::Nothing, limit: LIMIT };
+    let script = Script::new("the clock", text, &[], LIMIT);
     let said = host.must(script).await?;
     reading_in(&said.text(), asked_ns).ok_or_else(|| host.failed("the clock", 0, &said.stdout))
 }

@@ -6,7 +6,7 @@ use dkc_base::ids::HostAddress;
 use dkc_inventory::model::{Inventory, NodeName, node_dir, this_machine};
 use dkc_inventory::observed::Silence;
 
-use crate::world::{Host, Input, Script, World, WorldError};
+use crate::world::{Host, Script, World, WorldError};
 
 const ROOT_LIMIT: Duration = Duration::from_secs(5);
 
@@ -31,14 +31,8 @@ pub async fn root_of(
     if let Some(root) = inventory.host(address).and_then(|entry| entry.data_dir.clone()) {
         return Ok((host, root));
     }
-    let script = Script {
-        what: "the probe",
-        text: concat!(include_str!("scripts/root.sh"), "printf '%s' \"$root\"\n"),
-        arguments: &["-"],
-        input: Input::Nothing,
-        limit: ROOT_LIMIT,
-    };
-    let root = host.must(script).await?.text();
+    let text = concat!(include_str!("scripts/root.sh"), "printf '%s' \"$root\"\n");
+    let root = host.must(Script::new("the probe", text, &["-"], ROOT_LIMIT)).await?.text();
     Ok((host, root))
 }
 

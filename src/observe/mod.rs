@@ -27,7 +27,7 @@ use futures::StreamExt;
 pub use home::{home_of, open, root_of};
 use roll_call::{RollCallViews, RollCaller};
 
-use crate::world::{Host, Input, Script, World, WorldError};
+use crate::world::{Host, Script, World, WorldError};
 
 /// Number of hosts to query concurrently. It is enough for a large cluster, without too many ssh processes on
 /// this machine.
@@ -48,6 +48,7 @@ const PROBE: &str = concat!(
     include_str!("scripts/root.sh"),
     include_str!("scripts/probe.sh")
 );
+const READ_OPTIONAL: &str = include_str!("scripts/read_optional.sh");
 const PROGRAMS: &str = include_str!("scripts/programs.sh");
 
 /// The hosts to observe, and the optional facts to collect.
@@ -268,14 +269,8 @@ async fn replaced_config(
     digest: &str,
 ) -> Result<Option<String>, WorldError> {
     let path = format!("{root}/{}/.replaced-{node}/{digest}", layout::RECEIPTS_DIR);
-    let script = Script {
-        what: "the replaced file",
-        text: include_str!("scripts/read_optional.sh"),
-        arguments: &[&path],
-        input: Input::Nothing,
-        limit: PROBE_LIMIT,
-    };
-    let text = String::from_utf8_lossy(&host.must(script).await?.stdout).into_owned();
+    let text =
+        host.must(Script::new("the replaced file", READ_OPTIONAL, &[&path], PROBE_LIMIT)).await?.text();
     Ok((dkc_inventory::render::digest(&text) == digest).then_some(text))
 }
 
@@ -300,13 +295,8 @@ impl Question<'_> {
         let mut arguments = vec![self.data_dir, self.service, sudo, count.as_str()];
         arguments.extend(names.iter().map(String::as_str));
         arguments.extend(self.reaches.iter().map(String::as_str));
-        let script = Script {
-            what: "the probe",
-            text: PROBE,
-            arguments: &arguments,
-            input: Input::Nothing,
-            limit: PROBE_LIMIT + PROBE_LIMIT_PER_NODE * nodes.len().saturating_sub(1) as u32,
-        };
+        let limit = PROBE_LIMIT + PROBE_LIMIT_PER_NODE * nodes.len().saturating_sub(1) as u32;
+        let script = Script::new("the probe", PROBE, &arguments, limit);
         let asked_ns = clock::now_ns();
         let text = host.must(script).await?.text();
         let reading = clock::reading_in(&text, asked_ns);
@@ -325,14 +315,7 @@ impl Question<'_> {
 
 /// Asks each program on a host for its versions. Programs without a valid answer are omitted.
 async fn ask_programs(host: &Host, root: &str) -> Result<BTreeMap<String, ProgramVersions>, WorldError> {
-    let script = Script {
-        what: "the programs",
-        text: PROGRAMS,
-        arguments: &[root],
-        input: Input::Nothing,
-        limit: PROBE_LIMIT,
-    };
-    let text = host.must(script).await?.text();
+    let text = host.must(Script::new("the programs", PROGRAMS, &[root], PROBE_LIMIT)).await?.text();
     let told = |line: &str| {
         let (digest, json) = line.split_once('\t')?;
         Some((digest.to_owned(), serde_json::from_str(json).ok()?))

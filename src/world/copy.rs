@@ -147,14 +147,7 @@ impl Host {
     }
 
     async fn look_at(&self, file: &str) -> Result<RemoteFileInfo, WorldError> {
-        let script = Script {
-            what: "pull",
-            text: LOOK,
-            arguments: &[file],
-            input: Input::Nothing,
-            limit: DIGEST_LIMIT,
-        };
-        let said = self.must(script).await?.text();
+        let said = self.must(Script::new("pull", LOOK, &[file], DIGEST_LIMIT)).await?.text();
         let words: Vec<&str> = said.split_whitespace().collect();
         let parsed = || {
             let [bytes, mode, digest] = words.as_slice() else { return None };
@@ -166,14 +159,8 @@ impl Host {
 
     async fn piece(&self, file: &str, number: u64) -> Result<Vec<u8>, WorldError> {
         let (number, bytes) = (number.to_string(), PIECE_BYTES.to_string());
-        let script = Script {
-            what: "pull",
-            text: PIECE,
-            arguments: &[file, &number, &bytes],
-            input: Input::Nothing,
-            limit: limit_of(PIECE_BYTES),
-        };
-        Ok(self.must(script).await?.stdout)
+        let arguments = [file, &number, &bytes];
+        Ok(self.must(Script::new("pull", PIECE, &arguments, limit_of(PIECE_BYTES))).await?.stdout)
     }
 
     fn changed(&self, file: &str) -> WorldError {

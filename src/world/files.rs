@@ -75,15 +75,9 @@ impl Host {
         on_bytes: OnBytes<'_>,
     ) -> Result<bool, WorldError> {
         let target = format!("{}/{}", upload.dir, upload.name);
-        let present = self
-            .must(Script {
-                what: "check for the program",
-                text: HAS_PROGRAM,
-                arguments: &[&target, &upload.program.digest],
-                input: Input::Nothing,
-                limit: STEP_LIMIT,
-            })
-            .await?;
+        let arguments = [target.as_str(), &upload.program.digest];
+        let present =
+            self.must(Script::new("check for the program", HAS_PROGRAM, &arguments, STEP_LIMIT)).await?;
         let unpack = match present.text().trim() {
             "present" => return Ok(false),
             // Compression is not worthwhile for a copy on the same machine.

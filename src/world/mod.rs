@@ -141,6 +141,13 @@ pub struct Script<'a> {
     pub limit: Duration,
 }
 
+impl<'a> Script<'a> {
+    /// Returns a script that reads no input.
+    pub(crate) fn new(what: &'static str, text: &'a str, arguments: &'a [&'a str], limit: Duration) -> Self {
+        Script { what, text, arguments, input: Input::Nothing, limit }
+    }
+}
+
 /// An open connection to one machine. It is cheap to clone.
 #[derive(Clone)]
 pub enum Host {
@@ -187,12 +194,7 @@ impl Host {
         let output = self.run(script).await?;
         match output.status {
             0 => Ok(output),
-            status => Err(WorldError::Failed {
-                host: self.address().clone(),
-                what,
-                status,
-                stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-            }),
+            status => Err(self.failed(what, status, &output.stderr)),
         }
     }
 

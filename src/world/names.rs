@@ -12,7 +12,7 @@ use dkc_inventory::edit::{self, Change, EditOutcome, ModifyHost};
 use dkc_inventory::model::{DEFAULT_USER, Inventory};
 
 use super::ssh_options::MASTER_LIMIT;
-use super::{Host, Input, Script};
+use super::{Host, Script};
 
 /// The timeout for all lookups on one host. With the defaults of `resolv.conf`, unreachable DNS servers alone
 /// take 10 s for each of the two lookups of a name.
@@ -26,13 +26,7 @@ const UNKNOWN_NAMES: &str = include_str!("scripts/unknown_names.sh");
 /// Returns the names that `host` cannot resolve. A name counts as known if the host gives no answer about it.
 pub async fn unknown_to(host: &Host, names: &BTreeSet<HostAddress>) -> BTreeSet<HostAddress> {
     let arguments = Vec::from_iter(names.iter().map(HostAddress::as_str));
-    let script = Script {
-        what: "the lookup of names",
-        text: UNKNOWN_NAMES,
-        arguments: &arguments,
-        input: Input::Nothing,
-        limit: LOOKUP_LIMIT,
-    };
+    let script = Script::new("the lookup of names", UNKNOWN_NAMES, &arguments, LOOKUP_LIMIT);
     let text = host.must(script).await.map(|output| output.text()).unwrap_or_default();
     names.iter().filter(|name| text.lines().any(|line| line == name.as_str())).cloned().collect()
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::salvage::SalvagedServer;
 
-use super::{ControlClient, Host, Input, Script, WorldError};
+use super::{ControlClient, Host, Script, WorldError};
 
 /// Timeout for starting the process. Before it answers, it replays the log as a server would on startup.
 const BEGIN_LIMIT: Duration = Duration::from_secs(120);
@@ -29,17 +29,10 @@ impl Host {
         }
         let arguments = [dir];
         let what = "read the stopped server";
-        let script =
-            Script { what, text: BEGIN, arguments: &arguments, input: Input::Nothing, limit: BEGIN_LIMIT };
+        let script = Script::new(what, BEGIN, &arguments, BEGIN_LIMIT);
         let output = self.run_as_owner(dir, script).await?;
         if output.status != 0 {
-            let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-            return Err(WorldError::Failed {
-                host: self.address().clone(),
-                what,
-                status: output.status,
-                stderr,
-            });
+            return Err(self.failed(what, output.status, &output.stderr));
         }
         self.salvager_there(dir).await
     }

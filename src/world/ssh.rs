@@ -187,13 +187,7 @@ impl SshHost {
             return Ok(None);
         }
         let refusal = |password| async move {
-            let script = Script {
-                what: "sudo",
-                text: TRY_PASSWORD,
-                arguments: &[],
-                input: Input::Nothing,
-                limit: super::STEP_LIMIT,
-            };
+            let script = Script::new("sudo", TRY_PASSWORD, &[], super::STEP_LIMIT);
             match self.run_with(script, Some(password)).await {
                 Ok(Output { status: 0, .. }) => None,
                 Ok(output) => {

@@ -11,7 +11,7 @@ use dkc_load::{LoadResult, Protocol, subprocess};
 use super::{Args, failed};
 use crate::error::{CommandError, Exit};
 use crate::session::Session;
-use crate::world::{Input, Script, WorldError};
+use crate::world::{Script, WorldError};
 use crate::{observe, operation};
 
 /// Time allowed beyond the load's duration, for connecting and for the last replies.
@@ -121,7 +121,7 @@ async fn run_beside(
     let limit = if args.fill || args.remove { FILL_LIMIT } else { load.duration + LOAD_EXTRA };
     let load = serde_json::to_string(&load).map_err(|error| CommandError::bug(error.to_string()))?;
     let arguments = [program.as_str(), subprocess::WORD, load.as_str()];
-    let script = Script { what: "the load", text: RUN, arguments: &arguments, input: Input::Nothing, limit };
+    let script = Script::new("the load", RUN, &arguments, limit);
     let what = || failed(format!("bench next to slave {} on {}", slave.id, slave.host));
     let output = match host.must(script).await {
         Ok(output) => output,

@@ -16,7 +16,7 @@ use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::ui::{Format, Ui};
 use crate::world::follow::FOLLOW_LIMIT;
-use crate::world::{Input, Script, WorldError};
+use crate::world::{Script, WorldError};
 use crate::{observe, operation};
 
 /// Maximum number of nodes that can be followed at once.
@@ -109,13 +109,7 @@ async fn follow(
         arguments.extend([node.to_string(), node_dir(&root, node)]);
     }
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let script = Script {
-        what: "follow logs",
-        text: FOLLOW,
-        arguments: &arguments,
-        input: Input::Nothing,
-        limit: FOLLOW_LIMIT,
-    };
+    let script = Script::new("follow logs", FOLLOW, &arguments, FOLLOW_LIMIT);
     let filters = Mutex::new(BTreeMap::new());
     let on_line = |line: &str| {
         let (node, line) = line.split_once('\t').unwrap_or(("", line));

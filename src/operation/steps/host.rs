@@ -26,7 +26,7 @@ use crate::store::{holder, now_text};
 use crate::with_root;
 use crate::world::files::{ExpectedContent, NewFile, Upload};
 use crate::world::program::Program;
-use crate::world::{Host, Input, STEP_LIMIT, Script, WorldError};
+use crate::world::{Host, STEP_LIMIT, Script, WorldError};
 
 /// How long a node may take to become ready. It replays its log before it answers, which takes longest after
 /// a power cut of a full cluster.
@@ -211,7 +211,7 @@ impl HostStep<'_> {
     }
 
     async fn must(&self, what: &'static str, text: &str, arguments: &[&str]) -> Result<(), StepError> {
-        let script = Script { what, text, arguments, input: Input::Nothing, limit: STEP_LIMIT };
+        let script = Script::new(what, text, arguments, STEP_LIMIT);
         self.host.must(script).await?;
         Ok(())
     }
@@ -234,7 +234,7 @@ impl HostStep<'_> {
         text: &str,
         arguments: &[&str],
     ) -> Result<(), StepError> {
-        let script = Script { what, text, arguments, input: Input::Nothing, limit: STEP_LIMIT };
+        let script = Script::new(what, text, arguments, STEP_LIMIT);
         let output = self.host.run_as_owner(owned, script).await?;
         let (host, dir) = (self.step.host.clone(), arguments[0].to_owned());
         let reason = String::from_utf8_lossy(&output.stderr).trim().to_owned();

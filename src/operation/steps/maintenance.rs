@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::host::{HostStep, StepError};
-use crate::world::{Host, Input, STEP_LIMIT, Script, WorldError};
+use crate::world::{Host, STEP_LIMIT, Script, WorldError};
 
 /// The number of a failed program's last lines that the error shows.
 const LAST_LINES: usize = 5;
@@ -23,12 +23,8 @@ const BOOT_IDENTITY: &str = include_str!("scripts/boot_identity.sh");
 const CHECK_REBOOT: &str = include_str!("scripts/check_reboot.sh");
 const REBOOT: &str = crate::with_root!(include_str!("scripts/reboot.sh"));
 
-fn script<'a>(what: &'static str, text: &'a str, limit: Duration) -> Script<'a> {
-    Script { what, text, arguments: &[], input: Input::Nothing, limit }
-}
-
 async fn boot_identity(host: &Host) -> Result<String, WorldError> {
-    Ok(host.must(script("reading the boot id", BOOT_IDENTITY, VANISHING_LIMIT)).await?.text())
+    Ok(host.must(Script::new("reading the boot id", BOOT_IDENTITY, &[], VANISHING_LIMIT)).await?.text())
 }
 
 impl HostStep<'_> {
@@ -44,7 +40,7 @@ impl HostStep<'_> {
                 last.pop_front();
             }
         };
-        let script = Script { arguments: &arguments, ..script("the program", RUN, limit) };
+        let script = Script::new("the program", RUN, &arguments, limit);
         let ending = match self.host.follow(script, &on_line).await? {
             0 => return Ok(()),
             // This is the status of timeout(1).
@@ -56,7 +52,7 @@ impl HostStep<'_> {
     }
 
     pub(super) async fn check_reboot(&self) -> Result<(), StepError> {
-        Ok(self.host.must(script("the check of sudo", CHECK_REBOOT, STEP_LIMIT)).await.map(drop)?)
+        Ok(self.host.must(Script::new("the check of sudo", CHECK_REBOOT, &[], STEP_LIMIT)).await.map(drop)?)
     }
 
     /// Returns once the host accepts a login and has another boot identity.
@@ -66,7 +62,7 @@ impl HostStep<'_> {
         let before = boot_identity(self.host).await?;
         // Any other failure usually means that the host has closed the connection.
         if let Err(refusal @ WorldError::Failed { status: STATUS_REFUSED, .. }) =
-            self.host.must(script("the reboot", REBOOT, VANISHING_LIMIT)).await
+            self.host.must(Script::new("the reboot", REBOOT, &[], VANISHING_LIMIT)).await
         {
             return Err(refusal.into());
         }

@@ -103,8 +103,7 @@ pub enum NodeState {
 
 pub async fn state(host: &Host, dir: &str) -> Result<NodeState, WorldError> {
     let arguments = [dir, &unit_of(dir)];
-    let script =
-        Script { what: "look", text: STATE, arguments: &arguments, input: Input::Nothing, limit: STEP_LIMIT };
+    let script = Script::new("look", STATE, &arguments, STEP_LIMIT);
     let said = host.must(script).await?.text().trim().to_owned();
     Ok(match said.strip_prefix("waiting for ") {
         Some(what) => NodeState::Waiting(what.to_owned()),
@@ -128,13 +127,7 @@ pub async fn log(host: &Host, manager: ServiceManager, dir: &str, lines: u32) ->
 pub async fn log_anywhere(host: &Host, dir: &str, lines: u32) -> (Vec<String>, String) {
     let (unit, lines) = (unit_of(dir), lines.to_string());
     let arguments = [dir, unit.as_str(), lines.as_str()];
-    let script = Script {
-        what: "read log",
-        text: LOG,
-        arguments: &arguments,
-        input: Input::Nothing,
-        limit: STEP_LIMIT,
-    };
+    let script = Script::new("read log", LOG, &arguments, STEP_LIMIT);
     let text = host.must(script).await.map(|output| output.text()).unwrap_or_default();
     let mut lines = text.lines().map(str::to_owned);
     let place = lines.next().unwrap_or_else(|| format!("{dir}/{}", layout::LOG_FILE));
@@ -148,7 +141,7 @@ async fn run(
     arguments: &[&str],
     limit: Duration,
 ) -> Result<(), WorldError> {
-    host.must(Script { what, text, arguments, input: Input::Nothing, limit }).await?;
+    host.must(Script::new(what, text, arguments, limit)).await?;
     Ok(())
 }
 
