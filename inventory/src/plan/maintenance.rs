@@ -95,7 +95,6 @@ pub fn maintenance(
             planner.roll(&request.hosts, program, *reboots, *limit_s)
         }
     }
-    let advice = planner.quorum_advice(request);
     let Planner { mut plan, steps, refusals, .. } = planner;
     PlanRefusals::unless_empty(refusals).map_err(|refused| match request.action {
         MaintenanceAction::Rolling { .. } => refused,
@@ -108,7 +107,6 @@ pub fn maintenance(
         plan.ring_version = ring_version(observed, &inventory.servers_of(cluster));
     }
     plan.check(inventory, observed)
-        .map_err(|refused| refused.with_advice(&[error_ids::QUORUM, error_ids::RING_QUORUM], &advice))
 }
 
 struct Planner<'a> {
@@ -216,23 +214,6 @@ impl<'a> Planner<'a> {
 
     fn ring(&self, cluster: &ClusterName) -> Option<RingFacts<'a>> {
         RingFacts::of(self.inventory, self.observed, cluster)
-    }
-
-    /// Returns what to do if a cluster needs the hosts. Stopping the whole cluster is never the advice.
-    fn quorum_advice(&self, request: &MaintenanceRequest) -> Vec<String> {
-        let nodes = nodes_on(self.inventory, &request.hosts);
-        let servers = clusters_of(&nodes).into_iter().flat_map(|name| self.inventory.servers_of(name));
-        let away = servers.filter(|node| self.is_in_maintenance(node));
-        let away: BTreeSet<HostAddress> = away.filter_map(|node| self.inventory.host_of(&node)).collect();
-        let is_together =
-            matches!(request.action, MaintenanceAction::Enter { .. }) && request.hosts.len() > 1;
-        let first = match request.hosts.first() {
-            _ if !away.is_empty() => Some(format!("maintenance exit {}", joined(&away))),
-            Some(host) if is_together => Some(format!("maintenance enter {host}     (one host at a time)")),
-            _ => None,
-        };
-        let statuses = clusters_of(&nodes).into_iter().map(|name| format!("status cluster -n {name}"));
-        first.into_iter().chain(statuses).collect()
     }
 
     fn is_in_maintenance(&self, node: &NodeName) -> bool {

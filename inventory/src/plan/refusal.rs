@@ -125,14 +125,6 @@ impl PlanRefusals {
         self
     }
 
-    /// Replaces the advice of the reasons that have one of the codes.
-    pub(super) fn with_advice(mut self, codes: &[&str], advice: &[String]) -> PlanRefusals {
-        for reason in self.reasons.iter_mut().filter(|reason| codes.contains(&reason.code)) {
-            reason.advice = advice.to_vec();
-        }
-        self
-    }
-
     /// Removes duplicate reasons, so that an unreachable host is reported once even if it has several nodes.
     pub(super) fn of(reasons: Vec<Refusal>, instead: Vec<String>) -> PlanRefusals {
         let mut once: Vec<Refusal> = Vec::new();

@@ -8,7 +8,6 @@
 
 mod course;
 mod effect;
-mod planned_absence;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,8 +118,7 @@ impl Draft {
         let mut refusals = Vec::new();
         for course in course::predict(inventory, observed, &plan, &inputs) {
             let case = rules::Case { plan: &plan, course: &course, accepted, inventory, observed };
-            let mut verdict = rules::judge(rules, &case);
-            planned_absence::adapt(&case, &mut verdict);
+            let verdict = rules::judge(rules, &case);
             if verdict.needs_word {
                 require_word(&mut plan, course.cluster.as_str());
             }
@@ -162,7 +160,7 @@ impl Plan {
         let no_quorum = has("--allow-no-quorum").then_some(true);
         let partial_stop =
             has("--allow-silent") && self.impact.iter().any(|line| line.ends_with(rules::STOPPED));
-        let requires_service = planned_absence::is_maintenance(self);
+        let requires_service = rules::is_maintenance(self);
         let accepted = Accepted { no_quorum, no_tolerance: None, partial_stop, requires_service };
         let draft = Draft { plan: rest, accepted, inputs: Inputs::default() };
         let (checked, refusals) = draft.judge(inventory, observed, &[Rule::Identity, Rule::Availability]);

@@ -3,11 +3,13 @@
 //! Stopping all servers is a deliberate outage, and so is a restart that the cluster could not survive even
 //! in full health. Any other loss of the quorum is refused, unless `--allow-no-quorum` accepts it.
 
-use super::{Case, Verdict};
+use std::collections::BTreeSet;
+
+use super::{Case, Verdict, planned_absence};
 use crate::error_ids;
-use crate::plan::Refusal;
 use crate::plan::cluster_state::failures;
 use crate::plan::forecast::course::Moment;
+use crate::plan::{HostAction, Refusal};
 
 /// The end of the impact line of a plan that stops a whole cluster.
 pub const STOPPED: &str = "becomes unavailable; its data stays on disk";
@@ -82,14 +84,28 @@ fn refuse_quorum(case: &Case<'_>, Moment { assessment, .. }: &Moment) -> Refusal
     let what = format!(
         "{name} would lose its quorum: {unable} of {members} servers {state}, it tolerates {tolerates}"
     );
+    let refusal = Refusal::new(error_ids::QUORUM, what);
+    if case.accepted.requires_service {
+        return refusal.advise(maintenance_advice(case));
+    }
     let advice = [
         (before.running < before.members)
             .then(|| format!("start cluster -n {name}   (start the others first)")),
         (before.unable > 0).then(|| format!("status cluster -n {name}   (says what the others need)")),
         (before.unable == 0 && tolerates > 0 && case.course.after.stopped > 1)
             .then(|| "name fewer servers".into()),
-        (case.accepted.requires_service && before.unable == 0).then(|| format!("status cluster -n {name}")),
         case.accepted.no_quorum.map(|_| "or add --allow-no-quorum".into()),
     ];
-    Refusal::new(error_ids::QUORUM, what).advise(advice.into_iter().flatten())
+    refusal.advise(planned_absence::advice(case, advice.into_iter().flatten()))
+}
+
+/// Returns what to do if the cluster needs the hosts of a maintenance. Stopping it is never the advice.
+fn maintenance_advice(case: &Case<'_>) -> impl Iterator<Item = String> {
+    let steps = case.plan.steps.iter();
+    let stops = steps.filter(|step| matches!(step.action.on_host(), Some(HostAction::StopNode { .. })));
+    let hosts: BTreeSet<_> = stops.map(|step| &step.host).collect();
+    let singly = hosts.first().filter(|_| hosts.len() > 1 && case.course.after.stopped > 0);
+    let singly = singly.map(|host| format!("maintenance enter {host}     (one host at a time)"));
+    let exit = planned_absence::find(case).map(|(_, exit)| exit);
+    exit.or(singly).into_iter().chain([format!("status cluster -n {}", case.course.cluster)])
 }

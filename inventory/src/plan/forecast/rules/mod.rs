@@ -9,11 +9,13 @@ mod data;
 mod disks;
 mod followers;
 mod identity;
+mod planned_absence;
 mod programs;
 mod quotas;
 mod redundancy;
 
 pub(super) use availability::{STOPPED, is_about_availability};
+pub(super) use planned_absence::is_maintenance;
 
 use super::Accepted;
 use super::course::Course;
@@ -111,6 +113,7 @@ pub(super) fn judge(rules: &[Rule], case: &Case<'_>) -> Verdict {
         };
         judge(case, &mut verdict);
     }
+    planned_absence::note_starts(case, &mut verdict);
     verdict
 }
 

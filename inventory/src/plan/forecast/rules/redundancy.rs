@@ -2,7 +2,7 @@
 
 use dkc_base::ids::MemberNo;
 
-use super::{Case, Verdict};
+use super::{Case, Verdict, planned_absence};
 use crate::edit::counted;
 use crate::error_ids;
 use crate::plan::Refusal;
@@ -68,9 +68,8 @@ fn judge_merge(
         let what = format!(
             "the merge of {name} could not end, because it copies replicas to {absent}, which is down"
         );
-        verdict
-            .refusals
-            .push(Refusal::new(error_ids::DEGRADED, what).advise(revive_or_remove(case, before, after)));
+        let advice = planned_absence::advice(case, revive_or_remove(case, before, after));
+        verdict.refusals.push(Refusal::new(error_ids::DEGRADED, what).advise(advice));
     }
     let further = counted(worst, "further failure");
     verdict.impact.push(format!("during steps {first}–{last}, the cluster tolerates {further}"));
@@ -100,7 +99,8 @@ fn refuse_ring_quorum(case: &Case<'_>, after: &Assessment) -> Refusal {
         (!after.down.is_empty()).then(|| format!("start cluster -n {name}   (start the others first)")),
         is_hindered.then(|| format!("status cluster -n {name}   (says why servers refuse writes)")),
     ];
-    Refusal::new(error_ids::RING_QUORUM, what).advise(advice.into_iter().flatten())
+    Refusal::new(error_ids::RING_QUORUM, what)
+        .advise(planned_absence::advice(case, advice.into_iter().flatten()))
 }
 
 fn refuse_degraded(case: &Case<'_>, before: &Assessment, after: &Assessment) -> Refusal {
@@ -111,7 +111,7 @@ fn refuse_degraded(case: &Case<'_>, before: &Assessment, after: &Assessment) -> 
     );
     let flag = case.accepted.no_tolerance.map(|_| "or add --allow-no-tolerance".into());
     Refusal::new(error_ids::DEGRADED, what)
-        .advise(revive_or_remove(case, before, after).into_iter().chain(flag))
+        .advise(planned_absence::advice(case, revive_or_remove(case, before, after).into_iter().chain(flag)))
 }
 
 /// Advises what to do with the servers that are down. Several must leave together, because each would block

@@ -1,0 +1,55 @@
+//! Helps the rules with servers in maintenance. Such a server counts as down, but `maintenance exit` is the
+//! way to bring it back.
+
+use std::collections::BTreeSet;
+
+use dkc_cluster::meta::MemberChange;
+
+use super::{Case, Verdict};
+use crate::model::NodeName;
+use crate::plan::{ClusterAction, HostAction, Plan};
+use crate::ring_facts::RingFacts;
+
+/// Returns whether the plan begins or ends a maintenance.
+pub fn is_maintenance(plan: &Plan) -> bool {
+    plan.steps.iter().filter_map(|step| step.action.on_cluster()).any(|action| {
+        matches!(action, ClusterAction::ChangeMembers { change: MemberChange::SetMaintenance { .. }, .. })
+    })
+}
+
+/// Returns the cluster's servers in maintenance and the command that brings them back, if there are any.
+pub(super) fn find(case: &Case<'_>) -> Option<(Vec<NodeName>, String)> {
+    let (inventory, name) = (case.inventory, &case.course.cluster);
+    let ring = RingFacts::of(inventory, case.observed, name)?;
+    let mut away: Vec<NodeName> = inventory.servers_of(name);
+    away.retain(|node| ring.is_in_maintenance(inventory, node));
+    let hosts: BTreeSet<String> =
+        away.iter().filter_map(|node| inventory.host_of(node)).map(|host| host.to_string()).collect();
+    (!away.is_empty()).then(|| (away, format!("maintenance exit {}", Vec::from_iter(hosts).join(" "))))
+}
+
+/// Returns the advice for a refusal that servers which are down have caused. `for_failures` applies to the
+/// servers that are not in maintenance.
+pub(super) fn advice(case: &Case<'_>, for_failures: impl IntoIterator<Item = String>) -> Vec<String> {
+    let Some((away, exit)) = find(case) else { return Vec::from_iter(for_failures) };
+    let (name, down) = (&case.course.cluster, &case.course.before.down);
+    let has_failure = down.iter().any(|number| !away.contains(&NodeName::Server(name.clone(), *number)));
+    let others = for_failures.into_iter().filter(|line| has_failure || line.starts_with("or add"));
+    [exit].into_iter().chain(others).collect()
+}
+
+/// Names the servers that the plan starts although they stay in maintenance.
+pub(super) fn note_starts(case: &Case<'_>, verdict: &mut Verdict) {
+    let Some((away, exit)) = find(case) else { return };
+    let starts = case
+        .plan
+        .steps
+        .iter()
+        .filter(|step| matches!(step.action.on_host(), Some(HostAction::StartNode { .. })));
+    for node in starts.filter_map(|step| step.node.as_ref()).filter(|node| away.contains(node)) {
+        let line = format!("{node} starts although it is in maintenance, which only {exit} ends");
+        if !is_maintenance(case.plan) && !case.plan.impact.contains(&line) {
+            verdict.impact.push(line);
+        }
+    }
+}
