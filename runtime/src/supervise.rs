@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 use dkc_cluster::config::layout;
 use dkc_node::directory_lock::{DirectoryLock, LockError};
 use dkc_platform::background::{BackgroundError, DetachHandle, own_program};
+use dkc_platform::retry::{Retry, backoff};
 use dkc_platform::{background, durable_file, fatal};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -228,7 +229,7 @@ struct RestartBackoff(Duration);
 impl RestartBackoff {
     fn after(&mut self, ran: Duration) -> Duration {
         let pause = if ran >= RAN_WELL { PAUSE_MIN } else { self.0 };
-        self.0 = (pause * 2).min(PAUSE_MAX);
+        self.0 = backoff(pause, 1, PAUSE_MAX);
         pause
     }
 }
@@ -259,11 +260,11 @@ fn end_holder(lock: &Path, until: Instant) -> Result<(), SuperviseError> {
     let Some(pid) = holder()? else { return Ok(()) };
     // The process may have ended by itself at this moment.
     let _ = kill(Pid::from_raw(pid as i32), Signal::SIGTERM);
+    let mut retry = Retry::within(until.saturating_duration_since(Instant::now()), POLL_INTERVAL);
     while holder()?.is_some() {
-        if Instant::now() >= until {
+        if !retry.pause_blocking() {
             return Err(SuperviseError::DidNotEnd { pid });
         }
-        thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }

@@ -2,10 +2,11 @@
 //! third stage of an operation.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Plan;
+use dkc_platform::retry::Retry;
 
 use super::claims::{claims_of, steps_before_release};
 use super::confirm::{confirm, show_dry};
@@ -183,12 +184,10 @@ async fn check_roles(session: &Session, plan: &Plan, done: &BTreeSet<u32>) -> Re
 
 /// Takes the inventory's lock for the operation that holds these claims.
 async fn lock(session: &Session, held: &HeldClaims) -> Result<InventoryGuard, CommandError> {
-    let until = Instant::now() + LOCK_WAIT_MAX;
+    let mut retry = Retry::within(LOCK_WAIT_MAX, LOCK_POLL_INTERVAL);
     loop {
         match session.lock() {
-            Err(error) if error.code == &codes::LOCK_HELD && Instant::now() < until => {
-                tokio::time::sleep(LOCK_POLL_INTERVAL).await;
-            }
+            Err(error) if error.code == &codes::LOCK_HELD && retry.pause().await => {}
             locked => return locked?.with_claims(held),
         }
     }

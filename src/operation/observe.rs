@@ -3,7 +3,7 @@
 //! *Invariant:* observing writes nothing except newly accepted host keys.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, HostAddress, RingVersion};
 use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus};
@@ -12,6 +12,7 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{HostView, ObservedState, Silence};
 use dkc_inventory::plan::{self, Endpoint, Plan};
 use dkc_inventory::ring_facts::RingFacts;
+use dkc_platform::retry::Retry;
 
 use super::record::save;
 use crate::error::CommandError;
@@ -44,16 +45,15 @@ pub async fn observe_scope(
 /// Observes the hosts, and retries briefly if a tablet has no leader. An election in progress is no reason to
 /// report a failure or to refuse a change.
 async fn look(session: &Session, inventory: &Inventory, scope: &Scope) -> ObservedState {
-    let until = Instant::now() + LEADER_TIMEOUT;
+    let mut retry = Retry::within(LEADER_TIMEOUT, LEADER_POLL_INTERVAL);
     loop {
         let observed = observe::observe(&session.world, inventory, scope).await;
         let lacks_leader = |name: &ClusterName| {
             RingFacts::of(inventory, &observed, name).is_some_and(|facts| facts.lacks_leader())
         };
-        if Instant::now() >= until || !inventory.clusters.keys().any(lacks_leader) {
+        if !inventory.clusters.keys().any(lacks_leader) || !retry.pause().await {
             return observed;
         }
-        tokio::time::sleep(LEADER_POLL_INTERVAL).await;
     }
 }
 

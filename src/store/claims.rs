@@ -11,10 +11,11 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{ErrorKind, Seek, Write};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dkc_base::ids::ClusterName;
 use dkc_inventory::model::{Host, Inventory, NodeName};
+use dkc_platform::retry::Retry;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
@@ -201,14 +202,13 @@ impl Store {
         files::make_private_dir(&dir)?;
         let failed = |e: std::io::Error| files::cannot(&codes::INVENTORY_UNWRITABLE, "lock", &dir, &e);
         let mut file = files::open_private(&dir.join(".lock")).map_err(failed)?;
-        let until = Instant::now() + DIRECTORY_WAIT_MAX;
+        let mut retry = Retry::within(DIRECTORY_WAIT_MAX, DIRECTORY_POLL_INTERVAL);
         loop {
             file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
                 Ok(locked) => return Ok(locked),
-                Err((file, Errno::EWOULDBLOCK)) if Instant::now() < until => file,
+                Err((file, Errno::EWOULDBLOCK)) if retry.pause_blocking() => file,
                 Err((_, errno)) => return Err(failed(errno.into())),
             };
-            std::thread::sleep(DIRECTORY_POLL_INTERVAL);
         }
     }
 

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use dkc_platform::retry::Retry;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -64,13 +65,9 @@ impl Job {
     pub async fn output_of(outer: &Session, words: Vec<String>, limit: Duration) -> Result<Vec<u8>, String> {
         // Treating the output as a secret keeps it apart from the messages.
         let job = Job::start(outer, 0, words, Remote::new(true), None)?;
-        let began = Instant::now();
-        while job.is_open() {
-            if began.elapsed() > limit {
-                job.interrupt.press();
-                return Err(format!("{} did not finish within {} s", job.line, limit.as_secs()));
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+        if !Retry::within(limit, POLL_INTERVAL).until(|| !job.is_open()).await {
+            job.interrupt.press();
+            return Err(format!("{} did not finish within {} s", job.line, limit.as_secs()));
         }
         let output = job.take_secret().filter(|_| job.exit.get() == Some(&Exit::Done));
         output.ok_or_else(|| job.remote.transcript().text.clone())

@@ -16,6 +16,7 @@ use bytes::{Bytes, BytesMut};
 use dkc_base::ids::GroupId;
 use dkc_cluster::wire::{Frame, Hello, Kind, Progress, Refusal, WIRE_VERSION_PROGRESS};
 use dkc_platform::clock::grid;
+use dkc_platform::retry::Retry;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -333,10 +334,7 @@ impl Client {
 
     /// Keeps the connection open until no request is in flight, but for at most `REPLACED_MAX`.
     pub(super) async fn finish(self) {
-        let until = Instant::now() + REPLACED_MAX;
-        while self.is_busy() && Instant::now() < until {
-            tokio::time::sleep(TICK).await;
-        }
+        Retry::within(REPLACED_MAX, TICK).until(|| !self.is_busy()).await;
     }
 
     /// Returns true if a request is in flight.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use dkc_cluster::config::MovedAddresses;
 use dkc_cluster::wire::{Hello, Refusal};
+use dkc_platform::retry::backoff;
 use futures::future::{join_all, select_ok};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -423,7 +424,7 @@ impl Link {
                     tracing::warn!(server = %self.target.address, %error, "connect failed; will retry");
                 }
                 inner.failures = inner.failures.saturating_add(1);
-                let pause = BACKOFF_MIN.saturating_mul(1 << (inner.failures - 1).min(10)).min(BACKOFF_MAX);
+                let pause = backoff(BACKOFF_MIN, inner.failures - 1, BACKOFF_MAX);
                 inner.not_before = Some(Instant::now() + pause);
                 inner.state = State::Idle;
                 inner.error = Some(error);

@@ -7,6 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use dkc_platform::retry::Retry;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
@@ -82,13 +83,10 @@ impl DirectoryLock {
 
     /// Returns the pid of the process that holds the lock, if any.
     pub fn holder(path: &Path) -> io::Result<Option<u32>> {
-        for _ in 0..POLLS_MAX {
-            match look(path) {
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => std::thread::sleep(POLL_INTERVAL),
-                looked => return looked,
-            }
-        }
-        look(path)
+        Retry::times(POLLS_MAX + 1, POLL_INTERVAL).run_blocking(
+            || look(path),
+            |holder| holder.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData),
+        )
     }
 }
 

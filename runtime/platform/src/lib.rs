@@ -14,7 +14,7 @@
 //!                                          |
 //! +----------------------------------------+--------------------------------------------+
 //! | replaceable   task, clock, random                                                   |
-//! | long work     blocking                                                              |
+//! | long work     blocking, retry                                                       |
 //! | failures      fatal, crash, contain                                                 |
 //! | Linux         durable_file, unix_socket, names, notify, confine, background,        |
 //! |               socket_table, resident, remote_file, secrets                          |
@@ -63,6 +63,8 @@ pub mod random;
 pub mod recent;
 pub mod remote_file;
 pub mod resident;
+#[doc(hidden)]
+pub mod retry;
 #[doc(hidden)]
 pub mod secrets;
 #[cfg(feature = "simulation")]

@@ -21,6 +21,7 @@ use dkc_node::config::ConfigError;
 use dkc_node::control;
 use dkc_node::control::{ControlError, Handler};
 use dkc_node::directory_lock::{DirectoryLock, LockError};
+use dkc_platform::retry::Retry;
 use dkc_raft::read::consistent_snapshot::{FrozenTablet, FrozenTabletReader};
 use dkc_raft::repair::salvage::{SalvageError, replay_meta, replay_tablet};
 use dkc_raft::{Machine, TabletBounds};
@@ -127,13 +128,8 @@ impl Salvager {
 /// lock.
 fn take_lock(directory: &Path) -> Result<DirectoryLock, LockError> {
     let path = directory.join(layout::DAEMON_LOCK);
-    for _ in 1..LOCK_ATTEMPTS_MAX {
-        match DirectoryLock::take(&path) {
-            Err(LockError::Held { .. }) => std::thread::sleep(LOCK_PAUSE),
-            taken => return taken,
-        }
-    }
-    DirectoryLock::take(&path)
+    Retry::times(LOCK_ATTEMPTS_MAX, LOCK_PAUSE)
+        .run_blocking(|| DirectoryLock::take(&path), |taken| matches!(taken, Err(LockError::Held { .. })))
 }
 
 type Read = (SalvagedServer, BTreeMap<TabletId, FrozenTablet>);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dkc_cluster::token::JoinToken;
 use dkc_net::enrol::{EnrolError, EnrolmentGrant, enrol};
-use tokio::time::Instant;
+use dkc_platform::retry::Retry;
 
 use super::{JoinError, StagedKey};
 
@@ -27,7 +27,7 @@ async fn enrol_within(
     limit: Duration,
 ) -> Result<EnrolmentGrant, JoinError> {
     let request = key.request()?;
-    let until = Instant::now() + limit;
+    let mut retry = Retry::within(limit.saturating_sub(PAUSE), PAUSE);
     loop {
         let mut errors = Vec::new();
         for server in &token.servers {
@@ -39,10 +39,9 @@ async fn enrol_within(
         if let Some(at) = errors.iter().position(EnrolError::is_final) {
             return Err(JoinError::Refused(errors.swap_remove(at)));
         }
-        if Instant::now() + PAUSE >= until {
+        if !retry.pause().await {
             return Err(JoinError::NotNow(errors));
         }
-        tokio::time::sleep(PAUSE).await;
     }
 }
 

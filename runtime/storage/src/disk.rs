@@ -19,10 +19,11 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_platform::durable_file;
+use dkc_platform::retry::Retry;
 use fjall::{AbstractTree, Database, Keyspace, PersistMode, Readable};
 
 use crate::database::{
@@ -284,14 +285,13 @@ impl Fjall {
     }
 
     fn wait_for_compaction(&self) -> Result<(), StorageError> {
-        let until = Instant::now() + COMPACTION_WAIT_MAX;
+        let mut retry = Retry::within(COMPACTION_WAIT_MAX, COMPACTION_POLL_INTERVAL);
         loop {
             // The journal is empty, so this call only reports whether a background compaction has failed.
             self.database.persist(PersistMode::Buffer).map_err(self.failed("compact"))?;
-            if self.rows.tree.l0_run_count() < WAITING_RUNS_MAX || Instant::now() >= until {
+            if self.rows.tree.l0_run_count() < WAITING_RUNS_MAX || !retry.pause_blocking() {
                 return Ok(());
             }
-            std::thread::sleep(COMPACTION_POLL_INTERVAL);
         }
     }
 }

@@ -13,6 +13,7 @@ use dkc_cluster::control::FeedHistoryId;
 use dkc_cluster::feed::{EntryChanges, FeedPosition, Marker};
 use dkc_kv::change::{Change, packed_bytes};
 use dkc_kv::codec::{pack, unpack};
+use dkc_platform::retry::Retry;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -222,13 +223,10 @@ impl SegmentName {
         store: &dyn Store,
         identities: Option<&Identities>,
     ) -> Result<Segment, ArchiveError> {
-        for _ in 1..READ_ATTEMPTS {
-            match self.read(store, identities) {
-                Err(ArchiveError::File { .. }) => std::thread::sleep(READ_PAUSE),
-                result => return result,
-            }
-        }
-        self.read(store, identities)
+        Retry::times(READ_ATTEMPTS, READ_PAUSE).run_blocking(
+            || self.read(store, identities),
+            |read| matches!(read, Err(ArchiveError::File { .. })),
+        )
     }
 
     /// Returns the history to which the last marker belongs, if the segment records it.

@@ -44,6 +44,7 @@ use std::time::{Duration, Instant};
 
 pub use address::SourceUrl;
 use dkc_base::ids::Namespace;
+use dkc_platform::retry::Retry;
 pub use interface::{MigrateError, Options, Report, Settings, Shell};
 use migration::Migration;
 pub use preflight::{MovingDatabase, Preview};
@@ -104,9 +105,8 @@ pub fn run_with(options: &Settings<'_>, shell: &dyn Shell) -> Result<Report, Mig
         let (pause, warning) =
             retries.after(error, Attempt { duration: began.elapsed(), has_forked, can_resume })?;
         warning.inspect(|warning| shell.warn(warning));
-        let until = Instant::now() + pause;
-        while Instant::now() < until {
-            std::thread::sleep(STOP_INTERVAL);
+        let mut waiting = Retry::within(pause, STOP_INTERVAL);
+        while waiting.pause_blocking() {
             shell.check_stop()?;
         }
     }

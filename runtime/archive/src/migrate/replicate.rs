@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use dkc_base::text::count;
+use dkc_platform::retry::Retry;
 
 use super::compare::{Comparison, Finding};
 use super::feed::{Feed, SyncKind};
@@ -276,9 +277,8 @@ fn scan(migration: &mut Migration<'_>) -> Result<Equal, MigrateError> {
         } else {
             Duration::ZERO
         };
-        let until = Instant::now() + left.max(SCAN_PAUSE);
-        while Instant::now() < until {
-            std::thread::sleep(WAIT);
+        let mut waiting = Retry::within(left.max(SCAN_PAUSE), WAIT);
+        while waiting.pause_blocking() {
             shell.check_stop()?;
         }
     }

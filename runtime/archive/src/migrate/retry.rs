@@ -5,6 +5,8 @@
 
 use std::time::{Duration, Instant};
 
+use dkc_platform::retry::backoff;
+
 use super::interface::MigrateError;
 
 /// The migration gives up after failing for this long, or after this many separate outages.
@@ -85,7 +87,7 @@ impl Retries {
                 format!("dkc has stopped after {} snapshots, to spare the source: {why}", self.snapshots);
             return Err(MigrateError::Refused(text));
         }
-        Ok(SNAPSHOT_PAUSE * (1 << (self.snapshots - 1)))
+        Ok(backoff(SNAPSHOT_PAUSE, self.snapshots - 1, Duration::MAX))
     }
 }
 

@@ -7,7 +7,9 @@
 //! 3. The same servers are still the source, and they still have their data.
 //! 4. The source has keys.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use dkc_platform::retry::Retry;
 
 use super::interface::{MigrateError, Report};
 use super::link::SILENCE_MAX;
@@ -72,16 +74,15 @@ pub fn require_keys(migration: &mut Migration<'_>) -> Result<(), MigrateError> {
 /// Waits until each replica among the shards receives something. A replica reports its link as up for a
 /// minute after its primary has become unreachable. An idle primary pings its replicas every ten seconds.
 fn await_primaries(migration: &mut Migration<'_>) -> Result<(), MigrateError> {
-    let (before, began) = (migration.source.health()?, Instant::now());
+    let (before, mut retry) = (migration.source.health()?, Retry::within(SILENCE_MAX, POLL_INTERVAL));
     let mut now = before.clone();
     while let Some(shard) = (0..now.len()).find(|shard| now[*shard].is_silent_since(&before[*shard])) {
-        if began.elapsed() > SILENCE_MAX {
+        if !retry.pause_blocking() {
             return Err(MigrateError::Refused(format!(
                 "{} is a replica that hears nothing from its primary; migrate from the primary",
                 migration.source.addresses()[shard]
             )));
         }
-        std::thread::sleep(POLL_INTERVAL);
         migration.shell.check_stop()?;
         now = migration.source.health()?;
     }

@@ -8,6 +8,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant, SystemTime};
 
+use dkc_platform::retry::Retry;
 use parking_lot::Mutex;
 use rusty_s3::Credentials;
 use serde_json::Value;
@@ -70,7 +71,7 @@ fn run(program: &str, arguments: &[String], limit: Duration) -> Result<Vec<u8>, 
     let collect = |output: mpsc::Receiver<Vec<u8>>| {
         output.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok()
     };
-    let (Some(status), Some(output)) = (wait_or_kill(&mut child, deadline), collect(stdout)) else {
+    let (Some(status), Some(output)) = (wait_or_kill(&mut child, limit), collect(stdout)) else {
         return Err(format!("did not finish within {}", humantime::format_duration(limit)));
     };
     if output.len() as u64 > OUTPUT_MAX_BYTES {
@@ -95,16 +96,14 @@ fn read_in_background(pipe: Option<impl Read + Send + 'static>) -> mpsc::Receive
     receiver
 }
 
-fn wait_or_kill(child: &mut Child, deadline: Instant) -> Option<ExitStatus> {
-    while Instant::now() < deadline {
-        if let Ok(Some(status)) = child.try_wait() {
-            return Some(status);
-        }
-        std::thread::sleep(EXIT_POLL_INTERVAL);
+fn wait_or_kill(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
+    let status = Retry::within(limit, EXIT_POLL_INTERVAL)
+        .run_blocking(|| child.try_wait().ok().flatten(), Option::is_none);
+    if status.is_none() {
+        let _ = child.kill();
+        let _ = child.wait();
     }
-    let _ = child.kill();
-    let _ = child.wait();
-    None
+    status
 }
 
 fn parse(output: &[u8], now: SystemTime) -> Result<(Credentials, SystemTime), String> {

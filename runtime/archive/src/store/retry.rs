@@ -5,6 +5,8 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use dkc_platform::retry::backoff;
+
 /// The pause doubles up to this limit. It also limits `Retry-After`.
 const PAUSE_MAX: Duration = Duration::from_secs(20);
 /// No attempt starts later than this after the first failure. The servers keep the snapshot of an idle backup
@@ -110,7 +112,7 @@ impl RetryPolicy {
             FailureKind::Transient => self.first_pause,
             FailureKind::Throttled => self.first_throttled_pause,
         };
-        let longest = first.saturating_mul(2_u32.saturating_pow(attempts - 1)).min(PAUSE_MAX);
+        let longest = backoff(first, attempts - 1, PAUSE_MAX);
         let requested = failure.retry_after.unwrap_or_default().min(PAUSE_MAX);
         let pause = longest.mul_f64((1.0 + jitter) / 2.0).max(requested);
         (attempts < self.attempts_max && elapsed + pause <= RETRYING_MAX).then_some(pause)

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeId};
+use dkc_platform::retry::Retry;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::impls::EmptyNode;
 use openraft::raft::Precondition;
-use tokio::time::Instant;
 
 use super::{Group, GroupError};
 use crate::types::LogId;
@@ -99,10 +99,8 @@ impl Group {
         self.hibernation.touch();
         // A leader has no lease just after hibernation. Wait for it briefly, because without a lease openraft
         // refuses the change and logs an error.
-        let until = Instant::now() + self.read_lease;
-        while self.is_leader() && self.term_if_leader().await.is_none() && Instant::now() < until {
-            tokio::time::sleep(LEASE_POLL_INTERVAL).await;
-        }
+        let mut retry = Retry::within(self.read_lease, LEASE_POLL_INTERVAL);
+        while self.is_leader() && self.term_if_leader().await.is_none() && retry.pause().await {}
         let guard = [Precondition::LastMembershipLogId { last_membership_log_id: seen.since }];
         let changed = self.raft.change_membership_if(change, keeps_learners, guard).await;
         changed.map(|_| ()).map_err(|error| GroupError::Members { group: self.id, why: error.to_string() })

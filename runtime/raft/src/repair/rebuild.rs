@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_cluster::wire::Kind;
+use dkc_platform::retry::Retry;
 use dkc_storage::{Install, StorageError};
 use tokio::time::Instant;
 
@@ -68,10 +69,7 @@ impl Group {
         let _only = self.repair.rebuilding.try_lock().map_err(|_| refused("it is already being rebuilt"))?;
         if self.is_leader() && !self.is_stopped_at(source) {
             self.transfer_leader(source).await;
-            let until = Instant::now() + HANDOVER_MAX;
-            while self.is_leader() && Instant::now() < until {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
+            Retry::within(HANDOVER_MAX, POLL_INTERVAL).until(|| !self.is_leader()).await;
         }
         tracing::warn!(group = %self.id, %source, "rebuilding the replica");
         let next_index = self.repair.applier.pause().await;
@@ -104,12 +102,12 @@ impl Group {
         next_index: u64,
         bytes_per_s: u64,
     ) -> Result<(SnapshotMeta, Box<Install>), RepairError> {
-        let until = Instant::now() + STEP_MAX;
+        let mut retry = Retry::within(STEP_MAX, POLL_INTERVAL);
         let meta = loop {
             let head = self.ask_source(source, RepairQuery::BeginCopy { next_index }).await?;
             match codec::decode_snapshot_head(head) {
                 Ok((_, meta)) => break meta,
-                Err(_) if Instant::now() < until => tokio::time::sleep(POLL_INTERVAL).await,
+                Err(_) if retry.pause().await => {}
                 Err(_) => return Err(refused("the source replica has stopped or is too far behind")),
             }
         };
@@ -130,12 +128,11 @@ impl Group {
             let writing = off_runtime(move || install.add_chunk(rows).map(|()| install));
             install = tokio::join!(writing, tokio::time::sleep(pause)).0?;
         }
-        let until = Instant::now() + STEP_MAX;
+        let mut retry = Retry::within(STEP_MAX, POLL_INTERVAL);
         while !self.repair.applier.is_committed(index).await {
-            if Instant::now() >= until {
+            if !retry.pause().await {
                 return Err(refused("the replica does not receive the log from the tablet's leader"));
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok((meta, install))
     }

@@ -15,6 +15,7 @@ use dkc_kv::standby::FENCED;
 use dkc_kv::{Command, NOT_EVERYWHERE, Read, Reply};
 use dkc_net::{Client, ExtensionLimits, Link, NetError, Receive};
 use dkc_platform::activity::refused;
+use dkc_platform::retry::backoff;
 use run::{Followers, LoggedRead};
 use tokio::time::Instant;
 
@@ -538,7 +539,7 @@ impl InFlightCommand {
         if is_cut_off && let Some(why) = self.shared.revoked() {
             return self.give_up(why);
         }
-        let pause = BACKOFF_MIN.saturating_mul(1 << self.failures.min(10)).min(BACKOFF_MAX);
+        let pause = backoff(BACKOFF_MIN, self.failures, BACKOFF_MAX);
         self.failures += 1;
         let due = Instant::now() + pause;
         let is_final =

@@ -13,6 +13,7 @@ use dkc_cluster::token::TokenId;
 use dkc_cluster::wire::{
     WIRE_VERSION_MAINTENANCE, WIRE_VERSION_REPLICAS, WIRE_VERSION_REUSABLE_TOKENS, WIRE_VERSION_ZONES,
 };
+use dkc_platform::retry::Retry;
 use dkc_raft::ProposeError;
 use tokio::time::Instant;
 
@@ -105,17 +106,10 @@ impl MetaGroup {
     /// Waits until a node that is out of service no longer votes in the meta group. Returns false if it still
     /// votes after `CHANGE_TIMEOUT`, and true at once for a node that is in service.
     async fn votes_no_more(&self, node: NodeId) -> bool {
-        let until = Instant::now() + CHANGE_TIMEOUT;
         // Do not wait for a member that is in service. The meta group refuses to remove it anyway.
-        while self.state().node(node).is_some_and(|node| node.in_ring == ServiceState::ServiceOut)
-            && self.group().membership().voters.contains(&node)
-        {
-            if Instant::now() >= until {
-                return false;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        true
+        let is_out = || self.state().node(node).is_some_and(|node| node.in_ring == ServiceState::ServiceOut);
+        let is_done = || !is_out() || !self.group().membership().voters.contains(&node);
+        Retry::within(CHANGE_TIMEOUT, POLL_INTERVAL).until(is_done).await
     }
 
     async fn propose_change(&self, command: MetaCommand) -> ControlReply {

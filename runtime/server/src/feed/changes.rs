@@ -9,10 +9,10 @@ use dkc_base::ids::{Namespace, NodeId, TabletId};
 use dkc_base::mutant::{self, Mutant};
 use dkc_cluster::feed::{ChangeCursor, ChangesRequest, EntryChanges, FeedReply};
 use dkc_kv::change::{ChangeForm, packed_bytes};
+use dkc_platform::retry::Retry;
 use dkc_platform::task::spawn_blocking;
 use dkc_services::feed_buffer::{Missing, Page};
 use futures::{StreamExt, stream};
-use tokio::time::Instant;
 
 use super::messages::{PeerReply, PeerRequest};
 use super::{AskError, Feed};
@@ -133,13 +133,9 @@ impl Feed {
         namespace: Option<Namespace>,
     ) -> PeerReply {
         let Some(group) = self.replicas.get(start.tablet.group()) else { return PeerReply::NoReplica };
-        let (until, applied) =
-            (Instant::now() + CATCH_UP_MAX, group.machine.feed().map(|feed| feed.progress().1.index));
-        while group.machine.feed().is_some_and(|feed| feed.progress().1.index < last)
-            && Instant::now() < until
-        {
-            tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
-        }
+        let applied = group.machine.feed().map(|feed| feed.progress().1.index);
+        let has_caught_up = || group.machine.feed().is_none_or(|feed| feed.progress().1.index >= last);
+        Retry::within(CATCH_UP_MAX, CATCH_UP_POLL_INTERVAL).until(has_caught_up).await;
         let reading = spawn_blocking(move || {
             let Some(feed) = group.machine.feed() else { return PeerReply::NoReplica };
             PeerReply::Feed(match feed.page_in(form, (start.index, start.offset), last) {

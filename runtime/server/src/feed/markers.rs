@@ -20,6 +20,7 @@ use dkc_base::mutant::{self, Mutant};
 use dkc_cluster::feed::{ConsumerReport, FeedPosition, FeedReply, Marker, TabletPosition};
 use dkc_kv::NOT_EVERYWHERE;
 use dkc_platform::random;
+use dkc_platform::retry::backoff;
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -75,7 +76,7 @@ impl Feed {
         }
         let slowest = answered.last().map_or(Duration::ZERO, |(took, _)| *took);
         let nodes: Vec<NodeId> = answered.into_iter().map(|(_, node)| node).collect();
-        let limit = ((slowest * 2).max(PAUSE_MIN) * (1 << attempt)).min(PAUSE_MAX);
+        let limit = backoff((slowest * 2).max(PAUSE_MIN), attempt, PAUSE_MAX);
         let (number, began) = (random::unique_u64(), Instant::now());
         let first = self.round(&nodes, &PeerRequest::Close(number, limit.as_millis() as u32), limit).await;
         let (time_ms, pause_ms) = (self.now_ms(), began.elapsed().as_millis() as u32);

@@ -29,6 +29,7 @@ use dkc_kv::Read;
 use dkc_kv::codec::{pack, unpack};
 use dkc_net::certificates::{Certificates, chain_until_s};
 use dkc_net::{Alpn, ConnectedSlaves, Connection, Peer, Sender, refusal_words};
+use dkc_platform::retry::Retry;
 use dkc_raft::Group;
 use dkc_raft::inbound::{messages, snapshots};
 use futures::StreamExt;
@@ -40,7 +41,6 @@ use queued_frames::QueuedFrames;
 pub use relays::Relays;
 use requests::Reads;
 pub use requests::Requests;
-use tokio::time::Instant;
 
 use crate::disk::Disk;
 use crate::peer_control::PeerControl;
@@ -301,10 +301,9 @@ async fn not_open(port: &NodePort, frame: &Frame, sender: &Sender) -> Option<Arc
     if !matches!(frame.kind, Kind::RaftAppend | Kind::RaftVote) {
         return None;
     }
-    let until = Instant::now() + OPENING_MAX;
-    while port.replicas.get(frame.group).is_none() && Instant::now() < until {
-        tokio::time::sleep(OPENING_POLL_INTERVAL).await;
-    }
+    Retry::within(OPENING_MAX, OPENING_POLL_INTERVAL)
+        .until(|| port.replicas.get(frame.group).is_some())
+        .await;
     if frame.kind == Kind::RaftVote {
         return port.replicas.get(frame.group);
     }

@@ -17,6 +17,7 @@ use dkc_cluster::feed::{
 use dkc_cluster::ring::SLOTS;
 use dkc_kv::change::{Change, Slots};
 use dkc_kv::standby::StandbyAction;
+use dkc_platform::retry::Retry;
 use tokio::time::Instant;
 
 use super::follow::{ATTEMPT_PAUSE, ATTEMPTS_MAX, Fetched, patiently};
@@ -103,14 +104,13 @@ impl Comparison<'_, '_> {
         }
         // Retry, because an error would restart the whole comparison, and an election on the primary is
         // short.
-        let mut marked = self.session.mark(Some(&self.reached.position)).await;
-        for _ in 1..ATTEMPTS_MAX {
-            if marked.is_err() {
-                tokio::time::sleep(ATTEMPT_PAUSE).await;
-                marked = self.session.mark(Some(&self.reached.position)).await;
+        let mut retry = Retry::times(ATTEMPTS_MAX, ATTEMPT_PAUSE);
+        let (marker, interval) = loop {
+            match self.session.mark(Some(&self.reached.position)).await {
+                Err(_) if retry.pause().await => {}
+                marked => break marked?,
             }
-        }
-        let (marker, interval) = marked?;
+        };
         let range = (&self.reached.position, &marker.position);
         if let Fetched::Gap(cause) = self.session.fetch(range, &self.floor, &mut self.changed).await? {
             return Err(cause.unwrap_or_else(|| GAP.into()));

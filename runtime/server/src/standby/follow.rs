@@ -9,6 +9,7 @@ use dkc_cluster::feed::{
 };
 use dkc_cluster::wire::WIRE_VERSION_SWAPS;
 use dkc_kv::change::{Change, ChangeForm};
+use dkc_platform::retry::Retry;
 use tokio::sync::Notify;
 
 use super::queue::{Queue, Staged};
@@ -40,13 +41,13 @@ pub async fn patiently<Asking>(ask: impl Fn() -> Asking) -> Result<FeedReply, St
 where
     Asking: Future<Output = Result<FeedReply, String>>,
 {
-    for _ in 1..ATTEMPTS_MAX {
+    let mut retry = Retry::times(ATTEMPTS_MAX, ATTEMPT_PAUSE);
+    loop {
         match ask().await {
-            Err(_) | Ok(FeedReply::Unavailable(_)) => tokio::time::sleep(ATTEMPT_PAUSE).await,
+            Err(_) | Ok(FeedReply::Unavailable(_)) if retry.pause().await => {}
             reply => return reply,
         }
     }
-    ask().await
 }
 
 impl Session<'_> {

@@ -9,9 +9,9 @@ use dkc_kv::change::{Change, Slots};
 use dkc_kv::codec::unpack;
 use dkc_kv::standby::{Settings, StandbyAction, StandbyState, StandbyWrite, staging};
 use dkc_kv::{Command, Key, Read, Reply, Value, Write};
+use dkc_platform::retry::Retry;
 use dkc_router::Router;
 use futures::{StreamExt, TryStreamExt, stream};
-use tokio::time::Instant;
 
 /// The number of tablets that are written to at once.
 const AT_ONCE: usize = 64;
@@ -157,7 +157,7 @@ impl Tablets {
         &self,
         action: &(dyn Fn(Slots) -> Option<StandbyAction> + Sync),
     ) -> Result<bool, String> {
-        let (mut done, mut fits, mut until) = (Vec::<Slots>::new(), true, None);
+        let (mut done, mut fits, mut retry) = (Vec::<Slots>::new(), true, None);
         loop {
             let ring = self.ring().await?;
             let all = ring
@@ -183,10 +183,9 @@ impl Tablets {
             done.extend(
                 replies.into_iter().filter(|(_, reply)| *reply != Reply::NotFound).map(|(slots, _)| slots),
             );
-            if Instant::now() > *until.get_or_insert_with(|| Instant::now() + SPLIT_MAX) {
+            if !retry.get_or_insert_with(|| Retry::within(SPLIT_MAX, SPLIT_POLL_INTERVAL)).pause().await {
                 return Err("the ring map does not show the split of a tablet yet".into());
             }
-            tokio::time::sleep(SPLIT_POLL_INTERVAL).await;
         }
     }
 }

@@ -12,6 +12,7 @@ use dkc_cluster::meta::{MemberChange, MergePlan, MetaCommand, MetaRefusal, MetaR
 use dkc_cluster::ring::{ALL_SLOTS, RingMap, TabletPlace};
 use dkc_cluster::wire::{Kind, WIRE_VERSION_PLANS};
 use dkc_log::SharedLog;
+use dkc_platform::retry::Retry;
 use dkc_raft::{Group, GroupContext, Machine, ProposeError, TabletBounds, Transport};
 use dkc_storage::Storage;
 use parking_lot::Mutex;
@@ -153,11 +154,7 @@ impl MetaGroup {
     /// Waits until this server has applied the given index, so that the caller can read its own write here.
     /// Gives up after `KNOWN_HERE_MAX`, because this server may be partitioned or may have just left.
     async fn wait_until_known_here(&self, applied: u64) {
-        let is_known = || self.applied_index() >= applied;
-        let until = Instant::now() + KNOWN_HERE_MAX;
-        while !is_known() && Instant::now() < until {
-            tokio::time::sleep(APPLIED_POLL_INTERVAL).await;
-        }
+        Retry::within(KNOWN_HERE_MAX, APPLIED_POLL_INTERVAL).until(|| self.applied_index() >= applied).await;
     }
 
     /// Proposes a meta command without forwarding it, so it fails with `NotLeader` unless this server leads

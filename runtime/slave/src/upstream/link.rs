@@ -11,6 +11,7 @@ use bytes::{Buf, BytesMut};
 use dkc_base::ids::NodeAddress;
 use dkc_cluster::config::UpstreamAccess;
 use dkc_net::redis_client::{Stream, next_reply, send};
+use dkc_platform::retry::backoff;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -69,7 +70,7 @@ impl Breaker {
         self.why = Some(why);
         self.failures = self.failures.saturating_add(1);
         if self.failures >= FAILURES_MAX {
-            self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
+            self.pause = backoff(PAUSE_MIN, self.failures - FAILURES_MAX, PAUSE_MAX);
             self.until = Some(now + self.pause);
         }
     }

@@ -1,0 +1,111 @@
+//! Paces the attempts of a loop that retries or polls, and computes exponential backoff.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Returns `first` after it has been doubled `doublings` times, but at most `max`.
+pub fn backoff(first: Duration, doublings: u32, max: Duration) -> Duration {
+    first.saturating_mul(2_u32.saturating_pow(doublings)).min(max)
+}
+
+/// The pause between attempts, and the limit on them. The first attempt is always made, without a pause.
+pub struct Retry {
+    pause: Duration,
+    limit: Limit,
+}
+
+enum Limit {
+    Deadline(Instant),
+    AttemptsLeft(u32),
+}
+
+impl Retry {
+    /// Allows further attempts until `limit` has passed. The last one may start up to a pause later.
+    pub fn within(limit: Duration, pause: Duration) -> Retry {
+        Retry { pause, limit: Limit::Deadline(Instant::now() + limit) }
+    }
+
+    /// Allows this many attempts, including the first.
+    pub fn times(attempts: u32, pause: Duration) -> Retry {
+        Retry { pause, limit: Limit::AttemptsLeft(attempts) }
+    }
+
+    /// Sleeps until the next attempt is due. Returns false at once if the limit is reached.
+    pub async fn pause(&mut self) -> bool {
+        let may_retry = self.count_attempt();
+        if may_retry {
+            tokio::time::sleep(self.pause).await;
+        }
+        may_retry
+    }
+
+    /// Like [`Retry::pause`], but blocks the thread.
+    pub fn pause_blocking(&mut self) -> bool {
+        let may_retry = self.count_attempt();
+        if may_retry {
+            std::thread::sleep(self.pause);
+        }
+        may_retry
+    }
+
+    /// Polls until `is_met` returns true. Returns false if the limit is reached first.
+    pub async fn until(mut self, mut is_met: impl FnMut() -> bool) -> bool {
+        while !is_met() {
+            if !self.pause().await {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Repeats `attempt` while its outcome `is_temporary`, and returns the last outcome. Blocks the thread.
+    pub fn run_blocking<T>(mut self, mut attempt: impl FnMut() -> T, is_temporary: fn(&T) -> bool) -> T {
+        loop {
+            let outcome = attempt();
+            if !is_temporary(&outcome) || !self.pause_blocking() {
+                return outcome;
+            }
+        }
+    }
+
+    /// Counts a finished attempt, and returns whether another one is allowed.
+    fn count_attempt(&mut self) -> bool {
+        match &mut self.limit {
+            Limit::Deadline(deadline) => Instant::now() < *deadline,
+            Limit::AttemptsLeft(left) => {
+                *left = left.saturating_sub(1);
+                *left > 0
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAUSE: Duration = Duration::from_millis(10);
+
+    #[test]
+    fn backoff_doubles_up_to_its_limit_without_overflow() {
+        let pauses = [0, 1, 2, 3, u32::MAX].map(|doublings| backoff(PAUSE, doublings, PAUSE * 5));
+        assert_eq!(pauses, [1, 2, 4, 5, 5].map(|factor| PAUSE * factor));
+    }
+
+    #[test]
+    fn attempts_end_with_a_final_outcome_or_at_the_limit() {
+        for (attempts, last) in [(0, 1), (1, 1), (3, 3), (9, 5)] {
+            let (mut numbers, retry) = (1.., Retry::times(attempts, Duration::ZERO));
+            assert_eq!(retry.run_blocking(|| numbers.next(), |number| *number < Some(5)), Some(last));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn polling_ends_when_the_condition_holds_or_after_the_deadline() {
+        let mut polls = 1..;
+        assert!(Retry::within(PAUSE * 9, PAUSE).until(|| polls.next() == Some(3)).await);
+        assert!(!Retry::within(PAUSE * 9, PAUSE).until(|| false).await);
+        assert!(Retry::within(Duration::ZERO, PAUSE).until(|| true).await);
+    }
+}
