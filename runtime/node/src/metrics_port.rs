@@ -13,6 +13,7 @@ use dkc_cluster::config::{NodeConfig, Parameters, PasswordHash};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_net::http::{HeadError, RequestHead};
 use dkc_net::{Handshakes, Tls};
+use dkc_platform::worker;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -87,7 +88,9 @@ pub async fn serve_with(
 /// Serves with these settings, or waits forever without any. Binding is retried, because a busy metrics port
 /// must not stop the node.
 async fn serve_at(settings: Option<Settings>, responder: &Arc<Responder>) {
-    let Some(Settings { address, token }) = settings else { return std::future::pending().await };
+    let Some(Settings { address, token }) = settings else {
+        return worker::idle(std::future::pending()).await;
+    };
     let listener = bind(address).await;
     tracing::info!(%address, is_protected = token.is_some(), "serving metrics");
     let (waiting, mut connections) = (Handshakes::default(), JoinSet::new());
@@ -116,15 +119,15 @@ async fn serve_at(settings: Option<Settings>, responder: &Arc<Responder>) {
 async fn bind(address: SocketAddr) -> TcpListener {
     let mut is_told = false;
     loop {
-        match TcpListener::bind(address).await {
+        let error = match TcpListener::bind(address).await {
             Ok(listener) => return listener,
-            Err(error) if !is_told => {
-                tracing::warn!(%address, %error, "no metrics over HTTP: cannot listen; trying again");
-                is_told = true;
-            }
-            Err(_) => {}
+            Err(error) => error,
+        };
+        if !std::mem::replace(&mut is_told, true) {
+            tracing::warn!(%address, %error, "no metrics over HTTP: cannot listen; trying again");
         }
-        tokio::time::sleep(PAUSE).await;
+        worker::record_error(format_args!("cannot listen on {address}: {error}"));
+        worker::sleep(PAUSE).await;
     }
 }
 

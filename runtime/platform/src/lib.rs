@@ -14,7 +14,7 @@
 //!                                          |
 //! +----------------------------------------+--------------------------------------------+
 //! | replaceable   task, clock, random                                                   |
-//! | long work     blocking, retry                                                       |
+//! | long work     blocking, worker, retry                                               |
 //! | failures      fatal, crash, contain                                                 |
 //! | Linux         durable_file, unix_socket, names, notify, confine, background,        |
 //! |               socket_table, resident, remote_file, secrets                          |
@@ -74,3 +74,5 @@ pub mod small_disk;
 pub mod socket_table;
 pub mod task;
 pub mod unix_socket;
+#[doc(hidden)]
+pub mod worker;

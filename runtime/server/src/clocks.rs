@@ -9,7 +9,8 @@ use bytes::Bytes;
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_cluster::wire::Kind;
 use dkc_platform::clock::agreed::AgreedClock;
-use dkc_platform::clock::{grid, now_ms};
+use dkc_platform::clock::now_ms;
+use dkc_platform::worker;
 use dkc_raft::Transport;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -48,7 +49,7 @@ impl Clocks {
             futures::future::join_all(due.map(|node| self.ask(node, ASK_MAX))).await;
             replicas.tablets().iter().for_each(|group| self.agreed.note_logged(group.machine.clock_ms()));
             self.agreed.compare();
-            grid::pause(POLL_INTERVAL).await;
+            worker::tick(POLL_INTERVAL).await;
         }
     }
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 use dkc_base::ids::NodeId;
 use dkc_cluster::control::{Health, PeerHealth};
 use dkc_platform::clock::agreed::AgreedClock;
-use dkc_platform::clock::grid;
 use dkc_platform::names;
 use dkc_platform::socket_table::half_open_to;
+use dkc_platform::worker;
 use dkc_raft::Transport;
 use parking_lot::Mutex;
 
@@ -44,14 +44,10 @@ impl HealthMonitor {
         HealthMonitor { local, disk, transport, clock, deaf: Mutex::default() }
     }
 
-    /// Runs the disk probe and the check for one-way links. Never returns.
-    pub async fn run(self: Arc<Self>) {
-        futures::future::join(self.keep_disk_measured(), self.keep_looking_for_the_deaf()).await;
-    }
-
-    async fn keep_disk_measured(&self) {
+    /// Syncs the disk for a measurement while no writes do. Never returns.
+    pub async fn keep_disk_measured(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(DISK_IDLE).await;
+            worker::sleep(DISK_IDLE).await;
             if !self.disk.log().syncs().is_idle_for(DISK_IDLE) {
                 continue;
             }
@@ -59,14 +55,15 @@ impl HealthMonitor {
             // A failed test sync is logged only at debug level, because its likely cause is a full disk,
             // which is reported elsewhere.
             if let Ok(Err(error)) = dkc_platform::task::spawn_blocking(move || log.measure()).await {
-                tracing::debug!(%error, "the disk was not measured");
+                worker::failed!(debug, %error, "the disk was not measured");
             }
         }
     }
 
-    async fn keep_looking_for_the_deaf(&self) {
+    /// Checks for one-way links. Never returns.
+    pub async fn keep_looking_for_the_deaf(self: Arc<Self>) {
         loop {
-            grid::pause(POLL_INTERVAL).await;
+            worker::tick(POLL_INTERVAL).await;
             let target_if_silent = |node: &NodeId| {
                 let link = self.transport.link(*node).filter(|link| link.reached().unanswered.is_some())?;
                 Some((*node, link.target().clone()))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_net::{Alpn, Tls};
-use dkc_platform::task::of_this_node;
+use dkc_platform::worker;
 use dkc_router::{Router, RouterOptions};
 use tokio::task::JoinSet;
 
@@ -24,7 +24,7 @@ pub fn start(server: &Arc<Server>, tls: Arc<Tls>, tasks: &mut JoinSet<()>) -> Ro
         is_following: false,
         cache: None,
     });
-    tasks.spawn(of_this_node(follow_ring(server.clone(), router.clone())));
+    server.workers().spawn(tasks, "router-ring", follow_ring(server.clone(), router.clone()));
     router
 }
 
@@ -36,13 +36,13 @@ async fn follow_ring(server: Arc<Server>, router: Router) {
     tokio::select! {
         biased;
         _ = ring.wait_for(|ring| ring.as_ref().is_some_and(|ring| !is_large_map(ring))) => {}
-        () = router.wants_ring() => {}
+        () = worker::idle(router.wants_ring()) => {}
     }
     loop {
         if let Some(ring) = ring.borrow_and_update().clone() {
             router.set_ring(ring);
         }
-        if ring.changed().await.is_err() {
+        if worker::idle(ring.changed()).await.is_err() {
             return;
         }
     }

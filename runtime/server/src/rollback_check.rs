@@ -20,6 +20,7 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::lineage::{LineageReport, LogEnd, RunMark};
 use dkc_cluster::wire::Kind;
+use dkc_platform::worker;
 use dkc_raft::Transport;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -104,7 +105,7 @@ impl RollbackCheck {
         let mut persisted = Instant::now();
         let mut peer_set = self.transport.peer_set();
         loop {
-            tokio::time::sleep(REPORT_INTERVAL).await;
+            worker::sleep(REPORT_INTERVAL).await;
             let before = std::mem::replace(&mut peer_set, self.transport.peer_set());
             if before != peer_set {
                 self.told.lock().clear();

@@ -170,15 +170,17 @@ async fn start(
     // The start succeeded, so remove the file in which an earlier start recorded that the data was corrupt.
     // The data may have been restored since.
     let _ = std::fs::remove_file(damaged);
-    tasks.spawn(of_this_node(server.certificates().clone().keep(Signer::Own)));
+    let workers = server.workers();
+    workers.spawn(&mut tasks, "certificates", server.certificates().clone().keep(Signer::Own));
     let handler = Arc::new(crate::control::ServerControl { server: server.clone(), router });
     let history = History::new(&directory, handler.clone());
-    tasks.spawn(of_this_node(history.clone().keep()));
-    tasks.spawn(of_this_node(note_merges(server.meta().group().clone())));
-    tasks.spawn(of_this_node(control::serve(control, history.clone())));
+    workers.spawn(&mut tasks, "history", history.clone().keep());
+    workers.spawn(&mut tasks, "merge-events", note_merges(server.meta().group().clone()));
+    workers.spawn(&mut tasks, "control-socket", control::serve(control, history.clone()));
     let in_use = server.local().in_use().subscribe();
     let tls = Some(server.certificates().tls().clone());
-    tasks.spawn(of_this_node(metrics_port::serve_with(in_use, |all| all.metrics_port, handler, tls)));
+    let metrics = metrics_port::serve_with(in_use, |all| all.metrics_port, handler, tls);
+    workers.spawn(&mut tasks, "metrics-port", metrics);
     tracing::info!(node = %server.local().id(), address = %server.local().role().listen, release = env!("CARGO_PKG_VERSION"), "serving");
     Ok(ServerProcess { server, tasks, history, socket })
 }
@@ -198,11 +200,13 @@ impl RunningServer {
         let router = own_router::start(&server, tls, &mut tasks);
         let (of, through) = (server.clone(), router.clone());
         tasks.spawn(of_this_node(async move {
-            let tuning = of.local().tuning();
-            let evicting = keep_quotas(&tuning.quotas, of.replicas(), through.clone());
-            futures::future::join(evicting, publish_key_events(&tuning.outbox, through)).await;
+            let (tuning, workers) = (of.local().tuning(), of.workers());
+            let evicting =
+                workers.register("eviction", keep_quotas(&tuning.quotas, of.replicas(), through.clone()));
+            let publishing = workers.register("key-events", publish_key_events(&tuning.outbox, through));
+            futures::future::join(evicting, publishing).await;
         }));
-        tasks.spawn(of_this_node(server.standby().clone().run(router.clone())));
+        server.workers().spawn(&mut tasks, "standby", server.standby().clone().run(router.clone()));
         Ok(RunningServer { server, router, tasks })
     }
 }

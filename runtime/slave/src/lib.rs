@@ -156,8 +156,8 @@ use dkc_node::prometheus::Text;
 use dkc_node::slave_error::SlaveError;
 use dkc_node::{control, directory_metrics, metrics_port};
 use dkc_platform::resident::resident_bytes;
-use dkc_platform::task::of_this_node;
 use dkc_platform::unix_socket;
+use dkc_platform::worker::Workers;
 use dkc_router::{Router, RouterOptions};
 use endpoints::SharedResources;
 use futures::FutureExt;
@@ -193,6 +193,7 @@ pub(crate) struct Slave {
     /// The state of the connection to the partner cluster, for `status`. `None` until the slave has a
     /// certificate for a partner.
     pub partner: parking_lot::Mutex<Option<PartnerLink>>,
+    pub workers: Workers,
 }
 
 impl Slave {
@@ -233,6 +234,7 @@ impl Slave {
             id,
             pairs,
             consoles: console::Consoles::default(),
+            workers: Workers::default(),
             router,
             granted: granted_namespaces(&certificates).into(),
             certificates,
@@ -352,12 +354,19 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
     // Open the pairs without delay. Unlike a reload, a start has no writes in flight and no reconnect to wait
     // for.
     slave.pairs.replace(&possible, sockets, Duration::ZERO, &async {}.boxed().shared());
-    let mut tasks = serve(&slave);
-    tasks.spawn(of_this_node(partner.run()));
     let history = History::new(&slave.directory, slave.clone());
-    tasks.spawn(of_this_node(history.clone().keep()));
-    tasks.spawn(of_this_node(control::serve(control, history.clone())));
-    tasks.spawn(of_this_node(async move { own.tracked.keep_young().await }));
+    let (mut tasks, tls) = (JoinSet::new(), Some(slave.certificates.tls().clone()));
+    let metrics =
+        metrics_port::serve_with(slave.in_use.subscribe(), |all| all.slave_metrics_port, slave.clone(), tls);
+    let workers = &slave.workers;
+    workers.spawn(&mut tasks, "certificates", slave.certificates.clone().keep(signer(slave.clone())));
+    workers.spawn(&mut tasks, "saved-ring", saved_ring::keep(slave.clone()));
+    workers.spawn(&mut tasks, "metrics-port", metrics);
+    workers.spawn(&mut tasks, "client-timeouts", slave.timeouts.clone().run());
+    workers.spawn(&mut tasks, "partner", partner.run());
+    workers.spawn(&mut tasks, "history", history.clone().keep());
+    workers.spawn(&mut tasks, "control-socket", control::serve(control, history.clone()));
+    workers.spawn(&mut tasks, "client-tracking", async move { own.tracked.keep_young().await });
     tracing::info!(id = %slave.id, pairs = role.pairs.len(), "serving");
     Ok(RunningSlave { slave, history, tasks })
 }
@@ -377,22 +386,6 @@ fn start_router(directory: &Path, config: &NodeConfig, tls: Arc<Tls>, own: Arc<R
     });
     router.set_moved(&config.moved);
     router
-}
-
-/// Starts the slave's background loops. They end when the result is dropped.
-fn serve(slave: &Arc<Slave>) -> tokio::task::JoinSet<()> {
-    let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn(of_this_node(slave.certificates.clone().keep(signer(slave.clone()))));
-    tasks.spawn(of_this_node(saved_ring::keep(slave.clone())));
-    let in_use = slave.in_use.subscribe();
-    tasks.spawn(of_this_node(metrics_port::serve_with(
-        in_use,
-        |parameters| parameters.slave_metrics_port,
-        slave.clone(),
-        Some(slave.certificates.tls().clone()),
-    )));
-    tasks.spawn(of_this_node(slave.timeouts.clone().run()));
-    tasks
 }
 
 fn granted_namespaces(certificates: &Certificates) -> Vec<Namespace> {

@@ -12,6 +12,7 @@ use dkc_cluster::config::{NodeConfig, ServerEntry, layout};
 use dkc_cluster::ring::RingMap;
 use dkc_cluster::wire::{decode_ring, encode_ring};
 use dkc_platform::durable_file;
+use dkc_platform::worker;
 use serde::{Deserialize, Serialize};
 
 use crate::Slave;
@@ -77,10 +78,10 @@ pub(super) async fn keep(slave: Arc<Slave>) {
             let data = slave.directory.join(layout::DATA_DIR);
             let saved = tokio::task::spawn_blocking(move || save(&data, &newest)).await;
             if let Ok(Err(error)) = saved {
-                tracing::warn!(%error, "ring map not saved");
+                worker::failed!(warn, %error, "ring map not saved");
             }
         }
-        if ring.changed().await.is_err() {
+        if worker::idle(ring.changed()).await.is_err() {
             return;
         }
     }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use dkc_cluster::config::Parameters;
+use dkc_platform::worker;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
@@ -169,7 +170,7 @@ impl Timeouts {
         let mut interval = tokio::time::interval(POLL_INTERVAL);
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            interval.tick().await;
+            worker::idle(interval.tick()).await;
             self.look();
         }
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_kv::Key;
+use dkc_platform::worker;
 use parking_lot::Mutex;
 
 /// The interval at which the slave tells the tracking clients to drop all cached keys. This bounds how long
@@ -83,7 +84,7 @@ impl TrackedKeys {
     /// Invalidates all keys every [`TRUSTED_MAX`]. Never returns.
     pub async fn keep_young(&self) {
         loop {
-            tokio::time::sleep(TRUSTED_MAX).await;
+            worker::sleep(TRUSTED_MAX).await;
             self.changed_all();
         }
     }

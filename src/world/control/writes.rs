@@ -63,6 +63,7 @@ pub fn is_write(request: &ControlRequest) -> bool {
         | Namespaces
         | Program
         | RollCall { .. }
+        | Workers
         | Activity => false,
     }
 }

@@ -35,6 +35,7 @@ mod latency;
 mod replicas;
 #[cfg(test)]
 mod tests;
+mod workers;
 
 pub use activity::{ACTIVITY_ROWS_MAX, Activity, BigKey, BusyClient, HotKey, SlowCommand};
 pub use blob::BadBase64;
@@ -49,6 +50,7 @@ pub use replicas::{
     Comparison, FREQUENT_ELECTIONS, FailedEntry, RECENT_ELECTIONS_S, ReplicaChecksum, ReplicaProblems,
     ReplicaRequest, StoppedReplica, UNREADABLE,
 };
+pub use workers::WorkerStatus;
 
 pub use crate::meta::MetaView;
 
@@ -283,6 +285,8 @@ pub enum ControlRequest {
         /// How long the connection stays open after this request, at most ten minutes. 0 closes it now.
         keep_ms: u64,
     },
+    /// Returns the status of the node's background workers. Earlier releases refuse it.
+    Workers,
 }
 
 impl ControlRequest {
@@ -374,6 +378,8 @@ pub enum ControlReply {
     Activity(Activity),
     /// The reply to `Program`.
     Program(ProgramView),
+    /// The reply to `Workers`.
+    Workers(Vec<WorkerStatus>),
     /// The node was registered as a member, now or by an earlier attempt.
     Registered {
         /// The member's Raft id. A retry returns the same id.

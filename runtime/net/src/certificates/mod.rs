@@ -23,6 +23,8 @@ use dkc_cluster::certificate::{LEAF_DAYS, REQUEST_MAX_BYTES, Validity};
 use dkc_cluster::control::CertificateStatus;
 use dkc_cluster::wire::CertifyOutcome;
 use dkc_platform::clock;
+use dkc_platform::retry::Retry;
+use dkc_platform::worker;
 pub use issuer::CertificateError;
 use issuer::LeafIssuer;
 use parking_lot::Mutex;
@@ -31,7 +33,6 @@ pub use renewal::{NewKey, Signer};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};
-use tokio::time::Instant;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::tls::certificates;
@@ -212,7 +213,7 @@ impl Certificates {
         let (mut not_before_s, mut looked_at_s) = (i64::MIN, i64::MIN);
         let mut file_trouble = String::new();
         while let Some(own) = self.tls.own() {
-            match self.reload() {
+            match self.reload().inspect_err(|error| worker::record_error(error)) {
                 Ok(_) => file_trouble.clear(),
                 Err(error) if error.to_string() != file_trouble => {
                     file_trouble = error.to_string();
@@ -237,19 +238,18 @@ impl Certificates {
                 self.remember(renewed.err().map(|error| error.to_string()));
             }
             let share = Duration::from_secs(own.validity.lifetime_s().max(0) as u64) / 40;
-            let looks_again = Instant::now() + share.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL);
+            let pause = share.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL);
             // Wake early if the server that signed the certificate starts to leave. It can be removed within
             // a second, and peers then refuse the certificate. If this round has already tried to renew for
             // that reason, wait for the full interval.
             let can_wait = || is_urgent || !self.tls.own().is_some_and(|own| signer.is_urgent(&own));
-            while Instant::now() < looks_again && can_wait() {
-                tokio::time::sleep(POLL_INTERVAL_MIN).await;
-            }
+            worker::idle(Retry::within(pause, POLL_INTERVAL_MIN).until(|| !can_wait())).await;
         }
     }
 
     /// Stores the result of a renewal. A failure is logged only when its reason changes.
     fn remember(&self, trouble: Option<String>) {
+        trouble.iter().for_each(worker::record_error);
         let mut known = self.trouble.lock();
         if let Some(error) = &trouble
             && *known != trouble

@@ -9,6 +9,7 @@ use std::time::Duration;
 use dkc_cluster::config::layout;
 use dkc_cluster::control::{ControlReply, ControlRequest, Latency, RoleStatus, SAMPLE_S, Sample};
 use dkc_platform::task::spawn_blocking;
+use dkc_platform::worker;
 use dkc_platform::{activity, clock};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -57,7 +58,7 @@ impl History {
     pub async fn keep(self: Arc<Self>) {
         loop {
             self.save().await;
-            tokio::time::sleep(Duration::from_secs(SAMPLE_S - clock::now_ms() / 1000 % SAMPLE_S)).await;
+            worker::sleep(Duration::from_secs(SAMPLE_S - clock::now_ms() / 1000 % SAMPLE_S)).await;
         }
     }
 
@@ -72,7 +73,7 @@ impl History {
         *last = totals;
         let directory = self.directory.clone();
         if let Ok(Err(error)) = spawn_blocking(move || files::append(&directory, &sample)).await {
-            tracing::debug!(%error, "sample not saved");
+            worker::failed!(debug, %error, "sample not saved");
         }
     }
 

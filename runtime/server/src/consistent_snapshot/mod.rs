@@ -33,6 +33,7 @@ use dkc_cluster::control::SnapshotPart;
 use dkc_cluster::feed::{TabletPosition, feed_slots};
 use dkc_cluster::ring::{RingMap, SLOTS};
 use dkc_cluster::wire::Kind;
+use dkc_platform::worker;
 use dkc_raft::Transport;
 use dkc_raft::read::consistent_snapshot::{FrozenTablet, FrozenTabletReader};
 use parking_lot::Mutex;
@@ -335,7 +336,7 @@ impl ConsistentSnapshots {
     /// dropped.
     pub async fn keep_tidy(cuts: Weak<ConsistentSnapshots>) {
         loop {
-            tokio::time::sleep(IDLE_POLL_INTERVAL).await;
+            worker::sleep(IDLE_POLL_INTERVAL).await;
             let Some(cuts) = cuts.upgrade() else { return };
             cuts.report_reads().await;
             cuts.kept.lock().take_if(|kept| kept.used_at.elapsed() > IDLE_MAX);

@@ -72,6 +72,7 @@ impl Handler for ServerControl {
                     ControlReply::refusal("only the control socket has the history")
                 }
                 ControlRequest::Console { .. } => ControlReply::refusal("a server has no pairs; ask a slave"),
+                ControlRequest::Workers => ControlReply::Workers(self.server.workers().statuses()),
                 ControlRequest::Metrics => ControlReply::Text(self.server.metrics_text()),
                 ControlRequest::Word { line } => self.word(&line).await,
                 ControlRequest::Meta => self.server.meta().view(),

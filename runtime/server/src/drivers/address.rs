@@ -8,6 +8,7 @@ use std::time::Duration;
 use dkc_base::ids::NodeAddress;
 use dkc_cluster::meta::{MetaCommand, MetaReply};
 use dkc_cluster::wire::WIRE_VERSION_MOVED;
+use dkc_platform::worker;
 use dkc_raft::Transport;
 use futures::future::join_all;
 
@@ -33,6 +34,7 @@ pub async fn announce_address(address: NodeAddress, meta: Arc<MetaGroup>, transp
                 return;
             }
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        worker::record_error("the meta group has not accepted the new address");
+        worker::sleep(RETRY_INTERVAL).await;
     }
 }

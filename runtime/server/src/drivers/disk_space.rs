@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_platform::clock::grid;
+use dkc_platform::worker;
 use tokio::time::Instant;
 
 use crate::disk::Disk;
@@ -31,7 +32,7 @@ pub async fn watch_disk(
     let (mut declined_at, mut was_any_full) = (None, false);
     let mut looks = grid::interval(POLL_INTERVAL);
     loop {
-        looks.tick().await;
+        worker::idle(looks.tick()).await;
         disk.look();
         let mut full = liveness.full();
         full.extend(disk.is_full().then(|| replicas.node()));

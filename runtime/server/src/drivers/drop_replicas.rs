@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_cluster::meta::{MetaCommand, MetaReply, MetaState};
+use dkc_platform::worker;
 use dkc_raft::Group;
 
 use crate::state::meta_group::MetaGroup;
@@ -40,7 +41,7 @@ pub async fn drop_replicas(replicas: &Replicas, meta: &MetaGroup, state: &MetaSt
                 continue;
             }
             Err(error) => {
-                tracing::debug!(tablet = %place.tablet, ?error, "replica not dropped; will retry");
+                worker::failed!(debug, ?error, "replica not dropped; will retry", tablet = %place.tablet);
                 return;
             }
         }
@@ -60,7 +61,7 @@ async fn report_dropped(replicas: &Replicas, meta: &MetaGroup, state: &MetaState
         let (tablet, node, since) = (leaving.tablet, leaving.node, leaving.since);
         let dropped = MetaCommand::ReplicaDropped { tablet, node, since };
         if let Err(error) = meta.propose(&dropped, REPORT_TIMEOUT).await {
-            tracing::debug!(%tablet, ?error, "drop not reported; will retry");
+            worker::failed!(debug, ?error, "drop not reported; will retry", %tablet);
             return;
         }
     }

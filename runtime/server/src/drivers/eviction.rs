@@ -13,6 +13,7 @@ use std::time::Duration;
 use dkc_base::ids::{GroupId, Namespace};
 use dkc_kv::quota::{Policy, Quota};
 use dkc_kv::{Command, Operations, Write};
+use dkc_platform::worker;
 use dkc_raft::Group;
 use dkc_router::Router;
 use dkc_services::quotas::{Excess, Quotas};
@@ -70,8 +71,8 @@ pub async fn keep_quotas(quotas: &Quotas, replicas: &Replicas, router: Router) {
             sweeps.insert(id, sweep);
         }
         match steps.is_empty() {
-            true if all.is_empty() => quotas.passed.notified().await,
-            true => drop(tokio::time::timeout(POLL_INTERVAL, quotas.passed.notified()).await),
+            true if all.is_empty() => worker::idle(quotas.passed.notified()).await,
+            true => drop(worker::idle(tokio::time::timeout(POLL_INTERVAL, quotas.passed.notified())).await),
             false => sweeps.extend(join_all(steps).await),
         }
     }
@@ -101,7 +102,7 @@ impl Sweep {
         };
         let outcomes = router.execute_all(victims.operations.into_iter().map(evict).collect()).await;
         if let Some(error) = outcomes.into_iter().find_map(Result::err) {
-            tracing::warn!(group = %group.id, %namespace, %error, "keys not evicted");
+            worker::failed!(warn, %error, "keys not evicted", group = %group.id, %namespace);
             sweep.rests_until = Some(Instant::now() + POLL_INTERVAL);
             return sweep;
         }

@@ -12,6 +12,7 @@ use dkc_cluster::config::NodeConfig;
 use dkc_cluster::meta::{MetaCommand, MetaState};
 use dkc_cluster::ring::{RingMap, SlotId, TabletPlace, founding_slots};
 use dkc_net::Target;
+use dkc_platform::worker;
 use dkc_raft::{TabletBounds, Transport};
 use parking_lot::Mutex;
 
@@ -77,7 +78,7 @@ impl MetaFollower {
         while !mutant::is_active(Mutant::RingMapWaitsForDrops) {
             let state = meta.borrow_and_update().clone();
             self.adopt_ring_map(&state);
-            if meta.changed().await.is_err() {
+            if worker::idle(meta.changed()).await.is_err() {
                 return;
             }
         }
@@ -100,7 +101,7 @@ impl MetaFollower {
                 biased;
                 changed = meta.changed() => if changed.is_err() { return },
                 _ = births.changed() => {}
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                () = worker::sleep(POLL_INTERVAL) => {}
             }
         }
     }
@@ -195,7 +196,7 @@ impl MetaFollower {
             let Some(group) = self.replicas.get(tablet.group()) else { continue };
             match group.initialise(voters).await {
                 Ok(()) => led.extend(group.leader().map(|_| *tablet)),
-                Err(error) => tracing::warn!(%tablet, %error, "tablet not initialised; will retry"),
+                Err(error) => worker::failed!(warn, %error, "tablet not initialised; will retry", %tablet),
             }
         }
         // Report the tablets concurrently, so that each server can apply many reports together and store the
@@ -204,7 +205,7 @@ impl MetaFollower {
             if let Err(error) =
                 self.meta.propose(&MetaCommand::TabletFounded { tablet }, REPORT_TIMEOUT).await
             {
-                tracing::debug!(%tablet, ?error, "tablet not reported as founded; will retry");
+                worker::failed!(debug, ?error, "tablet not reported as founded; will retry", %tablet);
             }
         };
         futures::future::join_all(led.into_iter().map(report)).await;

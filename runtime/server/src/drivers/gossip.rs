@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_cluster::wire::Kind;
+use dkc_platform::worker;
 use dkc_raft::Transport;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -61,9 +62,12 @@ impl Gossip {
                 Some(voter) => self.ask(*voter).await,
                 None => true,
             };
-            turn = turn.wrapping_add(usize::from(!is_settled));
+            if !is_settled {
+                worker::record_error("a voter of the meta group gave no usable answer");
+                turn = turn.wrapping_add(1);
+            }
             let mut changes = self.transport.peer_set_changes();
-            let pause = tokio::time::sleep(if is_settled { ASK_INTERVAL } else { ASK_AGAIN });
+            let pause = worker::sleep(if is_settled { ASK_INTERVAL } else { ASK_AGAIN });
             tokio::select! {
                 biased;
                 _ = changes.changed(), if !is_needed => {}

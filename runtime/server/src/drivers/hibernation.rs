@@ -21,6 +21,7 @@ use bytes::{Buf, BufMut, Bytes};
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_cluster::wire::Kind;
 use dkc_platform::clock::grid;
+use dkc_platform::worker;
 use dkc_raft::hibernate::LeaderProcess;
 use dkc_raft::types::{LogId, log_id};
 use dkc_raft::{Group, Transport};
@@ -159,7 +160,7 @@ impl Hibernator {
         // also equals the interval of the disk space check, so one timer wake-up serves both.
         let mut beats = grid::interval(heartbeat * 4 / 3);
         for count in (0..BEATS_PER_ANSWER).cycle() {
-            beats.tick().await;
+            worker::idle(beats.tick()).await;
             self.local.tuning().awake.tick(heartbeat * 2);
             self.beat((count == 0).then_some(heartbeat * BEAT_TIMEOUT_HEARTBEATS));
             self.wake_abandoned(timeout);
@@ -226,7 +227,7 @@ impl Hibernator {
         // The learners that were down when the meta group began to hibernate.
         let mut absent: BTreeSet<NodeId> = BTreeSet::new();
         loop {
-            grid::pause(POLL_INTERVAL).await;
+            worker::tick(POLL_INTERVAL).await;
             if absent.iter().any(|node| self.liveness.is_up(*node)) {
                 absent.clear();
                 self.meta.group().hibernation.touch();

@@ -4,12 +4,13 @@
 
 use dkc_kv::operation::Act;
 use dkc_kv::{Command, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, Write, channels};
+use dkc_platform::worker;
 use dkc_router::Router;
 use dkc_services::key_events::{Outbox, PendingEvents};
 
 pub async fn publish_key_events(outbox: &Outbox, router: Router) {
     loop {
-        let PendingEvents { mut events, mut lost, .. } = outbox.take().await;
+        let PendingEvents { mut events, mut lost, .. } = worker::idle(outbox.take()).await;
         events.sort_by(|one, other| one.namespace.cmp(&other.namespace));
         let mut events = events.into_iter().peekable();
         while let Some(namespace) = events.peek().map(|first| first.namespace.clone()) {
@@ -29,6 +30,7 @@ pub async fn publish_key_events(outbox: &Outbox, router: Router) {
         }
         if lost > 0 {
             tracing::warn!(lost, "key events not published");
+            worker::record_error(format_args!("{lost} key events not published"));
         }
     }
 }

@@ -4,14 +4,14 @@
 
 use std::time::Duration;
 
-use dkc_platform::clock::grid;
 use dkc_platform::resident::{release_free_memory, resident_bytes};
+use dkc_platform::worker;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub async fn keep_within(memory_bytes: u64) {
     loop {
-        grid::pause(POLL_INTERVAL).await;
+        worker::tick(POLL_INTERVAL).await;
         if resident_bytes() > memory_bytes {
             // This fails only when the process is shutting down.
             let _ = dkc_platform::task::spawn_blocking(release_free_memory).await;

@@ -21,6 +21,7 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::config::Switch;
 use dkc_cluster::meta::{MergeStep, MetaCommand, MetaReply, MetaState};
+use dkc_platform::worker;
 use dkc_raft::{Group, GroupError, ProposeError};
 use futures::StreamExt;
 use tokio::time::Instant;
@@ -66,24 +67,14 @@ enum MergeStepError {
 }
 
 pub struct MergeDriver {
-    local: Arc<LocalNode>,
-    meta: Arc<MetaGroup>,
-    replicas: Arc<Replicas>,
-    liveness: Arc<Liveness>,
-    leadership: Arc<Leadership>,
+    pub local: Arc<LocalNode>,
+    pub meta: Arc<MetaGroup>,
+    pub replicas: Arc<Replicas>,
+    pub liveness: Arc<Liveness>,
+    pub leadership: Arc<Leadership>,
 }
 
 impl MergeDriver {
-    pub fn new(
-        local: Arc<LocalNode>,
-        meta: Arc<MetaGroup>,
-        replicas: Arc<Replicas>,
-        liveness: Arc<Liveness>,
-        leadership: Arc<Leadership>,
-    ) -> MergeDriver {
-        MergeDriver { local, meta, replicas, liveness, leadership }
-    }
-
     /// Performs the steps that the meta state requires of this server, until the meta group closes.
     pub async fn run(self) {
         let mut meta = self.meta.subscribe();
@@ -101,7 +92,7 @@ impl MergeDriver {
                     tidy_at = Instant::now() + POLL_IDLE;
                 }
             }
-            if let Ok(Err(_)) = tokio::time::timeout(look, meta.changed()).await {
+            if let Ok(Err(_)) = worker::idle(tokio::time::timeout(look, meta.changed())).await {
                 return;
             }
         }
@@ -110,9 +101,12 @@ impl MergeDriver {
     /// If this server leads the meta group, copies its `automerge` parameter into the meta state.
     async fn keep_automerge(&self, state: &MetaState) {
         let is_on = self.local.parameters().automerge == Switch::On;
-        if self.meta.group().is_leader() && state.is_automerge() != is_on {
-            // The next round retries after a failure.
-            let _ = self.meta.propose_here(&MetaCommand::SetAutomerge { is_on }, REPORT_TIMEOUT).await;
+        if self.meta.group().is_leader()
+            && state.is_automerge() != is_on
+            && let Err(error) =
+                self.meta.propose_here(&MetaCommand::SetAutomerge { is_on }, REPORT_TIMEOUT).await
+        {
+            worker::failed!(debug, ?error, "automerge not set; will retry");
         }
     }
 
@@ -148,7 +142,7 @@ impl MergeDriver {
             }
         };
         if let Err(why) = tokio::time::timeout(STEP_MAX, doing).await.unwrap_or(Err(MergeStepError::Slow)) {
-            tracing::debug!(?step, %why, "merge step failed; will retry");
+            worker::failed!(debug, %why, "merge step failed; will retry", ?step);
         }
     }
 
@@ -305,7 +299,7 @@ impl MergeDriver {
             }
             match group.remove_learners(&leftover, &members).await {
                 Ok(()) => tracing::info!(tablet = %place.tablet, learners = ?leftover, "learners removed"),
-                Err(error) => tracing::debug!(%error, "learners not removed; will retry"),
+                Err(error) => worker::failed!(debug, %error, "learners not removed; will retry"),
             }
         }
     }

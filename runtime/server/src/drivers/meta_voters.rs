@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::NodeId;
 use dkc_cluster::meta::MetaState;
 use dkc_cluster::ring::{MemberAction, Node, RingMap, ServiceState, spread_voters_of_meta};
+use dkc_platform::worker;
 use dkc_raft::GroupError;
 
 use crate::state::leadership::Leadership;
@@ -34,7 +35,7 @@ pub async fn keep_meta_members(meta: &MetaGroup, leadership: &Leadership, state:
         return;
     }
     if let Err(error) = try_keep_meta_members(meta, leadership, ring).await {
-        tracing::debug!(%error, "meta group membership not changed; will retry");
+        worker::failed!(debug, %error, "meta group membership not changed; will retry");
     }
 }
 

@@ -1,5 +1,5 @@
-//! Contains the background loops of a server. Each loop compares the current [`state`](crate::state) with the
-//! desired one and takes the next step.
+//! Contains the background workers of a server (`dkc_platform::worker`). In each round, a worker compares the
+//! current [`state`](crate::state) with the desired one and takes the next step.
 
 pub mod address;
 pub mod bootstrap;

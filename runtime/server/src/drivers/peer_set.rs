@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::ring::RingMap;
-use dkc_platform::clock::grid;
+use dkc_platform::worker;
 use dkc_raft::{PeerSet, Transport};
 
 use crate::state::known_ring::KnownRing;
@@ -39,7 +39,7 @@ impl PeerSetKeeper {
                     biased;
                     Ok(()) = ring.changed() => placed = self.placed_with(ring.borrow_and_update().as_deref()),
                     () = members.next() => {}
-                    () = grid::pause(POLL_INTERVAL) => {}
+                    () = worker::tick(POLL_INTERVAL) => {}
                 }
                 self.draw(&placed);
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_platform::fatal;
+use dkc_platform::worker;
 use tokio::time::Instant;
 
 use crate::disk::Disk;
@@ -28,27 +29,23 @@ const TUNING_POLL_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 pub struct Persister {
-    local: Arc<LocalNode>,
-    disk: Arc<Disk>,
-    replicas: Arc<Replicas>,
+    pub local: Arc<LocalNode>,
+    pub disk: Arc<Disk>,
+    pub replicas: Arc<Replicas>,
 }
 
 impl Persister {
-    pub fn new(local: Arc<LocalNode>, disk: Arc<Disk>, replicas: Arc<Replicas>) -> Persister {
-        Persister { local, disk, replicas }
-    }
-
     pub async fn run(self) {
         loop {
             tokio::select! {
-                () = self.wait_to_persist() => {}
+                () = worker::idle(self.wait_to_persist()) => {}
                 () = self.disk.store().wait_until_full() => {}
             }
             match self.disk.store().ingest().await {
                 Ok(()) => self.purge().await,
                 // The log still holds these writes, because nothing is purged until an ingestion succeeds.
                 Err(error) if error.is_disk_full() => {
-                    tracing::debug!(%error, "not ingested: disk full");
+                    worker::failed!(debug, %error, "not ingested: disk full");
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 Err(error) => fatal::disk(&error),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_platform::fatal;
+use dkc_platform::worker;
 use dkc_storage::ReclaimOutcome;
 use tokio::time::Instant;
 
@@ -23,9 +24,9 @@ pub async fn keep_reclaiming(disk: Arc<Disk>, replicas: Arc<Replicas>) {
         match store.reclaim(replicas.live_bytes()).await {
             Ok(ReclaimOutcome::Some { is_urgent: true }) => {}
             // Sleep for as long as the step took, which leaves half of the disk's time to other work.
-            Ok(ReclaimOutcome::Some { is_urgent: false }) => tokio::time::sleep(since.elapsed()).await,
+            Ok(ReclaimOutcome::Some { is_urgent: false }) => worker::sleep(since.elapsed()).await,
             Ok(ReclaimOutcome::Enough) => {
-                let _ = tokio::time::timeout(POLL_INTERVAL, store.wait_until_ingested()).await;
+                let _ = worker::idle(tokio::time::timeout(POLL_INTERVAL, store.wait_until_ingested())).await;
             }
             Err(error) => fatal::disk(&error),
         }

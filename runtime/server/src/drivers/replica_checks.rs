@@ -1,6 +1,6 @@
-//! Watches this server's replicas. One loop tells the other replicas of a tablet when the local one has
-//! stopped applying entries, and rebuilds the replicas that cannot be read. Another compares the replicas of
-//! the tablets that this server leads, one tablet at a time. The simulation runs neither loop.
+//! Watches this server's replicas. One worker tells the other replicas of a tablet when the local one has
+//! stopped applying entries. Another rebuilds the replicas that cannot be read. A third compares the replicas
+//! of the tablets that this server leads, one tablet at a time. The simulation runs none of them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_cluster::control::{Comparison, FREQUENT_ELECTIONS, ReplicaProblems};
-use dkc_platform::clock::grid;
+use dkc_platform::worker;
 use dkc_raft::{Group, RepairError, ReplicaMessage};
 
 use crate::state::replicas::Replicas;
@@ -77,17 +77,11 @@ impl ReplicaChecks {
         Some(group.answer_replica(message.from, message.question).await)
     }
 
-    /// Tells the other replicas of a tablet when the local one has stopped applying entries, or when their
-    /// data is known to differ. Also releases storage snapshots that a repair or comparison no longer reads.
-    /// Meanwhile it rebuilds the replicas that cannot be read. Never returns.
-    pub async fn keep_reporting(self: Arc<Self>) {
-        futures::future::join(self.report(), self.rebuild_unreadable()).await;
-    }
-
-    /// Rebuilds one replica at a time, so that the copies share the rate limit and the disk's free space.
-    async fn rebuild_unreadable(&self) {
+    /// Rebuilds the replicas that cannot be read. It takes one at a time, so that the copies share the rate
+    /// limit and the disk's free space. Never returns.
+    pub async fn rebuild_unreadable(self: Arc<Self>) {
         loop {
-            grid::pause(POLL_INTERVAL).await;
+            worker::tick(POLL_INTERVAL).await;
             let mut has_failed = false;
             for group in self.replicas.tablets() {
                 if !group.stopped().is_some_and(|stopped| stopped.is_unreadable()) {
@@ -112,7 +106,7 @@ impl ReplicaChecks {
                         ));
                     }
                     Some(Err(error)) => {
-                        tracing::warn!(group = %group.id, %error, "unreadable replica not rebuilt; will retry");
+                        worker::failed!(warn, %error, "unreadable replica not rebuilt; will retry", group = %group.id);
                         has_failed = true;
                     }
                     None => {}
@@ -124,9 +118,12 @@ impl ReplicaChecks {
         }
     }
 
-    async fn report(&self) {
+    /// Tells the other replicas of a tablet when the local one has stopped applying entries, or when their
+    /// data is known to differ. Also releases storage snapshots that a repair or comparison no longer reads.
+    /// Never returns.
+    pub async fn keep_reporting(self: Arc<Self>) {
         for poll in (0..POLLS_PER_EXCHANGE).cycle() {
-            grid::pause(POLL_INTERVAL).await;
+            worker::tick(POLL_INTERVAL).await;
             let report = async |group: Arc<Group>| {
                 group.report_stop().await;
                 if poll == 0 {
@@ -152,7 +149,7 @@ impl ReplicaChecks {
             // Sleep for a random 50 to 100 % of the pause, so that servers that started together do not all
             // compare at the same time.
             let share = 0.5 + (dkc_platform::random::unique_u64() % 1_000) as f64 / 2_000.0;
-            tokio::time::sleep(pause.mul_f64(share)).await;
+            worker::sleep(pause.mul_f64(share)).await;
             let mut due = led();
             pause = if due.is_empty() { FIRST_PAUSE_MAX.min(round()) } else { round() / due.len() as u32 };
             if due.iter().all(|group| compared.contains(&group.id)) {
@@ -168,7 +165,7 @@ impl ReplicaChecks {
             if group.voters().len() > 1
                 && let Err(error) = self.compare(&group, true).await
             {
-                tracing::info!(group = %group.id, %error, "replicas not compared");
+                worker::failed!(info, %error, "replicas not compared", group = %group.id);
             }
         }
     }

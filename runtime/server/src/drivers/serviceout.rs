@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply};
-use dkc_platform::clock::grid;
+use dkc_platform::worker;
 use dkc_raft::ProposeError;
 
 use crate::state::liveness::Liveness;
@@ -26,7 +26,7 @@ const PROPOSE_MAX: Duration = Duration::from_secs(3);
 /// full time again.
 pub async fn take_out_the_overdue(local: Arc<LocalNode>, meta: Arc<MetaGroup>, liveness: Arc<Liveness>) {
     loop {
-        grid::pause(POLL_INTERVAL).await;
+        worker::tick(POLL_INTERVAL).await;
         let after_ms = local.parameters().serviceout_after_ms;
         if after_ms == 0 || !meta.group().is_leader() {
             continue;
@@ -45,7 +45,7 @@ fn log_outcome(node: NodeId, after_ms: u64, outcome: Result<MetaReply, ProposeEr
     match outcome {
         Ok(MetaReply::Refused(why)) => tracing::info!(%node, %why, "silent server not taken out; will retry"),
         Ok(reply) => tracing::warn!(%node, after_ms, ?reply, "silent server taken out of service"),
-        Err(error) => tracing::debug!(%node, ?error, "silent server not taken out; will retry"),
+        Err(error) => worker::failed!(debug, ?error, "silent server not taken out; will retry", %node),
     }
 }
 

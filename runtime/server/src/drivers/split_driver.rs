@@ -16,6 +16,7 @@ use std::time::Duration;
 use dkc_base::ids::TabletId;
 use dkc_cluster::meta::{MemberChange, MetaCommand, MetaState, Split, middle_of};
 use dkc_cluster::ring::{ClusterLoad, RingMap, SLOTS, TabletLoad, is_worth_a_split};
+use dkc_platform::worker;
 use tokio::time::Instant;
 
 use crate::disk::Disk;
@@ -43,11 +44,11 @@ const STEP_MAX: Duration = Duration::from_secs(2);
 const STAND_AGAIN: Duration = Duration::from_millis(200);
 
 pub struct SplitDriver {
-    local: Arc<LocalNode>,
-    disk: Arc<Disk>,
-    meta: Arc<MetaGroup>,
-    replicas: Arc<Replicas>,
-    loads: Arc<ServerLoads>,
+    pub local: Arc<LocalNode>,
+    pub disk: Arc<Disk>,
+    pub meta: Arc<MetaGroup>,
+    pub replicas: Arc<Replicas>,
+    pub loads: Arc<ServerLoads>,
 }
 
 /// The load history on which splits of busy tablets are based.
@@ -59,16 +60,6 @@ struct TabletLoadHistory {
 }
 
 impl SplitDriver {
-    pub fn new(
-        local: Arc<LocalNode>,
-        disk: Arc<Disk>,
-        meta: Arc<MetaGroup>,
-        replicas: Arc<Replicas>,
-        loads: Arc<ServerLoads>,
-    ) -> SplitDriver {
-        SplitDriver { local, disk, meta, replicas, loads }
-    }
-
     /// Performs this server's part of every split, and requests splits of large or busy tablets, until the
     /// meta group closes.
     pub async fn run(self) {
@@ -86,7 +77,7 @@ impl SplitDriver {
             self.split_large(&state).await;
             self.split_busy(&state, &mut busy).await;
             let look = if state.splits().is_empty() { POLL_IDLE } else { POLL_SPLITTING };
-            if let Ok(Err(_)) = tokio::time::timeout(look, meta.changed()).await {
+            if let Ok(Err(_)) = worker::idle(tokio::time::timeout(look, meta.changed())).await {
                 return;
             }
         }
@@ -101,7 +92,7 @@ impl SplitDriver {
         if !children.is_subset(prepared)
             && let Err(error) = self.disk.store().ingest().await
         {
-            tracing::debug!(%error, "not ingested before a split; the persister will retry");
+            worker::failed!(debug, %error, "not ingested before a split; the persister will retry");
         }
         *prepared = children;
     }
@@ -166,7 +157,7 @@ impl SplitDriver {
         let change = MemberChange::SplitTablet { tablet, child: ring.next_tablet(0) };
         match self.meta.propose(&MetaCommand::Change { operation: None, change }, STEP_MAX).await {
             Ok(reply) => tracing::info!(%tablet, ?reply, "split asked for"),
-            Err(error) => tracing::debug!(%tablet, ?error, "split not asked for; will retry"),
+            Err(error) => worker::failed!(debug, ?error, "split not asked for; will retry", %tablet),
         }
     }
 
@@ -180,7 +171,7 @@ impl SplitDriver {
         if leads(split.child).is_some() {
             let report = MetaCommand::TabletSplit { child: split.child };
             if let Err(error) = self.meta.propose(&report, STEP_MAX).await {
-                tracing::debug!(tablet = %split.tablet, ?error, "split not reported; will retry");
+                worker::failed!(debug, ?error, "split not reported; will retry", tablet = %split.tablet);
             }
             return;
         }
@@ -202,7 +193,7 @@ impl SplitDriver {
             voters: place.voters.clone(),
         };
         if let Err(error) = parent.split(&entry, STEP_MAX).await {
-            tracing::debug!(tablet = %split.tablet, %error, "not split; will retry");
+            worker::failed!(debug, %error, "not split; will retry", tablet = %split.tablet);
         }
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_cluster::meta::MetaCommand;
+use dkc_platform::worker;
 
 use crate::state::meta_group::MetaGroup;
 
@@ -21,13 +22,13 @@ const PROPOSE_MAX: Duration = Duration::from_secs(2);
 /// Marks expired tokens periodically. It proposes an entry only if an expired token is still unmarked.
 pub async fn keep_tokens_swept(meta: Arc<MetaGroup>) {
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        worker::sleep(POLL_INTERVAL).await;
         let Some(now_ms) = meta.agreed_now_ms() else { continue };
         if !meta.group().is_leader() || !meta.state().has_overdue_token(now_ms) {
             continue;
         }
         if let Err(error) = meta.propose_here(&MetaCommand::ExpireTokens { now_ms }, PROPOSE_MAX).await {
-            tracing::debug!(?error, "expired tokens not marked; will retry");
+            worker::failed!(debug, ?error, "expired tokens not marked; will retry");
         }
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use dkc_cluster::feed::{BackupCheck, ConsumerKind, ConsumerReport, ConsumerStatus};
 use dkc_platform::durable_file;
 use dkc_platform::task::spawn_blocking;
+use dkc_platform::worker;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -128,14 +129,14 @@ impl Consumers {
     pub async fn keep_saved(self: Arc<Self>) {
         let mut saved = self.backups();
         loop {
-            let _ = tokio::time::timeout(SAVE_INTERVAL, self.must_save.notified()).await;
+            let _ = worker::idle(tokio::time::timeout(SAVE_INTERVAL, self.must_save.notified())).await;
             let (backups, file) = (self.backups(), self.file.clone());
             if backups == saved {
                 continue;
             }
             let content = serde_json::to_vec(&backups).unwrap_or_default();
             match spawn_blocking(move || durable_file::replace(&file, &content, FILE_MODE)).await {
-                Ok(Err(error)) => tracing::warn!(%error, "cannot save the list of continuous backups"),
+                Ok(Err(error)) => worker::failed!(warn, %error, "cannot save the list of continuous backups"),
                 _ => saved = backups,
             }
         }

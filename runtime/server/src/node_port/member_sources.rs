@@ -9,6 +9,7 @@ use std::time::Duration;
 use dkc_base::ids::NodeAddress;
 use dkc_cluster::ring::RingMap;
 use dkc_net::MemberSources;
+use dkc_platform::worker;
 use dkc_raft::Transport;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -36,7 +37,7 @@ pub async fn learn_member_sources(
             biased;
             Ok(()) = ring.changed() => {}
             Ok(()) = peer_set.changed() => {}
-            () = tokio::time::sleep_until(since + RESOLVE_INTERVAL) => {}
+            () = worker::idle(tokio::time::sleep_until(since + RESOLVE_INTERVAL)) => {}
         }
     }
 }

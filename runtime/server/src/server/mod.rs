@@ -15,9 +15,11 @@ use dkc_net::{Alpn, Listener, Peers, Tls};
 use dkc_platform::clock::agreed::AgreedClock;
 use dkc_platform::clock::standstill::Standstill;
 use dkc_platform::task::of_this_node;
+use dkc_platform::worker::Workers;
 use dkc_raft::snapshot::sends::SnapshotSends;
 use dkc_raft::{GroupContext, SkippedEntries, Transport};
 use dkc_storage::StorageError;
+use futures::FutureExt;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -110,6 +112,7 @@ pub struct Server {
     program: Arc<OwnProgram>,
     lock_heartbeats: LockHeartbeats,
     home: NodeHome,
+    workers: Workers,
 }
 
 impl Server {
@@ -124,11 +127,11 @@ impl Server {
         if let Some(recording) = recording {
             server.feed.restore(recording);
         }
-        tasks.spawn(of_this_node(server.peer_set_keeper().start()));
+        server.workers.spawn(tasks, "peer-set", server.peer_set_keeper().start());
         server.serve(listener, tasks);
-        tasks.spawn(of_this_node(follower.clone().keep_ring_map()));
-        tasks.spawn(of_this_node(follower.keep_groups()));
-        server.spawn_loops(tasks);
+        server.workers.spawn(tasks, "ring-map", follower.clone().keep_ring_map());
+        server.workers.spawn(tasks, "groups", follower.keep_groups());
+        server.spawn_workers(tasks);
         Ok(server)
     }
 
@@ -219,6 +222,7 @@ impl Server {
             program,
             lock_heartbeats: LockHeartbeats::default(),
             home: NodeHome { directory, has_failed_before },
+            workers: Workers::default(),
         };
         Ok((server, listener))
     }
@@ -289,61 +293,63 @@ impl Server {
             rollback_check: self.rollback_check.clone(),
         });
         let serve = move |connection| node_port::serve(port.clone(), connection);
-        tasks.spawn(of_this_node(sources));
-        tasks.spawn(of_this_node(listener.run(admission, serve)));
+        self.workers.spawn(tasks, "member-addresses", sources);
+        self.workers.spawn(tasks, "node-port", listener.run(admission, serve));
     }
 
-    fn spawn_loops(&self, tasks: &mut JoinSet<()>) {
-        let driver = MergeDriver::new(
-            self.local.clone(),
-            self.meta.clone(),
-            self.replicas.clone(),
-            self.liveness.clone(),
-            self.leadership.clone(),
-        );
-        let splits = SplitDriver::new(
-            self.local.clone(),
-            self.disk.clone(),
-            self.meta.clone(),
-            self.replicas.clone(),
-            self.loads.clone(),
-        );
-        tasks.spawn(of_this_node(self.rollback_check.clone().run()));
-        tasks.spawn(of_this_node(self.clocks.clone().run(self.replicas.clone())));
-        tasks.spawn(of_this_node(self.health_monitor.clone().run()));
-        tasks.spawn(of_this_node(splits.run()));
-        if self.local.config().moved.contains_key(&self.local.config().node_uuid) {
-            tasks.spawn(of_this_node(announce_address(
-                self.local.role().listen.clone(),
-                self.meta.clone(),
-                self.transport.clone(),
-            )));
+    fn spawn_workers(&self, tasks: &mut JoinSet<()>) {
+        let Server { workers, local, disk, meta, replicas, liveness, leadership, replica_checks, .. } = self;
+        let merges = MergeDriver {
+            local: local.clone(),
+            meta: meta.clone(),
+            replicas: replicas.clone(),
+            liveness: liveness.clone(),
+            leadership: leadership.clone(),
+        };
+        let splits = SplitDriver {
+            local: local.clone(),
+            disk: disk.clone(),
+            meta: meta.clone(),
+            replicas: replicas.clone(),
+            loads: self.loads.clone(),
+        };
+        let persister = Persister { local: local.clone(), disk: disk.clone(), replicas: replicas.clone() };
+        workers.spawn(tasks, "rollback-check", self.rollback_check.clone().run());
+        workers.spawn(tasks, "clocks", self.clocks.clone().run(replicas.clone()));
+        let probe = workers.register("disk-probe", self.health_monitor.clone().keep_disk_measured());
+        let links =
+            workers.register("one-way-links", self.health_monitor.clone().keep_looking_for_the_deaf());
+        tasks.spawn(of_this_node(futures::future::join(probe, links).map(drop)));
+        workers.spawn(tasks, "splits", splits.run());
+        if local.config().moved.contains_key(&local.config().node_uuid) {
+            let announcing =
+                announce_address(local.role().listen.clone(), meta.clone(), self.transport.clone());
+            workers.spawn(tasks, "new-address", announcing);
         }
-        let persister = Persister::new(self.local.clone(), self.disk.clone(), self.replicas.clone());
-        tasks.spawn(of_this_node(ConsistentSnapshots::keep_tidy(Arc::downgrade(&self.cuts))));
-        tasks.spawn(of_this_node(driver.run()));
-        tasks.spawn(of_this_node(self.liveness.clone().keep_connected()));
-        tasks.spawn(of_this_node(self.gossip.clone().run()));
-        tasks.spawn(of_this_node(self.leadership.clone().keep_balanced()));
-        tasks.spawn(of_this_node(self.hibernator.clone().keep_beating()));
-        tasks.spawn(of_this_node(self.hibernator.clone().keep_hibernating()));
-        tasks.spawn(of_this_node(persister.run()));
-        tasks.spawn(of_this_node(keep_reclaiming(self.disk.clone(), self.replicas.clone())));
+        workers.spawn(tasks, "snapshot-expiry", ConsistentSnapshots::keep_tidy(Arc::downgrade(&self.cuts)));
+        workers.spawn(tasks, "merges", merges.run());
+        workers.spawn(tasks, "connections", liveness.clone().keep_connected());
+        workers.spawn(tasks, "gossip", self.gossip.clone().run());
+        workers.spawn(tasks, "leader-balance", leadership.clone().keep_balanced());
+        workers.spawn(tasks, "heartbeats", self.hibernator.clone().keep_beating());
+        workers.spawn(tasks, "hibernation", self.hibernator.clone().keep_hibernating());
+        workers.spawn(tasks, "persist", persister.run());
+        workers.spawn(tasks, "reclaim", keep_reclaiming(disk.clone(), replicas.clone()));
         if !cfg!(feature = "simulation") {
-            tasks.spawn(of_this_node(self.feed.consumers.clone().keep_saved()));
-            tasks.spawn(of_this_node(self.replica_checks.clone().keep_reporting()));
-            tasks.spawn(of_this_node(self.replica_checks.clone().keep_comparing()));
-            tasks.spawn(of_this_node(memory::keep_within(self.local.config().parameters.memory_bytes)));
+            workers.spawn(tasks, "feed-consumers", self.feed.consumers.clone().keep_saved());
+            workers.spawn(tasks, "replica-reports", replica_checks.clone().keep_reporting());
+            workers.spawn(tasks, "replica-rebuilds", replica_checks.clone().rebuild_unreadable());
+            workers.spawn(tasks, "replica-comparisons", replica_checks.clone().keep_comparing());
+            workers.spawn(tasks, "memory", memory::keep_within(local.config().parameters.memory_bytes));
         }
-        tasks.spawn(of_this_node(keep_tokens_swept(self.meta.clone())));
-        let (local, meta, liveness) = (self.local.clone(), self.meta.clone(), self.liveness.clone());
-        tasks.spawn(of_this_node(take_out_the_overdue(local, meta, liveness)));
-        tasks.spawn(of_this_node(watch_disk(
-            self.disk.clone(),
-            self.leadership.clone(),
-            self.liveness.clone(),
-            self.replicas.clone(),
-        )));
+        workers.spawn(tasks, "token-expiry", keep_tokens_swept(meta.clone()));
+        workers.spawn(
+            tasks,
+            "serviceout",
+            take_out_the_overdue(local.clone(), meta.clone(), liveness.clone()),
+        );
+        let watching = watch_disk(disk.clone(), leadership.clone(), liveness.clone(), replicas.clone());
+        workers.spawn(tasks, "disk-space", watching);
     }
 
     /// Shuts down cleanly after the loops have ended: closes the groups and makes everything durable.
@@ -364,6 +370,10 @@ impl Server {
         if let Err(error) = self.feed.save(&self.home.directory) {
             tracing::warn!(%error, "recent changes not saved; the change feed may have a gap");
         }
+    }
+
+    pub(crate) fn workers(&self) -> &Workers {
+        &self.workers
     }
 
     pub(crate) fn feed(&self) -> &Feed {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dkc_kv::standby::StandbyState;
 use dkc_platform::clock::grid;
+use dkc_platform::worker;
 use dkc_raft::Group;
 use dkc_router::Router;
 use tokio::time::Instant;
@@ -40,7 +41,7 @@ pub async fn run(context: &Context, promotions: &Promotions, router: &Router) {
     loop {
         let Some(group) = first_replica(context).filter(|group| group.is_leader()) else {
             *context.activity.lock() = Activity::default();
-            grid::pause(POLL_INTERVAL).await;
+            worker::tick(POLL_INTERVAL).await;
             continue;
         };
         let mut state = group.machine.standby();
@@ -48,7 +49,7 @@ pub async fn run(context: &Context, promotions: &Promotions, router: &Router) {
             tokio::select! {
                 biased;
                 _ = state.changed() => {}
-                () = grid::pause(POLL_INTERVAL) => {}
+                () = worker::tick(POLL_INTERVAL) => {}
             }
             continue;
         }
@@ -67,7 +68,7 @@ pub async fn run(context: &Context, promotions: &Promotions, router: &Router) {
             () = is_deposed => {}
             result = drive(context, promotions, router) => if let Err(why) = result {
                 context.report_trouble(Some(why));
-                tokio::time::sleep(RETRY_PAUSE).await;
+                worker::sleep(RETRY_PAUSE).await;
             }
         }
     }

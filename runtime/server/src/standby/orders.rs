@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use dkc_cluster::feed::{ClusterRole, FeedRequest, Order};
+use dkc_platform::worker;
 use tokio::time::Instant;
 
 use super::follow::consumer_name;
@@ -91,7 +92,7 @@ impl Session<'_> {
                 }
                 Err(why) => {
                     self.context.report_trouble(Some(why));
-                    tokio::time::sleep(RETRY_INTERVAL).await;
+                    worker::sleep(RETRY_INTERVAL).await;
                 }
             }
         }
@@ -104,14 +105,14 @@ impl Session<'_> {
                 // restarting the driver would write to every tablet and wake the hibernating ones.
                 Err(why) if self.is_clean => {
                     self.context.report_trouble(Some(why));
-                    tokio::time::sleep(RETRY_INTERVAL).await;
+                    worker::sleep(RETRY_INTERVAL).await;
                     continue;
                 }
                 Err(why) => return Err(why),
             };
             self.context.activity.lock().moment_ms = self.note.marker.as_ref().map(|marker| marker.time_ms);
             self.context.report_trouble(None);
-            tokio::time::sleep_until(began + interval).await;
+            worker::idle(tokio::time::sleep_until(began + interval)).await;
         }
         self.context.report_trouble(None);
         Ok(())

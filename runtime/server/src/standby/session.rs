@@ -16,6 +16,7 @@ use dkc_cluster::feed::{FeedReply, FeedRequest, Marker, Pairing};
 use dkc_kv::change::Slots;
 use dkc_kv::codec::pack;
 use dkc_kv::standby::{Mode, StandbyAction};
+use dkc_platform::worker;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -54,6 +55,7 @@ impl Context {
     /// Records why the driver's last attempt failed, or `None` after a success. Logs the reason only if it
     /// differs from the previous one.
     pub fn report_trouble(&self, trouble: Option<String>) {
+        trouble.iter().for_each(worker::record_error);
         let before = std::mem::replace(&mut self.activity.lock().trouble, trouble.clone());
         if let Some(why) = trouble.filter(|why| before.as_ref() != Some(why)) {
             tracing::warn!(why, "standby: an attempt failed and will be repeated");

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dkc_base::ids::NodeId;
-use dkc_platform::clock::grid;
+use dkc_platform::worker;
 use dkc_raft::Group;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -115,7 +115,7 @@ impl Leadership {
     pub async fn keep_balanced(self: Arc<Self>) {
         let mut skip = std::collections::BTreeMap::new();
         loop {
-            grid::pause(POLL_INTERVAL).await;
+            worker::tick(POLL_INTERVAL).await;
             if !self.is_willing() {
                 continue;
             }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::NodeId;
+use dkc_platform::worker;
 use dkc_raft::{PeerSet, Transport, patience};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -195,7 +196,7 @@ impl Liveness {
                 self.transport.disconnect_unused();
             }
             // Wake early when the peer set changes, to connect to a new peer at once.
-            let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
+            let _ = worker::idle(tokio::time::timeout(POLL_INTERVAL, changes.changed())).await;
         }
     }
 

@@ -22,7 +22,7 @@ use dkc_cluster::config::{ServerEntry, layout};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, PartnerLink, RoleView};
 use dkc_net::certificates::{Certificates, NewKey, Signer};
 use dkc_net::{Alpn, Identity, NodeRole, Target, Tls};
-use dkc_platform::task::of_this_node;
+use dkc_platform::worker;
 use dkc_router::{CachedReads, Router, RouterOptions};
 use saved::SavedPartner;
 use tokio::task::JoinSet;
@@ -98,7 +98,8 @@ impl Follower {
         };
         let mut tasks = JoinSet::new();
         let certificates = Certificates::new(tls, self.directory.clone());
-        tasks.spawn(of_this_node(certificates.keep(Signer::Servers(Box::new(signers)))));
+        let renewing = certificates.keep(Signer::Servers(Box::new(signers)));
+        self.slave.workers.spawn(&mut tasks, "partner-certificates", renewing);
         let partner = Partner { saved, router, reached_at: Instant::now(), _tasks: tasks };
         partner.direct(&self.slave.router);
         self.partner = Some(partner);
@@ -110,7 +111,7 @@ impl Follower {
     }
 
     fn log(&mut self, result: Result<(), String>) {
-        let error = result.err().unwrap_or_default();
+        let error = result.inspect_err(|error| worker::record_error(error)).err().unwrap_or_default();
         if !error.is_empty() && error != self.last_error {
             tracing::warn!(error, "not ready to follow a promotion of the standby");
         }
@@ -130,7 +131,7 @@ impl Follower {
                 }
             };
             tokio::select! {
-                () = tokio::time::sleep(interval) => {}
+                () = worker::sleep(interval) => {}
                 () = self.slave.router.is_fenced() => {}
                 () = partner_is_fenced => {}
             }
