@@ -20,6 +20,7 @@ use access::Access;
 use clusters::Clusters;
 use dkc_cluster::config::PARAMETERS;
 use dkc_inventory::model::Inventory;
+use dkc_platform::accept;
 use forms::Form;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -38,7 +39,6 @@ use crate::session::Session;
 const CONNECTIONS_MAX: usize = 128;
 /// Timeout for receiving a request, and for sending its response.
 const TRANSFER_MAX: Duration = Duration::from_secs(30);
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Number of time steps in a chart.
 const STEPS: u64 = 180;
 
@@ -85,13 +85,13 @@ impl<'s> Site<'s> {
     pub async fn serve(&self, listener: TcpListener) {
         let mut connections = FuturesUnordered::new();
         loop {
+            let accepting = accept::next("web port", accept::PAUSE, || listener.accept());
             tokio::select! {
                 () = self.session.interrupt.pressed(1) => break,
                 Some(_) = connections.next() => {}
-                accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                    Ok((stream, _)) => connections.push(self.connection(stream)),
-                    Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
-                },
+                (stream, _) = accepting, if connections.len() < CONNECTIONS_MAX => {
+                    connections.push(self.connection(stream));
+                }
             }
         }
         drop((connections, listener));

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use dkc_platform::accept;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 
@@ -131,7 +132,8 @@ fn ask(socket: &Path, question: &Question) -> Option<String> {
 
 /// Runs in the main process and answers the helpers of one login, until the future is dropped.
 pub async fn serve(listener: tokio::net::UnixListener, login: Arc<Login>) {
-    while let Ok((stream, _)) = listener.accept().await {
+    loop {
+        let (stream, _) = accept::next("askpass socket", accept::PAUSE, || listener.accept()).await;
         tokio::spawn(serve_one(stream, login.clone()));
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{GroupId, NodeAddress};
 use dkc_cluster::wire::{BadFrame, EnrolAnswer, EnrolRequest, Hello, Kind, Refusal, WIRE_VERSION};
+use dkc_platform::accept;
 use futures::future::BoxFuture;
 
 use crate::connection::{Connection, FrameReader, HelloError, Sender};
@@ -29,8 +30,6 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// The interval of idle checks. A connection is closed if nothing has arrived between two checks. A live
 /// client sends Pings more often than this.
 const IDLE_MAX: Duration = Duration::from_secs(20);
-/// The pause after a failed `accept`, so that the loop does not spin when file descriptors run out.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Decides whether to admit a peer whose certificate is valid and whose Hello matches the certificate. It
 /// also serves the peers that have no certificate.
@@ -109,14 +108,7 @@ impl Listener {
     {
         let (handshakes, downloads) = (Handshakes::default(), Downloads::default());
         loop {
-            let (stream, address) = match self.socket.accept().await {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    tracing::warn!(%error, "accept failed");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                    continue;
-                }
-            };
+            let (stream, address) = accept::next("node port", accept::PAUSE, || self.socket.accept()).await;
             let (place, eviction) = handshakes.begin(address.ip(), self.members.contains(address.ip()));
             let (tls, places, members) = (self.tls.clone(), self.places.clone(), self.members.clone());
             let handshake = Handshake { tls, places, members };

@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use dkc_cluster::control::{CONTROL_LINE_MAX_BYTES, ControlReply, ControlRequest};
-use dkc_platform::unix_socket;
+use dkc_platform::{accept, unix_socket};
 use futures::future::BoxFuture;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
@@ -21,8 +21,6 @@ use tokio::sync::Semaphore;
 const CONNECTIONS_MAX: usize = 32;
 /// Idle timeout of a connection.
 const IDLE_MAX: Duration = Duration::from_secs(600);
-/// Pause after a failed accept (out of descriptors), so that the loop does not spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Answers control requests. Implemented by the server role and by the slave role.
 pub trait Handler: Send + Sync + 'static {
@@ -67,21 +65,14 @@ pub async fn serve(listener: UnixListener, handler: Arc<dyn Handler>) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                let handler = handler.clone();
-                tokio::spawn(async move {
-                    if let Err(error) = serve_connection(stream, &*handler).await {
-                        tracing::debug!(%error, "control connection ended");
-                    }
-                    drop(permit);
-                });
+        let (stream, _) = accept::next("control socket", accept::PAUSE, || listener.accept()).await;
+        let handler = handler.clone();
+        tokio::spawn(async move {
+            if let Err(error) = serve_connection(stream, &*handler).await {
+                tracing::debug!(%error, "control connection ended");
             }
-            Err(error) => {
-                tracing::warn!(%error, "control socket accept failed");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
+            drop(permit);
+        });
     }
 }
 

@@ -13,7 +13,7 @@ use dkc_cluster::config::{NodeConfig, Parameters, PasswordHash};
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_net::http::{HeadError, RequestHead};
 use dkc_net::{Handshakes, Tls};
-use dkc_platform::worker;
+use dkc_platform::{accept, worker};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -95,24 +95,17 @@ async fn serve_at(settings: Option<Settings>, responder: &Arc<Responder>) {
     tracing::info!(%address, is_protected = token.is_some(), "serving metrics");
     let (waiting, mut connections) = (Handshakes::default(), JoinSet::new());
     loop {
-        match listener.accept().await {
-            Ok((stream, peer)) => {
-                while connections.try_join_next().is_some() {}
-                let (place, eviction) = waiting.begin_stranger(peer.ip(), WAITING_MAX);
-                let responder = responder.clone();
-                connections.spawn(dkc_platform::task::of_this_node(async move {
-                    // Errors are ignored. A client that disconnected or was too slow can retry.
-                    tokio::select! {
-                        _ = tokio::time::timeout(TIMEOUT, responder.serve(stream, token, move || drop(place))) => {}
-                        () = eviction.evicted() => {}
-                    }
-                }));
+        let (stream, peer) = accept::next("metrics port", PAUSE, || listener.accept()).await;
+        while connections.try_join_next().is_some() {}
+        let (place, eviction) = waiting.begin_stranger(peer.ip(), WAITING_MAX);
+        let responder = responder.clone();
+        connections.spawn(dkc_platform::task::of_this_node(async move {
+            // Errors are ignored. A client that disconnected or was too slow can retry.
+            tokio::select! {
+                _ = tokio::time::timeout(TIMEOUT, responder.serve(stream, token, move || drop(place))) => {}
+                () = eviction.evicted() => {}
             }
-            Err(error) => {
-                tracing::warn!(%error, "metrics port accept failed");
-                tokio::time::sleep(PAUSE).await;
-            }
-        }
+        }));
     }
 }
 

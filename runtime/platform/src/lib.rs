@@ -14,7 +14,7 @@
 //!                                          |
 //! +----------------------------------------+--------------------------------------------+
 //! | replaceable   task, clock, random                                                   |
-//! | long work     blocking, worker, retry                                               |
+//! | long work     blocking, worker, retry, accept                                       |
 //! | failures      fatal, crash, contain                                                 |
 //! | Linux         durable_file, unix_socket, names, notify, confine, background,        |
 //! |               socket_table, resident, remote_file, secrets                          |
@@ -46,6 +46,8 @@
 #[cfg(all(feature = "simulation", not(debug_assertions)))]
 compile_error!("the feature `simulation` is for tests only and not allowed in a release build");
 
+#[doc(hidden)]
+pub mod accept;
 pub mod activity;
 pub mod background;
 pub mod blocking;

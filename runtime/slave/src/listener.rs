@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use dkc_net::Tls;
+use dkc_platform::accept;
 use dkc_platform::unix_socket;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -25,8 +26,6 @@ use crate::sources::{Source, Sources};
 use crate::statistics::add;
 use crate::timeouts::{WaitReason, WaitState};
 
-/// The pause after a failed `accept`, so that the loop does not spin when file descriptors run out.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The most unsent output that the TLS layer buffers, which is one TLS record.
 const TLS_OUTPUT_MAX_BYTES: usize = 16 * 1024;
 /// How long connections may take to finish their current requests when their pair stops. After that, they are
@@ -77,17 +76,11 @@ impl<P: Protocol> Listener<P> {
                 biased;
                 () = told_to_stop(&mut stop) => break,
                 Some(_) = connections.join_next() => {}
-                accepted = self.socket.accept() => match accepted {
-                    Ok(accepted) => {
-                        let noted = Arc::new(WaitState::new(is_ending.clone()));
-                        let task = connections.spawn(self.connection(accepted, noted.clone()));
-                        self.service.timeouts.watch(noted, task);
-                    }
-                    Err(error) => {
-                        tracing::warn!(%error, "client accept failed");
-                        tokio::time::sleep(ACCEPT_PAUSE).await;
-                    }
-                },
+                accepted = accept::next("client", accept::PAUSE, || self.socket.accept()) => {
+                    let noted = Arc::new(WaitState::new(is_ending.clone()));
+                    let task = connections.spawn(self.connection(accepted, noted.clone()));
+                    self.service.timeouts.watch(noted, task);
+                }
             }
         }
         is_ending.store(true, Ordering::Relaxed);
