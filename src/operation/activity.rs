@@ -1,4 +1,4 @@
-//! Collects the slow commands, hot keys, big keys and busy clients of a cluster from its slaves.
+//! Asks running nodes for details that their status lacks, such as the slow commands of slaves.
 
 use dkc_base::ids::ClusterName;
 use dkc_cluster::control::{Activity, ControlReply, ControlRequest};
@@ -9,25 +9,36 @@ use futures::StreamExt;
 use crate::observe::{DOWN_TIMEOUT, WIDTH, home_of};
 use crate::world::World;
 
-/// Asks the slaves that have just reported their status. A slave that fails or runs an earlier release is
+/// Sends `request` to those of `nodes` that have just reported their status. A node that does not reply is
 /// left out, because the same screen already shows its state.
+pub(crate) async fn ask_running(
+    world: &World,
+    inventory: &Inventory,
+    observed: &ObservedState,
+    mut nodes: Vec<NodeName>,
+    request: &ControlRequest,
+) -> Vec<(NodeName, ControlReply)> {
+    nodes.retain(|node| observed.node(node).is_some_and(|it| it.status.is_some()));
+    let ask = async |node: NodeName| {
+        let (host, dir) = home_of(world, inventory, &node).await.ok()?;
+        Some((node, host.control(&dir).await.ok()?.ask(request, DOWN_TIMEOUT).await.ok()?))
+    };
+    let replies: Vec<_> = futures::stream::iter(nodes).map(ask).buffered(WIDTH).collect().await;
+    replies.into_iter().flatten().collect()
+}
+
+/// Collects the slow commands, hot keys, big keys and busy clients of a cluster from its slaves. A slave that
+/// runs an earlier release is left out.
 pub async fn activity(
     world: &World,
     inventory: &Inventory,
     observed: &ObservedState,
     name: &ClusterName,
 ) -> Activity {
-    let is_running =
-        |node: &NodeName| !node.is_server() && observed.node(node).is_some_and(|it| it.status.is_some());
-    let ask = async |node: NodeName| {
-        let (host, dir) = home_of(world, inventory, &node).await.ok()?;
-        match host.control(&dir).await.ok()?.ask(&ControlRequest::Activity, DOWN_TIMEOUT).await {
-            Ok(ControlReply::Activity(activity)) => Some(activity),
-            _ => None,
-        }
-    };
-    let slaves: Vec<NodeName> = inventory.nodes_of(name).into_iter().filter(is_running).collect();
-    let answers: Vec<Option<Activity>> =
-        futures::stream::iter(slaves).map(ask).buffered(WIDTH).collect().await;
-    Activity::merged(answers.into_iter().flatten())
+    let slaves = inventory.nodes_of(name).into_iter().filter(|node| !node.is_server()).collect();
+    let replies = ask_running(world, inventory, observed, slaves, &ControlRequest::Activity).await;
+    Activity::merged(replies.into_iter().filter_map(|(_, reply)| match reply {
+        ControlReply::Activity(activity) => Some(activity),
+        _ => None,
+    }))
 }

@@ -118,6 +118,11 @@ fn questions_have_answers(here: &Here) {
     here.dkc("logs slave 0 --since 1ms").ok().prints("");
     here.dkc("events").ok().says("start cluster -n c0");
     here.dkc("status c0 --long").ok().says("leader_no:");
+    let long = json("status --long -o json");
+    for (node, name) in [(&long[0]["server"][2], "persist"), (&long[1], "saved-ring")] {
+        assert!(node["workers"].as_array().unwrap().iter().any(|worker| worker["name"] == name), "{node}");
+    }
+    here.dkc("status --long").ok().says("WORKERS").says("c0-slave0").says(" idle");
     here.dkc("maintenance reboot 127.0.0.1 --yes").exits(4).says("this machine");
 
     let mut terminal = here.terminal(&["status", "c0", "--long"]);

@@ -43,6 +43,19 @@ fn one_server_of_a_host_tells_its_metrics_over_http_and_the_other_serves_without
     wait_for("the other says why it does not", || {
         lab.servers.iter().any(|server| has_no_port(&server.log()))
     });
+    let (slave, _) = lab.slave(|parameters| parameters.slave_metrics_port = port);
+    let without_port = lab.servers.iter().find(|server| has_no_port(&server.log())).expect("a server");
+    for (node, other) in [(without_port, "merges"), (&slave, "saved-ring")] {
+        let worker = |name: &str| match node.ask(&ControlRequest::Workers) {
+            ControlReply::Workers(workers) => workers.into_iter().find(|it| it.name == name).expect("listed"),
+            other => panic!("{other:?}"),
+        };
+        wait_for("the worker reports the busy port", || worker("metrics-port").state == "retrying");
+        let error = worker("metrics-port").last_error.expect("an error");
+        assert!(error.starts_with(&format!("cannot listen on 127.0.0.1:{port}: ")), "{error}");
+        assert_ne!(worker(other).state, "ended");
+    }
+    drop(slave);
 
     // A write is counted once, by the leader, with the time it took.
     let written = |text: &str| value(text, "dkc_write_seconds_count ");

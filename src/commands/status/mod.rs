@@ -5,12 +5,14 @@ mod clients;
 mod draw;
 mod drift;
 mod since;
+mod workers;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
+use dkc_cluster::control::ControlRequest;
 use dkc_inventory::enrolled::{UnknownSlave, unknown_slaves};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, ObservedState};
@@ -19,6 +21,7 @@ use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::status::{ClusterReport, JoinedSlave, SlaveReport, State, joined_slaves};
 
 pub use self::clients::connections;
+use self::workers::NodeWorkers;
 use super::top;
 use crate::arguments::{Noun, OfCluster, OnlyCluster};
 use crate::error::{CommandError, Exit};
@@ -72,7 +75,7 @@ pub struct Args {
     /// Print nothing; only set the exit status
     #[arg(short = 'q', long, conflicts_with = "long")]
     pub quiet: bool,
-    /// Include tablets, leaders, memory and log positions
+    /// Include tablets, leaders, memory, log positions and background workers
     #[arg(long)]
     pub long: bool,
     /// Show node files that differ from the ones a deploy would write
@@ -106,6 +109,20 @@ struct Reports {
     joined: Vec<JoinedSlave>,
     /// Slaves that are connected but in no inventory.
     unknown: Vec<UnknownSlave>,
+    /// Empty without `--long`.
+    workers: NodeWorkers,
+}
+
+impl StatusScope {
+    /// Returns whether the output shows this node.
+    fn shows(&self, node: &NodeName) -> bool {
+        match node {
+            NodeName::Server(name, number) => {
+                self.clusters.contains(name) && (self.numbers.is_empty() || self.numbers.contains(number))
+            }
+            NodeName::Slave(_, id) => self.slaves.contains(id),
+        }
+    }
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
@@ -221,7 +238,10 @@ async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     let mut worst = states.max();
     let joined = wanted.joined.iter().flat_map(|name| joined_slaves(&inventory, &observed, name)).collect();
     let unknown = wanted.joined.iter().flat_map(|name| unknown_slaves(&inventory, &observed, name)).collect();
-    let mut reports = Reports { clusters, slaves, joined, unknown };
+    let nodes = inventory.node_names().into_iter().filter(|node| args.long && wanted.shows(node)).collect();
+    let replies =
+        operation::ask_running(&session.world, &inventory, &observed, nodes, &ControlRequest::Workers);
+    let mut reports = Reports { clusters, slaves, joined, unknown, workers: NodeWorkers::of(replies.await) };
     if !args.id.is_empty() {
         reports.unknown.clear();
         reports.joined.retain(|slave| args.id.contains(&slave.id));
@@ -362,12 +382,11 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         of_clusters.chain(reports.slaves.iter().filter(is_alone).map(draw::answer_of_slave)).collect();
     // The summaries are for people. An explicit `-o table` prints only the table.
     let leads = session.settings.output.is_none() && usual == Format::Table;
+    // A pipe gets only the table of nodes, so that its first line is the header.
+    let is_read = session.ui.columns().is_some() || session.ui.is_remote();
+    let explain = |text: &str| if is_read { session.ui.data_line(text) } else { session.ui.say(text) };
     if leads {
-        // A pipe gets only the table, so that its first line is the header.
-        let is_read = session.ui.columns().is_some() || session.ui.is_remote();
-        for answer in &answers {
-            if is_read { session.ui.data_line(answer) } else { session.ui.say(answer) }
-        }
+        answers.iter().for_each(|answer| explain(answer));
     }
     let columns = session.ui.columns().filter(|_| !args.long);
     let is_brief = columns.is_some() && session.settings.output.is_none();
@@ -381,13 +400,22 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
         listing.rows.extend(listed(servers, "servers", draw::is_usual));
         let servers = inventory.clusters.iter().filter(|(name, _)| name.as_str() == cluster.name);
         let numbers = servers.flat_map(|(_, it)| &it.servers).map(|it| (it.node_id.0, it.number.0)).collect();
-        listing
-            .documents
-            .push(draw::with_leader_numbers(draw::document(cluster, args.long), &numbers).into());
+        let mut document = draw::with_leader_numbers(draw::document(cluster, args.long), &numbers);
+        let of_servers = document["server"].as_sequence_mut().into_iter().flatten();
+        for (of_server, server) in of_servers.zip(&cluster.server) {
+            let node = cluster.name.parse().ok().map(|name| NodeName::Server(name, server.number));
+            reports.workers.add_to(of_server, node);
+        }
+        listing.documents.push(document.into());
     }
     let slaves = reports.slaves.iter().map(draw::slave_row).collect();
     listing.rows.extend(listed(slaves, "slaves", draw::is_usual));
-    listing.documents.extend(reports.slaves.iter().map(|slave| draw::document(slave, args.long).into()));
+    for slave in &reports.slaves {
+        let mut document = draw::document(slave, args.long);
+        let node = slave.cluster.parse().ok().map(|name| NodeName::Slave(name, slave.id));
+        reports.workers.add_to(&mut document, node);
+        listing.documents.push(document.into());
+    }
     if let Some(columns) = columns {
         draw::spare(&mut listing, columns);
     }
@@ -401,9 +429,13 @@ fn show(session: &Session, args: &Args, reports: &Reports, inventory: &Inventory
     passing("joined slaves", &|to| reports.joined.iter().for_each(|it| to.push(draw::joined_row(it), it)));
     passing("unknown slaves", &|to| reports.unknown.iter().for_each(|it| to.push(draw::unknown_row(it), it)));
     session.show(usual, &listing);
+    let workers = reports.workers.table().render(Format::Table, session.ui.columns().is_some());
+    if leads && !workers.is_empty() {
+        explain(&format!("\n{}", workers.trim_end()));
+    }
     // The verdict follows output that would scroll it off the screen.
     if let Some(screen) = session.ui.screen() {
-        let summary = if leads { answers.join("\n") + "\n" } else { String::new() };
+        let summary = if leads { answers.join("\n") + "\n" + &workers } else { String::new() };
         if !screen.fits(&(summary + &listing.render(session.settings.output.unwrap_or(usual), true))) {
             answers.iter().for_each(|answer| session.ui.say(answer));
         }

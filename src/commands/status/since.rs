@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use dkc_inventory::model::NodeName;
-
 use super::{Args, wanted};
 use crate::error::CommandError;
 use crate::operation;
@@ -20,13 +18,7 @@ pub async fn run(session: &Session, args: &Args, since: Duration) -> Result<(), 
     let (mut listing, mut text) = (Listing::default(), String::new());
     for name in inventory.clusters.keys() {
         let mut nodes = inventory.nodes_of(name);
-        nodes.retain(|node| match node {
-            NodeName::Server(_, number) => {
-                wanted.clusters.contains(name)
-                    && (wanted.numbers.is_empty() || wanted.numbers.contains(number))
-            }
-            NodeName::Slave(_, id) => wanted.slaves.contains(id),
-        });
+        nodes.retain(|node| wanted.shows(node));
         if nodes.is_empty() {
             continue;
         }
