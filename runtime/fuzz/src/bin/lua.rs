@@ -42,10 +42,12 @@ thread_local! {
     static INTERPRETER: Interpreter = Interpreter::new().expect("memory");
 }
 
-fuzz_target!(|data: &[u8]| {
+fuzz_target!(|data: &[u8]| dkc_fuzz::run(data, check));
+
+fn check(data: &[u8]) {
     let Some((text, format)) = data.split_last_chunk::<FORMAT_BYTES>() else { return };
     let arguments = vec![Bytes::copy_from_slice(text), Bytes::copy_from_slice(format)];
     let script = Script { source: SOURCE.into(), digest: digest(SOURCE), arguments, ..Script::default() };
     let answer = INTERPRETER.with(|lua| lua.run(&script, Duration::from_secs(60), &mut NoCommands));
     assert_eq!(answer, Ok(Value::Integer(1)));
-});
+}

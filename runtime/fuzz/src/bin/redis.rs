@@ -17,7 +17,9 @@ const VALUE_MAX_BYTES: usize = 4096;
 /// The step of the simulated clock. It is large enough for some records to expire.
 const STEP_MS: u64 = 10;
 
-fuzz_target!(|data: &[u8]| {
+fuzz_target!(|data: &[u8]| dkc_fuzz::run(data, check));
+
+fn check(data: &[u8]) {
     let Some((size, data)) = data.split_first() else { return };
     let whole = parsed(data, data.len(), VALUE_MAX_BYTES);
     assert_eq!(whole, parsed(data, (*size).into(), VALUE_MAX_BYTES), "in pieces of {size}");
@@ -41,7 +43,7 @@ fuzz_target!(|data: &[u8]| {
         }
     }
     replicas.end();
-});
+}
 
 /// Converts an operation into a command. Returns `None` if a slave would answer `CROSSSLOT`.
 fn command(operation: Operation) -> Option<Command> {

@@ -11,7 +11,9 @@ use libfuzzer_sys::fuzz_target;
 /// A payload footer with RDB version 10 and no checksum, which Redis allows.
 const FOOTER: [u8; 10] = [10, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
-fuzz_target!(|data: &[u8]| {
+fuzz_target!(|data: &[u8]| dkc_fuzz::run(data, check));
+
+fn check(data: &[u8]) {
     for beginning in [b"REDIS0012", b"VALKEY080"] {
         let mut from = std::io::Read::chain(&beginning[..], data);
         let mut file = SaveFile::new(&mut from);
@@ -24,4 +26,4 @@ fuzz_target!(|data: &[u8]| {
         let again = decode(&encode(&content)).expect("what was written here");
         assert_eq!(format!("{again:?}"), format!("{content:?}"));
     }
-});
+}

@@ -13,13 +13,15 @@ use libfuzzer_sys::fuzz_target;
 
 const FRAME_MAX_BYTES: usize = 64 * 1024;
 
-fuzz_target!(|data: &[u8]| {
+fuzz_target!(|data: &[u8]| dkc_fuzz::run(data, check));
+
+fn check(data: &[u8]) {
     let Some((size, data)) = data.split_first() else { return };
     let whole = frames(std::iter::once(data));
     assert_eq!(whole, frames(data.chunks(usize::from(*size).max(1))), "in pieces of {size}");
     whole.into_iter().for_each(|frame| read(frame.body));
     read(Bytes::copy_from_slice(data));
-});
+}
 
 fn frames<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> Vec<Frame> {
     let decoder = FrameDecoder::new(WIRE_VERSION, FRAME_MAX_BYTES);
