@@ -5,9 +5,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The scripts whose findings are not fixed yet.
-const UNCHECKED: [&str; 2] = ["tests/run", "tests/fuzz"];
-
 fn files_below(path: &Path) -> Vec<PathBuf> {
     if !path.is_dir() {
         return vec![path.to_owned()];
@@ -57,9 +54,7 @@ fn the_scripts_for_testing_and_packaging_pass_shellcheck() {
         let text = fs::read_to_string(path).unwrap_or_default();
         text.lines().next().is_some_and(|line| line.starts_with("#!") && line.ends_with("sh"))
     };
-    let is_checked = |path: &PathBuf| !UNCHECKED.iter().any(|name| path == Path::new(name));
-    let scripts: Vec<PathBuf> =
-        files_in(&[".ci", "docs", "packaging", "tests"]).filter(is_script).filter(is_checked).collect();
+    let scripts: Vec<PathBuf> = files_in(&[".ci", "docs", "packaging", "tests"]).filter(is_script).collect();
     assert!(scripts.len() > 15, "{scripts:?}");
     check("--external-sources", &scripts);
 }
