@@ -82,6 +82,10 @@ fn trimmed(text: String) -> String {
 
 /// Formats a score as Redis 7.0 does, with C's `%.17g`.
 pub fn score_text(score: f64) -> String {
+    // Most scores are integers, which are far quicker to format. Zero is left out because it has a sign.
+    if score != 0.0 && score.fract() == 0.0 && score.abs() < 1e17 {
+        return (score as i64).to_string();
+    }
     float_text(score, 17)
 }
 
@@ -143,7 +147,9 @@ mod tests {
     fn scores_are_printed_as_c_prints_them() {
         for (score, want) in [
             (0.0, "0"),
+            (-0.0, "-0"),
             (1.0, "1"),
+            (-3.0, "-3"),
             (-1.5, "-1.5"),
             (0.1, "0.10000000000000001"),
             (2.14, "2.1400000000000001"),
