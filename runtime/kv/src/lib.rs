@@ -54,6 +54,8 @@ pub mod geo;
 pub mod glob;
 pub mod hyperloglog;
 pub mod logged_read;
+#[doc(hidden)]
+pub mod model;
 pub mod number;
 pub mod operation;
 pub mod quota;
