@@ -8,10 +8,11 @@
 use bytes::Bytes;
 use dkc_base::ids::{Namespace, NodeId, TabletId};
 use dkc_cluster::control::{Blob, ControlReply, ExportedContent, ExportedRecord};
-use dkc_kv::codec::unpack;
-use dkc_kv::operation::stream::StreamPage;
-use dkc_kv::operation::{Act, FieldAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, Span, StreamAct};
-use dkc_kv::{Command, Fault, Key, Operation, Operations, Read, Recache, Reply, Value};
+use dkc_kv::change::Attributes;
+use dkc_kv::decimal::score_text;
+use dkc_kv::model::{FieldExpiries, PartReader, Position, ValuePart, field_expiries, field_times_act};
+use dkc_kv::operation::{Act, Content, KeyAct};
+use dkc_kv::{Command, Fault, Key, Operation, Operations, Read, Record, Reply, Value};
 use dkc_raft::read::consistent_snapshot::FrozenTabletReader;
 use dkc_router::{RouteError, Router};
 use dkc_tablet::rows::data_row;
@@ -51,15 +52,6 @@ pub(super) struct CollectionProgress {
     attempts: u32,
     /// The single-tablet snapshot that the earlier parts came from, or `None` if they were read live.
     snapshot: Option<SnapshotId>,
-}
-
-/// Where a part of a collection begins.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Position {
-    /// For a list, the index of the part's first element. For a hash, set or sorted set, the scan cursor.
-    number: u64,
-    /// For a stream, the storage row at which the part begins. It is empty for other types.
-    row: Bytes,
 }
 
 /// The result of reading a key, or the next part of a collection.
@@ -349,17 +341,10 @@ impl ExportSource<'_> {
 
     async fn record(&self, key: &Key) -> Result<KeyReadResult, DataRequestError> {
         match self.read(Read::Get { key: key.clone() }).await? {
-            Reply::Record(record) => {
-                let content = ExportedContent::String(Blob::compact(&record.value));
-                let record = ExportedRecord {
-                    key: Blob::from_bytes(&key.bytes),
-                    content,
-                    flags: record.flags,
-                    expires_at_ms: record.expires_at_ms,
-                    continues: false,
-                    recache: record.recache,
-                };
-                Ok(KeyReadResult::Record(record, None))
+            Reply::Record(Record { value, flags, expires_at_ms, recache, .. }) => {
+                let (part, attributes) =
+                    (Content::String(value).into(), Attributes { flags, expires_at_ms, recache });
+                Ok(KeyReadResult::Record(exported(key, &part, attributes, false), None))
             }
             Reply::NotFound => Ok(KeyReadResult::Nothing),
             Reply::WrongType => self.part(key, None).await,
@@ -374,9 +359,9 @@ impl ExportSource<'_> {
         key: &Key,
         from: Option<&CollectionProgress>,
     ) -> Result<KeyReadResult, DataRequestError> {
-        let Some(kind) = self.kind(key).await? else { return Ok(KeyReadResult::Changed) };
+        let Some(reader) = self.reader(key).await? else { return Ok(KeyReadResult::Changed) };
         let position = from.map(|within| within.position.clone()).unwrap_or_default();
-        let read = self.read_part(key, kind, &position).await?;
+        let read = self.read_part(key, reader, &position).await?;
         let Some(read) = read.filter(|read| from.is_none_or(|within| within.version == read.version)) else {
             return Ok(KeyReadResult::Changed);
         };
@@ -387,21 +372,15 @@ impl ExportSource<'_> {
             attempts: 0,
             snapshot: None,
         });
-        let record = ExportedRecord {
-            key: Blob::from_bytes(&key.bytes),
-            content: read.content,
-            flags: 0,
-            expires_at_ms: read.expires_at_ms,
-            continues: from.is_some(),
-            recache: Recache::default(),
-        };
-        Ok(KeyReadResult::Record(record, next))
+        let attributes = Attributes { expires_at_ms: read.expires_at_ms, ..Attributes::default() };
+        Ok(KeyReadResult::Record(exported(key, &read.part, attributes, from.is_some()), next))
     }
 
-    async fn kind(&self, key: &Key) -> Result<Option<Kind>, DataRequestError> {
+    /// Returns `None` if the key is no longer a collection.
+    async fn reader(&self, key: &Key) -> Result<Option<PartReader>, DataRequestError> {
         let answers = self.read_operations(key, vec![Act::Key(KeyAct::Type)]).await?;
         match &answers[..] {
-            [Value::Word(word)] => Ok(Kind::of(word)),
+            [Value::Word(word)] => Ok(PartReader::new(word, PART_ELEMENTS)),
             other => Err(unexpected(key, other)),
         }
     }
@@ -412,18 +391,16 @@ impl ExportSource<'_> {
     async fn read_part(
         &self,
         key: &Key,
-        kind: Kind,
+        mut reader: PartReader,
         position: &Position,
     ) -> Result<Option<PartRead>, DataRequestError> {
         let head = [KeyAct::Version, KeyAct::ExpiresAt { in_seconds: false }].map(Act::Key);
-        let mut count = PART_ELEMENTS;
         let answers = loop {
-            let acts = head.iter().cloned().chain([kind.act(position, count)]).collect();
+            let acts = head.iter().cloned().chain([reader.act(position)]).collect();
             let answers = self.read_operations(key, acts).await?;
-            if count == 1 || answers.last() != Some(&Value::Fault(Fault::AnswerTooLarge)) {
+            if answers.last() != Some(&Value::Fault(Fault::AnswerTooLarge)) || !reader.shrink() {
                 break answers;
             }
-            count /= 10;
         };
         let [Value::Integer(version), Value::Integer(expires_at_ms), elements] = &answers[..] else {
             return Err(unexpected(key, &answers));
@@ -431,18 +408,16 @@ impl ExportSource<'_> {
         if *version == 0 || *elements == Value::Fault(Fault::WrongType) {
             return Ok(None);
         }
-        let (content, next) = kind
-            .content(elements, position.number, count)
+        let (content, next) = reader
+            .decode(position, elements)
             .ok_or_else(|| unexpected(key, std::slice::from_ref(elements)))?;
-        let content = match content {
-            ExportedContent::Hash(pairs) => match self.field_times(key, *version, &pairs).await? {
-                Some(times) => ExportedContent::of_hash(pairs, times),
-                None => return Ok(None),
-            },
-            other => other,
-        };
+        let mut part = ValuePart::from(content);
+        if let Content::Hash(pairs) = &part.content {
+            let Some(expiries) = self.field_times(key, *version, pairs).await? else { return Ok(None) };
+            part.field_expiries = expiries;
+        }
         let expires_at_ms = u64::try_from(*expires_at_ms).ok();
-        Ok(Some(PartRead { version: *version as u64, expires_at_ms, content, next }))
+        Ok(Some(PartRead { version: *version as u64, expires_at_ms, part, next }))
     }
 
     /// Reads the expiry times of the hash fields in `pairs`. Returns `None` if the hash has changed since
@@ -451,16 +426,9 @@ impl ExportSource<'_> {
         &self,
         key: &Key,
         version: i64,
-        pairs: &[(Blob, Blob)],
-    ) -> Result<Option<Vec<Option<u64>>>, DataRequestError> {
-        let fields = pairs
-            .iter()
-            .map(|(field, _)| Ok(field.to_bytes()?.into()))
-            .collect::<Result<_, DataRequestError>>()?;
-        let acts = vec![
-            Act::Key(KeyAct::Version),
-            Act::Fields(fields, FieldAct::Time { is_absolute: true, in_seconds: false }),
-        ];
+        pairs: &[(Bytes, Bytes)],
+    ) -> Result<Option<FieldExpiries>, DataRequestError> {
+        let acts = vec![Act::Key(KeyAct::Version), field_times_act(pairs)];
         let answers = match self.read_operations(key, acts).await {
             // A server of an earlier release refuses the query for expiry times. Such a server cannot have
             // expiring fields.
@@ -468,10 +436,8 @@ impl ExportSource<'_> {
             answers => answers?,
         };
         let [Value::Integer(now), Value::Array(times)] = &answers[..] else { return Ok(None) };
-        let time =
-            |time: &Value| if let Value::Integer(at_ms @ 0..) = time { Some(*at_ms as u64) } else { None };
         let is_of_that_moment = *now == version || times.iter().all(|time| *time == Value::Integer(-1));
-        Ok(is_of_that_moment.then(|| times.iter().map(time).collect()))
+        Ok(is_of_that_moment.then(|| field_expiries(pairs, times)))
     }
 
     async fn read_operations(&self, key: &Key, acts: Vec<Act>) -> Result<Vec<Value>, DataRequestError> {
@@ -487,105 +453,14 @@ impl ExportSource<'_> {
 struct PartRead {
     version: u64,
     expires_at_ms: Option<u64>,
-    content: ExportedContent,
+    part: ValuePart,
     /// Where the next part begins, or `None` if this part is the last.
     next: Option<Position>,
 }
 
-#[derive(Debug, Clone, Copy)]
-enum Kind {
-    List,
-    Hash,
-    Set,
-    SortedSet,
-    Stream,
-}
-
-impl Kind {
-    /// Parses the reply to `TYPE`. Returns `None` if the key is no longer a collection.
-    fn of(word: &[u8]) -> Option<Kind> {
-        match word {
-            b"list" => Some(Kind::List),
-            b"hash" => Some(Kind::Hash),
-            b"set" => Some(Kind::Set),
-            b"zset" => Some(Kind::SortedSet),
-            b"stream" => Some(Kind::Stream),
-            _ => None,
-        }
-    }
-
-    fn act(self, from: &Position, count: u32) -> Act {
-        let position = from.number;
-        match self {
-            Kind::Stream => Act::Stream(StreamAct::Export { from: from.row.clone() }),
-            Kind::List => {
-                let start = position as i64;
-                Act::List(ListAct::Range { span: Span { start, end: start + i64::from(count) - 1 } })
-            }
-            Kind::Hash => Act::Hash(HashAct::Scan { after: position, count }),
-            Kind::Set => Act::Set(SetAct::Scan { after: position, count }),
-            Kind::SortedSet => Act::SortedSet(SortedSetAct::Scan { after: position, count }),
-        }
-    }
-
-    /// Converts the reply to [`Self::act`] into exported content. Also returns the next position if more
-    /// elements may follow.
-    fn content(
-        self,
-        elements: &Value,
-        position: u64,
-        count: u32,
-    ) -> Option<(ExportedContent, Option<Position>)> {
-        let (elements, next) = match (self, elements) {
-            (Kind::Stream, Value::Text(page)) => return stream_content(page),
-            (Kind::List, Value::Array(elements)) => {
-                let is_more = elements.len() == count as usize;
-                (elements, is_more.then_some(position + elements.len() as u64))
-            }
-            (_, Value::Array(page)) => match &page[..] {
-                [Value::Text(next), Value::Array(elements)] => {
-                    let next: u64 = std::str::from_utf8(next).ok()?.parse().ok()?;
-                    (elements, (next != 0).then_some(next))
-                }
-                _ => return None,
-            },
-            _ => return None,
-        };
-        let content = match self {
-            Kind::Stream => return None,
-            Kind::List => ExportedContent::List(elements.iter().map(blob).collect::<Option<_>>()?),
-            Kind::Set => ExportedContent::Set(elements.iter().map(blob).collect::<Option<_>>()?),
-            Kind::Hash => {
-                let pair = |pair: &[Value]| Some((blob(pair.first()?)?, blob(pair.get(1)?)?));
-                ExportedContent::Hash(elements.chunks(2).map(pair).collect::<Option<_>>()?)
-            }
-            Kind::SortedSet => {
-                let pair = |pair: &[Value]| Some((blob(pair.first()?)?, score(pair.get(1)?)?));
-                ExportedContent::SortedSet(elements.chunks(2).map(pair).collect::<Option<_>>()?)
-            }
-        };
-        Some((content, next.map(|number| Position { number, row: Bytes::new() })))
-    }
-}
-
-fn stream_content(page: &[u8]) -> Option<(ExportedContent, Option<Position>)> {
-    let (parts, next): StreamPage = unpack(page, "part of a stream").ok()?;
-    Some((ExportedContent::of_stream(&parts), next.map(|row| Position { number: 0, row })))
-}
-
-fn blob(value: &Value) -> Option<Blob> {
-    match value {
-        Value::Text(bytes) => Some(Blob::compact(bytes)),
-        _ => None,
-    }
-}
-
-fn score(value: &Value) -> Option<String> {
-    match value {
-        Value::Double(score) => Some(score.0.to_string()),
-        Value::Text(text) => Some(String::from_utf8_lossy(text).into_owned()),
-        _ => None,
-    }
+fn exported(key: &Key, part: &ValuePart, attributes: Attributes, continues: bool) -> ExportedRecord {
+    let content = ExportedContent::encode(part, score_text);
+    ExportedRecord::new(Blob::from_bytes(&key.bytes), content, attributes, continues)
 }
 
 fn unexpected(key: &Key, answers: &[Value]) -> DataRequestError {

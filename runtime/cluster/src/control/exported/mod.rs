@@ -2,10 +2,12 @@
 //!
 //! The format is stable. Later releases may only add to it.
 
+mod codec;
 mod writes;
 
 use dkc_kv::Recache;
-use dkc_kv::change::group_by_size;
+use dkc_kv::change::{Attributes, group_by_size};
+use dkc_kv::model::ELEMENT_REST_BYTES;
 use dkc_kv::operation::stream::{StreamPart, entry_value_bytes};
 use serde::{Deserialize, Serialize};
 
@@ -124,9 +126,6 @@ pub fn is_inside_collection(cursor: &str) -> bool {
     cursor.matches(':').count() > 1
 }
 
-/// An upper bound on the overhead of one element in a log entry.
-const ELEMENT_REST_BYTES: usize = 16;
-
 fn blob_bytes(blob: &Blob) -> usize {
     let (Blob::Text(text) | Blob::Base64(text)) = blob;
     ELEMENT_REST_BYTES + text.len()
@@ -154,6 +153,13 @@ fn pieces<T>(
 }
 
 impl ExportedRecord {
+    /// Builds a record with the attributes of its key.
+    #[doc(hidden)]
+    pub fn new(key: Blob, content: ExportedContent, attributes: Attributes, continues: bool) -> Self {
+        let Attributes { flags, expires_at_ms, recache } = attributes;
+        ExportedRecord { key, content, flags, expires_at_ms, continues, recache }
+    }
+
     /// Whether everything in this record expires at some time. A hash disappears with its last field, even if
     /// the key itself has no expiry.
     pub fn expires(&self) -> bool {

@@ -4,26 +4,16 @@
 //! *Invariant:* a record is checked completely before its first write is returned, and every write is within
 //! the size limit of a request, however large the collection and however long its key.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
-use dkc_kv::change::group_by_size;
-use dkc_kv::operation::stream::{NAME_MAX_BYTES, StreamId, StreamPart};
-use dkc_kv::operation::{
-    Act, AddHow, End, FieldAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct,
-};
+use dkc_kv::model::WRITE_BYTES;
+use dkc_kv::operation::{Act, Content, KeyAct};
 use dkc_kv::{
-    Expiry, KEY_MAX_BYTES, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, OverLimit, Recache, Score,
-    StoreMode, Write,
+    Expiry, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, OverLimit, Recache, StoreMode, Write,
 };
 
-use super::{Blob, ELEMENT_REST_BYTES, ExportedContent, ExportedRecord};
-
-/// The maximum bytes of keys and elements in one write of a collection. It fits with any `value_max_bytes`.
-const PIECE_BYTES: usize = OPERATIONS_ROOM_BYTES * 3 / 4;
-/// The maximum number of characters of a key or score that an error message quotes.
-const SHOWN_CHARS_MAX: usize = 80;
+use super::ExportedRecord;
+use super::codec::{bytes, shown};
 
 impl ExportedRecord {
     /// Returns the writes that store this record, in order. The error names the key and says why a cluster
@@ -54,25 +44,28 @@ impl ExportedRecord {
             return Err(OverLimit::Value { bytes: largest, limit_bytes: value_max_bytes }.to_string());
         }
         let expiry = self.expires_at_ms.map_or(Expiry::Never, Expiry::At);
-        if let ExportedContent::String(value) = &self.content {
+        let part = self.content.decode()?;
+        if let Content::String(value) = part.content {
             let mode = match (keeps_existing, self.recache == Recache::default()) {
                 (false, true) => StoreMode::Set,
                 (true, true) => StoreMode::Add,
                 (false, false) => StoreMode::SetAs(self.recache),
                 (true, false) => StoreMode::AddAs(self.recache),
             };
-            let (key, flags, value) = (key.clone(), self.flags, bytes(value)?);
-            return Ok(vec![Write::Store { key, mode, flags, expiry, value }]);
+            return Ok(vec![Write::Store { key: key.clone(), mode, flags: self.flags, expiry, value }]);
         }
         // Earlier releases ended a list with an empty part if its length was a multiple of the part size.
         if self.continues && self.content.is_empty() {
             return Ok(Vec::new());
         }
+        if matches!(&part.content, Content::List(all) | Content::Set(all) if all.is_empty()) {
+            return Err("a collection has at least one element".into());
+        }
+        part.content.check().map_err(|invalid| invalid.to_string())?;
         let mut packer = Packer { key, bytes_max: value_max_bytes + OPERATIONS_ROOM_BYTES, all: Vec::new() };
         // Leave room for the key twice, because a write holds it once for routing and again in each
         // operation.
-        for (number, mut acts) in
-            pieces(&self.content, PIECE_BYTES - 2 * key.bytes.len())?.into_iter().enumerate()
+        for (number, mut acts) in part.into_writes(WRITE_BYTES - 2 * key.bytes.len()).into_iter().enumerate()
         {
             let mut watched = Vec::new();
             match (number == 0 && !self.continues, keeps_existing) {
@@ -127,121 +120,12 @@ impl Packer<'_> {
     }
 }
 
-/// Returns the operations that add the elements of a collection, grouped into pieces. Each piece has a single
-/// element or at most `bytes_max` bytes.
-fn pieces(content: &ExportedContent, bytes_max: usize) -> Result<Vec<Vec<Act>>, String> {
-    let size = |bytes: &Bytes| ELEMENT_REST_BYTES + bytes.len();
-    let hash = |fields: Result<Vec<Field>, String>| {
-        let pieces = group_by_size(fields?, bytes_max, |(field, value, _)| size(field) + size(value));
-        Ok(pieces.into_iter().map(set_fields).collect())
-    };
-    let acts: Vec<Act> = match content {
-        ExportedContent::String(_) => Vec::new(),
-        ExportedContent::List(all) | ExportedContent::Set(all) if all.is_empty() => {
-            return Err("a collection has at least one element".into());
-        }
-        ExportedContent::Hash(all) => {
-            return hash(all.iter().map(|(field, value)| Ok((name(field)?, bytes(value)?, None))).collect());
-        }
-        ExportedContent::ExpiringHash(all) => {
-            return hash(
-                all.iter().map(|(field, value, at)| Ok((name(field)?, bytes(value)?, *at))).collect(),
-            );
-        }
-        ExportedContent::List(all) => {
-            let push =
-                |elements| Act::List(ListAct::Push { end: End::Right, elements, only_if_present: false });
-            group_by_size(all.iter().map(bytes).collect::<Result<Vec<_>, _>>()?, bytes_max, size)
-                .into_iter()
-                .map(push)
-                .collect()
-        }
-        ExportedContent::Set(all) => {
-            let add = |members| Act::Set(SetAct::Add { members });
-            group_by_size(all.iter().map(name).collect::<Result<Vec<_>, _>>()?, bytes_max, size)
-                .into_iter()
-                .map(add)
-                .collect()
-        }
-        ExportedContent::SortedSet(all) => {
-            let element = |(member, text): &(Blob, String)| Ok((score(text)?, name(member)?));
-            let all = all.iter().map(element).collect::<Result<Vec<_>, String>>()?;
-            let add = |elements| Act::SortedSet(SortedSetAct::Add { how: AddHow::default(), elements });
-            group_by_size(all, bytes_max, |(_, member)| size(member)).into_iter().map(add).collect()
-        }
-        ExportedContent::Stream(all) => {
-            let all = all.iter().map(stream_part).collect::<Result<Vec<_>, _>>()?;
-            let part_size = |part: &StreamPart<Bytes>| {
-                4 * ELEMENT_REST_BYTES + part.texts().into_iter().map(size).sum::<usize>()
-            };
-            let import = |parts| Act::Stream(StreamAct::Import(parts));
-            group_by_size(all, bytes_max, part_size).into_iter().map(import).collect()
-        }
-    };
-    Ok(acts.into_iter().map(|act| vec![act]).collect())
-}
-
-/// The name, value and expiry time of a hash field.
-type Field = (Bytes, Bytes, Option<u64>);
-
-/// Sets the fields, then their expiry times. Fields with the same time share an operation.
-fn set_fields(fields: Vec<Field>) -> Vec<Act> {
-    let mut by_time: BTreeMap<u64, Vec<Bytes>> = BTreeMap::new();
-    for (field, _, at_ms) in &fields {
-        if let Some(at_ms) = at_ms {
-            by_time.entry(*at_ms).or_default().push(field.clone());
-        }
-    }
-    let pairs = fields.into_iter().map(|(field, value, _)| (field, value)).collect();
-    let expire = |(at_ms, fields)| Act::Fields(fields, FieldAct::Expire(Expiry::At(at_ms), None));
-    let set = Act::Hash(HashAct::Set { pairs, says_okay: false });
-    std::iter::once(set).chain(by_time.into_iter().map(expire)).collect()
-}
-
-fn stream_part(part: &StreamPart<Blob>) -> Result<StreamPart<Bytes>, String> {
-    let part = part.spelled(bytes)?;
-    match &part {
-        StreamPart::Entry { id, fields } => {
-            if *id == StreamId::MIN || fields.is_empty() || fields.len() % 2 == 1 {
-                return Err("a stream entry needs an id above 0-0, and pairs of names and values".into());
-            }
-        }
-        other => {
-            if other.texts().iter().any(|name| name.len() > NAME_MAX_BYTES) {
-                return Err(format!("the name of a group or consumer has at most {NAME_MAX_BYTES} bytes"));
-            }
-        }
-    }
-    Ok(part)
-}
-
-fn bytes(blob: &Blob) -> Result<Bytes, String> {
-    blob.to_bytes().map(Bytes::from).map_err(|error| error.to_string())
-}
-
-/// Decodes the name of a hash field, or a member of a set or sorted set. Fails if the name exceeds
-/// `KEY_MAX_BYTES`.
-fn name(blob: &Blob) -> Result<Bytes, String> {
-    let name = bytes(blob)?;
-    match name.len() {
-        0..=KEY_MAX_BYTES => Ok(name),
-        length => Err(format!("a field or member has {length} bytes; the limit is {KEY_MAX_BYTES}")),
-    }
-}
-
-fn score(text: &str) -> Result<Score, String> {
-    match text.parse::<f64>() {
-        Ok(score) if !score.is_nan() => Ok(Score(score)),
-        _ => Err(format!("'{}' is not a score", shown(text.as_bytes()))),
-    }
-}
-
-fn shown(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).chars().take(SHOWN_CHARS_MAX).collect()
-}
-
 #[cfg(test)]
 mod tests {
+    use dkc_kv::KEY_MAX_BYTES;
+    use dkc_kv::operation::stream::{NAME_MAX_BYTES, StreamId, StreamPart};
+
+    use super::super::{Blob, ExportedContent};
     use super::*;
 
     const VALUE_MAX_BYTES: usize = 1024;
