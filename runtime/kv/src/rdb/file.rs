@@ -9,6 +9,7 @@ use super::packed::listpack;
 use super::read::{body_of, content, is_empty};
 use super::source::Source;
 use super::{BadDump, FOOTER_BYTES, Read, kind};
+pub use crate::model::FieldExpiries;
 use crate::number::parse_exact;
 use crate::operation::Content;
 
@@ -32,9 +33,6 @@ pub(super) const END: u8 = 255;
 const VERSION_WITH_CHECKSUM: u64 = 5;
 /// Valkey numbers its own formats from this version on.
 const VERSION_OF_VALKEY: u16 = 80;
-
-/// The expiring fields of a hash, each with its expiry in milliseconds since the Unix epoch.
-pub type FieldExpiries = Vec<(Bytes, u64)>;
 
 /// One key of an RDB file, with its value.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -66,12 +66,7 @@ fn whole_content(from: &mut Source<'_>) -> Read<Content> {
 }
 
 pub fn is_empty(content: &Content) -> bool {
-    match content {
-        Content::String(_) | Content::Stream(_) => false,
-        Content::List(all) | Content::Set(all) => all.is_empty(),
-        Content::Hash(all) => all.is_empty(),
-        Content::SortedSet(all) => all.is_empty(),
-    }
+    !matches!(content, Content::Stream(_)) && content.names_and_values().len() == 0
 }
 
 pub fn content(kind: u8, from: &mut Source<'_>) -> Read<Content> {

@@ -1,9 +1,11 @@
 //! Implements `DUMP` and `RESTORE`, which read or write the whole value of a key.
 
-use dkc_kv::operation::{AddHow, Content, End, HashAct, ListAct, SetAct, SortedSetAct};
-use dkc_kv::{Expiry, Fault, Key, Score, Value, rdb};
+use dkc_kv::model::ValuePart;
+use dkc_kv::operation::Content;
+use dkc_kv::{Expiry, Fault, Key, Operation, Score, Value, rdb};
 
 use super::collection::check_count;
+use super::sorted_set::score_of;
 use super::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
 use crate::Rows;
 use crate::apply::ApplyContext;
@@ -29,13 +31,9 @@ impl<R: Rows> View<'_, R> {
                     CollectionKind::Hash if self.fields_due(&open, 0)?.1.is_some() => return refuse(NO_DUMP),
                     CollectionKind::Hash => Content::Hash(self.in_order(&open, elements.collect())?),
                     CollectionKind::Set => Content::Set(elements.map(|(member, _)| member).collect()),
-                    CollectionKind::SortedSet => {
-                        let bits =
-                            |value: &[u8]| value.first_chunk::<8>().map_or(0, |b| u64::from_be_bytes(*b));
-                        let each =
-                            elements.map(|(member, value)| (Score(f64::from_bits(bits(&value))), member));
-                        Content::SortedSet(each.collect())
-                    }
+                    CollectionKind::SortedSet => Content::SortedSet(
+                        elements.map(|(member, score)| (Score(score_of(&score)), member)).collect(),
+                    ),
                 }
             }
         };
@@ -58,33 +56,12 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.check_content(content)?;
         self.remove(key_row);
         let until_ms = self.resolve(expiry);
-        match content {
-            Content::String(text) => {
-                let key_row = self.find_row(key)?;
-                self.put_string(key_row, text.clone(), 0, None)?;
-            }
-            Content::List(all) => {
-                let act = ListAct::Push { end: End::Right, elements: all.clone(), only_if_present: false };
-                self.list(key, &act)?;
-            }
-            Content::Stream(parts) => {
-                self.import_stream(key, parts)?;
-            }
-            Content::Hash(pairs) => {
-                self.hash(key, &HashAct::Set { pairs: pairs.clone(), says_okay: true })?;
-            }
-            Content::Set(all) => {
-                self.set(key, &SetAct::Add { members: all.clone() })?;
-            }
-            Content::SortedSet(all) => {
-                let how = AddHow {
-                    condition: None,
-                    only_greater: false,
-                    only_less: false,
-                    counts_changed: false,
-                    increments: false,
-                };
-                self.sorted_set(key, &SortedSetAct::Add { how, elements: all.clone() })?;
+        if let Content::String(text) = content {
+            let key_row = self.find_row(key)?;
+            self.put_string(key_row, text.clone(), 0, None)?;
+        } else {
+            for act in ValuePart::from(content.clone()).into_writes(usize::MAX).into_iter().flatten() {
+                self.operation(&key.namespace, &Operation { key: key.bytes.clone(), act })?;
             }
         }
         if until_ms.is_some() {
@@ -96,25 +73,11 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Checks all limits in advance, so that the restore cannot fail after it has removed the old value.
     fn check_content(&self, content: &Content) -> ActResult<(), R> {
-        match content {
-            Content::Stream(parts) => self.check_parts(parts),
-            Content::String(text) => self.check_element(&[], text),
-            Content::List(all) => {
-                check_count(all.len() as u64)?;
-                all.iter().try_for_each(|element| self.check_element(&[], element))
-            }
-            Content::Set(all) => {
-                check_count(all.len() as u64)?;
-                all.iter().try_for_each(|member| self.check_element(member, &[]))
-            }
-            Content::Hash(pairs) => {
-                check_count(pairs.len() as u64)?;
-                pairs.iter().try_for_each(|(field, value)| self.check_element(field, value))
-            }
-            Content::SortedSet(all) => {
-                check_count(all.len() as u64)?;
-                all.iter().try_for_each(|(_, member)| self.check_element(member, &[]))
-            }
+        if let Content::Stream(parts) = content {
+            self.check_parts(parts)?;
         }
+        let mut elements = content.names_and_values();
+        check_count(elements.len() as u64)?;
+        elements.try_for_each(|(name, value)| self.check_element(name, value))
     }
 }
