@@ -9,26 +9,19 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::ALL_SLOTS;
-use dkc_kv::codec::unpack;
-use dkc_kv::decimal::parse_float;
-use dkc_kv::operation::stream::StreamPage;
-use dkc_kv::operation::{
-    Act, AddHow, Content, End, FieldAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, Span, StreamAct,
-    StringAct,
+use dkc_kv::model::{
+    FieldExpiries, PartReader, Position, ValuePart, WRITE_BYTES, field_expiries, field_times_act,
 };
-use dkc_kv::rdb::file::{FieldExpiries, SavedKey};
-use dkc_kv::{
-    Expiry, Fault, Key, Operation, Operations, Read, Reply, Score, VALUE_MAX_BYTES_LIMIT, Value, Write,
-};
+use dkc_kv::operation::{Act, Content, FieldAct, KeyAct, StringAct};
+use dkc_kv::rdb::file::SavedKey;
+use dkc_kv::{Expiry, Fault, Key, Operation, Operations, Read, Reply, VALUE_MAX_BYTES_LIMIT, Value, Write};
 use dkc_tablet::rows::write_changes;
 use dkc_tablet::{Batch, Item, Outcome, Tablet};
 
 /// The tag puts all keys into one slot, so that any keys can be used together.
 const NAMESPACE: &str = "{replay}";
-/// Maximum number of elements in one read or write of a collection.
+/// Maximum number of elements in one read of a collection.
 const PIECE_ELEMENTS: usize = 1000;
-/// Size at which a piece is written. The last element may take it over this size.
-const PIECE_BYTES: usize = 1024 * 1024;
 /// Expiry times from this one on are not shifted, so that they cannot overflow.
 const DISTANT_MS: u64 = 1 << 62;
 
@@ -91,12 +84,9 @@ impl Database {
         if at_ms < DISTANT_MS { at_ms.max(1) + self.now_ms } else { at_ms }
     }
 
-    /// Converts an expiry time in a reply of the tablet back to the original time. Returns `None` if there is
-    /// no expiry.
-    fn unshifted(&self, time: &Value) -> Option<u64> {
-        let Value::Integer(at_ms @ 0..) = *time else { return None };
-        let at_ms = at_ms as u64;
-        Some(if at_ms < DISTANT_MS { at_ms.saturating_sub(self.now_ms) } else { at_ms })
+    /// Converts an expiry time in a reply of the tablet back to the original time.
+    fn unshifted(&self, at_ms: u64) -> u64 {
+        if at_ms < DISTANT_MS { at_ms.saturating_sub(self.now_ms) } else { at_ms }
     }
 
     fn write(&mut self, key: &Bytes, act: Act) -> Result<(), String> {
@@ -104,50 +94,17 @@ impl Database {
     }
 
     /// Replaces a key.
-    pub fn store(
-        &mut self,
-        key: &Bytes,
-        content: Content,
-        expiry: Expiry,
-        fields: FieldExpiries,
-    ) -> Result<(), String> {
+    pub fn store(&mut self, key: &Bytes, value: ValuePart, expiry: Expiry) -> Result<(), String> {
         self.write(key, Act::Key(KeyAct::Delete { others: Vec::new() }))?;
-        let acts = match content {
-            Content::String(value) => {
-                vec![Act::String(StringAct::SetMany { value, others: Vec::new(), only_if_none: false })]
-            }
-            Content::List(all) => pieces(all, Bytes::len, |elements| {
-                Act::List(ListAct::Push { end: End::Right, elements, only_if_present: false })
-            }),
-            Content::Set(all) => pieces(all, Bytes::len, |members| Act::Set(SetAct::Add { members })),
-            Content::Hash(all) => pieces(
-                all,
-                |(field, value)| field.len() + value.len(),
-                |pairs| Act::Hash(HashAct::Set { pairs, says_okay: true }),
-            ),
-            Content::SortedSet(all) => pieces(
-                all,
-                |(_, member)| member.len(),
-                |elements| Act::SortedSet(SortedSetAct::Add { how: AddHow::default(), elements }),
-            ),
-            Content::Stream(all) => pieces(
-                all,
-                |part| part.texts().into_iter().map(Bytes::len).sum(),
-                |parts| Act::Stream(StreamAct::Import(parts)),
-            ),
-        };
-        acts.into_iter().try_for_each(|act| self.write(key, act))?;
-        self.expire_fields(key, fields)?;
+        self.add(key, value)?;
         if expiry == Expiry::Never {
             return Ok(());
         }
         self.write(key, Act::Key(KeyAct::Expire { expiry, condition: None }))
     }
 
-    fn expire_fields(&mut self, key: &Bytes, fields: FieldExpiries) -> Result<(), String> {
-        fields.into_iter().try_for_each(|(field, at_ms)| {
-            self.write(key, Act::Fields(vec![field], FieldAct::Expire(Expiry::At(at_ms), None)))
-        })
+    fn add(&mut self, key: &Bytes, part: ValuePart) -> Result<(), String> {
+        part.into_writes(WRITE_BYTES).into_iter().flatten().try_for_each(|act| self.write(key, act))
     }
 
     pub fn set_fields_keeping_expiry(
@@ -155,9 +112,8 @@ impl Database {
         key: &Bytes,
         pairs: Vec<(Bytes, Bytes)>,
     ) -> Result<(), String> {
-        let expiries = self.field_expiries(key, &pairs)?;
-        self.write(key, Act::Hash(HashAct::Set { pairs, says_okay: true }))?;
-        self.expire_fields(key, expiries)
+        let field_expiries = self.field_expiries(key, &pairs)?;
+        self.add(key, ValuePart { content: Content::Hash(pairs), field_expiries })
     }
 
     fn reply(&self, read: &Read) -> Result<Reply, String> {
@@ -195,103 +151,42 @@ impl Database {
         };
         let field_expiries =
             if let Content::Hash(pairs) = &content { self.field_expiries(key, pairs)? } else { Vec::new() };
-        let expires_at_ms =
-            self.unshifted(&self.read(key, Act::Key(KeyAct::ExpiresAt { in_seconds: false }))?);
+        let expires_at_ms = match self.read(key, Act::Key(KeyAct::ExpiresAt { in_seconds: false }))? {
+            Value::Integer(at_ms @ 0..) => Some(self.unshifted(at_ms as u64)),
+            _ => None,
+        };
         Ok(SavedKey { database, key: key.clone(), content: Some(content), expires_at_ms, field_expiries })
     }
 
     fn field_expiries(&self, key: &Bytes, pairs: &[(Bytes, Bytes)]) -> Result<FieldExpiries, String> {
         let mut expiries = Vec::new();
         for piece in pairs.chunks(PIECE_ELEMENTS) {
-            let fields = piece.iter().map(|(field, _)| field.clone()).collect();
-            let act = Act::Fields(fields, FieldAct::Time { is_absolute: true, in_seconds: false });
-            let Value::Array(times) = self.read(key, act)? else { return Err(unexpected()) };
-            let each = piece.iter().zip(&times);
-            expiries
-                .extend(each.filter_map(|((field, _), time)| Some((field.clone(), self.unshifted(time)?))));
+            let Value::Array(times) = self.read(key, field_times_act(piece))? else {
+                return Err(unexpected());
+            };
+            expiries.extend(field_expiries(piece, &times));
         }
-        Ok(expiries)
+        Ok(expiries.into_iter().map(|(field, at_ms)| (field, self.unshifted(at_ms))).collect())
     }
 
     fn collection(&self, key: &Bytes) -> Result<Content, String> {
-        let Value::Word(kind) = self.read(key, Act::Key(KeyAct::Type))? else { return Err(unexpected()) };
-        let count = PIECE_ELEMENTS as u32;
-        let content = match &kind[..] {
-            b"list" => self.list(key)?.iter().map(text).collect::<Option<_>>().map(Content::List),
-            b"set" => {
-                let all = self.scan(key, |after| Act::Set(SetAct::Scan { after, count }))?;
-                all.iter().map(text).collect::<Option<_>>().map(Content::Set)
-            }
-            b"hash" => {
-                let all = self.scan(key, |after| Act::Hash(HashAct::Scan { after, count }))?;
-                let pairs = all.chunks_exact(2).map(|pair| text(&pair[0]).zip(text(&pair[1])));
-                pairs.collect::<Option<_>>().map(Content::Hash)
-            }
-            b"zset" => {
-                let all = self.scan(key, |after| Act::SortedSet(SortedSetAct::Scan { after, count }))?;
-                let pairs = all.chunks_exact(2).map(|pair| score(&pair[1]).zip(text(&pair[0])));
-                pairs.collect::<Option<_>>().map(Content::SortedSet)
-            }
-            b"stream" => Some(self.stream(key)?),
-            _ => None,
-        };
-        content.ok_or_else(unexpected)
-    }
-
-    fn list(&self, key: &Bytes) -> Result<Vec<Value>, String> {
-        let (mut all, mut count) = (Vec::new(), PIECE_ELEMENTS);
-        loop {
-            let span = Span { start: all.len() as i64, end: (all.len() + count - 1) as i64 };
-            match self.read(key, Act::List(ListAct::Range { span })) {
-                Ok(Value::Array(piece)) if piece.is_empty() => return Ok(all),
-                Ok(Value::Array(piece)) => all.extend(piece),
+        let Value::Word(name) = self.read(key, Act::Key(KeyAct::Type))? else { return Err(unexpected()) };
+        let mut reader = PartReader::new(&name, PIECE_ELEMENTS as u32).ok_or_else(unexpected)?;
+        let mut read_part = |from: Position| loop {
+            match self.read(key, reader.act(&from)) {
                 // The elements are too large for one answer.
-                Err(_) if count > 1 => count /= 10,
-                other => return Err(other.err().unwrap_or_else(unexpected)),
+                Err(_) if reader.shrink() => {}
+                reply => return reader.decode(&from, &reply?).ok_or_else(unexpected),
             }
-        }
-    }
-
-    fn scan(&self, key: &Bytes, act: impl Fn(u64) -> Act) -> Result<Vec<Value>, String> {
-        let (mut all, mut after) = (Vec::new(), 0);
-        loop {
-            let Value::Array(page) = self.read(key, act(after))? else { return Err(unexpected()) };
-            let Ok([Value::Text(next), Value::Array(piece)]) = <[Value; 2]>::try_from(page) else {
-                return Err(unexpected());
-            };
-            all.extend(piece);
-            after = String::from_utf8_lossy(&next).parse().map_err(|_| unexpected())?;
-            if after == 0 {
-                return Ok(all);
-            }
-        }
-    }
-
-    fn stream(&self, key: &Bytes) -> Result<Content, String> {
-        let (mut all, mut next) = (Vec::new(), Some(Bytes::new()));
+        };
+        let (mut content, mut next) = read_part(Position::default())?;
         while let Some(from) = next {
-            let page =
-                text(&self.read(key, Act::Stream(StreamAct::Export { from }))?).ok_or_else(unexpected)?;
-            let page: StreamPage = unpack(&page, "part of a stream").map_err(|error| error.to_string())?;
-            all.extend(page.0);
-            next = page.1;
+            let more;
+            (more, next) = read_part(from)?;
+            content.append(more)?;
         }
-        Ok(Content::Stream(all))
+        Ok(content)
     }
-}
-
-fn pieces<T>(all: Vec<T>, bytes_of: impl Fn(&T) -> usize, act: impl Fn(Vec<T>) -> Act) -> Vec<Act> {
-    let (mut acts, mut piece, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for element in all {
-        if piece.len() == PIECE_ELEMENTS || bytes >= PIECE_BYTES {
-            acts.push(act(std::mem::take(&mut piece)));
-            bytes = 0;
-        }
-        bytes += bytes_of(&element);
-        piece.push(element);
-    }
-    acts.push(act(piece));
-    acts
 }
 
 fn value_of(reply: Reply) -> Result<Value, String> {
@@ -304,14 +199,125 @@ fn value_of(reply: Reply) -> Result<Value, String> {
     }
 }
 
-fn text(value: &Value) -> Option<Bytes> {
-    if let Value::Text(text) = value { Some(text.clone()) } else { None }
-}
-
-fn score(value: &Value) -> Option<Score> {
-    if let Value::Double(score) = value { Some(*score) } else { parse_float(&text(value)?).map(Score) }
-}
-
 fn unexpected() -> String {
     "unexpected reply".into()
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_cluster::control::ExportedRecord;
+    use dkc_kv::change::{Attributes, Edit};
+    use dkc_kv::operation::stream::{StreamId, StreamPart};
+    use dkc_kv::rdb::file::SaveFile;
+    use dkc_kv::rdb::file_writer::{Audience, FileWriter};
+    use dkc_kv::{Score, rdb};
+
+    use super::*;
+    use crate::import::ImportLimits;
+    use crate::whole_keys::KeyAssembler;
+
+    const LIMITS: ImportLimits = ImportLimits { database: None, value_max_bytes: 1024 * 1024, now_ms: 1000 };
+    const KEY: Bytes = Bytes::from_static(b"key");
+    const EXPIRY: Expiry = Expiry::At(5000);
+
+    /// Returns a value of every type with this many elements, in the order of [`sorted`].
+    fn values(count: u64) -> Vec<ValuePart> {
+        // The second half is not valid UTF-8.
+        let name = |number: u64| Bytes::from([format!("{number:050}").as_bytes(), &[0xff; 50]].concat());
+        let names = || (0..count).map(name);
+        let pairs = || Content::Hash(names().zip(names().rev()).collect());
+        let scores = [f64::NEG_INFINITY, 0.1, -3.0, 1e300].map(Score).into_iter().cycle();
+        let (id, group, consumer) = (StreamId(1, 1), Bytes::from("group"), Bytes::from("consumer"));
+        let entry = |ms| StreamPart::Entry { id: StreamId(ms, 1), fields: vec!["field".into(), name(ms)] };
+        let stream = (1..=count).map(entry).chain([
+            StreamPart::State { last: StreamId(count, 1), added: count, deleted_max: StreamId::MIN },
+            StreamPart::Group { group: group.clone(), last: id, entries_read: Some(1) },
+            StreamPart::Consumer { group: group.clone(), consumer: consumer.clone(), seen_ms: 7 },
+            StreamPart::Pending { group, consumer, id, delivered_ms: 7, deliveries: 2 },
+        ]);
+        let field_expiries = names().step_by(2).zip([3000, 4000].into_iter().cycle()).collect();
+        vec![
+            Content::String(name(count)).into(),
+            Content::List(names().rev().collect()).into(),
+            pairs().into(),
+            ValuePart { content: pairs(), field_expiries },
+            Content::Set(names().collect()).into(),
+            Content::SortedSet(scores.zip(names()).collect()).into(),
+            Content::Stream(stream.collect()).into(),
+        ]
+    }
+
+    /// Sorts the elements whose order has no meaning.
+    fn sorted(saved: SavedKey) -> ValuePart {
+        assert_eq!((saved.key, saved.expires_at_ms.map(Expiry::At)), (KEY, Some(EXPIRY)));
+        let mut part = ValuePart { content: saved.content.unwrap(), field_expiries: saved.field_expiries };
+        match &mut part.content {
+            Content::Hash(all) => all.sort(),
+            Content::Set(all) => all.sort(),
+            Content::SortedSet(all) => all.sort_by_key(|(_, member)| member.clone()),
+            Content::String(_) | Content::List(_) | Content::Stream(_) => {}
+        }
+        part.field_expiries.sort();
+        part
+    }
+
+    fn stored(value: ValuePart) -> Database {
+        let mut database = Database::new(LIMITS.now_ms, LIMITS.value_max_bytes).unwrap();
+        database.store(&KEY, value, EXPIRY).unwrap();
+        database
+    }
+
+    fn through_json(saved: SavedKey) -> SavedKey {
+        let mut assembler = KeyAssembler::default();
+        for record in LIMITS.records(saved).unwrap().into_iter().flat_map(|record| record.in_pieces(100_000))
+        {
+            let record: ExportedRecord = serde_json::from_str(&crate::lines::record_line(&record)).unwrap();
+            assert_eq!(assembler.add(&record), Ok(None));
+        }
+        assembler.finish().unwrap()
+    }
+
+    fn through_rdb_file(saved: SavedKey) -> SavedKey {
+        let mut writer = FileWriter::new(Audience::Redis);
+        writer.add_key(&saved);
+        SaveFile::new(&mut &writer.finish()[..]).next_key().unwrap().unwrap()
+    }
+
+    fn through_edit(saved: SavedKey) -> SavedKey {
+        let part = ValuePart { content: saved.content.unwrap(), field_expiries: saved.field_expiries };
+        let ValuePart { content, field_expiries } = match part.into_edit(Attributes::default(), true) {
+            Edit::String(_, value) => Content::String(value).into(),
+            Edit::Collection { kind, elements, .. } => ValuePart::of_elements(kind, elements),
+            other => panic!("{other:?}"),
+        };
+        SavedKey { content: Some(content), field_expiries, ..saved }
+    }
+
+    #[test]
+    fn every_data_type_survives_a_round_trip_through_every_format() {
+        // The large values need several reads, records and writes.
+        for value in [values(3), values(2 * PIECE_ELEMENTS as u64)].concat() {
+            let loaded = stored(value.clone()).load(0, &KEY).unwrap();
+            let mut decoded = loaded.clone();
+            for codec in [through_json, through_rdb_file, through_edit] {
+                decoded = codec(decoded);
+                assert!(decoded == loaded);
+            }
+            assert!(sorted(loaded) == value);
+            assert!(sorted(stored(sorted(decoded)).load(0, &KEY).unwrap()) == value);
+        }
+    }
+
+    #[test]
+    fn every_data_type_survives_dump_and_restore() {
+        for value in values(3).into_iter().filter(|value| value.field_expiries.is_empty()) {
+            let dumped = stored(value.clone()).read(&KEY, Act::Key(KeyAct::Dump));
+            let Ok(Value::Text(payload)) = dumped else { panic!("{dumped:?}") };
+            let (content, mut database) = (rdb::decode(&payload).unwrap(), stored(values(1).remove(0)));
+            let restore = KeyAct::Restore { content, expiry: Expiry::Never, replaces: true };
+            database.write(&KEY, Act::Key(restore)).unwrap();
+            database.write(&KEY, Act::Key(KeyAct::Expire { expiry: EXPIRY, condition: None })).unwrap();
+            assert_eq!(sorted(database.load(0, &KEY).unwrap()), value);
+        }
+    }
 }

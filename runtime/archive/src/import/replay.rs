@@ -13,6 +13,7 @@ use std::io::BufReader;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use dkc_kv::model::ValuePart;
 use dkc_kv::operation::{Act, GeoAct, HyperLogLogAct, KeyAct, SetAct, SortedSetAct, StringAct};
 use dkc_kv::rdb::file::{SaveFile, SavedKey};
 use dkc_kv::{Expiry, Operation};
@@ -193,7 +194,7 @@ impl Replay {
             Step::Restore { key, content, expiry } => {
                 let keyspace = self.keyspace(selected)?;
                 keyspace.lost.remove(&key);
-                if let Err(why) = keyspace.database.store(&key, content, expiry, Vec::new()) {
+                if let Err(why) = keyspace.database.store(&key, content.into(), expiry) {
                     keyspace.lose(&key, failed(why).into());
                 }
             }
@@ -260,7 +261,7 @@ impl Keyspace {
     fn store(&mut self, SavedKey { key, content, expires_at_ms, field_expiries, .. }: SavedKey) {
         let Some(content) = content else { return self.lose(&key, FOREIGN_TYPE.into()) };
         let expiry = expires_at_ms.map_or(Expiry::Never, Expiry::At);
-        if let Err(why) = self.database.store(&key, content, expiry, field_expiries) {
+        if let Err(why) = self.database.store(&key, ValuePart { content, field_expiries }, expiry) {
             self.lose(&key, format!("that dkc cannot store ({why})").into());
         }
     }

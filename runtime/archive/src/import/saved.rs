@@ -1,13 +1,13 @@
 //! Converts the keys of Redis into the records of an export, and lists the keys that have to be left out.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use dkc_base::text::quoted;
 use dkc_cluster::control::{Blob, ExportedContent, ExportedRecord};
 use dkc_kv::KEY_MAX_BYTES;
-use dkc_kv::operation::Content;
-use dkc_kv::operation::stream::{NAME_MAX_BYTES, StreamId, StreamPart};
+use dkc_kv::change::Attributes;
+use dkc_kv::model::{InvalidContent, ValuePart};
+use dkc_kv::operation::stream::NAME_MAX_BYTES;
 use dkc_kv::rdb::file::SavedKey;
 
 /// Target size of each record when a large collection is split into several.
@@ -32,40 +32,38 @@ impl ImportLimits {
     /// Returns the records that store a key, or the reason why it cannot be stored, as in
     /// [`ImportLimits::refusal`].
     pub(crate) fn records(&self, saved: SavedKey) -> Result<Vec<ExportedRecord>, String> {
-        let record = record(saved).ok_or(FOREIGN_TYPE)?;
-        self.refusal(&record).map_or_else(|| Ok(record.in_pieces(PIECE_BYTES)), Err)
+        let SavedKey { key, content, expires_at_ms, field_expiries, .. } = saved;
+        let part = ValuePart { content: content.ok_or(FOREIGN_TYPE)?, field_expiries };
+        let content = ExportedContent::encode(&part, |score| score.to_string());
+        let attributes = Attributes { expires_at_ms, ..Attributes::default() };
+        let record = ExportedRecord::new(Blob::from_bytes(&key), content, attributes, false);
+        let refusal = self.describe_refusal(&record, part.content.check().err());
+        refusal.map_or_else(|| Ok(record.in_pieces(PIECE_BYTES)), Err)
     }
 
     /// Returns why a server would refuse the record, as a phrase that can follow the word "keys".
     pub fn refusal(&self, record: &ExportedRecord) -> Option<String> {
-        let is_longer = |blob: &Blob, max: usize| {
-            let (Blob::Text(text) | Blob::Base64(text)) = blob;
-            text.len() > max && blob.to_bytes().is_ok_and(|bytes| bytes.len() > max)
-        };
-        let is_long = |blob: &Blob| is_longer(blob, KEY_MAX_BYTES);
-        let has_long_name = match &record.content {
-            ExportedContent::String(_) | ExportedContent::List(_) => false,
-            ExportedContent::Set(all) => all.iter().any(is_long),
-            ExportedContent::SortedSet(all) => all.iter().any(|(member, _)| is_long(member)),
-            ExportedContent::Hash(all) => all.iter().any(|(field, _)| is_long(field)),
-            ExportedContent::ExpiringHash(all) => all.iter().any(|(field, ..)| is_long(field)),
-            ExportedContent::Stream(parts) => {
-                for part in parts {
-                    if let StreamPart::Entry { id, fields } = part {
-                        if *id == StreamId::MIN || fields.is_empty() || !fields.len().is_multiple_of(2) {
-                            return Some("with a stream entry that lacks an id above 0-0, or pairs of fields and values".into());
-                        }
-                    } else if part.texts().into_iter().any(|name| is_longer(name, NAME_MAX_BYTES)) {
-                        return Some(format!(
-                            "with a group or consumer name of more than {NAME_MAX_BYTES} bytes"
-                        ));
-                    }
+        self.describe_refusal(
+            record,
+            record.content.decode().ok().and_then(|part| part.content.check().err()),
+        )
+    }
+
+    fn describe_refusal(&self, record: &ExportedRecord, invalid: Option<InvalidContent>) -> Option<String> {
+        let key_bytes = record.key.to_bytes().map_or(0, |key| key.len());
+        let long_key = (key_bytes > KEY_MAX_BYTES).then_some(InvalidContent::LongName(key_bytes));
+        if let Some(invalid) = invalid.or(long_key) {
+            return Some(match invalid {
+                InvalidContent::LongName(_) => {
+                    format!("with a name, field or member of more than {KEY_MAX_BYTES} bytes")
                 }
-                false
-            }
-        };
-        if has_long_name || is_long(&record.key) {
-            return Some(format!("with a name, field or member of more than {KEY_MAX_BYTES} bytes"));
+                InvalidContent::StreamEntry => {
+                    "with a stream entry that lacks an id above 0-0, or pairs of fields and values".into()
+                }
+                InvalidContent::LongGroupName => {
+                    format!("with a group or consumer name of more than {NAME_MAX_BYTES} bytes")
+                }
+            });
         }
         let max = self.value_max_bytes;
         (record.content.largest_value_bytes() > max)
@@ -125,33 +123,4 @@ impl Converter {
         };
         self.left_out.iter().map(line).collect()
     }
-}
-
-fn record(SavedKey { key, content, expires_at_ms, field_expiries, .. }: SavedKey) -> Option<ExportedRecord> {
-    let blob = |bytes: &Bytes| Blob::from_bytes(bytes);
-    let content = match content? {
-        Content::String(value) => ExportedContent::String(blob(&value)),
-        Content::List(all) => ExportedContent::List(all.iter().map(blob).collect()),
-        Content::Set(all) => ExportedContent::Set(all.iter().map(blob).collect()),
-        Content::SortedSet(all) => ExportedContent::SortedSet(
-            all.iter().map(|(score, member)| (blob(member), score.0.to_string())).collect(),
-        ),
-        Content::Stream(parts) => ExportedContent::of_stream(&parts),
-        Content::Hash(all) => {
-            let times: HashMap<Bytes, u64> = field_expiries.into_iter().collect();
-            let (pairs, times) = all
-                .iter()
-                .map(|(field, value)| ((blob(field), blob(value)), times.get(field).copied()))
-                .unzip();
-            ExportedContent::of_hash(pairs, times)
-        }
-    };
-    Some(ExportedRecord {
-        key: blob(&key),
-        content,
-        flags: 0,
-        expires_at_ms,
-        continues: false,
-        recache: Default::default(),
-    })
 }

@@ -7,6 +7,7 @@ use std::hash::BuildHasher as _;
 use bytes::Bytes;
 use dkc_cluster::control::is_inside_collection;
 use dkc_kv::Value;
+use dkc_kv::change::StreamPartId;
 use dkc_kv::operation::stream::StreamPart;
 use dkc_kv::operation::{Content, KeyAct};
 use dkc_kv::rdb::file::{SavedKey, decode_dump};
@@ -232,13 +233,7 @@ fn normalise_stream(parts: &mut [StreamPart<Bytes>]) {
             StreamPart::Entry { .. } | StreamPart::State { .. } => {}
         }
     }
-    parts.sort_by_cached_key(|part| match part {
-        StreamPart::Entry { id, .. } => (0, Bytes::new(), Bytes::new(), id.number()),
-        StreamPart::State { .. } => (1, Bytes::new(), Bytes::new(), 0),
-        StreamPart::Group { group, .. } => (2, group.clone(), Bytes::new(), 0),
-        StreamPart::Consumer { group, consumer, .. } => (3, group.clone(), consumer.clone(), 0),
-        StreamPart::Pending { group, id, .. } => (4, group.clone(), Bytes::new(), id.number()),
-    });
+    parts.sort_by_cached_key(StreamPartId::of);
 }
 
 #[cfg(test)]
