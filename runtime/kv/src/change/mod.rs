@@ -134,6 +134,8 @@ pub enum Kind {
     List,
     Hash,
     Set,
+    // `PartReader` also parses the reply to `TYPE` with these names.
+    #[serde(alias = "zset")]
     SortedSet,
     Stream,
 }

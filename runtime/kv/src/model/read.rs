@@ -2,6 +2,8 @@
 //! caller sends them.
 
 use bytes::Bytes;
+use serde::Deserialize;
+use serde::de::value::{BytesDeserializer, Error};
 
 use super::FieldExpiries;
 use crate::change::Kind;
@@ -30,14 +32,7 @@ pub struct PartReader {
 impl PartReader {
     /// Takes the reply to `TYPE`. Returns `None` if the key is not a collection.
     pub fn new(type_name: &[u8], count: u32) -> Option<PartReader> {
-        let kind = match type_name {
-            b"list" => Kind::List,
-            b"hash" => Kind::Hash,
-            b"set" => Kind::Set,
-            b"zset" => Kind::SortedSet,
-            b"stream" => Kind::Stream,
-            _ => return None,
-        };
+        let kind = Kind::deserialize(BytesDeserializer::<Error>::new(type_name)).ok()?;
         Some(PartReader { kind, count })
     }
 
