@@ -3,6 +3,9 @@
 
 use std::path::PathBuf;
 
+use dkc_cluster::versions::STATE_FORMAT_NEWEST;
+use dkc_cluster::wire::WIRE_VERSION;
+
 use crate::cuts::cut_after_each_step;
 use crate::here::Here;
 use crate::support::cluster::founded;
@@ -125,12 +128,11 @@ fn what_cannot_be_right_is_refused_before_anything_changes() {
     check(&script.with_extension("missing"), &["DKC-E0496", "cannot read"]);
     // Another program for this machine.
     check(std::path::Path::new("/bin/sh"), &["DKC-E0496", "does not say which versions"]);
+    let state = format!(r#""state":[1,{STATE_FORMAT_NEWEST}]"#);
+    let wire = format!(r#""wire":[1,{WIRE_VERSION}]"#);
     let said = |name, change| variant(&here, name, change);
-    check(&said("format", (r#""state":[1,10]"#, r#""state":[9, 9]"#)), &["DKC-E0492", "reads 9"]);
-    check(
-        &said("wire", (r#""wire":[1,18]"#, r#""wire":[0, 0]"#)),
-        &["DKC-E0493", "speaks wire version 0, and"],
-    );
+    check(&said("format", (state.as_str(), r#""state":[9, 9]"#)), &["DKC-E0492", "reads 9"]);
+    check(&said("wire", (wire.as_str(), r#""wire":[0, 0]"#)), &["DKC-E0493", "speaks wire version 0, and"]);
     let said = here.exits("upgrade -n c0 --to 0123456789abcdef --yes", 4);
     assert!(said.contains("DKC-E0490"), "{said}");
     here.exits("upgrade -n c0 --rollback --yes", 4);
@@ -140,11 +142,13 @@ fn what_cannot_be_right_is_refused_before_anything_changes() {
     here.ok("stop cluster -n c0 --yes --confirm c0");
     let catalog = PathBuf::from(format!("{}/c0-0/data/state/catalog", here.data()));
     let text = std::fs::read_to_string(&catalog).expect("a catalog");
-    std::fs::write(&catalog, text.replace("dkcd state 2", "dkcd state 11")).expect("written");
+    let next = STATE_FORMAT_NEWEST + 1;
+    std::fs::write(&catalog, text.replace("dkcd state 2", &format!("dkcd state {next}"))).expect("written");
     let (from, to) = newer();
     let newer = variant(&here, "newer", (from, &to));
     let said = here.exits(&format!("upgrade -n c0 --to {} --yes", newer.display()), 8);
-    assert!(said.contains("has state format 11, this program knows 10"), "{said}");
+    let want = format!("has state format {next}, this program knows {STATE_FORMAT_NEWEST}");
+    assert!(said.contains(&want), "{said}");
     std::fs::write(&catalog, text).expect("written");
     here.ok("start cluster -n c0 --yes");
     assert_eq!(runs(&here, 0).1, env!("CARGO_PKG_VERSION"), "its link was not touched");

@@ -3,6 +3,7 @@
 
 use dkc_cluster::control::RunningProgram;
 use dkc_cluster::versions::{DiskFormats, ProgramVersions, VersionRange};
+use dkc_cluster::wire::WIRE_VERSION;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, ObservedState, RunState};
 use dkc_inventory::plan::{
@@ -323,9 +324,15 @@ fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
         "cannot open server 0 of c0: the state on disk has format 2, and 0.2.0 reads 3 to 4",
     );
     check(
-        says(|versions| versions.wire = VersionRange::new(19, 20)),
+        says(|versions| {
+            versions.wire = VersionRange::new(u32::from(WIRE_VERSION) + 1, u32::from(WIRE_VERSION) + 2)
+        }),
         &observed,
-        "would be unable to communicate: 0.2.0 speaks wire version 19 to 20, and 0.1.0 speaks 1 to 18",
+        &format!(
+            "would be unable to communicate: 0.2.0 speaks wire version {} to {}, and 0.1.0 speaks 1 to {WIRE_VERSION}",
+            WIRE_VERSION + 1,
+            WIRE_VERSION + 2
+        ),
     );
     let UpgradeTarget::Program { program, versions, .. } = new_program() else { unreachable!() };
     let foreign = Program { architecture: "aarch64".into(), ..program };

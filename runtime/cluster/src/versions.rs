@@ -8,6 +8,7 @@
 
 use std::fmt;
 
+use dkc_kv::Feature;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Vocabulary;
@@ -20,17 +21,17 @@ pub const LOG_FORMAT: u32 = 1;
 pub const STATE_FORMAT_OLDEST: u32 = 1;
 /// The state format that stores collections as trees. A cluster with collections switches to it
 /// automatically, once all its servers support it.
-pub const STATE_FORMAT_TREES: u32 = 7;
+pub const STATE_FORMAT_TREES: u32 = Feature::Trees.state_format();
 /// The state format that stores large strings in pages. A cluster switches to it automatically after an edit
 /// of a large string, once all its servers support it.
-pub const STATE_FORMAT_PAGED_STRINGS: u32 = 8;
+pub const STATE_FORMAT_PAGED_STRINGS: u32 = Feature::PagedStrings.state_format();
 /// The state format of a cluster that has or had a standby, or is or was one.
-pub const STATE_FORMAT_STANDBY: u32 = 9;
+pub const STATE_FORMAT_STANDBY: u32 = Feature::Standby.state_format();
 /// The state format of a standby that has followed the rename of a large key. A server also has it while one
 /// of its replicas has lost rows.
-pub const STATE_FORMAT_SWAPS: u32 = 10;
+pub const STATE_FORMAT_SWAPS: u32 = Feature::Swaps.state_format();
 /// The newest format of the state store.
-pub const STATE_FORMAT_NEWEST: u32 = 10;
+pub const STATE_FORMAT_NEWEST: u32 = Feature::NEWEST.state_format();
 
 /// The text that precedes the JSON of [`ProgramVersions`] in an executable, reversed. If it were not
 /// reversed, a search in the executable would find this constant too.
@@ -198,12 +199,28 @@ mod tests {
         let own = ProgramVersions::own("0.9.0");
         let json = serde_json::to_string(&own).unwrap();
         assert_eq!(ProgramVersions::told_by(&told(&json)), Some(own));
+        let [wire, state, meta] = [18, 10, 10].map(|newest| VersionRange::new(1, newest));
+        let fixed =
+            ProgramVersions { wire, state, meta, vocabulary: Vocabulary(8), ..ProgramVersions::own("0.9.0") };
         assert_eq!(
-            json,
+            serde_json::to_string(&fixed).unwrap(),
             r#"{"release":"0.9.0","wire":[1,18],"state":[1,10],"log":[1,1],"meta":[1,10],"vocabulary":8}"#
         );
         for silent in [&b""[..], b"#!/bin/sh\n", MARK_BACKWARDS, &told("{}"), &told("{\"release\":\"1\"")] {
             assert_eq!(ProgramVersions::told_by(silent), None);
+        }
+    }
+
+    /// The numbers are those of the newest published program. A later feature must not reuse them.
+    #[test]
+    fn published_versions_stay_supported_and_get_no_new_features() {
+        let own = ProgramVersions::own("0.9.0");
+        for (range, published) in [(own.wire, 18), (own.state, 10), (own.log, 1), (own.meta, 10)] {
+            assert!(range.contains(1) && range.contains(published), "{own:?}");
+        }
+        assert!(own.vocabulary.0 >= 8, "{own:?}");
+        for feature in Feature::ALL.iter().filter(|feature| **feature > Feature::Swaps) {
+            assert!(feature.wire_version() > 18, "{feature:?}");
         }
     }
 
@@ -229,9 +246,13 @@ mod tests {
         };
         check(1, 1, 1, None);
         check(4, 1, 4, None);
-        check(11, 1, 1, Some("the state on disk has format 11, and 0.9.0 reads 1 to 10"));
-        check(0, 1, 1, Some("the state on disk has format 0, and 0.9.0 reads 1 to 10"));
+        let (state, meta) = (STATE_FORMAT_NEWEST, u32::from(META_STATE_NEWEST));
+        let refusal = |what, found, newest| {
+            format!("the {what} on disk has format {found}, and 0.9.0 reads 1 to {newest}")
+        };
+        check(state + 1, 1, 1, Some(&refusal("state", state + 1, state)));
+        check(0, 1, 1, Some(&refusal("state", 0, state)));
         check(2, 2, 1, Some("the Raft log on disk has format 2, and 0.9.0 reads 1"));
-        check(2, 1, 11, Some("the meta state on disk has format 11, and 0.9.0 reads 1 to 10"));
+        check(2, 1, meta + 1, Some(&refusal("meta state", meta + 1, meta)));
     }
 }

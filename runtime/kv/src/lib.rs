@@ -50,6 +50,7 @@ pub mod codec;
 pub mod decimal;
 pub mod events;
 pub mod expiry_counts;
+mod feature;
 pub mod geo;
 pub mod glob;
 pub mod hyperloglog;
@@ -67,6 +68,7 @@ pub mod value;
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
+pub use feature::Feature;
 pub use number::Delta;
 use operation::Act;
 pub use operation::{Effects, Operation, Operations};
@@ -556,32 +558,6 @@ impl Write {
     pub fn has_script(&self) -> bool {
         matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_))))
     }
-}
-
-/// A group of write types, in the order in which releases added them. A write is refused until every server
-/// supports its feature. The first use of a feature raises the format version of the stored state.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Feature {
-    /// The writes that every release supports.
-    #[default]
-    Basic,
-    /// Writes that involve [`Recache`], and one-slot namespaces.
-    Recache,
-    /// Scripts, publish/subscribe and streams.
-    Scripts,
-    /// Settings namespaces, keyspace notifications, eviction, expiring hash fields, geospatial commands,
-    /// HyperLogLogs and `SORT`.
-    Settings,
-    /// Collections that are stored as trees. No command needs this feature. The leader enables it
-    /// automatically.
-    Trees,
-    /// Large strings that are stored in pages. The leader enables this feature automatically, too.
-    PagedStrings,
-    /// A cluster that has a standby or is one.
-    Standby,
-    /// A standby that renames a large key with a [swap](change::Edit::Swap). Only the log and the staged
-    /// changes show this feature, so a tablet has no row for it.
-    Swaps,
 }
 
 /// The error for a command whose [`Feature`] some server does not support.

@@ -3,26 +3,66 @@
 
 use std::path::Path;
 
+use dkc_cluster::config::Vocabulary;
 use dkc_cluster::control::RunningProgram;
-use dkc_cluster::versions::{DiskFormats, ProgramVersions};
+use dkc_cluster::meta::META_STATE_NEWEST;
+use dkc_cluster::versions::{
+    DiskFormats, LOG_FORMAT, ProgramVersions, STATE_FORMAT_NEWEST, STATE_FORMAT_OLDEST,
+};
+use dkc_cluster::wire::{WIRE_VERSION, WIRE_VERSION_OLDEST};
 
 /// The embedded versions. `ProgramVersions::told_by` finds this text in the executable without running it, so
-/// that also works for another architecture. A test checks the numbers against the code.
+/// that also works for another architecture.
 #[used]
-static TOLD: &str = concat!(
-    "dkc-program-versions: ",
-    r#"{"release":""#,
-    env!("CARGO_PKG_VERSION"),
-    r#"","wire":[1,18],"state":[1,10],"log":[1,1],"meta":[1,10],"vocabulary":8}"#
+static TOLD: [u8; EMBEDDED_MAX_BYTES] = with_numbers(
+    concat!(
+        "dkc-program-versions: ",
+        r#"{"release":""#,
+        env!("CARGO_PKG_VERSION"),
+        r#"","wire":[%,%],"state":[%,%],"log":[%,%],"meta":[1,%],"vocabulary":%}"#
+    ),
+    &[
+        WIRE_VERSION_OLDEST as u32,
+        WIRE_VERSION as u32,
+        STATE_FORMAT_OLDEST,
+        STATE_FORMAT_NEWEST,
+        LOG_FORMAT,
+        LOG_FORMAT,
+        META_STATE_NEWEST as u32,
+        Vocabulary::NEWEST.0,
+    ],
 );
+/// The space for the embedded text. A longer text does not compile.
+const EMBEDDED_MAX_BYTES: usize = 192;
 /// Hex digits in the name of a deployed program's directory.
 const DIGEST_DIGITS: usize = 16;
 
+/// Replaces each `%` with the next number, and pads the text with zero bytes. Unlike `format!`, it runs at
+/// compile time.
+const fn with_numbers(template: &str, numbers: &[u32]) -> [u8; EMBEDDED_MAX_BYTES] {
+    let (mut text, mut length, mut used) = ([0; EMBEDDED_MAX_BYTES], 0, 0);
+    let mut rest = template.as_bytes();
+    while let [byte, later @ ..] = rest {
+        if *byte == b'%' {
+            let mut place = 10_u32.pow(numbers[used].ilog10());
+            while place > 0 {
+                text[length] = b'0' + (numbers[used] / place % 10) as u8;
+                (length, place) = (length + 1, place / 10);
+            }
+            used += 1;
+        } else {
+            text[length] = *byte;
+            length += 1;
+        }
+        rest = later;
+    }
+    text
+}
+
 /// Returns the versions that are embedded in this executable.
 pub fn own() -> ProgramVersions {
-    let told = std::hint::black_box(TOLD);
-    ProgramVersions::told_by(told.as_bytes())
-        .unwrap_or_else(|| ProgramVersions::own(env!("CARGO_PKG_VERSION")))
+    let told = std::hint::black_box(&TOLD);
+    ProgramVersions::told_by(told).unwrap_or_else(|| ProgramVersions::own(env!("CARGO_PKG_VERSION")))
 }
 
 /// Describes the running executable for the status report. `disk` lists the formats of a server's data.
@@ -44,10 +84,7 @@ mod tests {
 
     #[test]
     fn the_program_tells_what_the_code_does() {
-        assert_eq!(
-            ProgramVersions::told_by(TOLD.as_bytes()),
-            Some(ProgramVersions::own(env!("CARGO_PKG_VERSION")))
-        );
+        assert_eq!(ProgramVersions::told_by(&TOLD), Some(ProgramVersions::own(env!("CARGO_PKG_VERSION"))));
         let file = std::fs::read(std::env::current_exe().unwrap()).unwrap();
         assert_eq!(ProgramVersions::told_by(&file), Some(own()), "it is in the file");
     }

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use dkc_base::ids::GroupId;
 use dkc_cluster::ring::SlotId;
-use dkc_cluster::versions::STATE_FORMAT_NEWEST;
+use dkc_cluster::versions::{STATE_FORMAT_NEWEST, STATE_FORMAT_SWAPS};
 use dkc_kv::Feature;
 
 use crate::StorageError;
@@ -23,24 +23,22 @@ use crate::row_prefix::SharedRows;
 
 /// The base format, with one keyspace and an incarnation in front of every row. Format 1 had a keyspace for
 /// each group, and `format_migration.rs` converts it.
-pub const FORMAT_VERSION: u32 = 2;
+pub const FORMAT_VERSION: u32 = Feature::Basic.state_format();
 /// The format while tablets share rows after a split. The engine's layout is the same as in format 2.
 pub const FORMAT_WITH_SHARED_ROWS: u32 = 3;
 /// The format after the first write of [`Feature::Recache`]. The state is as in format 3, but the log has
 /// commands that older releases do not know.
-pub const FORMAT_WITH_RECACHE: u32 = 4;
+pub const FORMAT_WITH_RECACHE: u32 = Feature::Recache.state_format();
 /// The format after the first script, published message or stream.
-pub const FORMAT_WITH_SCRIPTS: u32 = 5;
+pub const FORMAT_WITH_SCRIPTS: u32 = Feature::Scripts.state_format();
 /// The format after the first write of [`Feature::Settings`].
-pub const FORMAT_WITH_SETTINGS: u32 = 6;
+pub const FORMAT_WITH_SETTINGS: u32 = Feature::Settings.state_format();
 /// The format after a tablet first stored its collections as trees.
-pub const FORMAT_WITH_TREES: u32 = dkc_cluster::versions::STATE_FORMAT_TREES;
+pub const FORMAT_WITH_TREES: u32 = Feature::Trees.state_format();
 /// The format after a tablet first allowed paged strings.
-pub const FORMAT_WITH_PAGED_STRINGS: u32 = dkc_cluster::versions::STATE_FORMAT_PAGED_STRINGS;
+pub const FORMAT_WITH_PAGED_STRINGS: u32 = Feature::PagedStrings.state_format();
 /// The format after the first write of [`Feature::Standby`].
-pub const FORMAT_WITH_STANDBY: u32 = dkc_cluster::versions::STATE_FORMAT_STANDBY;
-/// The format after the first write of [`Feature::Swaps`].
-pub const FORMAT_WITH_SWAPS: u32 = dkc_cluster::versions::STATE_FORMAT_SWAPS;
+pub const FORMAT_WITH_STANDBY: u32 = Feature::Standby.state_format();
 /// The most characters of an unknown format version that an error message shows.
 const FORMAT_SHOWN_MAX: usize = 20;
 const FIRST_WORDS: &str = "dkcd state";
@@ -89,19 +87,12 @@ impl Catalog {
     /// Returns the lowest format that can represent this state, so that a rollback to an older release stays
     /// possible for as long as it can.
     pub fn format_version(&self) -> u32 {
-        let is_shared = self.groups.values().any(|entry| entry.rows.is_some());
-        match (self.feature, is_shared) {
-            _ if self.groups.values().any(|entry| entry.commits == ROWS_LOST) => FORMAT_WITH_SWAPS,
-            (Feature::Swaps, _) => FORMAT_WITH_SWAPS,
-            (Feature::Standby, _) => FORMAT_WITH_STANDBY,
-            (Feature::PagedStrings, _) => FORMAT_WITH_PAGED_STRINGS,
-            (Feature::Trees, _) => FORMAT_WITH_TREES,
-            (Feature::Scripts, _) => FORMAT_WITH_SCRIPTS,
-            (Feature::Settings, _) => FORMAT_WITH_SETTINGS,
-            (Feature::Recache, _) => FORMAT_WITH_RECACHE,
-            (Feature::Basic, true) => FORMAT_WITH_SHARED_ROWS,
-            (Feature::Basic, false) => FORMAT_VERSION,
-        }
+        let format_of = |entry: &CatalogEntry| match entry {
+            CatalogEntry { commits: ROWS_LOST, .. } => STATE_FORMAT_SWAPS,
+            CatalogEntry { rows: Some(_), .. } => FORMAT_WITH_SHARED_ROWS,
+            _ => FORMAT_VERSION,
+        };
+        self.groups.values().map(format_of).fold(self.feature.state_format(), u32::max)
     }
 
     /// Returns the text of the file, which ends with a checksum.
@@ -119,16 +110,9 @@ impl Catalog {
         for (group, vote_floor) in &self.vote_floors {
             let _ = writeln!(text, "left {group} {vote_floor:x}");
         }
-        text.push_str(match self.feature {
-            Feature::Basic => "",
-            Feature::Recache => "recache\n",
-            Feature::Scripts => "scripts\n",
-            Feature::Settings => "settings\n",
-            Feature::Trees => "trees\n",
-            Feature::PagedStrings => "paged-strings\n",
-            Feature::Standby => "standby\n",
-            Feature::Swaps => "swaps\n",
-        });
+        if let Some(line) = self.feature.catalog_line() {
+            let _ = writeln!(text, "{line}");
+        }
         let checksum = crc32fast::hash(text.as_bytes());
         format!("{text}checksum {checksum:08x}\n")
     }
@@ -188,14 +172,9 @@ fn parse_lines(body: &str) -> Option<Catalog> {
             ["left", group, vote_floor] => {
                 catalog.vote_floors.insert(group.parse().ok()?, from_hex(vote_floor)?);
             }
-            ["recache"] => catalog.feature = Feature::Recache,
-            ["settings"] => catalog.feature = Feature::Settings,
-            ["trees"] => catalog.feature = Feature::Trees,
-            ["paged-strings"] => catalog.feature = Feature::PagedStrings,
-            ["standby"] => catalog.feature = Feature::Standby,
-            ["swaps"] => catalog.feature = Feature::Swaps,
-            ["scripts"] => catalog.feature = Feature::Scripts,
-            _ => return None,
+            _ => {
+                catalog.feature = *Feature::ALL.iter().find(|feature| feature.catalog_line() == Some(line))?
+            }
         }
     }
     Some(catalog)
@@ -279,10 +258,13 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_format_is_read_back() {
-        let catalog = Catalog { feature: Feature::Swaps, ..catalog() };
-        assert_eq!(catalog.format_version(), STATE_FORMAT_NEWEST, "name the newest feature above");
-        assert_eq!(Catalog::parse(&catalog.render(), Path::new("catalog")).unwrap(), catalog);
+    fn every_feature_is_read_back_with_its_format() {
+        for &feature in Feature::ALL {
+            let catalog = Catalog { feature, ..catalog() };
+            assert_eq!(catalog.format_version(), feature.state_format());
+            assert_eq!(Catalog::parse(&catalog.render(), Path::new("catalog")).unwrap(), catalog);
+        }
+        assert_eq!(Catalog { feature: Feature::NEWEST, ..catalog() }.format_version(), STATE_FORMAT_NEWEST);
     }
 
     #[test]
@@ -294,8 +276,10 @@ mod tests {
         let good = catalog().render();
         check("", "does not begin as one of ours does");
         check("garbage\n", "does not begin as one of ours does");
-        check(&good.replace("state 2", "state 11"), "has state format 11, this program knows 10");
-        check(&good.replace("state 2", "state 1"), "has state format 1, this program knows 10");
+        for format in [STATE_FORMAT_NEWEST + 1, 1] {
+            let want = format!("has state format {format}, this program knows {STATE_FORMAT_NEWEST}");
+            check(&good.replace("state 2", &format!("state {format}")), &want);
+        }
         check(&good.replace("commits 9", "commits 8"), "checksum of the catalog does not agree");
         check(&good[..good.len() - 3], "checksum of the catalog does not agree");
         check(&good[..good.len() - 20], "has no end");

@@ -6,6 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, Stdio};
 
 use bytes::Bytes;
+use dkc_cluster::versions::STATE_FORMAT_NEWEST;
 use dkc_tablet::{Changes, Rows};
 
 use crate::*;
@@ -340,7 +341,9 @@ fn a_directory_that_is_not_whole_or_of_another_version_is_refused() {
         let message = Storage::open(directory.path(), StorageOptions::default()).err().unwrap().to_string();
         assert!(message.contains(want), "{message}");
     };
-    check(Some("dkcd state 11\n"), "has state format 11, this program knows 10");
+    let next = STATE_FORMAT_NEWEST + 1;
+    let want = format!("has state format {next}, this program knows {STATE_FORMAT_NEWEST}");
+    check(Some(&format!("dkcd state {next}\n")), &want);
     check(Some("\u{1}\u{2}"), "does not begin as one of ours does");
     check(None, "there are rows but no catalog");
 }

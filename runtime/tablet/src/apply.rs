@@ -19,12 +19,12 @@ use crate::budget::{ENTRY_FULL_BYTES, Meter, UNBUDGETED_ANSWERS_MAX_BYTES};
 use crate::head::{Head, garbage_row, slot_of_row};
 use crate::overlay::Overlay;
 use crate::rows::{
-    KIND_DATA, NamespaceState, PAGED_STRINGS_ROW, RECOUNT_ROW, RecordHeader, STATE_ROW, SWEEP_ROW,
-    conversion_row, encode_record, encode_sweep, expiry_row, feature_row,
+    KIND_DATA, NamespaceState, RECOUNT_ROW, RecordHeader, STATE_ROW, SWEEP_ROW, conversion_row,
+    encode_record, encode_sweep, expiry_row, feature_row, marker_rows,
 };
 use crate::sessions::{CLOCK_STEP_MAX_MS, KEPT_VALUE_MAX_BYTES, Verdict};
 use crate::view::{KeyRow, View};
-use crate::{Changes, Item, Layout, Outcome, Rows, Tablet};
+use crate::{Changes, Item, Outcome, Rows, Tablet};
 
 /// The state of a batch while it is applied. The files in `operations` add the Redis writes as methods.
 pub struct ApplyContext<'a, R: Rows> {
@@ -120,11 +120,9 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         if let Verdict::Answer(outcome) = self.admit(item) {
             return Ok(outcome);
         }
-        let feature = item.write.feature();
-        // A standby write records its feature itself, after it has started the layouts that it implies.
-        if feature > self.tablet.feature.max(Feature::Recache) && feature < Feature::Standby {
-            self.tablet.feature = feature;
-            self.changes.extend(feature_row(feature));
+        // A standby write records `Feature::Standby` itself, even if the write needs `Feature::Swaps`.
+        if !matches!(item.write, Write::Standby(_)) {
+            self.use_feature(item.write.feature());
         }
         let outcome = self.write(&item.write)?.map_or(Outcome::Unknown, Outcome::Reply);
         if item.session != 0 {
@@ -454,24 +452,22 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.put_row(key_row, header, head.encode(header), head.counted_bytes(), head.fields_due_ms());
     }
 
-    /// Switches the tablet to a storage layout and to all earlier layouts, unless it already uses them.
-    pub fn start(&mut self, layout: Layout) {
-        self.start_trees();
-        if layout == Layout::PagedStrings && !self.tablet.uses_paged_strings() {
-            self.tablet.feature = Feature::PagedStrings;
-            self.changes.insert(PAGED_STRINGS_ROW.to_vec(), Some(Bytes::new()));
-        }
-    }
-
-    /// From now on new collections are trees, and empty batches convert the existing ones.
-    fn start_trees(&mut self) {
-        if self.tablet.uses_trees() {
+    /// Records in the rows that the tablet uses a feature and all earlier ones, unless it already does.
+    pub fn use_feature(&mut self, feature: Feature) {
+        let before = self.tablet.feature;
+        if feature <= before.max(Feature::Recache) {
             return;
         }
-        self.tablet.feature = Feature::Trees;
-        self.changes.extend(feature_row(Feature::Trees));
-        let has_records = self.tablet.counted().0 > 0 || self.tablet.recount.is_some();
-        self.set_conversion(has_records.then(|| vec![KIND_DATA]));
+        self.tablet.feature = feature;
+        self.changes.extend(marker_rows(before, feature));
+        if before < Feature::Trees {
+            self.changes.extend(feature_row(feature));
+            if self.tablet.uses_trees() {
+                // From now on new collections are trees, and empty batches convert the existing ones.
+                let has_records = self.tablet.counted().0 > 0 || self.tablet.recount.is_some();
+                self.set_conversion(has_records.then(|| vec![KIND_DATA]));
+            }
+        }
     }
 
     /// Records the data row at which the conversion to trees continues. `None` means that it is done.

@@ -102,8 +102,8 @@ pub use own_rows::{OwnRows, is_own, slot_in};
 use recount::Recount;
 pub use removal::{EXPIRE_PER_BATCH_MAX, SWEEP_PER_BATCH_MAX};
 use rows::{
-    CONVERSION_ROW, FEATURE_ROW, KIND_ELEMENT, KIND_SESSION, KIND_SYSTEM, NamespaceState, PAGED_STRINGS_ROW,
-    RANGE_ROW, RECOUNT_ROW, STANDBY_ROW, STATE_ROW, SWEEP_ROW, State,
+    CONVERSION_ROW, FEATURE_ROW, KIND_ELEMENT, KIND_SESSION, KIND_SYSTEM, NamespaceState, RANGE_ROW,
+    RECOUNT_ROW, STANDBY_ROW, STATE_ROW, SWEEP_ROW, State,
 };
 use sessions::Sessions;
 pub use sessions::{KEEP_MIN_MS, REPLIES_PER_SESSION_MAX, SESSIONS_MAX};
@@ -351,19 +351,20 @@ impl Tablet {
         } else if row == RECOUNT_ROW {
             self.recount = Some(Recount::decode(value)?);
         } else if row == FEATURE_ROW {
-            self.feature = if value.is_empty() { Feature::Scripts } else { Feature::Settings };
-        } else if row == PAGED_STRINGS_ROW {
-            // This row and the conversion row sort after the feature row, so they override it.
-            self.feature = Feature::PagedStrings;
+            self.feature =
+                self.feature.max(if value.is_empty() { Feature::Scripts } else { Feature::Settings });
         } else if row == CONVERSION_ROW {
             self.feature = self.feature.max(Feature::Trees);
             self.convert_from = Some(rows::decode_sweep(value)?).filter(|from| !from.is_empty());
         } else if row == STANDBY_ROW {
-            (self.feature, self.standby) = (Feature::Standby, Some(unpack(value, "standby row")?));
+            self.feature = self.feature.max(Feature::Standby);
+            self.standby = Some(unpack(value, "standby row")?);
         } else if row == SWEEP_ROW {
             self.sweep_from = Some(rows::decode_sweep(value)?);
         } else if let Some(namespace) = NamespaceState::namespace_of(row) {
             self.namespaces.insert(namespace?, NamespaceState::decode(value)?);
+        } else if let Some(feature) = rows::feature_of_marker(row) {
+            self.feature = self.feature.max(feature);
         } else {
             return Err(BadBytes { what: "system row", at: 1, rule: "unknown" });
         }
@@ -396,7 +397,7 @@ impl Tablet {
         context.move_clock(batch.now_ms);
         context.begin_due_flushes();
         if let Some(layout) = context.tablet.starts {
-            context.start(layout);
+            context.use_feature(layout.feature());
         }
         if batch.items.is_empty() {
             recount::go_on(&mut context)?;

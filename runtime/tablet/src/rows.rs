@@ -61,7 +61,7 @@ pub const SWEEP_ROW: &[u8] = &[KIND_SYSTEM, b'w'];
 /// Present once the tablet stores collections as trees. Releases that cannot read trees refuse this row.
 pub const CONVERSION_ROW: &[u8] = &[KIND_SYSTEM, b'v'];
 /// Present once the tablet may store strings in pages. Releases that cannot read them refuse this row.
-pub const PAGED_STRINGS_ROW: &[u8] = &[KIND_SYSTEM, b'p'];
+pub const PAGED_STRINGS_ROW: &[u8] = &[KIND_SYSTEM, Feature::PagedStrings.marker().unwrap()];
 /// Present once the cluster has had a standby or was one. Releases without standbys refuse this row.
 pub const STANDBY_ROW: &[u8] = &[KIND_SYSTEM, b'y'];
 /// The key of the row that holds the tablet's slots. It exists only after a split.
@@ -94,16 +94,22 @@ pub const ROW_OVERHEAD_BYTES: u64 = 48;
 
 /// Returns the row that records that the tablet has used a feature, or `None` for the features before
 /// `Feature::Scripts`. The row travels with Raft snapshots, so that a release can detect state that it does
-/// not support. Trees, paged strings and standbys each have a further row.
+/// not support. Features after `Feature::Settings` have the same value, and a further row.
 pub fn feature_row(feature: Feature) -> Option<(Vec<u8>, Option<Bytes>)> {
-    let value: &[u8] = match feature {
-        Feature::Basic | Feature::Recache => return None,
-        Feature::Scripts => &[],
-        Feature::Settings | Feature::Trees | Feature::PagedStrings | Feature::Standby | Feature::Swaps => {
-            &[1]
-        }
-    };
-    Some((FEATURE_ROW.to_vec(), Some(Bytes::from_static(value))))
+    let value: &[u8] = if feature == Feature::Scripts { &[] } else { &[1] };
+    (feature >= Feature::Scripts).then(|| (FEATURE_ROW.to_vec(), Some(Bytes::from_static(value))))
+}
+
+/// Returns the marker rows (see [`Feature::marker`]) of the features after `after`, up to and including
+/// `last`.
+pub(crate) fn marker_rows(after: Feature, last: Feature) -> impl Iterator<Item = (Vec<u8>, Option<Bytes>)> {
+    let features = Feature::ALL.iter().filter(move |feature| after < **feature && **feature <= last);
+    features.filter_map(|feature| Some((vec![KIND_SYSTEM, feature.marker()?], Some(Bytes::new()))))
+}
+
+/// Returns the feature whose marker row has this key.
+pub(crate) fn feature_of_marker(row: &[u8]) -> Option<Feature> {
+    Feature::ALL.iter().copied().find(|feature| feature.marker().is_some_and(|it| row == [KIND_SYSTEM, it]))
 }
 
 /// Returns the row that records where the conversion to trees continues. `None` means that it is done.

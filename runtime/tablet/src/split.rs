@@ -20,13 +20,14 @@ use dkc_base::ids::{NodeId, TabletId};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::{REPLICAS_MAX, SlotId};
+use dkc_kv::Feature;
 use dkc_kv::codec::{BadBytes, Reader, pack};
 use dkc_kv::standby::StandbyState;
 
 use crate::recount::Recount;
 use crate::rows::{
-    FORMAT, KIND_DATA, NamespaceState, PAGED_STRINGS_ROW, RANGE_ROW, RECOUNT_ROW, STANDBY_ROW, STATE_ROW,
-    SWEEP_ROW, State, check_format, conversion_row, encode_sweep, feature_row,
+    FORMAT, KIND_DATA, NamespaceState, RANGE_ROW, RECOUNT_ROW, STANDBY_ROW, STATE_ROW, SWEEP_ROW, State,
+    check_format, conversion_row, encode_sweep, feature_row, marker_rows,
 };
 use crate::{Changes, Tablet};
 
@@ -161,9 +162,7 @@ impl Tablet {
         if self.uses_trees() {
             rows.extend([conversion_row(self.convert_from.as_deref())]);
         }
-        if self.uses_paged_strings() {
-            rows.insert(PAGED_STRINGS_ROW.to_vec(), Some(Bytes::new()));
-        }
+        rows.extend(marker_rows(Feature::Basic, self.feature));
         if let Some(state) = &self.standby {
             let state = StandbyState { order: Bytes::new(), note: Bytes::new(), ..state.clone() };
             rows.insert(STANDBY_ROW.to_vec(), Some(pack(&state)));

@@ -16,7 +16,7 @@ use dkc_cluster::config::layout;
 use dkc_cluster::control::{Blob, ControlReply, ControlRequest, ExportedContent, ExportedRecord};
 use dkc_cluster::meta::{MemberChange, NewToken, TOKEN_USES_UNLIMITED};
 use dkc_cluster::token::{SecretHash, TokenId};
-use dkc_cluster::versions::DiskFormats;
+use dkc_cluster::versions::{DiskFormats, STATE_FORMAT_NEWEST};
 use dkc_kv::Recache;
 use uuid::Uuid;
 
@@ -304,11 +304,12 @@ fn what_a_later_program_has_written_is_refused_and_stays_as_it_is() {
         fs::write(path, before).expect("written");
     };
     let catalog = data.join("state/catalog");
+    let next = STATE_FORMAT_NEWEST + 1;
     let later = |bytes: &mut Vec<u8>| {
         let text = String::from_utf8(bytes.clone()).expect("text");
-        *bytes = text.replace("dkcd state 3", "dkcd state 11").into_bytes();
+        *bytes = text.replace("dkcd state 3", &format!("dkcd state {next}")).into_bytes();
     };
-    check(&catalog, &later, "has state format 11, this program knows 10");
+    check(&catalog, &later, &format!("has state format {next}, this program knows {STATE_FORMAT_NEWEST}"));
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|end| end == "seg");
     let log = data.join("log");
     let segment = files(&log, Path::new("")).into_iter().find(is_segment).expect("a segment");

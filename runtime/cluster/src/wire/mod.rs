@@ -30,7 +30,11 @@ pub use body::{
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
 /// The newest version of the protocol. The version covers frames, bodies and the meaning of each kind.
-pub const WIRE_VERSION: u8 = 18;
+/// It is the version of the newest [`Feature`] or of the newest message, whichever is higher.
+pub const WIRE_VERSION: u8 = {
+    let (feature, message) = (Feature::NEWEST.wire_version(), WIRE_VERSION_MAINTENANCE);
+    if feature > message { feature } else { message }
+};
 /// The oldest supported version. It must include the previous release, so that a cluster can be upgraded one
 /// node at a time.
 pub const WIRE_VERSION_OLDEST: u8 = 1;
@@ -42,17 +46,17 @@ pub const WIRE_VERSION_READ_ANY: u8 = 3;
 pub const WIRE_VERSION_READS: u8 = 4;
 /// The first version that supports [`dkc_kv::Recache`] and one-slot namespaces. Such writes are refused while
 /// any server has an older version, because that server could not apply the log entry.
-pub const WIRE_VERSION_RECACHE: u8 = 4;
+pub const WIRE_VERSION_RECACHE: u8 = Feature::Recache.wire_version();
 /// The first version with `Kind::Invalidate` and `Request::is_tracked`.
 pub const WIRE_VERSION_TRACKING: u8 = 4;
 /// The first version that supports scripts, pub/sub messages and streams.
-pub const WIRE_VERSION_SCRIPTS: u8 = 5;
+pub const WIRE_VERSION_SCRIPTS: u8 = Feature::Scripts.wire_version();
 /// The first version that supports `Feature::Settings`.
-pub const WIRE_VERSION_SETTINGS: u8 = 6;
+pub const WIRE_VERSION_SETTINGS: u8 = Feature::Settings.wire_version();
 /// The first version that supports `Feature::Trees`.
-pub const WIRE_VERSION_TREES: u8 = 11;
+pub const WIRE_VERSION_TREES: u8 = Feature::Trees.wire_version();
 /// The first version that supports `Feature::PagedStrings`.
-pub const WIRE_VERSION_PAGED_STRINGS: u8 = 12;
+pub const WIRE_VERSION_PAGED_STRINGS: u8 = Feature::PagedStrings.wire_version();
 /// The first version with `MetaCommand::Moved`.
 pub const WIRE_VERSION_MOVED: u8 = 6;
 /// The first version with `Kind::RingDiffers`.
@@ -75,9 +79,9 @@ pub const WIRE_VERSION_REUSABLE_TOKENS: u8 = 14;
 /// The first version with `Act::Compound` and `LeaderQueryKind::Changes`.
 pub const WIRE_VERSION_COMPOUND: u8 = WIRE_VERSION_REUSABLE_TOKENS;
 /// The first version with the change feed, `Kind::Feed` and `Feature::Standby`.
-pub const WIRE_VERSION_FEED: u8 = 15;
+pub const WIRE_VERSION_FEED: u8 = Feature::Standby.wire_version();
 /// The first version with `FeedRequest::ChangesIn` and `Feature::Swaps`.
-pub const WIRE_VERSION_SWAPS: u8 = 16;
+pub const WIRE_VERSION_SWAPS: u8 = Feature::Swaps.wire_version();
 /// The first version with `MemberChange::SetZones`.
 pub const WIRE_VERSION_ZONES: u8 = 17;
 /// The first version with `MemberChange::SetMaintenance`.
@@ -100,16 +104,7 @@ pub const FRAME_MAX_BYTES_BEFORE_HELLO: usize = 4 * 1024;
 
 /// Returns the first wire version that supports the writes of this feature.
 pub fn first_version_with(feature: Feature) -> u8 {
-    match feature {
-        Feature::Basic => WIRE_VERSION_OLDEST,
-        Feature::Recache => WIRE_VERSION_RECACHE,
-        Feature::Scripts => WIRE_VERSION_SCRIPTS,
-        Feature::Settings => WIRE_VERSION_SETTINGS,
-        Feature::Trees => WIRE_VERSION_TREES,
-        Feature::PagedStrings => WIRE_VERSION_PAGED_STRINGS,
-        Feature::Standby => WIRE_VERSION_FEED,
-        Feature::Swaps => WIRE_VERSION_SWAPS,
-    }
+    feature.wire_version()
 }
 
 /// The type of a frame's body. The numbers are part of the protocol and are never reused.

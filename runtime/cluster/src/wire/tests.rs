@@ -277,7 +277,11 @@ fn a_bad_frame_is_refused_before_it_has_come_whole() {
     check(&[0xff, 0xff, 0xff, 0xff], "a frame of 4294967299 bytes; at most 4096 are allowed here");
     check(&[0, 0, 0x0f, 0xfd], "a frame of 4097 bytes; at most 4096 are allowed here");
     check(&[0, 0, 0, 11], "a frame of 11 bytes is shorter than a frame's header");
-    check(&[0, 0, 0, 12, 19], "a frame of wire version 19 on a connection of version 18");
+    let next = WIRE_VERSION + 1;
+    check(
+        &[0, 0, 0, 12, next],
+        &format!("a frame of wire version {next} on a connection of version {WIRE_VERSION}"),
+    );
     check(&[0, 0, 0, 12, WIRE_VERSION, 99], "frame kind 99 is unknown");
     check(b"GET / HTTP/1.1\r\n\r\n", "a frame of 1195725860 bytes; at most 4096 are allowed here");
 }

@@ -21,7 +21,7 @@ use crate::operations::layout::{OpenCollection, entry_key};
 use crate::operations::list_layout::Change as ListChange;
 use crate::rows::{KIND_DATA, RecordHeader, STANDBY_ROW, encode_record, split_data_row};
 use crate::stop::ActResult;
-use crate::{Layout, Rows, SWEEP_PER_BATCH_MAX, Tablet};
+use crate::{Rows, SWEEP_PER_BATCH_MAX, Tablet};
 
 /// Each generation allocates versions from a range of its own, so that a `cas` token or a `WATCH` from the
 /// old primary never matches a different value in the new one. A range lasts five years at 100,000 writes a
@@ -50,8 +50,7 @@ impl Tablet {
 impl<R: Rows> ApplyContext<'_, R> {
     /// Applies a write of the driver. See [`StandbyWrite`] for the replies.
     pub fn standby(&mut self, write: &StandbyWrite) -> Result<Reply, R::Error> {
-        self.start(Layout::PagedStrings);
-        self.tablet.feature = Feature::Standby;
+        self.use_feature(Feature::Standby);
         let mut state = self.tablet.standby.take().unwrap_or_default();
         let limit = std::mem::replace(&mut self.tablet.value_max_bytes, VALUE_MAX_BYTES_LIMIT);
         self.meter = Meter::unenforced();
