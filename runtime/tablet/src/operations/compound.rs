@@ -9,6 +9,7 @@ use crate::Rows;
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn compound(&self, key: &Key, act: &CompoundAct) -> ActResult<Value, R> {
         match act {
             CompoundAct::RankWithScore { member, is_reverse } => {
@@ -40,7 +41,11 @@ impl<R: Rows> View<'_, R> {
                 self.stream(key, &StreamAct::Read { others: others.clone(), after, count: *count })
             }
             CompoundAct::InspectGroup { group, act, now_ms } => self.inspect_group(key, group, act, *now_ms),
-            _ => misrouted(),
+            CompoundAct::SetIfEqual { .. }
+            | CompoundAct::SetMany { .. }
+            | CompoundAct::TakeFields(..)
+            | CompoundAct::GetFieldsAndExpire(..)
+            | CompoundAct::SetFields { .. } => misrouted(),
         }
     }
 }

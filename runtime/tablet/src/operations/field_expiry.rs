@@ -13,8 +13,8 @@ use bytes::Bytes;
 use dkc_kv::operation::FieldAct;
 use dkc_kv::{KEY_MAX_BYTES, Key, Value};
 
-use super::ActResult;
 use super::layout::{OpenCollection, entry_key};
+use super::{ActResult, misrouted};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{BY_TIME, FIELD_TIME};
@@ -111,6 +111,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn expire_fields(
         &mut self,
         key: &Key,
@@ -122,7 +123,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         };
         let (new_ms, condition) = match act {
             FieldAct::Expire(expiry, condition) => (self.resolve(expiry), condition),
-            _ => (None, None),
+            FieldAct::Persist => (None, None),
+            FieldAct::Time { .. } => return misrouted(),
         };
         let mut answers = Vec::with_capacity(fields.len());
         for field in fields {

@@ -14,6 +14,7 @@ use crate::head::CollectionKind;
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn hash(&self, key: &Key, act: &HashAct) -> ActResult<Value, R> {
         let open = self.open(key, CollectionKind::Hash)?;
         Ok(match act {
@@ -57,7 +58,11 @@ impl<R: Rows> View<'_, R> {
                     false => Value::texts(some.into_iter().map(|(field, _)| field)),
                 }
             }
-            _ => return misrouted(),
+            HashAct::Set { .. }
+            | HashAct::SetIfAbsent { .. }
+            | HashAct::Delete { .. }
+            | HashAct::Increment { .. }
+            | HashAct::IncrementFloat { .. } => return misrouted(),
         })
     }
 
@@ -76,6 +81,7 @@ fn pairs(all: Vec<(Bytes, Bytes)>) -> Vec<Value> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn hash(&mut self, key: &Key, act: &HashAct) -> ActResult<Value, R> {
         match act {
             HashAct::Set { pairs, says_okay } => {
@@ -135,7 +141,16 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.set_field(key, field, sum.clone())?;
                 Ok(Value::Text(sum))
             }
-            _ => misrouted(),
+            HashAct::Get { .. }
+            | HashAct::GetMany { .. }
+            | HashAct::All
+            | HashAct::Fields
+            | HashAct::Values
+            | HashAct::Length
+            | HashAct::Exists { .. }
+            | HashAct::ValueLength { .. }
+            | HashAct::Scan { .. }
+            | HashAct::Random { .. } => misrouted(),
         }
     }
 

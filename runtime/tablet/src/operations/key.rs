@@ -11,6 +11,7 @@ use crate::rows::{ROW_OVERHEAD_BYTES, RecordHeader, encode_record};
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn key(&self, key: &Key, act: &KeyAct) -> ActResult<Value, R> {
         Ok(match act {
             KeyAct::Exists { others } => {
@@ -65,7 +66,13 @@ impl<R: Rows> View<'_, R> {
             KeyAct::BadRestore(_) if self.version(key)? != 0 => return fault(Fault::BusyKey),
             KeyAct::BadRestore(why) => Value::error(why),
             KeyAct::Version => Value::Integer(self.version(key)? as i64),
-            _ => return misrouted(),
+            KeyAct::Delete { .. }
+            | KeyAct::Expire { .. }
+            | KeyAct::Persist
+            | KeyAct::Rename { .. }
+            | KeyAct::Copy { .. }
+            | KeyAct::Restore { .. }
+            | KeyAct::Evict { .. } => return misrouted(),
         })
     }
 
@@ -76,6 +83,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn key(&mut self, key: &Key, act: &KeyAct) -> ActResult<Value, R> {
         match act {
             KeyAct::Delete { others } => {
@@ -113,7 +121,18 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
             KeyAct::Restore { content, expiry, replaces } => self.restore(key, content, *expiry, *replaces),
             KeyAct::Copy { to, replaces } => self.copy(key, &key_of(&key.namespace, to), *replaces),
-            _ => misrouted(),
+            KeyAct::Exists { .. }
+            | KeyAct::Remaining { .. }
+            | KeyAct::ExpiresAt { .. }
+            | KeyAct::Type
+            | KeyAct::Encoding
+            | KeyAct::Version
+            | KeyAct::IdleTime
+            | KeyAct::References
+            | KeyAct::Frequency
+            | KeyAct::Dump
+            | KeyAct::Size
+            | KeyAct::BadRestore(..) => misrouted(),
         }
     }
 

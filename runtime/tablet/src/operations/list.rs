@@ -50,6 +50,7 @@ impl OpenCollection {
 }
 
 impl<R: Rows> View<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn list(&self, key: &Key, act: &ListAct) -> ActResult<Value, R> {
         let open = self.open(key, CollectionKind::List)?;
         Ok(match act {
@@ -80,7 +81,15 @@ impl<R: Rows> View<'_, R> {
                     found.next().unwrap_or(Value::Nil)
                 }
             }
-            _ => return misrouted(),
+            ListAct::Push { .. }
+            | ListAct::Pop { .. }
+            | ListAct::Set { .. }
+            | ListAct::Trim { .. }
+            | ListAct::Remove { .. }
+            | ListAct::Insert { .. }
+            | ListAct::Move { .. }
+            | ListAct::PopFirst { .. }
+            | ListAct::PopOne { .. } => return misrouted(),
         })
     }
 
@@ -156,6 +165,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn list(&mut self, key: &Key, act: &ListAct) -> ActResult<Value, R> {
         match act {
             ListAct::Push { end, elements, only_if_present } => {
@@ -187,7 +197,9 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.close(open);
                 Ok(Value::Array(vec![Value::Text(key), Value::of(elements.pop())]))
             }
-            _ => misrouted(),
+            ListAct::Length | ListAct::Range { .. } | ListAct::Index { .. } | ListAct::Position { .. } => {
+                misrouted()
+            }
         }
     }
 

@@ -64,6 +64,7 @@ fn refuse<T, E>(words: impl Into<String>) -> Result<T, EarlyExit<E>> {
 }
 
 /// Returns the internal error for an action whose `is_write` disagrees with the code that carries it out.
+/// The matches that call it name every action, so that a new action without an arm does not compile.
 fn misrouted<T, E>() -> Result<T, EarlyExit<E>> {
     refuse("ERR internal error: a read was taken for a write, or a write for a read; please report this")
 }
@@ -219,6 +220,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn operation(&mut self, namespace: &Namespace, operation: &Operation) -> ActResult<Value, R> {
         let key = key_of(namespace, &operation.key);
         match &operation.act {
@@ -248,12 +250,15 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.flush(namespace, 0);
                 Ok(Value::OKAY)
             }
-            Act::Geo(_) | Act::HyperLogLog(_) | Act::Compound(_) => misrouted(),
+            Act::Geo(GeoAct::Positions(_) | GeoAct::Hashes(_) | GeoAct::Distance(..))
+            | Act::HyperLogLog(HyperLogLogAct::Count(_))
+            | Act::Compound(_) => misrouted(),
         }
     }
 }
 
 impl<R: Rows> View<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn operation(&self, namespace: &Namespace, operation: &Operation) -> ActResult<Value, R> {
         let key = key_of(namespace, &operation.key);
         match &operation.act {
@@ -276,7 +281,10 @@ impl<R: Rows> View<'_, R> {
             }
             Act::Namespace(act) => self.namespace(namespace, act),
             Act::Compound(act) => self.compound(&key, act),
-            Act::Publish(_) | Act::Script(_) | Act::HyperLogLog(_) | Act::Fields(..) => misrouted(),
+            Act::Publish(_)
+            | Act::Script(_)
+            | Act::HyperLogLog(HyperLogLogAct::Add(_) | HyperLogLogAct::Merge(_))
+            | Act::Fields(_, FieldAct::Expire(..) | FieldAct::Persist) => misrouted(),
         }
     }
 }

@@ -15,9 +15,11 @@ use crate::head::CollectionKind;
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn set(&self, key: &Key, act: &SetAct) -> ActResult<Value, R> {
         // These commands open all their keys first. A key of another type is an error even if another key is
         // absent.
+        #[expect(clippy::wildcard_enum_match_arm, reason = "the next match names every action")]
         match act {
             SetAct::Combine { combination, others } => {
                 let keys = std::iter::once(&key.bytes).chain(others);
@@ -57,7 +59,13 @@ impl<R: Rows> View<'_, R> {
                 let members = Value::texts(found.into_iter().map(|(member, _)| member));
                 Value::Array(vec![Value::Text(next), members])
             }
-            _ => return misrouted(),
+            SetAct::Add { .. }
+            | SetAct::Remove { .. }
+            | SetAct::Pop { .. }
+            | SetAct::Move { .. }
+            | SetAct::Combine { .. }
+            | SetAct::CombineInto { .. }
+            | SetAct::IntersectionLength { .. } => return misrouted(),
         })
     }
 
@@ -110,6 +118,7 @@ fn total_elements(sets: &[Option<OpenCollection>]) -> u64 {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn set(&mut self, key: &Key, act: &SetAct) -> ActResult<Value, R> {
         match act {
             SetAct::Add { members } => {
@@ -161,7 +170,14 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.close(open);
                 Ok(Value::count(members.len()))
             }
-            _ => misrouted(),
+            SetAct::Contains { .. }
+            | SetAct::ContainsMany { .. }
+            | SetAct::Members
+            | SetAct::Length
+            | SetAct::Random { .. }
+            | SetAct::Combine { .. }
+            | SetAct::IntersectionLength { .. }
+            | SetAct::Scan { .. } => misrouted(),
         }
     }
 

@@ -32,7 +32,9 @@ pub fn answer(elements: Vec<(Bytes, f64)>, with_scores: bool) -> Value {
 }
 
 impl<R: Rows> View<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn sorted_set(&self, key: &Key, act: &SortedSetAct) -> ActResult<Value, R> {
+        #[expect(clippy::wildcard_enum_match_arm, reason = "the next match names every action")]
         match act {
             SortedSetAct::Merged { merge, with_scores } => {
                 return Ok(answer(self.merged(key, merge)?, *with_scores));
@@ -85,7 +87,17 @@ impl<R: Rows> View<'_, R> {
                     found.iter().flat_map(|(member, score)| [Value::Text(member.clone()), text(score)]);
                 Value::Array(vec![Value::Text(next), Value::Array(pairs.collect())])
             }
-            _ => return misrouted(),
+            SortedSetAct::Add { .. }
+            | SortedSetAct::IncrementBy { .. }
+            | SortedSetAct::Remove { .. }
+            | SortedSetAct::RangeInto { .. }
+            | SortedSetAct::RemoveRange { .. }
+            | SortedSetAct::Pop { .. }
+            | SortedSetAct::PopOne { .. }
+            | SortedSetAct::PopFirst { .. }
+            | SortedSetAct::Merged { .. }
+            | SortedSetAct::MergeInto { .. }
+            | SortedSetAct::IntersectionLength { .. } => return misrouted(),
         })
     }
 
@@ -97,6 +109,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn sorted_set(&mut self, key: &Key, act: &SortedSetAct) -> ActResult<Value, R> {
         match act {
             SortedSetAct::Add { how, elements } => self.add(key, *how, elements),
@@ -142,7 +155,16 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let elements = self.view().merged(key, merge)?;
                 self.write_anew(key, elements)
             }
-            _ => misrouted(),
+            SortedSetAct::Score { .. }
+            | SortedSetAct::Scores { .. }
+            | SortedSetAct::Length
+            | SortedSetAct::Count { .. }
+            | SortedSetAct::Rank { .. }
+            | SortedSetAct::Range { .. }
+            | SortedSetAct::Merged { .. }
+            | SortedSetAct::IntersectionLength { .. }
+            | SortedSetAct::Random { .. }
+            | SortedSetAct::Scan { .. } => misrouted(),
         }
     }
 

@@ -17,6 +17,7 @@ use crate::view::{KeyRow, View};
 const COMPARISONS_MAX: usize = 16 * 1024 * 1024;
 
 impl<R: Rows> View<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn string(&self, key: &Key, act: &StringAct) -> ActResult<Value, R> {
         Ok(match act {
             StringAct::Get => Value::of(self.text(key)?),
@@ -63,7 +64,16 @@ impl<R: Rows> View<'_, R> {
                 }
                 Value::Array(answers)
             }
-            _ => return misrouted(),
+            StringAct::Set { .. }
+            | StringAct::SetMany { .. }
+            | StringAct::GetAndExpire { .. }
+            | StringAct::GetAndDelete
+            | StringAct::Append { .. }
+            | StringAct::SetRange { .. }
+            | StringAct::Increment { .. }
+            | StringAct::IncrementFloat { .. }
+            | StringAct::SetBit { .. }
+            | StringAct::BitOperation { .. } => return misrouted(),
         })
     }
 
@@ -121,6 +131,7 @@ fn text_of<E>(key_row: &KeyRow) -> Result<Option<Bytes>, EarlyExit<E>> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn string(&mut self, key: &Key, act: &StringAct) -> ActResult<Value, R> {
         match act {
             StringAct::Set { value, condition, expiry, answer } => {
@@ -175,7 +186,15 @@ impl<R: Rows> ApplyContext<'_, R> {
             StringAct::BitOperation { operator, sources } => {
                 self.store_bit_operation(key, *operator, sources)
             }
-            _ => misrouted(),
+            StringAct::Get
+            | StringAct::GetMany { .. }
+            | StringAct::Length
+            | StringAct::GetRange { .. }
+            | StringAct::GetBit { .. }
+            | StringAct::BitCount { .. }
+            | StringAct::BitPosition { .. }
+            | StringAct::LongestCommon { .. }
+            | StringAct::CommonRanges { .. } => misrouted(),
         }
     }
 

@@ -44,6 +44,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Answers `XPENDING` with a range and `XINFO CONSUMERS`, with the idle times at `now_ms`.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(in crate::operations) fn inspect_group(
         &self,
         key: &Key,
@@ -63,7 +64,14 @@ impl<R: Rows> View<'_, R> {
                     refuse(no_such_group(key, group))
                 }
             },
-            _ => misrouted(),
+            GroupAct::Create { .. }
+            | GroupAct::SetId(..)
+            | GroupAct::Destroy
+            | GroupAct::CreateConsumer(..)
+            | GroupAct::DeleteConsumer(..)
+            | GroupAct::Acknowledge(..)
+            | GroupAct::Claim { .. }
+            | GroupAct::AutoClaim { .. } => misrouted(),
         }
     }
 

@@ -32,6 +32,7 @@ impl<R: Rows> View<'_, R> {
         Ok(self.entries_reversed(&stream, IdRange::first(1))?.first().map(|(id, _)| *id))
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn stream(&self, key: &Key, act: &StreamAct) -> ActResult<Value, R> {
         Ok(match act {
             StreamAct::Length => {
@@ -73,12 +74,19 @@ impl<R: Rows> View<'_, R> {
             StreamAct::Info { full } => self.stream_info(key, *full)?,
             StreamAct::Groups => self.groups_info(key)?,
             StreamAct::Export { from } => self.export_stream(key, from)?,
-            _ => return misrouted(),
+            StreamAct::Add { .. }
+            | StreamAct::Trim(..)
+            | StreamAct::Delete(..)
+            | StreamAct::SetId { .. }
+            | StreamAct::ReadGroup { .. }
+            | StreamAct::Group { .. }
+            | StreamAct::Import(..) => return misrouted(),
         })
     }
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn stream(&mut self, key: &Key, act: &StreamAct) -> ActResult<Value, R> {
         match act {
             StreamAct::Add { only_if_present: true, .. } if self.view().open_stream(key)?.is_none() => {
@@ -95,7 +103,15 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
             StreamAct::Group { group, act } => self.on_group(key, group, act),
             StreamAct::Import(parts) => self.import_stream(key, parts),
-            _ => misrouted(),
+            StreamAct::Length
+            | StreamAct::Range { .. }
+            | StreamAct::Read { .. }
+            | StreamAct::PendingSummary { .. }
+            | StreamAct::Info { .. }
+            | StreamAct::Groups
+            | StreamAct::LastIds { .. }
+            | StreamAct::HasUndelivered { .. }
+            | StreamAct::Export { .. } => misrouted(),
         }
     }
 }
