@@ -189,3 +189,9 @@ pub(super) fn words_of(error: &RouteError) -> String {
         RouteError::Refused(_) => format!("ERR {error}"),
     }
 }
+
+/// Returns the error for a command that the table leaves to the slave, but that the slave has no arm for. A
+/// test sends every such command and fails on this error.
+pub(super) fn unimplemented(name: &str) -> String {
+    format!("ERR internal error: '{name}' is not implemented; please report this")
+}

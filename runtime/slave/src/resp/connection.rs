@@ -12,7 +12,7 @@ use dkc_platform::clock;
 use dkc_resp::{COMMANDS, ConnectionCommand, Version, time};
 use dkc_router::RouteError;
 
-use super::answer::words_of;
+use super::answer::{unimplemented, words_of};
 use super::role::ROLE;
 use super::{CommandResult, REDIS_VERSION, Resp, as_command, discovery, text};
 use crate::admission::USER;
@@ -78,7 +78,8 @@ impl Resp {
             }
             "time" => Ok(time(clock::now_ms())),
             "script|load" | "script|exists" | "script|flush" => self.service.common.scripts.answer(&command),
-            _ => Ok(text(self.info(words).await)),
+            "info" => Ok(text(self.info(words).await)),
+            name => Err(unimplemented(name)),
         }
     }
 

@@ -12,6 +12,7 @@ use dkc_kv::Value;
 use dkc_resp::ConnectionCommand;
 use dkc_resp::topology::{CLUSTER_SLOTS, cluster_slot};
 
+use super::answer::unimplemented;
 use super::{CommandResult, text};
 use crate::emulation::PairEmulation;
 
@@ -50,8 +51,9 @@ pub(super) fn cluster(emulation: &PairEmulation, command: &ConnectionCommand) ->
             let nodes = Value::Array(nodes.iter().map(|node| shard_node(node, node == own)).collect());
             Value::Array(vec![Value::fields([("slots", Value::Array(slots())), ("nodes", nodes)])])
         }
-        // `ASKING`, `READONLY` and `READWRITE` have no effect.
-        _ => Value::OKAY,
+        // These have no effect.
+        "asking" | "readonly" | "readwrite" => Value::OKAY,
+        name => return Err(unimplemented(name)),
     })
 }
 
@@ -111,11 +113,12 @@ pub(super) fn sentinel(emulation: &PairEmulation, command: &ConnectionCommand) -
         "sentinel|master" => master(),
         "sentinel|masters" => Value::Array(vec![master()]),
         "sentinel|sentinels" => each("sentinel", &[]),
-        _ => {
+        "sentinel|replicas" | "sentinel|slaves" => {
             let link =
                 [("master-link-status", "ok"), ("master-host", own.host.as_str()), ("master-port", &port)];
             each("slave", &link)
         }
+        name => return Err(unimplemented(name)),
     })
 }
 

@@ -12,7 +12,7 @@ use dkc_resp::settings::{Function, Library};
 use dkc_resp::{ConnectionCommand, settings};
 use tokio::sync::Semaphore;
 
-use super::answer::words_of;
+use super::answer::{unimplemented, words_of};
 use super::settings::{Setting, SettingsByName};
 use super::{CommandResult, Resp, text};
 use crate::memory::MemoryShare;
@@ -145,7 +145,7 @@ impl Resp {
                 libraries.latest(service).await?.values().map(|library| &*library.source),
             ))),
             ("function|list", _) => listed(&*libraries.latest(service).await?, words),
-            _ => {
+            ("function|stats", _) => {
                 let all = libraries.latest(service).await?;
                 let functions = all.values().map(|library| library.functions.len()).sum();
                 let counts = Value::fields([
@@ -157,6 +157,7 @@ impl Resp {
                     ("engines", Value::fields([("LUA", counts)])),
                 ]))
             }
+            (name, _) => Err(unimplemented(name)),
         }
     }
 

@@ -6,6 +6,7 @@ use dkc_kv::Value;
 use dkc_kv::number::parse_exact;
 use dkc_resp::ConnectionCommand;
 
+use super::answer::unimplemented;
 use super::{CommandResult, Resp, text};
 use crate::activity::{CommandTime, SlowEntry};
 use crate::protocol::CommandTarget;
@@ -51,17 +52,18 @@ impl Resp {
                 log.remove_entries(is_visible);
                 return Ok(Value::OKAY);
             }
-            (_, []) => 10,
-            (_, [count]) => {
+            ("slowlog|get", []) => 10,
+            ("slowlog|get", [count]) => {
                 let count = parse_exact(count).filter(|count| *count >= -1);
                 usize::try_from(count.ok_or("ERR count should be greater than or equal to -1")?)
                     .unwrap_or(usize::MAX)
             }
-            _ => {
+            ("slowlog|get", _) => {
                 return Err(
                     "ERR unknown subcommand or wrong number of arguments for 'get'. Try SLOWLOG HELP.".into(),
                 );
             }
+            (name, _) => return Err(unimplemented(name)),
         };
         Ok(Value::Array(log.entries().filter(|it| is_visible(it)).take(count).map(slow_entry).collect()))
     }
@@ -106,7 +108,8 @@ impl Resp {
                 log.spikes.len(),
                 log.worst_ms
             )),
-            _ => Value::Array(Vec::new()),
+            ("latency|latest" | "latency|history", _) => Value::Array(Vec::new()),
+            (name, _) => Value::error(unimplemented(name)),
         }
     }
 

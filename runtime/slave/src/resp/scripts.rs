@@ -15,6 +15,7 @@ use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 
 use super::Resp;
+use super::answer::unimplemented;
 use crate::memory::MemoryShare;
 
 /// The size limit for the script cache of one pair. Beyond it, the cache evicts scripts. It prefers rarely
@@ -98,10 +99,11 @@ impl Scripts {
                     .map(|digest| Value::flag(self.source(&digest.to_ascii_lowercase()).is_some()))
                     .collect(),
             ),
-            _ => {
+            "script|flush" => {
                 self.sources.lock().clear();
                 Value::OKAY
             }
+            name => return Err(unimplemented(name)),
         })
     }
 }

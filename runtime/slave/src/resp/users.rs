@@ -16,6 +16,7 @@ use dkc_resp::{ConnectionCommand, Request, settings};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::answer::unimplemented;
 use super::settings::{Setting, SettingsByName};
 use super::{CommandResult, Resp, text};
 
@@ -200,7 +201,7 @@ impl Resp {
                     .await
                     .inspect(|_| self.service.common.clients.end_those_of(&names, self.client.id))?
             }
-            _ => {
+            "acl|setuser" => {
                 let name = user_name(&words[0]).map_err(refused)?;
                 let rules: Vec<&str> = words[1..]
                     .iter()
@@ -215,6 +216,7 @@ impl Resp {
                     })
                     .await?
             }
+            name => return Err(unimplemented(name)),
         })
     }
 }

@@ -7,6 +7,7 @@ mod budget;
 mod cost;
 mod counted;
 mod differential;
+mod examples;
 mod extremes;
 mod flush;
 mod full;

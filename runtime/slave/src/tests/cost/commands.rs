@@ -1,12 +1,15 @@
 //! Runs every command that touches data against small and large collections, and compares the growth of its
-//! cost with the complexity that its row declares. The cases are in `commands.txt`.
+//! cost with the complexity that its row declares. The cases are in `commands.txt`. A command
+//! without a case there is measured with its examples.
 //!
 //! `DKC_COST_ELEMENTS=1000000` compares a thousand elements with a million. `--nocapture` shows every cost.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use dkc_resp::{Access, CommandInfo, Complexity};
 
+use super::super::examples::examples_with_keys;
 use super::*;
 
 const CASES: &str = include_str!("commands.txt");
@@ -34,7 +37,16 @@ struct Case {
 
 impl Case {
     fn all() -> Vec<Case> {
-        CASES.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(Case::parse).collect()
+        static DERIVED: LazyLock<Vec<String>> = LazyLock::new(|| {
+            let listed = BTreeSet::from_iter(Case::listed().map(|case| case.row.name));
+            let others = dkc_resp::rows().filter(|row| touches_data(row) && !listed.contains(row.name));
+            others.flat_map(|row| examples_with_keys(row.name, "k{#mid}")).collect()
+        });
+        Case::listed().chain(DERIVED.iter().map(|line| Case::parse(line))).collect()
+    }
+
+    fn listed() -> impl Iterator<Item = Case> {
+        CASES.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(Case::parse)
     }
 
     fn parse(line: &'static str) -> Case {
@@ -105,6 +117,11 @@ impl Case {
             Err(format!("with {size} elements: {:.200}", format!("{answer:?}")))
         }
     }
+}
+
+fn touches_data(row: &CommandInfo) -> bool {
+    // Libraries of functions are settings. They are stored apart from the keys.
+    row.access != Access::NoData && !row.name.starts_with("function|")
 }
 
 /// Replaces `{mid+9}`, `{#n-1}` and the like.
@@ -193,10 +210,7 @@ async fn database_of(size: usize) -> Database {
 #[test]
 fn every_command_that_touches_data_has_a_case() {
     let covered = BTreeSet::from_iter(Case::all().iter().map(|case| case.row.name));
-    // Libraries of functions are settings. They are stored apart from the keys.
-    let touches_data =
-        |row: &&CommandInfo| row.access != Access::NoData && !row.name.starts_with("function|");
-    let names = dkc_resp::rows().filter(touches_data).map(|row| row.name);
+    let names = dkc_resp::rows().filter(|row| touches_data(row)).map(|row| row.name);
     let missing = Vec::from_iter(names.filter(|name| !covered.contains(name)));
     assert!(missing.is_empty(), "add cases to commands.txt for {missing:?}");
 }

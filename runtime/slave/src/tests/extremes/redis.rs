@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use dkc_resp::COMMANDS;
 
+use super::super::examples::examples_with_keys;
 use super::super::redis::{Answers, Told, encode};
 use super::*;
 
-/// The commands that create the data, an empty line, and at least one example for every command.
+/// The commands that create the data, an empty line, and calls that succeed on that data.
 const EXAMPLES: &str = include_str!("redis.txt");
 const CALL: &str = "return redis.pcall(unpack(ARGV))";
 const LIBRARY: &str = "#!lua name=lib\nredis.register_function{function_name='f', flags={'no-writes'}, \
@@ -31,8 +32,12 @@ pub(super) fn fixture() -> Vec<Vec<String>> {
     lines(EXAMPLES.split_once("\n\n").unwrap().0)
 }
 
+/// Returns the calls in `redis.txt`, and the table's examples for each command that has no call there.
 pub(super) fn examples() -> Vec<Vec<String>> {
-    lines(EXAMPLES.split_once("\n\n").unwrap().1)
+    let listed = lines(EXAMPLES.split_once("\n\n").unwrap().1);
+    let others = COMMANDS.iter().filter(|row| listed.iter().all(|words| words[0] != row.name));
+    let derived = Vec::from_iter(others.flat_map(|row| examples_with_keys(row.name, "k")));
+    [listed, lines(&derived.join("\n"))].concat()
 }
 
 /// Whether the command may change the mode of its connection, or close it.
@@ -121,7 +126,10 @@ async fn every_command_of_the_table_has_an_example_that_succeeds() {
             failing.push(shown(&words));
         }
     }
-    assert!(missing.is_empty() && failing.is_empty(), "no example: {missing:?}; failing: {failing:#?}");
+    assert!(
+        missing.is_empty() && failing.is_empty(),
+        "add a call that succeeds to redis.txt. No example: {missing:?}; failing: {failing:#?}"
+    );
 }
 
 async fn try_extremes(way: Way) {
