@@ -218,7 +218,7 @@ fn is_nearly(ours: &Told, theirs: &Told) -> bool {
     (ours - theirs).abs() <= theirs.abs() * 4.0 * f64::EPSILON
 }
 
-fn is_same(command: &[String], ours: &Told, theirs: &Told) -> bool {
+pub(super) fn is_same(command: &[String], ours: &Told, theirs: &Told) -> bool {
     let is_mistake = |told: &Told| matches!(told, Told::Line(line) if line.starts_with("-ERR"));
     if WORDS_FIRST.contains(&command[0].as_str()) && is_mistake(ours) && is_before_the_words(theirs) {
         return true;

@@ -2,6 +2,7 @@
 //! extreme. A real slave passes them to tablets on the real storage engine. Nothing may panic, and a command
 //! that answers an error must not have changed any data.
 
+mod comparison;
 mod fuzz;
 mod handlers;
 mod memcached;
