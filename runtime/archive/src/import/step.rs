@@ -220,3 +220,29 @@ fn without_new_stream_options(mut rest: &[Bytes]) -> Vec<Bytes> {
     kept.extend_from_slice(rest);
     kept
 }
+
+#[cfg(test)]
+mod tests {
+    use dkc_resp::Access;
+    use dkc_resp::testing::{EXAMPLES, words_of};
+
+    use super::*;
+
+    /// Redis never logs these examples. It logs `HGETEX` as `HPEXPIREAT`, `HPERSIST` or `HDEL`.
+    const NEVER_LOGGED: [&str; 2] = ["hgetex ", "restore key1 0 damaged"];
+
+    /// The replay applies operations to a tablet without a leader, so it cannot run a compound action.
+    #[test]
+    fn every_write_of_the_command_table_can_be_replayed() {
+        let needs_arm = |step: &Step| {
+            matches!(step, Step::Unsupported { .. } | Step::Run(Operation { act: Act::Compound(_), .. }))
+        };
+        for example in EXAMPLES.iter().filter(|it| !NEVER_LOGGED.iter().any(|start| it.starts_with(start))) {
+            let words = words_of(example);
+            let row = dkc_resp::find_whole(dkc_resp::whole_name(&words)).unwrap();
+            if matches!(row.access, Access::Writes | Access::Grows) {
+                assert!(!steps(&words).unwrap().iter().any(needs_arm), "add an arm to `steps` for {example}");
+            }
+        }
+    }
+}
