@@ -1,8 +1,9 @@
-//! Generates the book's reference pages. Commands come from the parser. Parameters, exit statuses, states,
-//! limits, metrics and error ids come from the tables that the programs themselves use.
+//! Generates the book's reference pages. Commands come from the parser. Redis commands, parameters, exit
+//! statuses, states, limits, metrics and error ids come from the tables that the programs themselves use.
 //!
 //! *Invariant:* every entry on these pages is read from those sources.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use clap::{Arg, Command};
@@ -13,7 +14,7 @@ use dkc_platform::fatal;
 
 use super::limits::LIMITS;
 use crate::arguments::EVERYWHERE;
-use crate::commands::help;
+use crate::commands::{data, help};
 use crate::error::{Exit, Language, codes};
 
 /// The first line of every page. It warns editors that the file is generated.
@@ -23,6 +24,7 @@ const ORIGIN: &str = "<!-- Generated: UPDATE=1 cargo test -p dkc generate -->\n\
 pub fn pages(program: &Command) -> Vec<(String, String)> {
     let english = [
         ("commands", commands(program)),
+        ("redis-commands", redis_commands()),
         ("parameters", parameters()),
         ("exit-statuses", exit_statuses()),
         ("states", states()),
@@ -122,6 +124,27 @@ fn option(page: &mut String, arg: &Arg) {
 fn escaped(text: &str) -> String {
     let text = text.replace('|', "\\|").replace('<', "&lt;");
     text.replace('*', "\\*")
+}
+
+fn redis_commands() -> String {
+    let mut page = String::from(
+        "# Redis commands\n\nA slave knows these commands, listed in the groups of Redis's own reference. \
+         [Redis](../applications/redis.md) describes where dkc behaves differently, and the few \
+         commands that it always refuses.\n",
+    );
+    for group in BTreeSet::from_iter(dkc_resp::COMMANDS.iter().map(|command| command.group)) {
+        let _ = write!(page, "\n## {group}\n\n");
+        let is_in_group = |name: &str| dkc_resp::find(name).is_some_and(|command| command.group == group);
+        for row in dkc_resp::rows() {
+            let name: Vec<String> = row.name.split('|').map(str::to_owned).collect();
+            // A command that needs a subcommand has no syntax of its own.
+            if let Some(arguments) = data::syntax(&name).filter(|_| is_in_group(&name[0])) {
+                let form = format!("{} {arguments}", name.join(" ").to_uppercase());
+                let _ = writeln!(page, "- `{}`", form.trim_end());
+            }
+        }
+    }
+    page
 }
 
 fn parameters() -> String {
