@@ -8,10 +8,7 @@ use bytes::Bytes;
 use dkc_base::ids::Namespace;
 use serde::{Deserialize, Serialize};
 
-use crate::operation::stream::GroupAct;
-use crate::operation::{
-    Act, HashAct, KeyAct, ListAct, Operation, Operations, SetAct, SortedSetAct, StreamAct, StringAct,
-};
+use crate::operation::{Act, KeyAct, Operation, Operations};
 
 /// The prefix of the error for a write that is refused for lack of space. Redis uses the same code.
 pub const NO_SPACE: &str = "OOM ";
@@ -97,95 +94,9 @@ fn bytes_of(size: &str) -> Option<u64> {
 }
 
 /// Returns whether an action may add data, and must therefore be refused when space has run out. It is false
-/// for reads, and for the writes that empty a cache or drain a queue. The matches name every action, so that
-/// a new one does not compile until it is classified.
+/// for reads, and for the writes that empty a cache or drain a queue.
 pub fn may_grow(act: &Act) -> bool {
-    let grows = match act {
-        Act::Key(act) => {
-            use KeyAct::*;
-            match act {
-                Copy { .. } | Restore { .. } => true,
-                Delete { .. } | Expire { .. } | Persist | Rename { .. } | Evict { .. } => false,
-                Exists { .. } | Remaining { .. } | ExpiresAt { .. } | Type | Encoding | Version => false,
-                IdleTime | References | Frequency | Dump | Size | BadRestore(_) => false,
-            }
-        }
-        Act::String(act) => {
-            use StringAct::*;
-            match act {
-                Set { .. } | SetMany { .. } | Append { .. } | SetRange { .. } | Increment { .. } => true,
-                IncrementFloat { .. } | SetBit { .. } | BitOperation { .. } | BitFields { .. } => true,
-                GetAndDelete | GetAndExpire { .. } => false,
-                Get | GetMany { .. } | Length | GetRange { .. } | GetBit { .. } | BitCount { .. } => false,
-                BitPosition { .. } | LongestCommon { .. } | CommonRanges { .. } => false,
-            }
-        }
-        Act::List(act) => {
-            use ListAct::*;
-            match act {
-                Push { .. } | Set { .. } | Insert { .. } => true,
-                Pop { .. } | Trim { .. } | Remove { .. } | Move { .. } | PopFirst { .. } => false,
-                PopOne { .. } | Length | Range { .. } | Index { .. } | Position { .. } => false,
-            }
-        }
-        Act::Hash(act) => {
-            use HashAct::*;
-            match act {
-                Set { .. } | SetIfAbsent { .. } | Increment { .. } | IncrementFloat { .. } => true,
-                Delete { .. } | Get { .. } | GetMany { .. } | All | Fields | Values | Length => false,
-                Exists { .. } | ValueLength { .. } | Scan { .. } | Random { .. } => false,
-            }
-        }
-        Act::Set(act) => {
-            use SetAct::*;
-            match act {
-                Add { .. } | CombineInto { .. } => true,
-                Remove { .. } | Pop { .. } | Move { .. } | Contains { .. } | ContainsMany { .. } => false,
-                Members | Length | Random { .. } | Combine { .. } | IntersectionLength { .. } => false,
-                Scan { .. } => false,
-            }
-        }
-        Act::SortedSet(act) => {
-            use SortedSetAct::*;
-            match act {
-                Add { .. } | IncrementBy { .. } | RangeInto { .. } | MergeInto { .. } => true,
-                Remove { .. } | RemoveRange { .. } | Pop { .. } | PopOne { .. } | PopFirst { .. } => false,
-                Score { .. } | Scores { .. } | Length | Count { .. } | Rank { .. } | Range { .. } => false,
-                Merged { .. } | IntersectionLength { .. } | Random { .. } | Scan { .. } => false,
-            }
-        }
-        Act::Stream(act) => {
-            use StreamAct::*;
-            match act {
-                Add { .. } | Import(_) => true,
-                Group { act, .. } => group_may_grow(act),
-                Trim(_) | Delete(_) | SetId { .. } | ReadGroup { .. } | Length | Range { .. } => false,
-                Read { .. } | PendingSummary { .. } | Info { .. } | Groups | LastIds { .. } => false,
-                HasUndelivered { .. } | Export { .. } => false,
-            }
-        }
-        Act::Compound(act) => {
-            use crate::operation::CompoundAct::*;
-            match **act {
-                SetIfEqual { .. } | SetMany { .. } | SetFields { .. } => true,
-                TakeFields(_) | GetFieldsAndExpire(..) => false,
-                RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } => false,
-            }
-        }
-        Act::Script(script) => !script.is_read_only,
-        Act::Geo(_) | Act::HyperLogLog(_) | Act::Sort(_) => true,
-        Act::Fields(..) | Act::Namespace(_) | Act::Publish(_) => false,
-    };
-    grows && act.is_write()
-}
-
-fn group_may_grow(act: &GroupAct) -> bool {
-    use GroupAct::*;
-    match act {
-        Create { .. } | CreateConsumer(_) => true,
-        SetId(_) | Destroy | DeleteConsumer(_) | Acknowledge(_) | Claim { .. } | AutoClaim { .. } => false,
-        Pending { .. } | Consumers => false,
-    }
+    act.usage().may_grow
 }
 
 /// Returns whether an action counts as a use of its keys under the policy `lru`. As in Redis, asking for a

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::stream::{GroupAct, StreamId};
-use super::usage::{OtherKeys, Usage};
+use super::usage::Usage;
 use super::{Condition, SetAnswer};
 use crate::{Expiry, Feature};
 
@@ -108,29 +108,16 @@ impl StreamStart {
 }
 
 impl CompoundAct {
-    pub(super) fn usage(&self) -> Usage {
+    pub(super) fn usage(&self) -> Usage<'_> {
         use CompoundAct::*;
         match self {
-            SetIfEqual { .. } | SetMany { .. } | TakeFields(_) => Usage::write(Feature::Scripts),
-            GetFieldsAndExpire(..) | SetFields { .. } => Usage::write(Feature::Settings),
-            RankWithScore { .. } | ScanFields { .. } | ReadStreams { .. } | InspectGroup { .. } => {
-                Usage::read(Feature::Scripts)
-            }
-        }
-    }
-
-    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
-        use CompoundAct::*;
-        match self {
-            SetMany { others, .. } => OtherKeys::paired(others),
-            ReadStreams { others, .. } => OtherKeys::list(others),
-            SetIfEqual { .. }
-            | TakeFields(_)
-            | GetFieldsAndExpire(..)
-            | SetFields { .. }
-            | RankWithScore { .. }
-            | ScanFields { .. }
-            | InspectGroup { .. } => OtherKeys::NONE,
+            SetIfEqual { .. } => Usage::grow(Feature::Scripts),
+            SetMany { others, .. } => Usage::grow(Feature::Scripts).with_keys_and_values(others),
+            SetFields { .. } => Usage::grow(Feature::Settings),
+            TakeFields(_) => Usage::write(Feature::Scripts),
+            GetFieldsAndExpire(..) => Usage::write(Feature::Settings),
+            RankWithScore { .. } | ScanFields { .. } | InspectGroup { .. } => Usage::read(Feature::Scripts),
+            ReadStreams { others, .. } => Usage::read(Feature::Scripts).with_keys(others),
         }
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::usage::{OtherKeys, Usage};
+use super::usage::Usage;
 use crate::{Feature, Score};
 
 /// An action on a sorted set whose scores are geographic positions.
@@ -20,19 +20,13 @@ pub enum GeoAct {
 }
 
 impl GeoAct {
-    pub(super) fn usage(&self) -> Usage {
+    pub(super) fn usage(&self) -> Usage<'_> {
         use GeoAct::*;
         match self {
-            Search(search) => Usage { is_write: search.into.is_some(), feature: Feature::Settings },
+            Search(search) => {
+                Usage::grow_if(search.into.is_some(), Feature::Settings).with_keys(search.into.as_slice())
+            }
             Positions(..) | Hashes(..) | Distance(..) => Usage::read(Feature::Settings),
-        }
-    }
-
-    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
-        use GeoAct::*;
-        match self {
-            Search(search) => OtherKeys::list(search.into.as_slice()),
-            Positions(..) | Hashes(..) | Distance(..) => OtherKeys::NONE,
         }
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::key::ExpireCondition;
-use super::usage::{OtherKeys, Usage};
+use super::usage::Usage;
 use crate::{Expiry, Feature};
 
 /// An action on a hash. A hash that becomes empty is deleted.
@@ -94,12 +94,13 @@ pub enum HashAct {
 }
 
 impl HashAct {
-    pub(super) fn usage(&self) -> Usage {
+    pub(super) fn usage(&self) -> Usage<'_> {
         use HashAct::*;
         match self {
-            Set { .. } | SetIfAbsent { .. } | Delete { .. } | Increment { .. } | IncrementFloat { .. } => {
-                Usage::write(Feature::Basic)
+            Set { .. } | SetIfAbsent { .. } | Increment { .. } | IncrementFloat { .. } => {
+                Usage::grow(Feature::Basic)
             }
+            Delete { .. } => Usage::write(Feature::Basic),
             Get { .. }
             | GetMany { .. }
             | All
@@ -110,27 +111,6 @@ impl HashAct {
             | ValueLength { .. }
             | Scan { .. }
             | Random { .. } => Usage::read(Feature::Basic),
-        }
-    }
-
-    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
-        use HashAct::*;
-        match self {
-            Set { .. }
-            | SetIfAbsent { .. }
-            | Get { .. }
-            | GetMany { .. }
-            | All
-            | Fields
-            | Values
-            | Length
-            | Delete { .. }
-            | Exists { .. }
-            | ValueLength { .. }
-            | Increment { .. }
-            | IncrementFloat { .. }
-            | Scan { .. }
-            | Random { .. } => OtherKeys::NONE,
         }
     }
 }
@@ -152,11 +132,11 @@ pub enum FieldAct {
 }
 
 impl FieldAct {
-    pub(super) fn usage(&self) -> Usage {
+    pub(super) fn usage(&self) -> Usage<'_> {
         use FieldAct::*;
         match self {
-            Time { .. } => Usage::read(Feature::Settings),
             Expire(..) | Persist => Usage::write(Feature::Settings),
+            Time { .. } => Usage::read(Feature::Settings),
         }
     }
 }

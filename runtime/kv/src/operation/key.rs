@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::stream::StreamPart;
-use super::usage::{OtherKeys, Usage};
+use super::usage::Usage;
 use crate::{Expiry, Feature, Score};
 
 /// The condition under which `EXPIRE` takes effect.
@@ -155,17 +155,18 @@ impl Content {
 }
 
 impl KeyAct {
-    pub(super) fn usage(&self) -> Usage {
+    pub(super) fn usage(&self) -> Usage<'_> {
         use KeyAct::*;
         match self {
-            Delete { .. } | Expire { .. } | Persist | Rename { .. } | Copy { .. } => {
-                Usage::write(Feature::Basic)
-            }
-            Restore { content, .. } => Usage::write(content.feature()),
+            Copy { to, .. } => Usage::grow(Feature::Basic).with_key(to),
+            Restore { content, .. } => Usage::grow(content.feature()),
+            Delete { others } => Usage::write(Feature::Basic).with_keys(others),
+            Expire { .. } | Persist => Usage::write(Feature::Basic),
+            Rename { to, .. } => Usage::write(Feature::Basic).with_key(to),
             Evict { .. } => Usage::write(Feature::Settings),
             Size | BadRestore(..) => Usage::read(Feature::Settings),
-            Exists { .. }
-            | Remaining { .. }
+            Exists { others } => Usage::read(Feature::Basic).with_keys(others),
+            Remaining { .. }
             | ExpiresAt { .. }
             | Type
             | Encoding
@@ -174,29 +175,6 @@ impl KeyAct {
             | References
             | Frequency
             | Dump => Usage::read(Feature::Basic),
-        }
-    }
-
-    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
-        use KeyAct::*;
-        match self {
-            Exists { others } | Delete { others } => OtherKeys::list(others),
-            Rename { to, .. } | Copy { to, .. } => OtherKeys::one(to),
-            Expire { .. }
-            | Persist
-            | Remaining { .. }
-            | ExpiresAt { .. }
-            | Type
-            | Encoding
-            | Version
-            | IdleTime
-            | References
-            | Frequency
-            | Dump
-            | Restore { .. }
-            | Size
-            | BadRestore(..)
-            | Evict { .. } => OtherKeys::NONE,
         }
     }
 }

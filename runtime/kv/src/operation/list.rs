@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Span;
-use super::usage::{OtherKeys, Usage};
+use super::usage::Usage;
 use crate::Feature;
 
 /// An end of a list.
@@ -119,37 +119,14 @@ pub enum ListAct {
 }
 
 impl ListAct {
-    pub(super) fn usage(&self) -> Usage {
+    pub(super) fn usage(&self) -> Usage<'_> {
         use ListAct::*;
         match self {
+            Push { .. } | Set { .. } | Insert { .. } => Usage::grow(Feature::Basic),
+            Pop { .. } | Trim { .. } | Remove { .. } => Usage::write(Feature::Basic),
+            Move { to, .. } => Usage::write(Feature::Basic).with_key(to),
+            PopFirst { others, .. } | PopOne { others, .. } => Usage::write(Feature::Basic).with_keys(others),
             Length | Range { .. } | Index { .. } | Position { .. } => Usage::read(Feature::Basic),
-            Push { .. }
-            | Pop { .. }
-            | Set { .. }
-            | Trim { .. }
-            | Remove { .. }
-            | Insert { .. }
-            | Move { .. }
-            | PopFirst { .. }
-            | PopOne { .. } => Usage::write(Feature::Basic),
-        }
-    }
-
-    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
-        use ListAct::*;
-        match self {
-            PopFirst { others, .. } | PopOne { others, .. } => OtherKeys::list(others),
-            Move { to, .. } => OtherKeys::one(to),
-            Push { .. }
-            | Pop { .. }
-            | Length
-            | Range { .. }
-            | Index { .. }
-            | Set { .. }
-            | Trim { .. }
-            | Remove { .. }
-            | Insert { .. }
-            | Position { .. } => OtherKeys::NONE,
         }
     }
 }

@@ -41,7 +41,7 @@ pub use sort::Sort;
 pub use sorted_set::{AddHow, Aggregate, LexBound, Merge, Part, ScoreBound, SortedSetAct, SortedSetRange};
 pub use stream::StreamAct;
 pub use string::{BitField, BitFieldAct, BitOperator, HyperLogLogAct, Overflow, SetAnswer, StringAct};
-use usage::{OtherKeys, Usage};
+use usage::Usage;
 
 use crate::channels::Message;
 use crate::reader::{BadBytes, Reader, pack};
@@ -177,7 +177,7 @@ impl Act {
         matches!(self, Act::List(_) | Act::Hash(_) | Act::Set(_) | Act::SortedSet(_) | Act::Stream(_))
     }
 
-    fn usage(&self) -> Usage {
+    pub(crate) fn usage(&self) -> Usage<'_> {
         match self {
             Act::String(act) => act.usage(),
             Act::Key(act) => act.usage(),
@@ -191,26 +191,14 @@ impl Act {
             Act::Fields(_, act) => act.usage(),
             Act::Namespace(act) => act.usage(),
             Act::Compound(act) => act.usage(),
-            Act::Publish(_) | Act::Script(_) => Usage::write(Feature::Scripts),
-            Act::Sort(sort) => Usage { is_write: sort.into.is_some(), feature: Feature::Settings },
-        }
-    }
-
-    fn other_keys(&self) -> OtherKeys<'_> {
-        match self {
-            Act::String(act) => act.other_keys(),
-            Act::Key(act) => act.other_keys(),
-            Act::List(act) => act.other_keys(),
-            Act::Hash(act) => act.other_keys(),
-            Act::Set(act) => act.other_keys(),
-            Act::SortedSet(act) => act.other_keys(),
-            Act::Stream(act) => act.other_keys(),
-            Act::Geo(act) => act.other_keys(),
-            Act::HyperLogLog(act) => act.other_keys(),
-            Act::Compound(act) => act.other_keys(),
-            Act::Sort(sort) => OtherKeys::list(sort.into.as_slice()),
-            Act::Script(script) => OtherKeys::list(script.keys.get(1..).unwrap_or_default()),
-            Act::Publish(_) | Act::Fields(..) | Act::Namespace(_) => OtherKeys::NONE,
+            Act::Publish(_) => Usage::write(Feature::Scripts),
+            Act::Script(script) => {
+                let usage = if script.is_read_only { Usage::write } else { Usage::grow };
+                usage(Feature::Scripts).with_keys(script.keys.get(1..).unwrap_or_default())
+            }
+            Act::Sort(sort) => {
+                Usage::grow_if(sort.into.is_some(), Feature::Settings).with_keys(sort.into.as_slice())
+            }
         }
     }
 
@@ -251,7 +239,7 @@ impl From<CompoundAct> for Act {
 impl Operation {
     /// Returns every key that the operation names.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        std::iter::once(&self.key).chain(self.act.other_keys().all())
+        std::iter::once(&self.key).chain(self.act.usage().other_keys())
     }
 
     /// Returns the size of the value that a `RESTORE` carries, or 0 for any other operation.

@@ -33,7 +33,7 @@ pub enum NamespaceAct {
 }
 
 impl NamespaceAct {
-    pub(super) fn usage(&self) -> Usage {
+    pub(super) fn usage(&self) -> Usage<'_> {
         use NamespaceAct::*;
         match self {
             Flush => Usage::write(Feature::Settings),

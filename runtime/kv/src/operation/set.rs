@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Combination;
-use super::usage::{OtherKeys, Usage};
+use super::usage::Usage;
 use crate::Feature;
 
 /// An action on a set. A set that becomes empty is deleted.
@@ -90,39 +90,19 @@ pub enum SetAct {
 }
 
 impl SetAct {
-    pub(super) fn usage(&self) -> Usage {
+    pub(super) fn usage(&self) -> Usage<'_> {
         use SetAct::*;
         match self {
-            Add { .. } | Remove { .. } | Pop { .. } | Move { .. } | CombineInto { .. } => {
-                Usage::write(Feature::Basic)
+            Add { .. } => Usage::grow(Feature::Basic),
+            CombineInto { sources: others, .. } => Usage::grow(Feature::Basic).with_keys(others),
+            Remove { .. } | Pop { .. } => Usage::write(Feature::Basic),
+            Move { to, .. } => Usage::write(Feature::Basic).with_key(to),
+            Contains { .. } | ContainsMany { .. } | Members | Length | Random { .. } | Scan { .. } => {
+                Usage::read(Feature::Basic)
             }
-            Contains { .. }
-            | ContainsMany { .. }
-            | Members
-            | Length
-            | Random { .. }
-            | Combine { .. }
-            | IntersectionLength { .. }
-            | Scan { .. } => Usage::read(Feature::Basic),
-        }
-    }
-
-    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
-        use SetAct::*;
-        match self {
-            Combine { others, .. }
-            | IntersectionLength { others, .. }
-            | CombineInto { sources: others, .. } => OtherKeys::list(others),
-            Move { to, .. } => OtherKeys::one(to),
-            Add { .. }
-            | Remove { .. }
-            | Contains { .. }
-            | ContainsMany { .. }
-            | Members
-            | Length
-            | Pop { .. }
-            | Random { .. }
-            | Scan { .. } => OtherKeys::NONE,
+            Combine { others, .. } | IntersectionLength { others, .. } => {
+                Usage::read(Feature::Basic).with_keys(others)
+            }
         }
     }
 }

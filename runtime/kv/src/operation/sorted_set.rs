@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::usage::{OtherKeys, Usage};
+use super::usage::Usage;
 use super::{Combination, Condition, Span};
 use crate::Feature;
 use crate::value::Score;
@@ -271,52 +271,24 @@ pub enum SortedSetAct {
 }
 
 impl SortedSetAct {
-    pub(super) fn usage(&self) -> Usage {
+    pub(super) fn usage(&self) -> Usage<'_> {
         use SortedSetAct::*;
         match self {
-            Add { .. }
-            | IncrementBy { .. }
-            | Remove { .. }
-            | RangeInto { .. }
-            | RemoveRange { .. }
-            | Pop { .. }
-            | PopOne { .. }
-            | PopFirst { .. }
-            | MergeInto { .. } => Usage::write(Feature::Basic),
+            Add { .. } | IncrementBy { .. } => Usage::grow(Feature::Basic),
+            RangeInto { source, .. } => Usage::grow(Feature::Basic).with_key(source),
+            MergeInto { merge } => Usage::grow(Feature::Basic).with_keys(&merge.sources),
+            Remove { .. } | RemoveRange { .. } | Pop { .. } => Usage::write(Feature::Basic),
+            PopOne { others, .. } | PopFirst { others, .. } => Usage::write(Feature::Basic).with_keys(others),
             Score { .. }
             | Scores { .. }
             | Length
             | Count { .. }
             | Rank { .. }
             | Range { .. }
-            | Merged { .. }
-            | IntersectionLength { .. }
             | Random { .. }
             | Scan { .. } => Usage::read(Feature::Basic),
-        }
-    }
-
-    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
-        use SortedSetAct::*;
-        match self {
-            PopOne { others, .. } | PopFirst { others, .. } | IntersectionLength { others, .. } => {
-                OtherKeys::list(others)
-            }
-            Merged { merge, .. } | MergeInto { merge } => OtherKeys::list(&merge.sources),
-            RangeInto { source, .. } => OtherKeys::one(source),
-            Add { .. }
-            | IncrementBy { .. }
-            | Remove { .. }
-            | Score { .. }
-            | Scores { .. }
-            | Length
-            | Count { .. }
-            | Rank { .. }
-            | Range { .. }
-            | RemoveRange { .. }
-            | Pop { .. }
-            | Random { .. }
-            | Scan { .. } => OtherKeys::NONE,
+            Merged { merge, .. } => Usage::read(Feature::Basic).with_keys(&merge.sources),
+            IntersectionLength { others, .. } => Usage::read(Feature::Basic).with_keys(others),
         }
     }
 }

@@ -10,7 +10,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::usage::{OtherKeys, Usage};
+use super::usage::Usage;
 use crate::{Feature, OPERATIONS_ROOM_BYTES};
 
 /// The maximum length of a group or consumer name. Both names must fit into the key of one row.
@@ -147,13 +147,12 @@ pub enum GroupAct {
 }
 
 impl GroupAct {
-    pub(super) fn usage(&self) -> Usage {
+    pub(super) fn usage(&self) -> Usage<'_> {
         use GroupAct::*;
         match self {
-            Create { .. }
-            | SetId(..)
+            Create { .. } | CreateConsumer(..) => Usage::grow(Feature::Scripts),
+            SetId(..)
             | Destroy
-            | CreateConsumer(..)
             | DeleteConsumer(..)
             | Acknowledge(..)
             | Claim { .. }
@@ -237,44 +236,19 @@ pub enum StreamAct {
 }
 
 impl StreamAct {
-    pub(super) fn usage(&self) -> Usage {
+    pub(super) fn usage(&self) -> Usage<'_> {
         use StreamAct::*;
         match self {
-            Add { .. } | Trim(..) | Delete(..) | SetId { .. } | ReadGroup { .. } | Import(..) => {
-                Usage::write(Feature::Scripts)
-            }
+            Add { .. } | Import(..) => Usage::grow(Feature::Scripts),
+            Trim(..) | Delete(..) | SetId { .. } => Usage::write(Feature::Scripts),
+            ReadGroup { others, .. } => Usage::write(Feature::Scripts).with_keys(others),
             Group { act, .. } => act.usage(),
-            Length
-            | Range { .. }
-            | Read { .. }
-            | PendingSummary { .. }
-            | Info { .. }
-            | Groups
-            | LastIds { .. }
-            | HasUndelivered { .. }
-            | Export { .. } => Usage::read(Feature::Scripts),
-        }
-    }
-
-    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
-        use StreamAct::*;
-        match self {
-            Read { others, .. }
-            | ReadGroup { others, .. }
-            | HasUndelivered { others, .. }
-            | LastIds { others } => OtherKeys::list(others),
-            Add { .. }
-            | Trim(..)
-            | Delete(..)
-            | SetId { .. }
-            | Length
-            | Range { .. }
-            | PendingSummary { .. }
-            | Info { .. }
-            | Groups
-            | Group { .. }
-            | Export { .. }
-            | Import(..) => OtherKeys::NONE,
+            Length | Range { .. } | PendingSummary { .. } | Info { .. } | Groups | Export { .. } => {
+                Usage::read(Feature::Scripts)
+            }
+            Read { others, .. } | LastIds { others } | HasUndelivered { others, .. } => {
+                Usage::read(Feature::Scripts).with_keys(others)
+            }
         }
     }
 }

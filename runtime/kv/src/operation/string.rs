@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::usage::{OtherKeys, Usage};
+use super::usage::Usage;
 use super::{Condition, Span};
 use crate::{Expiry, Feature};
 
@@ -203,55 +203,26 @@ impl BitFieldAct {
 }
 
 impl StringAct {
-    pub(super) fn usage(&self) -> Usage {
+    pub(super) fn usage(&self) -> Usage<'_> {
         use StringAct::*;
         match self {
-            Get
-            | GetMany { .. }
-            | Length
-            | GetRange { .. }
-            | GetBit { .. }
-            | BitCount { .. }
-            | BitPosition { .. }
-            | LongestCommon { .. }
-            | CommonRanges { .. } => Usage::read(Feature::Basic),
-            BitFields { acts } => {
-                Usage { is_write: acts.iter().any(|act| act.field().0), feature: Feature::Basic }
-            }
+            BitFields { acts } => Usage::grow_if(acts.iter().any(|act| act.field().0), Feature::Basic),
             Set { .. }
-            | SetMany { .. }
-            | GetAndExpire { .. }
-            | GetAndDelete
             | Append { .. }
             | SetRange { .. }
             | Increment { .. }
             | IncrementFloat { .. }
-            | SetBit { .. }
-            | BitOperation { .. } => Usage::write(Feature::Basic),
-        }
-    }
-
-    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
-        use StringAct::*;
-        match self {
-            GetMany { others } | BitOperation { sources: others, .. } => OtherKeys::list(others),
-            SetMany { others, .. } => OtherKeys::paired(others),
-            LongestCommon { other, .. } | CommonRanges { other, .. } => OtherKeys::one(other),
-            Get
-            | Set { .. }
-            | GetAndExpire { .. }
-            | GetAndDelete
-            | Length
-            | Append { .. }
-            | GetRange { .. }
-            | SetRange { .. }
-            | Increment { .. }
-            | IncrementFloat { .. }
-            | SetBit { .. }
-            | GetBit { .. }
-            | BitCount { .. }
-            | BitPosition { .. }
-            | BitFields { .. } => OtherKeys::NONE,
+            | SetBit { .. } => Usage::grow(Feature::Basic),
+            SetMany { others, .. } => Usage::grow(Feature::Basic).with_keys_and_values(others),
+            BitOperation { sources: others, .. } => Usage::grow(Feature::Basic).with_keys(others),
+            GetAndExpire { .. } | GetAndDelete => Usage::write(Feature::Basic),
+            Get | Length | GetRange { .. } | GetBit { .. } | BitCount { .. } | BitPosition { .. } => {
+                Usage::read(Feature::Basic)
+            }
+            GetMany { others } => Usage::read(Feature::Basic).with_keys(others),
+            LongestCommon { other, .. } | CommonRanges { other, .. } => {
+                Usage::read(Feature::Basic).with_key(other)
+            }
         }
     }
 }
@@ -268,19 +239,12 @@ pub enum HyperLogLogAct {
 }
 
 impl HyperLogLogAct {
-    pub(super) fn usage(&self) -> Usage {
+    pub(super) fn usage(&self) -> Usage<'_> {
         use HyperLogLogAct::*;
         match self {
-            Count(..) => Usage::read(Feature::Settings),
-            Add(..) | Merge(..) => Usage::write(Feature::Settings),
-        }
-    }
-
-    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
-        use HyperLogLogAct::*;
-        match self {
-            Count(others) | Merge(others) => OtherKeys::list(others),
-            Add(..) => OtherKeys::NONE,
+            Add(..) => Usage::grow(Feature::Settings),
+            Merge(others) => Usage::grow(Feature::Settings).with_keys(others),
+            Count(others) => Usage::read(Feature::Settings).with_keys(others),
         }
     }
 }

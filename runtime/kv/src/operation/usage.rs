@@ -1,49 +1,56 @@
-//! Defines the properties of an action that routing and replication need.
+//! Defines the properties of an action that routing, replication and quotas need. Each action declares them
+//! in one arm of its type's `usage`.
 
 use bytes::Bytes;
 
 use crate::Feature;
 
 /// The requirements for sending an action to its tablet.
-pub(super) struct Usage {
+pub(crate) struct Usage<'a> {
     /// Whether the action goes through the log.
     pub is_write: bool,
+    /// Whether the action may add data.
+    pub may_grow: bool,
     /// The feature that every server must support before the action is sent.
     pub feature: Feature,
+    keys: &'a [Bytes],
+    keys_with_values: &'a [(Bytes, Bytes)],
 }
 
-impl Usage {
-    pub fn read(feature: Feature) -> Usage {
-        Usage { is_write: false, feature }
+impl<'a> Usage<'a> {
+    pub fn read(feature: Feature) -> Self {
+        Usage { is_write: false, may_grow: false, feature, keys: &[], keys_with_values: &[] }
     }
 
-    pub fn write(feature: Feature) -> Usage {
-        Usage { is_write: true, feature }
-    }
-}
-
-/// The keys that an action names in addition to the key of its operation.
-pub(super) struct OtherKeys<'a> {
-    plain: &'a [Bytes],
-    with_values: &'a [(Bytes, Bytes)],
-}
-
-impl<'a> OtherKeys<'a> {
-    pub const NONE: Self = OtherKeys { plain: &[], with_values: &[] };
-
-    pub fn one(key: &'a Bytes) -> Self {
-        OtherKeys::list(std::slice::from_ref(key))
+    /// A write that is accepted when a quota or a disk is full, such as one that drains a queue.
+    pub fn write(feature: Feature) -> Self {
+        Usage { is_write: true, ..Usage::read(feature) }
     }
 
-    pub fn list(keys: &'a [Bytes]) -> Self {
-        OtherKeys { plain: keys, with_values: &[] }
+    /// A write that may add data.
+    pub fn grow(feature: Feature) -> Self {
+        Usage::grow_if(true, feature)
     }
 
-    pub fn paired(keys_and_values: &'a [(Bytes, Bytes)]) -> Self {
-        OtherKeys { plain: &[], with_values: keys_and_values }
+    /// An action that may add data if `stores` is set, and otherwise only reads.
+    pub fn grow_if(stores: bool, feature: Feature) -> Self {
+        Usage { is_write: stores, may_grow: stores, ..Usage::read(feature) }
     }
 
-    pub fn all(self) -> impl Iterator<Item = &'a Bytes> {
-        self.plain.iter().chain(self.with_values.iter().map(|(key, _)| key))
+    pub fn with_key(self, key: &'a Bytes) -> Self {
+        self.with_keys(std::slice::from_ref(key))
+    }
+
+    pub fn with_keys(self, keys: &'a [Bytes]) -> Self {
+        Usage { keys, ..self }
+    }
+
+    pub fn with_keys_and_values(self, keys_with_values: &'a [(Bytes, Bytes)]) -> Self {
+        Usage { keys_with_values, ..self }
+    }
+
+    /// Returns the keys that the action names in addition to the key of its operation.
+    pub fn other_keys(self) -> impl Iterator<Item = &'a Bytes> {
+        self.keys.iter().chain(self.keys_with_values.iter().map(|(key, _)| key))
     }
 }
