@@ -9,7 +9,7 @@ present=-
 if [ -e "$1" ]; then present=$(digest < "$1"); fi
 if [ "$5" != '*' ] && [ "$present" != "$5" ] && [ "$present" != "$4" ]; then exit 66; fi
 own_part "$1.part-$2"
-# Made new: what has this name may be a link that somebody else put there.
+# Create a new file, because an existing one could be a link that another user put there.
 rm -f "$part"
 set -C
 cat > "$part"

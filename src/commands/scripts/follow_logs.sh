@@ -6,7 +6,7 @@ follow() {
   unit=dkcd@$1.service
   {
     if [ -e "/etc/systemd/system/$unit" ]; then
-      # Of a service of another user, a login may see nothing.
+      # The login user may be unable to read the journal of another user's service.
       if [ -n "$(journalctl -q -n 1 -o cat -u "$unit" 2>/dev/null)" ]; then as=; else as=as_root; fi
       $as journalctl -q -f -n "$lines" -o cat -u "$unit"
     elif [ -e "${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user/$unit" ]; then

@@ -1,4 +1,4 @@
-# The process of the slave with identity $1 and name $2, wherever its directory is: pid, who keeps it, directory.
+# Finds the slave with identity $1 and name $2 in any directory. Prints its pid, service manager and directory.
 # shellcheck disable=SC2013 # Paths in /proc contain no spaces.
 for file in $(grep -l -a -e '--dir' /proc/[0-9]*/cmdline 2>/dev/null); do
   process=${file%/cmdline}
@@ -13,7 +13,7 @@ for file in $(grep -l -a -e '--dir' /proc/[0-9]*/cmdline 2>/dev/null); do
     *user@*"/dkcd@$2.service"*) keeper=user;;
     *"/dkcd@$2.service"*) keeper=system;;
   esac
-  # The directory of a system's unit may be closed to this user.
+  # The directory of a system unit may be unreadable for this user.
   if [ -r "$dir/.dkc-node" ]; then [ "$(cat "$dir/.dkc-node")" = "$1" ]; else [ $keeper = system ]; fi || continue
   printf '%s %s %s' "${process#/proc/}" $keeper "$dir"
   break

@@ -1,7 +1,7 @@
 # shellcheck disable=SC2154 # dkc userdata writes the variables above this line.
 set -eu
 umask 077
-# This script holds a token: cloud-init's copy of it goes however it ends. One that an operator has stored is theirs.
+# This script contains a token, so cloud-init's copy is removed on any exit. An operator's own copy is kept.
 work=
 forget() { [ -z "$work" ] || rm -rf "$work"; case $0 in */dkc-join.sh) rm -f "$0";; esac; }
 trap forget EXIT
@@ -25,7 +25,7 @@ digest_of() {
   if command -v sha256sum >/dev/null 2>&1; then sha256sum; elif command -v shasum >/dev/null 2>&1; then shasum -a 256
   else openssl dgst -sha256 -r; fi < "$1" | cut -d' ' -f1
 }
-# The server proves by the cluster's own authority that it is one of the cluster; its name in the certificate is always "dkc".
+# The cluster's own certificate authority authenticates the server. The name in its certificate is always "dkc".
 fetch() { # fetch HOST:PORT
   if command -v curl >/dev/null 2>&1; then
     curl --silent --show-error --fail --http1.1 --tlsv1.3 --noproxy '*' --connect-timeout 5 --max-time 300 \
@@ -37,7 +37,7 @@ fetch() { # fetch HOST:PORT
         -verify_return_error -verify_hostname dkc 2> "$work/said" | head -c $((bytes + 4096)) | LC_ALL=C sed '1,/^\r$/d' > "$work/dkc"
   else fail "neither curl nor openssl is here"; fi
 }
-# Whatever a server sent, only the program that this script names is run.
+# Run only the program that this script names, whatever the server has sent.
 is_fetched() {
   for server in $servers; do
     rm -f "$work/dkc"
@@ -55,6 +55,6 @@ until is_fetched; do
   sleep 3
 done
 chmod 700 "$work/dkc"
-# The token goes in through a file that only this user can read, and ends here.
+# The token is passed in a file that only this user can read, and is not kept afterwards.
 eval "set -- $words"
 "$work/dkc" join --token "$work/token" "$@" --yes

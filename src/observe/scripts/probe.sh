@@ -1,8 +1,8 @@
-# Asked of every host: facts, one a line, a word and a value with a tab between them. It changes nothing.
-# After root.sh. $1 the root or "-", $2 "supervise" when systemd shall be left alone, "kept" when only who keeps the nodes that
-# are there matters, else "any": what would keep a node that is installed now; $3 whether this login may sudo: "yes", "no", or "try",
-# which leaves a line in a log when it is refused and is only done for "any"; $4 how many nodes follow, then the nodes, then
-# HOST:PORT words to try to reach.
+# Prints facts about a host, one per line, as a name, a tab and a value. It changes nothing, and follows root.sh. $1 is
+# the root or "-". $2 is "supervise" to leave systemd alone, "kept" to report only the service manager of existing
+# nodes, or "any" to find the manager for a new node. $3 says whether the login user may use sudo: "yes", "no" or "try".
+# A refused attempt is logged on the host, so "try" applies only with "any". $4 is the number of nodes. Their names
+# follow, and then the HOST:PORT addresses to test.
 # shellcheck disable=SC2154 # first_line in alive.sh sets $line.
 # shellcheck disable=SC2015 # In each A && B || C here, C is also meant to run if B fails.
 LC_ALL=C; export LC_ALL
@@ -10,7 +10,7 @@ LC_ALL=C; export LC_ALL
 unset BLOCK_SIZE LS_BLOCK_SIZE
 PATH=$PATH:/usr/sbin:/sbin
 say() { printf '%s\t%s\n' "$1" "$2"; }
-# Nearly every command of the shell begins with this script, whose time goes into starting processes: what sh can do itself, it does.
+# Almost every dkc command runs this script first. Starting processes dominates its time, so it prefers builtins.
 say_first() { first_line "$2"; say "$1" "$line"; }
 if command -v sha256sum >/dev/null 2>&1; then digests=sha256sum; elif command -v shasum >/dev/null 2>&1; then digests='shasum -a 256'
 else digests='openssl dgst -sha256 -r'; fi
@@ -28,10 +28,10 @@ libc=${libc%%"$newline"*}
 say libc "${libc:-unknown}"
 say_first machine /etc/machine-id
 say user "$user"
-# `read` would get its first digit only.
+# `read` would return only the first digit of this file.
 [ "$wanted" = kept ] || say first_port "$(cat /proc/sys/net/ipv4/ip_unprivileged_port_start 2>/dev/null)"
 
-# runs NAME...: whether a process of this host has one of these names.
+# runs NAME...: succeeds if a process on this host has one of these names.
 runs() {
   for file in /proc/[0-9]*/comm; do
     { read -r comm < "$file"; } 2>/dev/null && case " $* " in *" $comm "*) in_container "${file%/comm}" || return 0;; esac
@@ -80,14 +80,14 @@ if [ "$service" != supervise ] && [ -d /run/systemd/system ]; then
     if may_linger; then service=user; else service=own; say no_linger yes; fi
   else service=own; fi
 elif [ "$service" != supervise ]; then service=own; fi
-# Who keeps nodes as root can make a place for them that is open to the system users they run as; a home directory is not.
+# With root access, use a directory that the nodes' system users can enter. They cannot enter a home directory.
 if [ "$service" = system ] && [ -z "$kept" ] && [ "$asked_root" = - ] && [ ! -e "$root/.dkc-root" ] && [ ! -e /var/lib/dkc ]; then
   root=/var/lib/dkc is_made_by_root=yes
 fi
 
 say root "$root"
 [ -e "$root/.dkc-root" ] && say marker yes
-# A file system of its own has lost+found, which is nobody's.
+# Ignore lost+found, which exists if the directory is a mount point.
 # shellcheck disable=SC2010,SC2143 # This only asks whether another name exists, so odd names do no harm.
 if [ ! -e "$root/.dkc-root" ] && [ -n "$(ls -A "$root" 2>/dev/null | grep -v -x "lost+found")" ]; then say foreign yes; fi
 at=$root
@@ -110,21 +110,21 @@ below_heading df -Pk "$at"; with_words say_free_kb "$listed"
 [ "$wanted" = kept ] || { below_heading df -Pi "$at"; with_words say_inodes "$listed"; }
 
 [ -e /sys/fs/selinux/enforce ] && say selinux yes
-# The last mount that the root lies below is the one that counts.
+# The last mount that contains the root directory applies.
 if [ "$wanted" != kept ]; then
   awk -v at="$(cd "$at" 2>/dev/null && pwd -P)/" '$2 == "/" || index(at, $2 "/") == 1 { if (length($2) >= most) { most = length($2); type = $3; options = $4 } }
     END { if (options ~ /noexec/) print "noexec\tyes"; if (type ~ /^(tmpfs|ramfs|rootfs)$/) print "in_memory\tyes" }' /proc/self/mounts 2>/dev/null
 fi
-# An upload is given up after ten minutes.
+# An upload counts as abandoned after ten minutes.
 for part in "$root"/bin/*/dkc.part-op-* "$root"/*.part-op-* "$root"/*.gone-op-*; do
   [ -e "$part" ] && [ -e "$root/.dkc-root" ] && [ -n "$(find "$part" -prune -mmin +15 2>/dev/null)" ] && say leftover "$part"
 done
 
-# Somebody must carry out the crontab, also after a reboot, and the user must be allowed to have one.
+# A cron daemon must run, also after a reboot, and the user must be allowed to have a crontab.
 cron_serves() {
   [ -d /etc/runlevels ] && [ ! -d /run/systemd/system ] && openrc=yes || openrc=
   has crontab || { say cron missing; return 1; }
-  # The second is BusyBox's.
+  # The second form is for BusyBox.
   said=$(crontab -l 2>&1 >/dev/null </dev/null) || case $said in *'no crontab'*|*"can't open"*) ;; *) say cron refused; return 1;; esac
   runs cron crond cronie fcron busybox-cron || { say cron "stopped${openrc:+_openrc}"; return 1; }
   set -- /etc/runlevels/*/*cron*
@@ -132,9 +132,9 @@ cron_serves() {
 }
 if [ "$service" = user ]; then
   is_exposed "$user_dir" && say runtime_exposed "$user_dir $why"
-  # Most of a sandbox takes a user namespace there, which some systems keep from users; a unit that asks for it would not start.
-  # Nor would it with systemd 247 (Debian 11), which cannot mount /proc there. The unit's options are tried as far as that version knows them.
-  # Ubuntu since 24.04 grants the namespace, but no capability in it (AppArmor's profile unprivileged_userns): so the effect is looked at.
+  # A user unit's sandbox mostly needs a user namespace. If the system denies that, the unit would not start. The same holds
+  # for systemd 247 (Debian 11), which cannot mount /proc there. So try the options that this version knows. Ubuntu since
+  # 24.04 grants the namespace without capabilities (AppArmor's profile unprivileged_userns), so check the effect too.
   if [ "$wanted" = any ] && command -v systemd-run >/dev/null 2>&1; then
     version=$(systemd-run --version) newer=
     version=${version#systemd }
@@ -148,7 +148,7 @@ if [ "$service" = user ]; then
       test ! -w "$HOME" </dev/null >/dev/null 2>&1
     then say user_sandbox yes; else say user_sandbox no; fi
   fi
-  # A user has a journal of its own only on disk, where RHEL keeps none, and only with a number above the system's.
+  # A per-user journal needs a persistent journal, which RHEL lacks, and a user id above the system range.
   if [ "$wanted" = any ] && [ -z "$(journalctl -q -n 1 -o cat "_UID=$uid" 2>/dev/null)" ]; then say journal_closed yes; fi
 fi
 if [ "$service" = own ]; then
@@ -156,7 +156,7 @@ if [ "$service" = own ]; then
 fi
 say service "$service"
 
-# Why nodes cannot each run as a system user of their cluster. What they keep is open to the group of the login user.
+# Reports why nodes cannot run as their cluster's system user. The login user's group can access their files.
 passes() { # may everybody pass through the directories on the way to $1?
   way=$1
   while [ -n "$way" ]; do
@@ -183,7 +183,7 @@ say_program() { say program "$1 ${6:-}"; }
 for program in "$root"/bin/*/dkc; do
   [ -x "$program" ] && { d=${program%/dkc}; with_words say_program "${d##*/}" "$(exec ls -lnL "$program")"; }
 done
-# Sockets that listen come first, and a busy host has many others.
+# Listening sockets come first in the table, and a busy host has many other sockets.
 awk 'function listening(table) { while ((getline < table) > 0) if ($4 == "0A") print "listen\t" $2; else if ($1 != "sl") return }
   BEGIN { listening("/proc/net/tcp"); listening("/proc/net/tcp6") }'
 
@@ -207,7 +207,7 @@ say_texts() {
 say_third() { say "$1" "${4:-}"; }
 say_digests() { while [ $# -ge 2 ]; do say file "$1 ${2#\*}"; shift 2; done; }
 now=
-# Says how many seconds ago the file $2 was written, if it exists.
+# Prints how many seconds ago the file $2 was written, if it exists.
 say_age() {
   [ -f "$2" ] && at=$(exec stat -c %Y "$2" 2>/dev/null) || return 0
   now=${now:-$(date +%s)}
@@ -223,7 +223,7 @@ node() {
   say_third owner $(exec ls -ld "$dir")
   [ -r "$dir" ] && cd "$dir" 2>/dev/null || { say closed yes; return; }
   say_first node_marker "$dir/.dkc-node"
-  # What a power cut left empty; zeros are what some file systems make of it.
+  # Detect files that a power cut left empty. Some file systems fill such files with zeros.
   for file in .dkc-node tls/node.pem; do
     first_line "$dir/$file"
     case $line in *[!' ']*) continue;; esac
@@ -248,7 +248,7 @@ node() {
   if is_held "$dir" dkcd.pid && say pid "$line" && [ "$service" = cron ] && [ "$wanted" = any ]; then
     crontab -l 2>/dev/null | grep -q "^@reboot .*/$name/dkcd'" || say not_in_crontab "$name"
   fi
-  # A node that is stopped takes its number out of the file.
+  # A node that is stopped deliberately removes its pid from the file.
   first_line "$dir/run/dkcd.pid"
   case $line in [0-9]*) say wanted yes;; esac
   daemon=
@@ -273,7 +273,7 @@ node() {
     journalctl -q -n 12 -o cat "$1" "dkcd@$name.service" 2>/dev/null | awk '{ print "log\t" substr($0, 1, 400) }'
   fi
 }
-# Directories of nodes that nobody asked about.
+# Report the directories of nodes that were not named in the arguments.
 asked=" " left=$count
 for name in "$@"; do
   [ "$left" -gt 0 ] || break
@@ -289,7 +289,7 @@ while [ "$count" -gt 0 ]; do
   shift; count=$((count - 1))
 done
 
-# A refused connection proves the way as well as an accepted one; silence does not.
+# A refused connection proves that the host is reachable, just like an accepted one. A timeout does not.
 reach() {
   host=${1%:*} port=${1##*:}
   host=${host#[}; host=${host%]}
@@ -297,7 +297,7 @@ reach() {
     # shellcheck disable=SC2016 # The inner shell expands the variables.
     said=$(timeout 3 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$host" "$port" 2>&1) && { say reach "$1 yes"; return; }
   elif command -v nc >/dev/null 2>&1; then
-    # That of Alpine's BusyBox is silent about a refusal unless -v is given twice (networking/nc_bloaty.c).
+    # The nc of Alpine's BusyBox reports a refusal only if -v is given twice (networking/nc_bloaty.c).
     said=$(nc -v -v -z -w 3 "$host" "$port" 2>&1) && { say reach "$1 yes"; return; }
     # Some builds of BusyBox have neither -v nor -z.
     case $said in *option*) said=$(timeout 4 nc -w 3 "$host" "$port" 2>&1 </dev/null) && { say reach "$1 yes"; return; } ;; esac

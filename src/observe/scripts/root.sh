@@ -1,4 +1,4 @@
-# Where nodes go: what the operator said ($1), else /var/lib/dkc where the login user may write, else at home.
+# Chooses the root directory: $1 if given, else /var/lib/dkc if the login user can write there, else one in $HOME.
 root=$1
 if [ "$root" = - ]; then
   if [ -d /var/lib/dkc ] && [ -w /var/lib/dkc ]; then root=/var/lib/dkc

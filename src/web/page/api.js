@@ -1,4 +1,4 @@
-// Asks the shell, and says so while it does not answer: old figures must not pass for new ones.
+// Sends requests to the shell, and warns while it does not answer, so that stale figures do not look current.
 
 import { html, show } from "./dom.js";
 import { say } from "./words.js";
@@ -36,7 +36,7 @@ export const ask = async (path, body, signal) => {
 const sleep = (ms) => new Promise((wake) => setTimeout(wake, ms));
 
 /**
- * Until the signal, while the page is visible. A slow answer prolongs the pause, which spares the hosts.
+ * Polls while the page is visible, until aborted. A slow reply lengthens the pause, to spare the hosts.
  * @type {<T>(path: string, pauseMs: number, signal: AbortSignal, take: (answer: T) => void) => Promise<void>}
  */
 export const follow = async (path, pauseMs, signal, take) => {

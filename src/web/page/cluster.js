@@ -1,4 +1,4 @@
-// Clusters as they are now: all of them at one look, and one with its ring and nodes.
+// Shows the current state: an overview of all clusters, and one cluster with its ring and nodes.
 
 import { activityCards } from "./activity.js";
 import { follow } from "./api.js";

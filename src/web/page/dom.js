@@ -91,7 +91,7 @@ export const card = (title, ...content) => html("section", {}, html("h2", {}, ti
 export const link = (href, text) => html("a", { href, "aria-current": location.hash === href }, text);
 
 /**
- * Of a node. Never red, which is for what is lost.
+ * Returns a node's colour. It is never red, which marks what is lost.
  * @type {(number: number) => string}
  */
 export const colour = (number) =>

@@ -1,4 +1,4 @@
-// Enters, and shows the view that the address names.
+// Logs in, and shows the view that the URL names.
 
 import { ask, follow, notice, reason } from "./api.js";
 import { clusterView, overview } from "./cluster.js";
@@ -67,7 +67,7 @@ const route = async () => {
   if (!location.hash.startsWith("#/")) {
     const secret = location.hash.slice(1);
     history.replaceState(null, "", "#/");
-    // This browser may have the cookie already; if not, the next request says what to do.
+    // The browser may already have the cookie. If not, the next request's error says what to do.
     if (secret) await ask("enter", secret).catch(() => {});
   }
   follow("inventory", 1000, signal, drawMenu);

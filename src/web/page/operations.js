@@ -1,4 +1,4 @@
-// Forms, and the commands that they began: plan, question, progress and result, as at the prompt.
+// Shows forms and the commands that they started, with plan, question, progress and result as at the prompt.
 
 import { ask, follow, reason } from "./api.js";
 import { badge, tabs } from "./cluster.js";
@@ -48,7 +48,7 @@ export const operationsView = (cluster, signal) => {
 };
 
 /**
- * Is sent once at a time, and shows why that failed.
+ * Builds a form that allows one submission at a time, and shows the error if it fails.
  * @type {(content: Content, send: (typed: FormData) => Promise<unknown>) => HTMLElement}
  */
 const sending = (content, send) => {

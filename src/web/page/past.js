@@ -1,4 +1,4 @@
-// What the nodes remember: lines, the heat of the ring and events, on one axis with one cursor.
+// Shows the nodes' history: line charts, a heat map of the ring and events, on one time axis with one cursor.
 
 import { follow } from "./api.js";
 import { tabs } from "./cluster.js";

@@ -1,5 +1,5 @@
-// The ring: slots clockwise from the top, each tablet's leader outside and its other replicas within, the
-// servers in the middle. One path for each server and role, however many tablets there are.
+// Draws the ring. Slots run clockwise from the top, with leaders outside, other replicas inside and servers
+// in the middle. There is one SVG path per server and role, regardless of the number of tablets.
 
 import { card, colour, html, show, svg } from "./dom.js";
 import { bytes, count, say } from "./words.js";

@@ -1,4 +1,4 @@
-// Words and numbers in the reader's language. What the shell says (troubles, plans, errors) stays English.
+// Translates texts and formats numbers. Texts from the shell (problems, plans, errors) stay in English.
 
 export const language = (localStorage.getItem("Language") ?? navigator.language).startsWith("ja")
   ? "ja"

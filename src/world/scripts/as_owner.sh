@@ -6,7 +6,7 @@ set_owner() { owner=${3:-}; }
 set_owner $(exec ls -ld "$dir" 2>/dev/null)
 case $owner in dkc-*) [ "$owner" = "$(id -un)" ] && owner=;; *) owner=;; esac
 [ -n "$owner" ] || { eval "$script"; exit; }
-# The limit is root's to keep: the login user could not end what runs as somebody else.
+# Root enforces the timeout, because the login user cannot kill another user's process.
 as_root timeout -k 5 "$limit" setpriv --reuid "$owner" --regid "$(id -g "$owner")" --clear-groups \
   env -i PATH="$PATH" sh -c "umask 022
 $script" dkc "$@"

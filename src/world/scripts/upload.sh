@@ -16,7 +16,7 @@ $6 > "$part"
 got=$(digest_of_large "$part")
 if [ "$got" != "$4" ]; then rm -f "$part"; echo "digest mismatch after transfer" >&2; exit 65; fi
 chmod 755 "$part"
-# Tried before a node can depend on it.
+# Check that the program runs before any node depends on it.
 if ! said=$("$part" --version 2>&1 </dev/null); then
   rm -f "$part"; rmdir "$1" 2>/dev/null || :
   printf 'the program does not run on this host: %.300s\n' "$said" >&2; exit 1
@@ -24,5 +24,5 @@ fi
 settle "$part"
 mv -f "$part" "$1/$2"
 settle "$1"
-# The folder is new as well: its name lies in the one above.
+# The directory is new too, so its entry in the parent must be synced.
 settle "${1%/*}"

@@ -25,12 +25,12 @@ if [ ! -e "$1" ]; then
     mkdir "$part/data"
     chmod 640 "$part/.dkc-node"
     as_root chown -R "$owner:$(id -g)" "$part"
-    # What is made in them later has the same group.
+    # Files that are created in these directories later inherit the group.
     as_root chmod 2750 "$part" "$part/tls" "$part/run" "$part/log" "$part/data"
   fi
   sync
   if [ ! -e "$1" ] && mv "$part" "$1" && [ ! -e "$1/${part##*/}" ]; then sync; exit 0; fi
-  # Another script of this step was faster; ours may have been moved into its directory.
+  # A concurrent run of this step was faster. Our temporary directory may have been moved into its result.
   as_maker rm -rf "$part" "$1/${part##*/}"
 fi
 marker=$(tr -d '\0' 2>/dev/null < "$1/.dkc-node" | head -n 1)

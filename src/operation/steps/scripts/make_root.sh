@@ -5,7 +5,7 @@ umask 022
 if [ ! -e "$1/.dkc-root" ] && [ -n "$(ls -A "$1" 2>/dev/null | grep -v -x "lost+found")" ]; then
   echo "it contains files that are not dkc's" >&2; exit 69
 fi
-# Where the login user may not make it but root may, it is the login user's all the same.
+# If only root can create the directory, the login user still becomes its owner.
 mkdir -p "$1" 2>/dev/null || as_root install -d -m 755 -o "$(id -u)" -g "$(id -g)" "$1"
 [ -e "$1/.dkc-root" ] || echo "managed by dkc" > "$1/.dkc-root"
 mkdir -p "$1/bin" "$1/receipts"

@@ -3,7 +3,7 @@
 XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}; export XDG_RUNTIME_DIR
 if [ -e "/etc/systemd/system/$2" ]; then
   echo "journalctl -u $2"
-  # Of a service of another user, a login may see nothing, which is no error.
+  # The login user may be unable to read the journal of another user's service. That is not an error.
   said=$(journalctl -q -n "$3" -o cat -u "$2" 2>/dev/null)
   if [ -n "$said" ]; then printf '%s\n' "$said"; else as_root journalctl -q -n "$3" -o cat -u "$2"; fi
 elif [ -e "${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user/$2" ]; then

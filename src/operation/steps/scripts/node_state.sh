@@ -13,7 +13,7 @@ elif [ -e "${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user/$2" ]; then user=--use
 elif [ -s "$1/run/gave-up" ]; then echo "supervisor $(head -n 1 "$1/run/gave-up")"; exit 0
 else echo "the process has ended"; exit 0; fi
 state=$(systemctl $user show -p ActiveState -p SubState -p Result -p Job "$2")
-# What the daemon said when it ended.
+# Report the daemon's last message before it exited.
 cause=$(systemctl $user show -p StatusText --value "$2")
 cause=${cause:+: $cause}
 case $state in

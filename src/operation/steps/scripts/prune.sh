@@ -14,7 +14,7 @@ running=$(for comm in /proc/[0-9]*/comm; do
   case $name in dkc|dkcd) ;; *) continue;; esac
   process=${comm%/comm}
   readlink "$process/exe" 2>/dev/null && continue
-  # One that has ended has no command line, even where nobody has collected it yet.
+  # A process that has exited has no command line, even if it is still a zombie.
   [ -n "$(head -c 1 "$process/cmdline" 2>/dev/null)" ] || continue
   case $(ls -ld "$process" 2>/dev/null | awk '{print $3}') in
     dkc-*) as_root readlink "$process/exe" 2>/dev/null || echo //;;

@@ -5,7 +5,7 @@ set -eu
 # shellcheck disable=SC2012 # Only ls prints the owner on every host.
 case $(ls -ld "$1" | awk '{print $3}') in dkc-*) as_remover=as_root;; *) as_remover=;; esac
 $as_remover rm -rf "$1/data" "$1/run" "$1/log" "$1/tls"
-# The marker goes last, also for a power cut: files left without it could never be removed.
+# Remove the marker last, even across a power cut, because files without it could never be removed.
 sync
 $as_remover rm -rf "$1"
 sync

@@ -5,7 +5,7 @@ refused=
 case $manager in
   cron|supervise)
     [ "$manager" = supervise ] || attempt begin_at_reboot "$1" yes
-    # One that pauses before its next attempt would start only when the pause has ended.
+    # A supervisor that is waiting to retry would start the node only after its delay.
     if [ -s "$1/run/restarts" ] && [ ! -s "$1/run/waiting" ] && [ -n "$(holder "$1" dkcd.pid)" ] &&
       [ -z "$(holder "$1" daemon.lock)" ]; then "$1/dkcd" stop --dir "$1" || exit; fi
     if [ -z "$(holder "$1" dkcd.pid)" ]; then
@@ -22,7 +22,7 @@ case $manager in
     manage reset-failed "$2" 2>/dev/null
     attempt manage enable "$2"
     sync
-    # A start of a unit that pauses before its next attempt would wait for the pause to end.
+    # If the unit is waiting to restart, a plain start would wait for that delay to end.
     case $(seen show -p SubState --value "$2") in
       auto-restart*) manage restart --no-block "$2" || exit;;
       *) manage start --no-block "$2" || exit;;

@@ -5,7 +5,7 @@ case $manager in
   cron|supervise)
     attempt begin_at_reboot "$1"
     if [ -x "$1/dkcd" ]; then "$1/dkcd" stop --dir "$1" || exit; fi
-    # From now on it is stopped because somebody wants it.
+    # From here on, the node counts as deliberately stopped.
     rm -f "$1/run/gave-up";;
   *)
     # A unit whose file is gone may still run.

@@ -7,9 +7,9 @@ manage() {
     user) systemctl --user "$@";;
   esac
 }
-# `refused` is why that command failed, or empty.
+# Runs a command, and sets `refused` to the reason for its failure, or to nothing.
 attempt() { refused=$("$@" 2>&1) && refused= || refused=${refused:-$1 failed}; }
-# What systemd knows, which everybody may ask.
+# Queries systemd, which needs no privileges.
 seen() {
   case $manager in
     system) systemctl "$@";;
@@ -23,13 +23,13 @@ unit_dir() {
     user) echo "${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user";;
   esac
 }
-# Lines of the user's crontab that begin the node in directory $1: with $2 it gets one, else it has none afterwards.
-# One at a time on a host: whoever reads the crontab and writes it back undoes what another wrote in between.
+# Adds the crontab line that starts the node in directory $1 if $2 is given, and otherwise removes it.
+# A lock serialises this on each host, because concurrent edits of the crontab would overwrite each other.
 begin_at_reboot() {
   command -v crontab >/dev/null 2>&1 || return 0
   (
     command -v flock >/dev/null 2>&1 && [ -r "${1%/*}" ] && { exec 9< "${1%/*}" && flock 9; }
-    # To cron, a percent sign that nothing protects is the end of the line.
+    # cron treats an unescaped percent sign as the end of the line.
     line=$(printf "@reboot '%s/dkcd' supervise --dir '%s'" "$1" "$1" | sed 's/%/\\%/g')
     before=$(crontab -l 2>/dev/null)
     after=$(printf '%s\n' "$before" | grep -vxF -e "$line")
