@@ -1,4 +1,4 @@
-"""Applications that need scripts, messages or streams: exits with 0 if they do their work.
+"""Runs applications that need scripts, messages or streams. Exits with 0 if they work.
 
     applications.py PORT OTHER     two slaves' pairs of one namespace with a {tag}
 """

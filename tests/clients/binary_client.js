@@ -1,4 +1,4 @@
-// What memjs does, against a slave: it speaks memcached's binary protocol only. Exits with 0 if every answer is what an application expects.
+// Tests a slave with memjs, which speaks only memcached's binary protocol. Exits with 0 if every reply is as expected.
 const assert = require("node:assert/strict");
 const memjs = require("memjs");
 

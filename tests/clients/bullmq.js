@@ -1,4 +1,4 @@
-// BullMQ, whose every step is a script: exits with 0 if jobs of each kind are done.
+// Tests BullMQ, which uses a script for every step. Exits with 0 if jobs of each kind complete.
 //     bullmq.js PORT OTHER     two slaves' pairs of one namespace with a {tag}
 const assert = require("assert");
 const { FlowProducer, Queue, QueueEvents, Worker } = require("bullmq");

@@ -1,4 +1,4 @@
-"""What connections see of each other, also over two slaves: exits with 0 if all is as the manual says.
+"""Tests how connections affect each other, also across two slaves. Exits with 0 if they behave as the manual says.
 
     connections.py PORT OTHER PLAIN     two slaves' pairs of one namespace with a {tag}, and a pair without one
 """
@@ -189,7 +189,7 @@ def a_read_from_the_end() -> None:
 
 
 def a_subscriber_that_does_not_read() -> None:
-    """It is closed; what it got until then has no hole."""
+    """The subscriber is disconnected, and the messages that it received until then have no gap."""
     connection = redis.Connection(port=ports[2], socket_timeout=TIMEOUT_S)
     connection.send_command("subscribe", "flood")
     connection.read_response()

@@ -1,4 +1,4 @@
-"""Scripts count, add to a stream and publish while servers are killed in turn: exits with 0 if nothing is lost or double.
+"""Scripts count, add to a stream and publish while servers are killed in turn. Exits with 0 if nothing is lost or duplicated.
 
     failover.py PORT OTHER PID…     two slaves' pairs of one namespace with a {tag}; the servers, which are supervised
 """
@@ -19,7 +19,7 @@ count = client.register_script("""
     redis.call('xadd', 'journal', '*', 'number', number)
     redis.call('publish', 'numbers', number)
     return number""")
-# Not redis-py's PubSub, which would hide a connection that was closed.
+# redis-py's PubSub is not used, because it would hide a closed connection.
 listener = redis.Connection(port=other, socket_timeout=60)
 listener.send_command("subscribe", "numbers")
 listener.read_response()

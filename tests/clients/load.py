@@ -1,5 +1,5 @@
-"""Applications beside a slave while the servers change: threads with redis-py and with pymemcache set, get, count and delete keys of
-their own, and come back to them. Prints a line a second until SIGTERM; exits with 0 if every answer was right and none an error."""
+"""Generates load on a slave while the servers change. Threads with redis-py and pymemcache set, get, count and delete their own
+keys, and revisit them later. Prints a line per second until SIGTERM. Exits with 0 if every reply was correct and none was an error."""
 import itertools
 import signal
 import sys
@@ -14,7 +14,7 @@ from redis.retry import Retry
 THREADS = 3  # of each protocol
 KEYS = 10  # of each thread
 PAUSE_S = 0.1  # between two operations of a thread: the processors belong to the test
-# A slave tries for request_deadline_ms, 10 s, before it answers with an error. Who waits for less sees errors of the client's own.
+# A slave retries for request_deadline_ms (10 s) before it returns an error. A shorter timeout would cause client-side errors.
 TIMEOUT_S = 15
 SHOWN_MAX = 20
 END = {signal.SIGTERM, signal.SIGINT}
@@ -24,7 +24,7 @@ took_s, errors, wrong = [], [], []
 
 
 def operations(key, number, before):
-    """What is asked about one key, and the only right answers."""
+    """The requests for one key, each with its only correct reply."""
     yield "get", (key,), before
     yield "set", (key, str(number)), True
     yield "get", (key,), str(number).encode()
@@ -53,7 +53,7 @@ def use(name, client):
                 if len(errors) + len(wrong) <= SHOWN_MAX:
                     asked = " ".join([name, verb, *map(str, words)])
                     print(f"{asked}: {got!r} instead of {want!r} after {took_s[-1]:.1f} s", flush=True)
-                # Nobody can say now what is there.
+                # The key's value is now unknown.
                 generation, left = generation + 1, {}
                 break
             if verb == "get":
@@ -64,12 +64,12 @@ def clients(memcached_port, redis_port):
     for number in range(THREADS):
         yield f"memcached-{number}", pymemcache.Client(
             ("127.0.0.1", memcached_port), connect_timeout=TIMEOUT_S, timeout=TIMEOUT_S, default_noreply=False)
-        # Without retries of its own, which would hide an error.
+        # Disable the client's retries, which would hide an error.
         yield f"redis-{number}", redis.Redis(
             "127.0.0.1", redis_port, socket_connect_timeout=TIMEOUT_S, socket_timeout=TIMEOUT_S, retry=Retry(NoBackoff(), 0))
 
 
-# Before there are threads, which inherit it.
+# Do this before starting the threads, which inherit it.
 signal.pthread_sigmask(signal.SIG_BLOCK, END)
 threads = [threading.Thread(target=use, args=named) for named in clients(*map(int, sys.argv[1:]))]
 [thread.start() for thread in threads]

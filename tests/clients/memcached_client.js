@@ -1,4 +1,4 @@
-// What node-memcached does, against a slave: exits with 0 if every answer is what an application expects.
+// Tests a slave with node-memcached. Exits with 0 if every reply is as expected.
 const assert = require("assert");
 const { promisify } = require("util");
 const Memcached = require("memcached");
@@ -20,7 +20,7 @@ const ask = (verb, ...words) => promisify(client[verb]).apply(client, words);
   assert.ok(await ask("append", "k", "+") && await ask("prepend", "k", "-"));
   assert.strictEqual(await ask("get", "k"), "-four+");
 
-  // It keeps a value's type in the flags.
+  // The client stores a value's type in the flags.
   for (const value of [{ a: [1, 2] }, 2.5, Buffer.from([0, 1, 255])]) {
     await ask("set", "typed", value, 0);
     assert.deepStrictEqual(await ask("get", "typed"), value);
@@ -28,7 +28,7 @@ const ask = (verb, ...words) => promisify(client[verb]).apply(client, words);
   await ask("set", "n", 5, 0);
   assert.deepStrictEqual([await ask("incr", "n", 3), await ask("decr", "n", 10), await ask("incr", "none", 1)], [8, 0, false]);
 
-  // Over all connections of its pool.
+  // Use all connections of the client's pool.
   const numbers = [...Array(200).keys()];
   await Promise.all(numbers.map((n) => ask("set", `many:${n}`, `${n}`, 0)));
   const found = await ask("getMulti", [...numbers, "none"].map((n) => `many:${n}`));

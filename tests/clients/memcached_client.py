@@ -1,4 +1,4 @@
-"""What pymemcache and python-pylibmc do, against a slave: exits with 0 if every answer is what an application expects."""
+"""Tests a slave with pymemcache and python-pylibmc. Exits with 0 if every reply is as expected."""
 import sys
 import time
 
@@ -36,7 +36,7 @@ assert client.get("quiet:199") == b"v"
 pool = pymemcache.PooledClient(("127.0.0.1", port), max_pool_size=4)
 assert pool.set("pooled", "v") and pool.get("pooled") == b"v"
 
-# The C library, which PHP uses as well, in both protocols. Its clients keep a value's type in the flags.
+# Test the C library, which PHP also uses, with both protocols. Its clients store a value's type in the flags.
 for binary in (False, True):
     other = pylibmc.Client([f"127.0.0.1:{port}"], binary=binary, behaviors={"cas": True, "tcp_nodelay": True})
     assert other.set("typed", {"a": [1, 2]}) and other.get("typed") == {"a": [1, 2]}

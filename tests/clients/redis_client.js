@@ -1,4 +1,4 @@
-// What node-redis does, against a slave: exits with 0 if every answer is what an application expects.
+// Tests a slave with node-redis. Exits with 0 if every reply is as expected.
 // The arguments are the ports of a spread namespace and of a one-slot namespace.
 const assert = require("assert");
 const redis = require("redis");
@@ -41,13 +41,13 @@ async function checkIterators(client) {
   assert.strictEqual(await client.set("{j}k", "w", { NX: true }), null);
   assert.ok(await client.pTTL("{j}k") > 90000);
 
-  // Sent together: one pipeline.
+  // These commands are sent together as one pipeline.
   const all = await Promise.all([...Array(500).keys()].map((n) => client.set(`node:${n}`, `${n}`).then(() => client.get(`node:${n}`))));
   assert.deepStrictEqual(all, [...Array(500).keys()].map(String));
   const answers = await client.multi().incr("{j}n").hSet("{j}h", { a: "1", b: "2" }).hGetAll("{j}h").exec();
   assert.strictEqual(JSON.stringify(answers), JSON.stringify([1, 2, { a: "1", b: "2" }]));
 
-  // A transaction of a connection of its own that comes too late.
+  // A transaction on a separate connection loses a race with another write.
   await assert.rejects(client.executeIsolated(async (own) => {
     await own.watch("{j}n");
     await client.set("{j}n", "10");

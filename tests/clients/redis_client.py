@@ -1,4 +1,4 @@
-"""What redis-py does, against a slave: exits with 0 if every answer is what an application expects."""
+"""Tests a slave with redis-py. Exits with 0 if every reply is as expected."""
 import sys
 import threading
 import time
@@ -30,7 +30,7 @@ try:
 except redis.ResponseError as error:
     assert "WRONGTYPE" in str(error)
 
-# What has expired is gone at once, for every command.
+# An expired key disappears immediately for every command.
 assert client.set("{p}short", 1, px=100) and client.hset("{p}brief", "f", 1) and client.pexpire("{p}brief", 100)
 assert client.get("{p}short") == b"1"
 time.sleep(0.11)
@@ -57,7 +57,7 @@ threads = [threading.Thread(target=lambda: [client.transaction(add_one, "{p}coun
 [thread.join() for thread in threads]
 assert client.get("{p}counter") == b"80", client.get("{p}counter")
 
-# A pop that waits, and one that waits in vain.
+# A blocking pop that succeeds, and one that times out.
 got = []
 waiter = threading.Thread(target=lambda: got.append(client.blpop("{p}jobs", timeout=20)))
 waiter.start()
@@ -74,7 +74,7 @@ client.zadd("{p}z", {"one": 1, "two": 2, "three": 3})
 assert client.zrange("{p}z", 0, -1, withscores=True) == [(b"one", 1.0), (b"two", 2.0), (b"three", 3.0)]
 assert {key for key in client.scan_iter(match="pipe:*", count=100)} == {f"pipe:{n}".encode() for n in range(1000)}
 
-# Bits, the longest common subsequence, what OBJECT tells.
+# Bit operations, the longest common subsequence, and OBJECT.
 assert client.bitfield("{p}bits").set("u8", 0, 255).incrby("u8", 0, 2).get("u4", 4).execute() == [0, 1, 1]
 client.mset({"{p}m": "ohmytext", "{p}t": "mynewtext"})
 assert client.lcs("{p}m", "{p}t") == b"mytext" if hasattr(client, "lcs") else True
@@ -91,7 +91,7 @@ other = redis.Redis(port=int(sys.argv[1]), db=1)
 assert other.get("{p}a") is None and other.set("{p}a", "other") and client.get("{p}a") == b"3"
 assert other.flushdb() and other.dbsize() == 0 and client.exists("{p}a")
 
-# A namespace that the slave's certificate is not for is refused when it is selected, and the connection keeps its database.
+# SELECT refuses a namespace that the slave's certificate does not cover, and the connection keeps its database.
 try:
     client.execute_command("SELECT", 2)
     raise AssertionError("the namespace other-2 belongs to a token")

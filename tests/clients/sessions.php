@@ -1,5 +1,5 @@
 <?php
-// PHP's sessions, with their locks, in the binary protocol: exits with 0 if each visit sees the one before.
+// Tests PHP's sessions and their locks over the binary protocol. Exits with 0 if each visit sees the previous one.
 //     sessions.php PORT
 ini_set("session.save_handler", "memcached");
 ini_set("session.save_path", "127.0.0.1:$argv[1]");

@@ -1,4 +1,4 @@
-# Sidekiq does a job at once and a scheduled one, and they keep their results with dalli: exits with 0 if both arrive.
+# Sidekiq runs an immediate and a scheduled job, which store their results with dalli. Exits with 0 if both results arrive.
 #     sidekiq_jobs.rb REDIS MEMCACHE     the ports of a pair with a {tag}, and of one that speaks memcached's protocol
 require "dalli"
 require "sidekiq/cli"

@@ -1,4 +1,4 @@
-"""What redis-py and pymemcache do over TLS with a password, against a slave: exits with 0 if every answer is what an application expects."""
+"""Tests a slave with redis-py and pymemcache over TLS with a password. Exits with 0 if every reply is as expected."""
 import ssl
 import sys
 

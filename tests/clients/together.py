@@ -9,7 +9,7 @@ from dogpile.cache.api import NO_VALUE
 port = int(sys.argv[1])
 client = redis.Redis(port=port)
 
-# A transaction is what `pipeline()` is, and what caches use to store several values.
+# `pipeline()` uses a transaction, and caches use one to store several values.
 with client.pipeline() as pipe:
     assert pipe.set("a", 1, ex=60).set("b", 2, ex=60).incr("c").execute() == [True, True, 1]
 with client.pipeline() as pipe:
@@ -30,7 +30,7 @@ assert client.sadd("s", 1, 2, 3) == 3 and client.sadd("t", 2, 3, 4) == 3
 assert client.sinterstore("u", "s", "t") == 2 and client.smove("s", "t", 1) and client.rename("t", "v")
 assert client.rpush("second", "job") == 1 and client.blpop(["first", "second"], 1) == (b"second", b"job")
 
-# More keys than a slave seeks through in one step, all in one slot.
+# Use more keys in one slot than a slave scans in one step.
 for first in range(0, 70000, 5000):
     client.mset({f"many:{number}": number for number in range(first, first + 5000)})
 assert len(set(client.scan_iter(match="many:*", count=1000))) == 70000
@@ -49,6 +49,6 @@ assert region.get_multi(["one", "two", "none"]) == [1, {"three": 3}, NO_VALUE]
 region.delete_multi(["one", "two"])
 assert region.get("one") is NO_VALUE
 
-# The connection is in the list, as monitoring reads it.
+# The connection appears in the client list that monitoring tools read.
 own = [line for line in client.client_list() if int(line["id"]) == client.client_id()]
 assert [line["db"] for line in own if line["addr"].startswith("127.0.0.1:")] == ["0"]

@@ -1,4 +1,4 @@
-"""For what happens a moment later."""
+"""Waits for a condition that becomes true shortly afterwards."""
 import time
 from typing import Callable
 

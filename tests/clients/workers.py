@@ -1,4 +1,4 @@
-"""Dramatiq and huey: exits with 0 if jobs are done, also those that are scheduled.
+"""Tests Dramatiq and huey. Exits with 0 if all jobs complete, including the scheduled ones.
 
     workers.py PORT     a pair of a namespace with a {tag}
 """

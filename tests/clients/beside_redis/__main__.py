@@ -1,4 +1,4 @@
-"""Random commands, sent to a slave and to a real redis-server: exits with 0 if both answer alike.
+"""Sends random commands to a slave and to a real redis-server. Exits with 0 if their replies are equal.
 
     python3 tests/clients/beside_redis PORT [ROUNDS]     the pair's namespace has a {tag}, and is flushed
 """

@@ -1,4 +1,4 @@
-"""One connection to each of the two servers. Answers keep the marks of their types, which a client library would hide."""
+"""One connection to each of the two servers. Replies keep their RESP type markers, which a client library would hide."""
 import io
 import socket
 import time

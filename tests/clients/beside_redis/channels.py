@@ -7,7 +7,7 @@ from both import Both, read
 
 
 def until_end(stream: io.BufferedRWPair) -> tuple[list[Any], list[Any]]:
-    """Messages and answers apart: a message may come a moment after its PUBLISH was answered."""
+    """Separates messages from replies, because a message may arrive shortly after the reply to its PUBLISH."""
     messages: list[Any] = []
     answers: list[Any] = []
     while (answer := read(stream))[1:3] != [b"unsubscribe", b"end"]:

@@ -8,7 +8,7 @@ from both import Both, choose
 from channels import until_end
 
 ROUNDS_PER_DATABASE = 250
-# Each has one mistake: which of two is named may differ.
+# Each command has only one error. With two, the servers might report different ones.
 REFUSED = """geoadd geo nx xx 1 1 a|geoadd geo 0 86 a|geodist geo a a yd|georadius geo 1 1 1 m count 0|georadius geo 1 1 1 m any
     |georadius geo 1 1 1 m withdist store near|sort_ro l store sorted|sort l limit 1""".split("|")
 

@@ -1,4 +1,4 @@
-"""Scripts that are written down, and random ones: of commands, and of values for the libraries."""
+"""Compares fixed scripts and random ones. The random scripts run commands, or pass values to the Lua libraries."""
 import hashlib
 from random import Random
 from typing import Callable

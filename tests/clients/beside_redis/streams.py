@@ -1,4 +1,4 @@
-"""Random commands on two streams. Ids are given, and times are left out of what is compared."""
+"""Random commands on two streams. Ids are explicit, and times are excluded from the comparison."""
 from functools import partial
 from random import Random
 from typing import Any, Callable

@@ -1,4 +1,4 @@
-"""A user whose rules change at random may do the same at both servers."""
+"""Changes a user's ACL rules at random, and checks that both servers permit the same commands."""
 from random import Random
 from typing import Any, Callable
 
