@@ -1,7 +1,11 @@
-//! The chaos run: servers and slaves deployed by the shell on lab hosts, applications that write through the
-//! slaves, faults drawn by a seed, membership operations throughout; then everything is healed and read, and
-//! every answer that any application got is checked against linearizability. Started by `tests/chaos/run`; a
-//! plain `cargo test` only builds it.
+//! The chaos test, which looks for lost writes. `tests/chaos/run` starts it, and `cargo test` only builds it.
+//!
+//! It deploys five servers, two slaves and two spare hosts in the lab, and connects 64 clients to the slaves. It
+//! injects one or two faults at a time. Meanwhile it runs membership operations, and interrupts some of them. At
+//! the end it heals the cluster, reads the data back, and checks that all replies are linearizable.
+//!
+//! A run also fails if an operation or the cluster's recovery does not finish, or if it proves too little: fewer
+//! than 6,000 operations for each planned minute, or more than 5 % unknown outcomes.
 
 mod application;
 mod chance;

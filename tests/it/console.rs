@@ -1,8 +1,13 @@
-//! Console blocks of the book: what a page says that is typed and seen is typed at a real place and compared
-//! with what is seen.
-//! *Invariant:* every line of every console block is either typed or compared; what differs from run to run
-//! (times, sizes, ids) is compared by its shape. `UPDATE=1 cargo test` writes what was seen; accept it by
-//! reading it.
+//! Plays the console blocks of the manual. A test types the text after each prompt (`(dkc) `, `$ ` or
+//! `10.77.0.15$ `) into a terminal of 100 columns, and compares the output line by line.
+//!
+//! Times, sizes, ids and digests are masked. A line with only `…` matches any number of lines. An answer after
+//! a question, such as `[y/N] y`, is typed too. A comment such as `<!-- meanwhile: lose h3 -->` makes the test do
+//! something to the hosts between two blocks. `UPDATE=1` writes the actual output to the page.
+//!
+//! `tutorial` plays the tutorial in a playground, and `procedures` plays the operations pages in one lab. `tour`
+//! plays the README's first block, `prompt.md` and `maintenance.md`. `examples` plays the applications pages,
+//! where a block of source code names its file in its first comment.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
