@@ -18,7 +18,7 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 
 use crate::engine::{IngestedRow, Ingestion};
-use crate::memtable::FrozenMemtable;
+use crate::memory::memtable::FrozenMemtable;
 use crate::row::SYSTEM_KIND;
 use crate::row_prefix::{KindRange, SharedRows};
 use crate::split::PendingTablet;

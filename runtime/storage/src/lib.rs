@@ -41,64 +41,37 @@
 //! - *D6:* an installed snapshot replaces the state by one change of the catalog (`TabletStore::switch_to`).
 //! - A tablet that a split creates exists either completely or not at all (`split.rs`).
 //! - Recovery opens the tables and replays the log from the ingested position. The memory budget bounds that
-//!   replay (`budget.rs`).
+//!   replay (`memory/budget.rs`).
 //!
 //! # Where to start reading
 //!
 //! 1. `tablet.rs` has the commit and read paths of one group.
 //! 2. `ingest.rs` makes a generation durable, in steps that are each safe against a crash.
 //! 3. [`incarnation`] and [`catalog`] decide which rows on disk are live.
-//! 4. [`engine`] lists what the store needs from the LSM tree. `disk.rs` implements it with fjall.
-//! 5. `reclaim.rs` decides when to compact tables and move values to free disk space.
-//! 6. `repair/` checks the engine's files before the engine opens them.
+//! 4. [`engine`] lists what the store needs from the LSM tree. `disk/` implements it with fjall.
+//! 5. `space/` decides when to compact tables and move values to free disk space.
+//! 6. `disk/repair/` checks the engine's files before the engine opens them.
 
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "the simulated engine has no files"))]
 
-mod budget;
-mod cache;
 pub mod catalog;
-#[cfg(all(test, not(feature = "simulation")))]
-mod crash_tests;
-#[cfg(not(feature = "simulation"))]
-mod database;
-mod dead_entries;
 #[cfg(not(feature = "simulation"))]
 mod disk;
 #[cfg(feature = "simulation")]
 #[path = "simulated_disk.rs"]
 mod disk;
 pub mod engine;
-#[cfg(not(feature = "simulation"))]
-mod entries;
 mod error;
-#[cfg(not(feature = "simulation"))]
-mod format_migration;
-#[cfg(all(test, not(feature = "simulation")))]
-mod full_disk_tests;
-#[cfg(all(test, not(feature = "simulation")))]
-mod history_tests;
 pub mod incarnation;
 mod ingest;
 mod install;
-mod layer;
-mod memtable;
-#[cfg(not(feature = "simulation"))]
-mod merging;
-#[cfg(all(test, not(feature = "simulation")))]
-mod model_tests;
-mod moving;
+mod memory;
 mod position;
-mod reclaim;
-#[cfg(not(feature = "simulation"))]
-mod repair;
 mod row;
 mod row_prefix;
 mod snapshot;
-#[cfg(all(test, not(feature = "simulation")))]
-mod space_tests;
+mod space;
 mod split;
-#[cfg(all(test, not(feature = "simulation")))]
-mod split_tests;
 mod tablet;
 #[cfg(all(test, not(feature = "simulation")))]
 mod tests;
@@ -109,12 +82,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use budget::Budget;
-pub use budget::Usage;
 use bytes::Bytes;
-use cache::NodeCache;
 use catalog::{Catalog, CatalogEntry, ROWS_LOST};
-use dead_entries::DeadEntries;
 #[cfg(feature = "simulation")]
 pub use disk::has_position_of;
 use dkc_base::ids::{GroupId, TabletId};
@@ -124,11 +93,15 @@ pub use error::StorageError;
 use incarnation::{Incarnation, Incarnations, Part};
 use ingest::Generation;
 pub use install::Install;
+use memory::budget::Budget;
+pub use memory::budget::Usage;
+use memory::cache::NodeCache;
 use parking_lot::Mutex;
-pub use reclaim::ReclaimOutcome;
 pub use row::{ROW_MAX_BYTES, SYSTEM_KIND};
 use row_prefix::RowLocation;
 pub use snapshot::{Chunk, TabletSnapshot};
+use space::dead_entries::DeadEntries;
+pub use space::reclaim::ReclaimOutcome;
 pub use split::NewTablet;
 pub use tablet::TabletStore;
 pub use timed::{LongWorkPolicy, TimedRows};
@@ -183,7 +156,7 @@ struct Shared {
     turn: Arc<tokio::sync::Mutex<()>>,
     /// Signals that there may be space to reclaim.
     ingested: tokio::sync::Notify,
-    reclaiming: Mutex<reclaim::ReclaimRun>,
+    reclaiming: Mutex<space::reclaim::ReclaimRun>,
     /// The size of all engine files when [`Storage::reclaim`] last measured it.
     files_bytes: AtomicU64,
     tables_bytes: AtomicU64,
@@ -193,7 +166,7 @@ struct Shared {
 /// nothing.
 #[cfg(not(feature = "simulation"))]
 pub fn check_format(directory: &Path) -> Result<(), StorageError> {
-    let Some(text) = database::read_catalog(directory)? else { return Ok(()) };
+    let Some(text) = disk::database::read_catalog(directory)? else { return Ok(()) };
     let found = catalog::version_of(&text, directory)?;
     let is_known = found.parse().is_ok_and(|found| {
         (dkc_cluster::versions::STATE_FORMAT_OLDEST..=dkc_cluster::versions::STATE_FORMAT_NEWEST)

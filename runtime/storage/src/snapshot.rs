@@ -10,8 +10,8 @@ use dkc_tablet::{OwnRows, Rows};
 
 use crate::StorageError;
 use crate::engine::View;
-use crate::layer::Layer;
-use crate::memtable::MergedRows;
+use crate::memory::layer::Layer;
+use crate::memory::memtable::MergedRows;
 use crate::position::Position;
 use crate::row::SYSTEM_KIND;
 use crate::row_prefix::RowLocation;

@@ -20,10 +20,10 @@ use dkc_platform::blocking::LongRwLock;
 use dkc_tablet::{Changes, Rows};
 use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
 
-use crate::cache::RowCache;
 use crate::engine::View;
 use crate::incarnation::{PREFIX_BYTES, Part};
-use crate::memtable::{FrozenMemtable, Memtables, PendingSplits};
+use crate::memory::cache::RowCache;
+use crate::memory::memtable::{FrozenMemtable, Memtables, PendingSplits};
 use crate::position::Position;
 use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, check_row, decode_applied};
 use crate::row_prefix::{RowLocation, SharedRows};

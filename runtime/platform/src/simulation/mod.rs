@@ -14,7 +14,7 @@
 //! | TCP and TLS | `runtime/net/src/stream.rs` | Bytes are delayed, but stay in order within a connection. Links can be cut in one or both directions. Identities are claimed without proof. |
 //! | the log's disk | `runtime/log/src/disk/` | A power cut loses some or all unsynced records. A killed process leaves them in the page cache. |
 //! | the lineage | `runtime/server/src/disk/lineage_file.rs` | The file is replaced atomically. |
-//! | fjall | `runtime/storage/src/disk.rs` | An ingestion takes effect when it finishes, and leaves nothing after an earlier crash. Full compactions happen at random. |
+//! | fjall | `runtime/storage/src/disk/mod.rs` | An ingestion takes effect when it finishes, and leaves nothing after an earlier crash. Full compactions happen at random. |
 //!
 //! Certificates, the control socket, full disks, threads and the recovery code of the log and of fjall are
 //! not simulated. Whole-program tests and the chaos run cover them.

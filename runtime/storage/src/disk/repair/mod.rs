@@ -35,11 +35,11 @@ use self::blob_files::ValueCounts;
 use self::manifest::{CURRENT_FILE, Manifest};
 use self::tables::{Links, Tables};
 pub use self::verify::verify;
+use super::compaction::{TABLES_DIRECTORY, VALUES_DIRECTORY};
+use super::database::{ENGINE_DIRECTORY, KEYSPACES_DIRECTORY, write_catalog};
 use crate::StorageError;
 use crate::catalog::{Catalog, CatalogEntry, ROWS_LOST};
-use crate::database::{ENGINE_DIRECTORY, KEYSPACES_DIRECTORY, write_catalog};
 use crate::incarnation::{number_of, prefix};
-use crate::merging::{TABLES_DIRECTORY, VALUES_DIRECTORY};
 use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW};
 
 /// While this file exists, the next start reads all tables and verifies their checksums.

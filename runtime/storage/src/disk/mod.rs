@@ -13,6 +13,12 @@
 //!   again after a restart. `repair/` removes them before the engine opens.
 //! - A failed compaction of the engine's own shows only as `Poisoned`, without its cause.
 
+mod compaction;
+pub(super) mod database;
+mod entries;
+mod format_migration;
+pub(super) mod repair;
+
 use std::fs::{self, File};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
@@ -26,14 +32,14 @@ use dkc_platform::durable_file;
 use dkc_platform::retry::Retry;
 use fjall::{AbstractTree, Database, Keyspace, PersistMode, Readable};
 
-use crate::database::{
+use crate::engine::{Engine, EntryCounts, IngestedRow, Ingestion, Sizes, Verifier, View, Visit, VisitEntry};
+use crate::incarnation::Incarnations;
+use crate::{Catalog, StorageError, StorageOptions};
+use compaction::{SnapshotRegistry, VALUES_DIRECTORY};
+use database::{
     CompactionRules, ENGINE_DIRECTORY, ROWS_KEYSPACE, empties_files, keep_priority, open_database,
     read_catalog, rows_keyspace, write_catalog,
 };
-use crate::engine::{Engine, EntryCounts, IngestedRow, Ingestion, Sizes, Verifier, View, Visit, VisitEntry};
-use crate::incarnation::Incarnations;
-use crate::merging::{SnapshotRegistry, VALUES_DIRECTORY};
-use crate::{Catalog, StorageError, StorageOptions, entries, format_migration, merging, repair};
 
 /// The longest key. The engine panics on a longer one, even in a read.
 const KEY_MAX_BYTES: usize = u16::MAX as usize;
@@ -217,10 +223,10 @@ impl Engine for Fjall {
     }
 
     fn sizes(&self) -> Result<Sizes, StorageError> {
-        let tables_bytes = merging::table_bytes(&self.rows);
+        let tables_bytes = compaction::table_bytes(&self.rows);
         self.moments.note_size(tables_bytes);
         let values_bytes = self.rows.disk_space().saturating_sub(tables_bytes);
-        Ok(Sizes { files_bytes: merging::files_bytes(&self.rows)?, tables_bytes, values_bytes })
+        Ok(Sizes { files_bytes: compaction::files_bytes(&self.rows)?, tables_bytes, values_bytes })
     }
 
     fn entry_counts(&self) -> EntryCounts {
@@ -236,16 +242,16 @@ impl Engine for Fjall {
             if is_awaited {
                 keep_priority();
             }
-            merging::merge(&self.database, &self.rows, &self.moments)?;
-            merging::release(&self.database, &self.rows, &self.moments)
+            compaction::merge(&self.database, &self.rows, &self.moments)?;
+            compaction::release(&self.database, &self.rows, &self.moments)
         })
     }
 
     fn compact_early(&self) -> Result<(), StorageError> {
-        if !merging::is_front_due(&self.rows) {
+        if !compaction::is_front_due(&self.rows) {
             return Ok(());
         }
-        self.compact_apart(|| merging::compact_front(&self.database, &self.rows, &self.moments))
+        self.compact_apart(|| compaction::compact_front(&self.database, &self.rows, &self.moments))
     }
 
     fn may_block(&self) -> bool {
@@ -254,7 +260,7 @@ impl Engine for Fjall {
 
     fn release(&self) -> Result<(), StorageError> {
         let _changing = self.changing.clone();
-        merging::release(&self.database, &self.rows, &self.moments).map_err(self.failed("compact"))
+        compaction::release(&self.database, &self.rows, &self.moments).map_err(self.failed("compact"))
     }
 }
 

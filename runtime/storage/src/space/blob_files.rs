@@ -45,7 +45,7 @@ struct StepOutput {
 impl Storage {
     /// Moves the next batch of values to new blob files. `turn` is the ingestion lock, which is handed back
     /// unless the runtime is shutting down.
-    pub(super) async fn move_values(
+    pub(crate) async fn move_values(
         &self,
         turn: Option<IngestionGuard>,
     ) -> Result<Option<IngestionGuard>, StorageError> {

@@ -176,7 +176,7 @@ fn the_start_of_a_healthy_store_writes_no_manifest() {
     let (before, directory) = (store.manifest(), store.directory.path());
     assert_eq!(before.dead_values.len(), 1);
     request_check(directory);
-    let text = crate::database::read_catalog(directory).unwrap().unwrap();
+    let text = crate::disk::database::read_catalog(directory).unwrap().unwrap();
     check(directory, &mut Catalog::parse(&text, directory).unwrap()).unwrap();
     assert_eq!(store.manifest(), before);
 }

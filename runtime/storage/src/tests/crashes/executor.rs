@@ -47,7 +47,7 @@ struct Executor {
 fn serve_requests() {
     let directory =
         PathBuf::from(std::env::var_os(tracer::DIRECTORY_VARIABLE).expect("started by a crash test"));
-    crate::repair::IS_SKIPPED.set(std::env::var_os(tracer::UNCHECKED_VARIABLE).is_some());
+    crate::disk::repair::IS_SKIPPED.set(std::env::var_os(tracer::UNCHECKED_VARIABLE).is_some());
     // As in the daemon, a panic on any thread ends the process.
     std::panic::set_hook(Box::new(|panic| {
         eprintln!("{panic}");
@@ -204,7 +204,7 @@ impl Executor {
     fn reclaim(&mut self) -> Result<(), StorageError> {
         // Reclaiming waits for the ingestion lock.
         self.continue_ingestion(u32::MAX)?;
-        *self.storage.shared.reclaiming.lock() = crate::reclaim::ReclaimRun::default();
+        *self.storage.shared.reclaiming.lock() = crate::space::reclaim::ReclaimRun::default();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         for _ in 0..RECLAIM_CALLS {
             if runtime.block_on(self.storage.reclaim(0))? == ReclaimOutcome::Enough {

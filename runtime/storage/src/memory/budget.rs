@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::memtable::Growth;
+use super::memtable::Growth;
 
 /// A task that waits for room checks again at this interval, even without a notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

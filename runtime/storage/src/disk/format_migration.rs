@@ -9,8 +9,8 @@ use std::path::Path;
 
 use fjall::Database;
 
+use super::database::{ROWS_KEYSPACE, open_database, rows_keyspace, write_catalog};
 use crate::catalog::{Catalog, FORMAT_VERSION, version_of};
-use crate::database::{ROWS_KEYSPACE, open_database, rows_keyspace, write_catalog};
 use crate::{StorageError, StorageOptions, incarnation};
 
 const VERSION_BEFORE: &str = "1";

@@ -21,8 +21,8 @@ use lsm_tree::compaction::{Leveled, PullDown};
 use parking_lot::Mutex;
 
 use crate::StorageError;
-use crate::moving::SMALLER;
-use crate::reclaim::MERGED_AT_ONCE_BYTES;
+use crate::space::blob_files::SMALLER;
+use crate::space::reclaim::MERGED_AT_ONCE_BYTES;
 
 /// The engine's subdirectories of a keyspace, for tables and for blob files (separated values).
 pub const TABLES_DIRECTORY: &str = "tables";

@@ -13,9 +13,9 @@ use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparatio
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 use nix::sys::resource::{Resource, getrlimit};
 
+use super::compaction::{INGESTED_TABLES, SnapshotRegistry};
 use crate::incarnation::{Incarnations, number_of};
-use crate::merging::{INGESTED_TABLES, SnapshotRegistry};
-use crate::moving::{SEPARATE_FROM_BYTES, SMALLER};
+use crate::space::blob_files::{SEPARATE_FROM_BYTES, SMALLER};
 use crate::{StorageError, StorageOptions};
 
 pub const ENGINE_DIRECTORY: &str = "fjall";

@@ -1,5 +1,12 @@
 //! Tests the state store across reopening, `kill -9`, interrupted installs and damage.
 
+mod crashes;
+mod deleted_rows;
+mod full_disk;
+mod model;
+mod space;
+mod splits;
+
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::ExitStatusExt;
@@ -254,7 +261,7 @@ fn tables_that_lost_ingested_commits_are_refused() {
     (1..=50).for_each(|number| commit(&store, number));
     ingest(&storage);
     drop((store, storage));
-    let engine = directory.path().join(database::ENGINE_DIRECTORY);
+    let engine = directory.path().join(disk::database::ENGINE_DIRECTORY);
     let image = directory.path().join("image");
     copy(&engine, &image);
     let storage = open(directory.path());

@@ -17,8 +17,8 @@ use dkc_base::mutant::Mutant;
 use dkc_cluster::ring::SlotId;
 use dkc_tablet::Changes;
 
-use crate::cache::RowCache;
-use crate::layer::{Layer, LayerRows, Row, WriteEffect};
+use super::cache::RowCache;
+use super::layer::{Layer, LayerRows, Row, WriteEffect};
 use crate::position::Position;
 use crate::row_prefix::RowLocation;
 use crate::split::PendingTablet;

@@ -55,7 +55,7 @@ impl Weighter<Key, Option<Bytes>> for MemoryWeighter {
 }
 
 /// The cached rows of all groups.
-pub(super) struct NodeCache {
+pub(crate) struct NodeCache {
     rows: Cache<Key, Option<Bytes>, MemoryWeighter, Hasher>,
     next_number: AtomicU64,
 }
@@ -79,7 +79,7 @@ impl NodeCache {
 }
 
 /// One group's access to the node's cache.
-pub(super) struct RowCache {
+pub(crate) struct RowCache {
     node: Arc<NodeCache>,
     /// A key prefix that separates these rows from the rows of other groups and of this group's earlier
     /// states.

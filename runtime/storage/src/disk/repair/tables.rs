@@ -15,8 +15,8 @@ use xxhash_rust::xxh3::Xxh3;
 use super::blob_files::{ValueCounts, ValuePointer};
 use super::manifest::{ListedTable, Manifest};
 use crate::StorageError;
+use crate::disk::compaction::TABLES_DIRECTORY;
 use crate::error::is_lost_data;
-use crate::merging::TABLES_DIRECTORY;
 
 const CACHE_BYTES: u64 = 4 << 20;
 const OPEN_FILES: usize = 32;

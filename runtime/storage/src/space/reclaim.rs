@@ -6,7 +6,7 @@
 //!
 //! So a reclaim run starts when the files have grown to a multiple of the live data. It consists of two kinds
 //! of *tasks*. It first *merges* (compacts) the tables. If that is not enough, it *moves* live values into
-//! new blob files, one key range at a time (`moving.rs`). Tables are also merged when they hold many
+//! new blob files, one key range at a time (`blob_files.rs`). Tables are also merged when they hold many
 //! tombstones (`dead_entries.rs`).
 //!
 //! *Invariant:* only one short task runs at a time, and the caller can pause between tasks. No task starts
@@ -15,9 +15,9 @@
 
 use std::sync::atomic::Ordering;
 
+use super::blob_files::{SMALLER, STEP_BYTES};
 use crate::engine::Sizes;
 use crate::ingest::{IngestionGuard, MANIFEST_ROOM_BYTES};
-use crate::moving::{SMALLER, STEP_BYTES};
 use crate::{Storage, StorageError};
 
 /// A reclaim run starts when the files exceed this percentage of the live data, plus `SPARED_BYTES`.

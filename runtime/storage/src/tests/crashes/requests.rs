@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::ROW_MAX_BYTES;
-use crate::moving::SEPARATE_FROM_BYTES;
+use crate::space::blob_files::SEPARATE_FROM_BYTES;
 
 /// The tablets use the slots `0..SLOTS`.
 pub const SLOTS: u16 = 16;

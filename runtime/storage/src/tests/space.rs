@@ -179,7 +179,7 @@ async fn few_keys_that_are_written_often_leave_no_trail() {
 /// Returns the current table files with their sizes.
 fn tables(directory: &Path) -> Vec<(PathBuf, u64)> {
     let files = |directory: &Path| std::fs::read_dir(directory).unwrap().map(Result::unwrap);
-    files(&directory.join(database::ENGINE_DIRECTORY).join("keyspaces"))
+    files(&directory.join(disk::database::ENGINE_DIRECTORY).join("keyspaces"))
         .flat_map(|keyspace| files(&keyspace.path().join("tables")))
         .map(|table| (table.path(), table.metadata().map_or(0, |metadata| metadata.len())))
         .collect()
@@ -284,10 +284,10 @@ async fn a_tablet_goes_while_an_older_moment_is_read_in_a_store_of_an_earlier_re
     let directory = tempfile::tempdir().unwrap();
     let options = StorageOptions::default();
     disk::prepare(directory.path(), &options).unwrap();
-    let database = database::open_database(directory.path(), &options, None).unwrap();
+    let database = disk::database::open_database(directory.path(), &options, None).unwrap();
     let separation = KvSeparationOptions::default().separation_threshold(512);
     let options = || KeyspaceCreateOptions::default().with_kv_separation(Some(separation.clone()));
-    drop(database.keyspace(database::ROWS_KEYSPACE, options).unwrap());
+    drop(database.keyspace(disk::database::ROWS_KEYSPACE, options).unwrap());
     drop(database);
     check_half_dead_files(directory.path()).await;
 }
@@ -331,7 +331,7 @@ fn kill_9_while_space_is_reclaimed_loses_nothing() {
     let (directory, noise) = (tempfile::tempdir().unwrap(), noise());
     for kill in 1..=8 {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "space_tests::the_child_that_reclaims", "--ignored", "--nocapture"])
+            .args(["--exact", "tests::space::the_child_that_reclaims", "--ignored", "--nocapture"])
             .env(CHILD_DIRECTORY, directory.path())
             .stdout(Stdio::piped())
             .spawn()

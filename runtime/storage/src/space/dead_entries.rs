@@ -39,7 +39,7 @@ pub struct Cleanup {
 }
 
 impl DeadEntries {
-    pub(super) fn note_scan(&self, steps: ScanSteps) -> Cleanup {
+    pub(crate) fn note_scan(&self, steps: ScanSteps) -> Cleanup {
         let dead = steps.dead_in_memory + steps.dead_in_engine;
         if dead < SLOW_SCAN_ENTRIES || dead <= steps.live {
             return Cleanup::default();

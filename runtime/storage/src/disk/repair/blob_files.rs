@@ -13,8 +13,8 @@ use lsm_tree::table::{Block, DataBlock};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::StorageError;
+use crate::disk::compaction::VALUES_DIRECTORY;
 use crate::error::is_lost_data;
-use crate::merging::VALUES_DIRECTORY;
 
 const TOTALS_SECTION: &[u8] = b"meta";
 const TOTALS_MAGIC: &[u8] = b"META";

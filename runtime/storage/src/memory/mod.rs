@@ -1,0 +1,6 @@
+//! Keeps rows in memory: the rows that are not ingested yet, their budget, and the cache for reads.
+
+pub(super) mod budget;
+pub(super) mod cache;
+pub(super) mod layer;
+pub(super) mod memtable;
