@@ -6,32 +6,16 @@
 //! before their first change. If one fails later, or exceeds the budget, `transaction` rolls the command
 //! back.
 
-mod bit_fields;
-mod bits;
 mod collection;
-mod combination;
 mod compound;
 mod conversion;
-mod dump;
-mod encoding;
 mod events;
 pub mod feed;
-mod field_expiry;
-mod field_order;
-mod geo;
 mod hash;
-mod hyperloglog;
 mod key;
-mod layout;
-mod lcs;
 mod list;
-mod list_layout;
 mod namespace;
-mod scan;
 mod set;
-mod sort;
-mod sorted_merge;
-mod sorted_range;
 mod sorted_set;
 mod stream;
 mod string;

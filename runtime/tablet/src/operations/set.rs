@@ -7,7 +7,7 @@ use dkc_kv::operation::{Combination, SetAct};
 use dkc_kv::{Key, Value};
 
 use super::collection::check_count;
-use super::layout::OpenCollection;
+use super::collection::layout::OpenCollection;
 use super::{ActResult, key_of, misrouted};
 use crate::Rows;
 use crate::apply::ApplyContext;

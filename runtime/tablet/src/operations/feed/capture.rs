@@ -20,7 +20,7 @@ use super::{attributes_of, feed_kind, unbudgeted};
 use crate::budget::Meter;
 use crate::erased_rows::{AnyRows, RowError, erased};
 use crate::head::{Head, marks, slot_of_row};
-use crate::operations::layout::OpenCollection;
+use crate::operations::collection::layout::OpenCollection;
 use crate::overlay::Overlay;
 use crate::page::Page;
 use crate::rows::{

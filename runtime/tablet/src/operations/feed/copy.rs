@@ -10,7 +10,7 @@ use super::{attributes_of, feed_kind, unbudgeted};
 use crate::budget::Meter;
 use crate::erased_rows::{AnyRows, RowError, erased};
 use crate::head::marks::{BY_SCORE, BY_TIME, ELEMENT, REVERSED};
-use crate::operations::layout::OpenCollection;
+use crate::operations::collection::layout::OpenCollection;
 use crate::overlay::Overlay;
 use crate::rows::{
     KIND_DATA, data_row, decode_record, is_head, peek_record, prefix_end, split_data_row, try_scan_range,

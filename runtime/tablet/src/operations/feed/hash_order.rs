@@ -8,8 +8,8 @@ use dkc_kv::codec::{pack, unpack};
 use crate::Rows;
 use crate::head::marks::FIELD_TIME;
 use crate::head::{CollectionKind, Head};
-use crate::operations::field_order::{FIELDS_MAX, digest};
-use crate::operations::layout::OpenCollection;
+use crate::operations::collection::layout::OpenCollection;
+use crate::operations::hash::field_order::{FIELDS_MAX, digest};
 use crate::stop::ActResult;
 use crate::view::View;
 

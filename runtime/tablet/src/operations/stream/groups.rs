@@ -13,7 +13,7 @@ use super::rows::{
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{BY_CONSUMER, CONSUMER, GROUP, PENDING};
-use crate::operations::layout::entry_key;
+use crate::operations::collection::layout::entry_key;
 use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, misrouted, refuse};
 
 const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \

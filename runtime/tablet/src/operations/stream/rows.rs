@@ -25,7 +25,7 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
 use crate::head::marks::{BY_CONSUMER, CONSUMER, ELEMENT, GROUP, PENDING, REVERSED, STATE};
-use crate::operations::layout::{OpenCollection, entry_key};
+use crate::operations::collection::layout::{OpenCollection, entry_key};
 use crate::operations::{ANSWER_MAX_BYTES, ActResult, EarlyExit, fault};
 use crate::view::View;
 

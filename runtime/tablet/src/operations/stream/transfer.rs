@@ -11,7 +11,7 @@ use super::rows::{Consumer, Group, PendingEntry, State, Stream, check_name, id_o
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{BY_CONSUMER, CONSUMER, ELEMENT, GROUP, REVERSED, STATE};
-use crate::operations::layout::{OpenCollection, entry_key};
+use crate::operations::collection::layout::{OpenCollection, entry_key};
 use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
 use crate::view::View;
 

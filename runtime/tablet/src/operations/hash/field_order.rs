@@ -7,17 +7,17 @@
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::ActResult;
-use super::layout::OpenCollection;
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::FIELD_ORDER;
+use crate::operations::ActResult;
+use crate::operations::collection::layout::OpenCollection;
 use crate::view::View;
 
 /// A hash with more fields does not keep their order.
-pub(super) const FIELDS_MAX: u64 = 128;
+pub(crate) const FIELDS_MAX: u64 = 128;
 
-pub(super) fn digest(field: &[u8]) -> [u8; 4] {
+pub(crate) fn digest(field: &[u8]) -> [u8; 4] {
     (xxh3_64(field) as u32).to_be_bytes()
 }
 
@@ -26,7 +26,7 @@ impl<R: Rows> View<'_, R> {
         Ok(self.entry_value(open, &[FIELD_ORDER])?.unwrap_or_default().as_chunks().0.to_vec())
     }
 
-    pub(super) fn in_order(
+    pub(crate) fn in_order(
         &self,
         open: &OpenCollection,
         mut fields: Vec<(Bytes, Bytes)>,
@@ -45,7 +45,7 @@ impl<R: Rows> View<'_, R> {
 impl<R: Rows> ApplyContext<'_, R> {
     /// Updates the stored insertion order of a small hash after `fields` were added or removed. `before` is
     /// the previous number of fields.
-    pub(super) fn keep_order(
+    pub(crate) fn keep_order(
         &mut self,
         open: &mut OpenCollection,
         before: u64,

@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 
-use super::ActResult;
-use super::collection::check_count;
+use super::check_count;
 use super::layout::OpenCollection;
 use crate::Rows;
 use crate::head::marks::ELEMENT;
+use crate::operations::ActResult;
 use crate::view::View;
 
 /// The members of one input are looked up in the others in portions, so that a portion reads each tree page
@@ -20,14 +20,14 @@ pub type Member = (Bytes, Bytes);
 
 impl<R: Rows> View<'_, R> {
     /// Returns the members that all inputs have, in ascending order.
-    pub(super) fn intersection(&self, inputs: &[Option<OpenCollection>]) -> ActResult<Vec<Member>, R> {
+    pub(crate) fn intersection(&self, inputs: &[Option<OpenCollection>]) -> ActResult<Vec<Member>, R> {
         let mut members = Vec::new();
         self.each_common(inputs, &mut |portion| self.keep(&mut members, portion))?;
         Ok(members)
     }
 
     /// Counts up to `limit` common members, or all of them if it is 0.
-    pub(super) fn intersection_length(
+    pub(crate) fn intersection_length(
         &self,
         inputs: &[Option<OpenCollection>],
         limit: u64,
@@ -41,7 +41,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Returns the members of the first input that no other input has, in ascending order.
-    pub(super) fn difference(&self, inputs: &[Option<OpenCollection>]) -> ActResult<Vec<Member>, R> {
+    pub(crate) fn difference(&self, inputs: &[Option<OpenCollection>]) -> ActResult<Vec<Member>, R> {
         let mut members = Vec::new();
         if let [Some(first), others @ ..] = inputs {
             let others: Vec<&OpenCollection> = others.iter().flatten().collect();

@@ -7,11 +7,11 @@
 use bytes::Bytes;
 use dkc_kv::operation::End;
 
-use super::ActResult;
-use super::layout::{OpenCollection, entry_key};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::ELEMENT;
+use crate::operations::ActResult;
+use crate::operations::collection::layout::{OpenCollection, entry_key};
 use crate::tree::{Target, Tree};
 use crate::view::View;
 
@@ -32,23 +32,23 @@ impl OpenCollection {
     }
 
     /// The number of elements that are in the tree.
-    pub(super) fn converted_length(&self) -> u64 {
+    pub(crate) fn converted_length(&self) -> u64 {
         self.whole_tree().map_or_else(|| self.list_tree().map_or(0, Tree::length), |_| self.head.elements)
     }
 
     /// Returns the name of the row of the element at this index, for the part of a list that is not in a
     /// tree.
-    pub(super) fn position(&self, index: u64) -> [u8; POSITION_BYTES] {
+    pub(crate) fn position(&self, index: u64) -> [u8; POSITION_BYTES] {
         self.head.first.wrapping_add(index).to_be_bytes()
     }
 
-    pub(super) fn row_at(&self, index: u64) -> Vec<u8> {
+    pub(crate) fn row_at(&self, index: u64) -> Vec<u8> {
         self.row(&entry_key(ELEMENT, &self.position(index)))
     }
 }
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn element_at(&self, open: &OpenCollection, index: u64) -> Result<Option<Bytes>, R::Error> {
+    pub(crate) fn element_at(&self, open: &OpenCollection, index: u64) -> Result<Option<Bytes>, R::Error> {
         match open.list_tree().filter(|_| index < open.converted_length()) {
             Some(tree) => tree.get(&self.pages(&open.prefix), Target::Rank(index)),
             None => self.row(&open.row_at(index)),
@@ -56,7 +56,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Visits the elements starting at an index, until `visit` returns false.
-    pub(super) fn each_from(
+    pub(crate) fn each_from(
         &self,
         open: &OpenCollection,
         start: u64,
@@ -80,7 +80,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn push_end(
+    pub(crate) fn push_end(
         &mut self,
         open: &mut OpenCollection,
         end: End,
@@ -95,7 +95,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Removes the first or last element of a list that is not empty.
-    pub(super) fn remove_end(&mut self, open: &mut OpenCollection, end: End) -> ActResult<Option<Bytes>, R> {
+    pub(crate) fn remove_end(&mut self, open: &mut OpenCollection, end: End) -> ActResult<Option<Bytes>, R> {
         let index = if end == End::Left { 0 } else { open.head.elements - 1 };
         let element = self.change_at(open, index, Change::Remove)?;
         if end == End::Left {
@@ -106,7 +106,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Applies a change, and returns the element that was replaced or removed. Inserting or removing in the
     /// middle requires that the whole list is in the tree.
-    pub(super) fn change_at(
+    pub(crate) fn change_at(
         &mut self,
         open: &mut OpenCollection,
         index: u64,
@@ -136,7 +136,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(old)
     }
 
-    pub(super) fn change_tree(
+    pub(crate) fn change_tree(
         &mut self,
         tree: &mut Tree,
         prefix: &[u8],

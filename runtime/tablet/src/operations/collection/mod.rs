@@ -1,18 +1,22 @@
 //! Provides the steps that all collections share: opening a head, working on elements, and writing the head
 //! back. `layout` finds the entries in the rows.
 
+mod combination;
+pub(super) mod layout;
+mod scan;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dkc_kv::{Fault, KEY_MAX_BYTES, Key};
 
-use super::layout::{OpenCollection, entry_key};
 use super::{ActResult, ELEMENTS_MAX, fault};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::ELEMENT;
 use crate::head::{CollectionKind, Contents, Head, LIST_MIDDLE, element_prefix, slot_of_row};
 use crate::view::{KeyRow, View};
+use layout::{OpenCollection, entry_key};
 
 impl<R: Rows> View<'_, R> {
     /// Opens the key's collection. Returns `None` if the key is absent, and `WRONGTYPE` if it holds another

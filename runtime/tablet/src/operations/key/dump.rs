@@ -4,18 +4,18 @@ use dkc_kv::model::ValuePart;
 use dkc_kv::operation::Content;
 use dkc_kv::{Expiry, Fault, Key, Operation, Score, Value, rdb};
 
-use super::collection::check_count;
-use super::sorted_set::score_of;
-use super::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
+use crate::operations::collection::check_count;
+use crate::operations::sorted_set::score_of;
+use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, refuse};
 use crate::view::View;
 
 const NO_DUMP: &str = "ERR DUMP of a hash whose fields expire is not supported; use `dkc data export`";
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn dump(&self, key: &Key) -> ActResult<Value, R> {
+    pub(crate) fn dump(&self, key: &Key) -> ActResult<Value, R> {
         let key_row = self.find_with_value(key)?;
         let content = match (key_row.head(), key_row.live()) {
             (None, None) => return Ok(Value::Nil),
@@ -42,7 +42,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn restore(
+    pub(crate) fn restore(
         &mut self,
         key: &Key,
         content: &Content,

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use dkc_kv::operation::{Aggregate, Combination, Merge};
 use dkc_kv::{Key, Value};
 
-use super::collection::check_count;
-use super::layout::OpenCollection;
-use super::sorted_set::score_of;
-use super::{ActResult, EarlyExit, key_of};
+use super::score_of;
 use crate::Rows;
 use crate::head::CollectionKind;
 use crate::head::marks::ELEMENT;
+use crate::operations::collection::check_count;
+use crate::operations::collection::layout::OpenCollection;
+use crate::operations::{ActResult, EarlyExit, key_of};
 use crate::view::View;
 
 type Elements = Vec<(Bytes, f64)>;
@@ -25,7 +25,7 @@ fn score_in(value: &[u8]) -> f64 {
 
 impl<R: Rows> View<'_, R> {
     /// Returns the combined elements, sorted by score and then by member.
-    pub(super) fn merged(&self, beside: &Key, merge: &Merge) -> ActResult<Elements, R> {
+    pub(crate) fn merged(&self, beside: &Key, merge: &Merge) -> ActResult<Elements, R> {
         let sources = self.sources(beside, merge.sources.iter())?;
         let score = |source: usize, value: &[u8]| {
             weighted(score_in(value), merge.weights.get(source).map_or(1.0, |weight| weight.0))
@@ -43,7 +43,7 @@ impl<R: Rows> View<'_, R> {
         Ok(elements)
     }
 
-    pub(super) fn common_members(&self, key: &Key, others: &[Bytes], limit: u64) -> ActResult<Value, R> {
+    pub(crate) fn common_members(&self, key: &Key, others: &[Bytes], limit: u64) -> ActResult<Value, R> {
         let sources = self.sources(key, std::iter::once(&key.bytes).chain(others))?;
         Ok(Value::Integer(self.intersection_length(&sources, limit)? as i64))
     }

@@ -2,7 +2,7 @@
 //!
 //! An entry has a key, which is a mark and a name, and a value. A collection keeps its entries in a [`Tree`].
 //! Up to state format 6, each entry had its own row. Such a collection stays usable while `conversion` moves
-//! its entries into a tree in key order. The elements of a list have no keys, so `list_layout` handles them.
+//! its entries into a tree in key order. The elements of a list have no keys, so `list::layout` handles them.
 //!
 //! *Invariant:* entries with keys below `Contents::rows_from` are in the tree, and all others are rows.
 //!
@@ -10,10 +10,10 @@
 
 use bytes::Bytes;
 
-use super::ActResult;
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::{CollectionKind, Head, element_prefix, marks, slot_of_row};
+use crate::operations::ActResult;
 use crate::page::Page;
 use crate::tree::{Target, Tree};
 use crate::view::{KeyRow, View};
@@ -26,7 +26,7 @@ pub struct OpenCollection {
     pub key_row: KeyRow,
     pub head: Head,
     /// The common prefix of the collection's element rows.
-    pub(super) prefix: Vec<u8>,
+    pub(crate) prefix: Vec<u8>,
 }
 
 /// Builds the key of a collection's entry from its kind (see `head::marks`) and its name.
@@ -46,7 +46,7 @@ impl OpenCollection {
 
     /// Returns the row key of an entry that is not in the tree, because the collection has not been fully
     /// converted.
-    pub(super) fn row(&self, key: &[u8]) -> Vec<u8> {
+    pub(crate) fn row(&self, key: &[u8]) -> Vec<u8> {
         [&self.prefix, key].concat()
     }
 
@@ -68,7 +68,7 @@ impl OpenCollection {
 
 impl<R: Rows> View<'_, R> {
     /// Returns a reader for the pages of the collection whose rows have this prefix.
-    pub(super) fn pages(&self, prefix: &[u8]) -> impl Fn(u64) -> Result<Option<Bytes>, R::Error> {
+    pub(crate) fn pages(&self, prefix: &[u8]) -> impl Fn(u64) -> Result<Option<Bytes>, R::Error> {
         move |number| self.row(&page_row(prefix, number))
     }
 
@@ -196,7 +196,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Visits the tree's entries while they have the prefix. Returns whether it reached the end of the tree.
-    pub(super) fn scan_tree(
+    pub(crate) fn scan_tree(
         &self,
         open: &OpenCollection,
         tree: &Tree,
@@ -254,7 +254,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
-    pub(super) fn swap_row(&mut self, row: Vec<u8>, value: Option<&[u8]>) -> ActResult<Option<Bytes>, R> {
+    pub(crate) fn swap_row(&mut self, row: Vec<u8>, value: Option<&[u8]>) -> ActResult<Option<Bytes>, R> {
         let old = self.view().row(&row)?;
         if old.is_some() || value.is_some() {
             // The value is copied, because a slice would keep its whole log entry in memory.
@@ -263,7 +263,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(old)
     }
 
-    pub(super) fn write_pages(&mut self, prefix: &[u8], pages: Vec<(u64, Option<Page>)>) {
+    pub(crate) fn write_pages(&mut self, prefix: &[u8], pages: Vec<(u64, Option<Page>)>) {
         for (number, page) in pages {
             self.changes.insert(page_row(prefix, number), page.map(|page| page.bytes().clone()));
         }

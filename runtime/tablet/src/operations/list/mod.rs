@@ -1,17 +1,19 @@
-//! Implements the list commands. `list_layout` finds the elements in the rows.
+//! Implements the list commands. `layout` finds the elements in the rows.
+
+pub(super) mod layout;
 
 use bytes::Bytes;
 use dkc_kv::operation::{End, ListAct, Span};
 use dkc_kv::{Fault, Key, Value};
 
 use super::collection::check_count;
-use super::layout::OpenCollection;
-use super::list_layout::Change;
+use super::collection::layout::OpenCollection;
 use super::{ActResult, ELEMENTS_MAX, fault, key_of, misrouted};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
 use crate::view::View;
+use layout::Change;
 
 /// A search from the tail reads this many elements first, and doubles the number for each further read.
 const FIRST_WINDOW: u64 = 8;

@@ -6,15 +6,15 @@ use dkc_kv::geo::Point;
 use dkc_kv::operation::geo::{Centre, GeoAct, Search, SearchOptions, Shape};
 use dkc_kv::{Key, Score, Value};
 
-use super::collection::check_count;
-use super::layout::OpenCollection;
-use super::sorted_range::unordered;
-use super::sorted_set::score_of;
-use super::{ActResult, ELEMENTS_MAX, key_of, refuse};
+use super::range::unordered;
+use super::score_of;
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::BY_SCORE;
 use crate::head::{CollectionKind, ordered};
+use crate::operations::collection::check_count;
+use crate::operations::collection::layout::OpenCollection;
+use crate::operations::{ActResult, ELEMENTS_MAX, key_of, refuse};
 use crate::view::View;
 
 /// A search reads past at most this many members between two geohash cells. For a longer gap, a new seek is
@@ -54,7 +54,7 @@ fn told(found: GeoMatch, options: &SearchOptions) -> Value {
 }
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn geo(&self, key: &Key, act: &GeoAct) -> ActResult<Value, R> {
+    pub(crate) fn geo(&self, key: &Key, act: &GeoAct) -> ActResult<Value, R> {
         let open = self.open(key, CollectionKind::SortedSet)?;
         let each = |members: &[Bytes], none: Value, tell: fn(Point) -> Value| {
             let all = members
@@ -142,7 +142,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn search_into(&mut self, key: &Key, search: &Search) -> ActResult<Value, R> {
+    pub(crate) fn search_into(&mut self, key: &Key, search: &Search) -> ActResult<Value, R> {
         let element = |found: GeoMatch| {
             (found.member, if search.options.stores_distance { found.distance } else { found.score })
         };

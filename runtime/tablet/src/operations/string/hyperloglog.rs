@@ -4,9 +4,9 @@ use bytes::Bytes;
 use dkc_kv::hyperloglog::HyperLogLog;
 use dkc_kv::{Key, Value};
 
-use super::{ActResult, key_of, refuse};
 use crate::Rows;
 use crate::apply::ApplyContext;
+use crate::operations::{ActResult, key_of, refuse};
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
@@ -14,7 +14,7 @@ impl<R: Rows> View<'_, R> {
         self.text(key)?.map(|text| HyperLogLog::decode(&text).or_else(refuse)).transpose()
     }
 
-    pub(super) fn united(&self, key: &Key, others: &[Bytes]) -> ActResult<HyperLogLog, R> {
+    pub(crate) fn united(&self, key: &Key, others: &[Bytes]) -> ActResult<HyperLogLog, R> {
         let mut all = self.hyperloglog(key)?.unwrap_or_default();
         for other in others {
             if let Some(other) = self.hyperloglog(&key_of(&key.namespace, other))? {
@@ -26,7 +26,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn count_in(&mut self, key: &Key, elements: &[Bytes]) -> ActResult<Value, R> {
+    pub(crate) fn count_in(&mut self, key: &Key, elements: &[Bytes]) -> ActResult<Value, R> {
         let present = self.view().hyperloglog(key)?;
         let (mut is_changed, mut counter) = (present.is_none(), present.unwrap_or_default());
         elements.iter().for_each(|element| is_changed |= counter.add(element));
@@ -36,7 +36,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::flag(is_changed))
     }
 
-    pub(super) fn unite(&mut self, key: &Key, sources: &[Bytes]) -> ActResult<Value, R> {
+    pub(crate) fn unite(&mut self, key: &Key, sources: &[Bytes]) -> ActResult<Value, R> {
         let all = self.view().united(key, sources)?;
         self.change_string(key, all.encode().into())?;
         Ok(Value::OKAY)

@@ -1,12 +1,17 @@
 //! Implements the string commands. A command that needs only a part of the value uses `paged_string`.
 
+mod bit_fields;
+mod bits;
+mod hyperloglog;
+mod lcs;
+
 use bytes::Bytes;
 use dkc_kv::decimal::SumError;
 use dkc_kv::number::{CounterError, Delta};
 use dkc_kv::operation::{BitFieldAct, BitOperator, Condition, SetAnswer, StringAct};
 use dkc_kv::{Expiry, Fault, Key, Recache, Record, Value, decimal, number};
 
-use super::{ActResult, EarlyExit, bit_fields, bits, fault, lcs, misrouted};
+use super::{ActResult, EarlyExit, fault, misrouted};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::paged_string::{Edit, Text};

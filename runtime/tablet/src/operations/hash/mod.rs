@@ -1,12 +1,15 @@
 //! Implements the hash commands. Each field is an element. See also `field_order` and `field_expiry`.
 
+mod field_expiry;
+pub(super) mod field_order;
+
 use bytes::Bytes;
 use dkc_kv::decimal::SumError;
 use dkc_kv::number::{CounterError, Delta};
 use dkc_kv::operation::HashAct;
 use dkc_kv::{Fault, Key, Value, decimal, number};
 
-use super::layout::OpenCollection;
+use super::collection::layout::OpenCollection;
 use super::{ActResult, fault, misrouted};
 use crate::Rows;
 use crate::apply::ApplyContext;

@@ -1,11 +1,15 @@
 //! Implements the sorted set commands. Each member is an element whose value is its score. An index by score
 //! and member serves ranges and ranks.
 
+mod geo;
+mod merge;
+mod range;
+
 use bytes::Bytes;
 use dkc_kv::operation::{AddHow, Condition, SortedSetAct, SortedSetRange};
 use dkc_kv::{Fault, Key, Score, Value};
 
-use super::layout::{OpenCollection, entry_key};
+use super::collection::layout::{OpenCollection, entry_key};
 use super::{ActResult, fault, misrouted};
 use crate::Rows;
 use crate::apply::ApplyContext;

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use dkc_kv::operation::{LexBound, Part, ScoreBound, SortedSetRange, Span};
 
-use super::collection::check_count;
-use super::layout::OpenCollection;
-use super::sorted_set::score_of;
-use super::{ActResult, ELEMENTS_MAX};
+use super::score_of;
 use crate::Rows;
 use crate::head::marks::BY_SCORE;
 use crate::head::ordered;
+use crate::operations::collection::check_count;
+use crate::operations::collection::layout::OpenCollection;
+use crate::operations::{ActResult, ELEMENTS_MAX};
 use crate::view::View;
 
 type Elements = Vec<(Bytes, f64)>;
@@ -30,7 +30,7 @@ enum IndexRange<'w> {
 
 impl<R: Rows> View<'_, R> {
     /// Loads a part of a range, in the order of the answer.
-    pub(super) fn range(
+    pub(crate) fn range(
         &self,
         open: &OpenCollection,
         which: &SortedSetRange,
@@ -54,7 +54,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads up to `count` elements from the low or high end, starting with the outermost.
-    pub(super) fn ends(&self, open: &OpenCollection, is_highest: bool, count: u64) -> ActResult<Elements, R> {
+    pub(crate) fn ends(&self, open: &OpenCollection, is_highest: bool, count: u64) -> ActResult<Elements, R> {
         if count == 0 {
             return Ok(Vec::new());
         }
@@ -64,12 +64,12 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Loads a whole range in ascending order.
-    pub(super) fn which(&self, open: &OpenCollection, which: &SortedSetRange) -> ActResult<Elements, R> {
+    pub(crate) fn which(&self, open: &OpenCollection, which: &SortedSetRange) -> ActResult<Elements, R> {
         self.window(open, &self.stretch(open, which)?, 0, u64::MAX)
     }
 
     /// Counts the elements of a range without loading them.
-    pub(super) fn count_in_range(&self, open: &OpenCollection, which: &SortedSetRange) -> ActResult<u64, R> {
+    pub(crate) fn count_in_range(&self, open: &OpenCollection, which: &SortedSetRange) -> ActResult<u64, R> {
         self.length_of(open, &self.stretch(open, which)?)
     }
 

@@ -10,10 +10,10 @@
 
 use bytes::Bytes;
 
-use super::ActResult;
 use super::layout::OpenCollection;
 use crate::Rows;
 use crate::head::marks::ELEMENT;
+use crate::operations::ActResult;
 use crate::view::View;
 
 /// The minimum number of elements that one call returns if that many are left, whatever its `COUNT`. A call
@@ -49,7 +49,7 @@ fn is_cursor_of(cursor: u64, name: &[u8]) -> bool {
 
 impl<R: Rows> View<'_, R> {
     /// Returns the elements after a cursor, and the next cursor, which is 0 at the end.
-    pub(super) fn scan_elements(
+    pub(crate) fn scan_elements(
         &self,
         open: &OpenCollection,
         after: u64,

@@ -1,5 +1,9 @@
 //! Implements the commands that work on keys of any type, such as `DEL`, `EXPIRE` and `RENAME`.
 
+mod dump;
+mod encoding;
+mod sort;
+
 use bytes::Bytes;
 use dkc_kv::operation::{ExpireCondition, KeyAct};
 use dkc_kv::{Expiry, Fault, Key, Value};

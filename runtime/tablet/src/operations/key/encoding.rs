@@ -6,9 +6,9 @@ use bytes::Bytes;
 use dkc_kv::Value;
 use dkc_kv::number::parse_exact;
 
-use super::ActResult;
 use crate::Rows;
 use crate::head::{CollectionKind, Head};
+use crate::operations::ActResult;
 use crate::view::{KeyRow, View};
 
 /// Up to this length a string is `embstr`.
@@ -23,7 +23,7 @@ const LISTPACK_MAX_BYTES: usize = 64;
 const INTSET_MAX_ELEMENTS: u64 = 512;
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn encoding(&self, key_row: &KeyRow) -> ActResult<Value, R> {
+    pub(crate) fn encoding(&self, key_row: &KeyRow) -> ActResult<Value, R> {
         let word = match (key_row.any_head(), key_row.live()) {
             (None, None) => return Ok(Value::Nil),
             (None, Some(record)) if parse_exact(&record.value).is_some() => "int",

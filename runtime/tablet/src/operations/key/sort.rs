@@ -6,15 +6,15 @@ use dkc_kv::decimal::parse_float;
 use dkc_kv::operation::{End, ListAct, Sort};
 use dkc_kv::{Fault, KEY_MAX_BYTES, Key, Score, Value};
 
-use super::collection::check_count;
-use super::{ANSWER_MAX_BYTES, ActResult, fault, key_of, refuse};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
+use crate::operations::collection::check_count;
+use crate::operations::{ANSWER_MAX_BYTES, ActResult, fault, key_of, refuse};
 use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
-    pub(super) fn sorted(&self, key: &Key, sort: &Sort) -> ActResult<Vec<Option<Bytes>>, R> {
+    pub(crate) fn sorted(&self, key: &Key, sort: &Sort) -> ActResult<Vec<Option<Bytes>>, R> {
         let mut elements = self.unsorted(key)?;
         let mut bytes = 0;
         let mut look_up = |pattern: &[u8], element: &Bytes, is_weight: bool| {
@@ -109,7 +109,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn sort_into(&mut self, key: &Key, sort: &Sort) -> ActResult<Value, R> {
+    pub(crate) fn sort_into(&mut self, key: &Key, sort: &Sort) -> ActResult<Value, R> {
         let elements: Vec<Bytes> =
             self.view().sorted(key, sort)?.into_iter().map(Option::unwrap_or_default).collect();
         elements.iter().try_for_each(|element| self.check_element(&[], element))?;

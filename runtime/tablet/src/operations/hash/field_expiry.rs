@@ -13,12 +13,12 @@ use bytes::Bytes;
 use dkc_kv::operation::FieldAct;
 use dkc_kv::{KEY_MAX_BYTES, Key, Value};
 
-use super::layout::{OpenCollection, entry_key};
-use super::{ActResult, misrouted};
 use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::head::marks::{BY_TIME, FIELD_TIME};
 use crate::head::{CollectionKind, NO_FIELD_EXPIRES};
+use crate::operations::collection::layout::{OpenCollection, entry_key};
+use crate::operations::{ActResult, misrouted};
 use crate::rows::RecordHeader;
 use crate::view::View;
 
@@ -43,14 +43,14 @@ impl<R: Rows> View<'_, R> {
 
     /// Returns a field's value unless it has expired. This is for hashes whose expired fields `settle` has
     /// not removed, such as a hash named by a `SORT` pattern.
-    pub(super) fn living_field(&self, key: &Key, field: &[u8]) -> ActResult<Option<Bytes>, R> {
+    pub(crate) fn living_field(&self, key: &Key, field: &[u8]) -> ActResult<Option<Bytes>, R> {
         let Some(open) = self.open(key, CollectionKind::Hash)? else { return Ok(None) };
         let lives = self.field_expiry(&open, field)?.is_none_or(|at_ms| at_ms > self.tablet.clock_ms());
         Ok(self.element(&open, field)?.filter(|_| lives))
     }
 
     /// Returns the fields that have expired at `now_ms`, and the expiry time of the next field.
-    pub(super) fn fields_due(
+    pub(crate) fn fields_due(
         &self,
         open: &OpenCollection,
         now_ms: u64,
@@ -64,7 +64,7 @@ impl<R: Rows> View<'_, R> {
         Ok((due, next_ms))
     }
 
-    pub(super) fn field_times(
+    pub(crate) fn field_times(
         &self,
         key: &Key,
         fields: &[Bytes],
@@ -92,7 +92,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn set_field_expiry(
+    pub(crate) fn set_field_expiry(
         &mut self,
         open: &mut OpenCollection,
         field: &[u8],
@@ -112,7 +112,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     #[deny(clippy::wildcard_enum_match_arm)]
-    pub(super) fn expire_fields(
+    pub(crate) fn expire_fields(
         &mut self,
         key: &Key,
         fields: &[Bytes],
@@ -151,7 +151,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::Array(answers))
     }
 
-    pub(super) fn remove_due_fields(&mut self, key: &Key) -> ActResult<Value, R> {
+    pub(crate) fn remove_due_fields(&mut self, key: &Key) -> ActResult<Value, R> {
         let Some(mut open) = self.view().open(key, CollectionKind::Hash)? else { return Ok(Value::Nil) };
         let (due, next_ms) = self.view().fields_due(&open, self.tablet.clock_ms())?;
         self.remove_fields(&mut open, &due)?;
