@@ -9,7 +9,7 @@ use dkc_resp::{Request, write_error};
 use dkc_router::RouteError;
 
 use super::answer::value_of;
-use super::hub::inquire;
+use super::pubsub::hub::inquire;
 use super::{Alone, Resp, as_command};
 use crate::connection::large_replies::read_bounded;
 use crate::memory::MemoryShare;

@@ -8,38 +8,27 @@ mod alone;
 mod answer;
 mod barriers;
 mod blocking;
-mod broadcast;
 mod clients;
-mod config;
 mod connection;
-mod discovery;
 mod flush;
-mod functions;
-mod hub;
 mod inbox;
-mod info;
-mod latency;
-mod replies;
-mod role;
+mod introspection;
+mod pubsub;
 mod scan;
-mod scan_positions;
-mod scripts;
+mod scripting;
 mod settings;
-mod statistics;
-mod subscriber;
 mod tracking;
 mod transaction;
 mod upstream;
-mod users;
-mod watch;
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use barriers::Form;
-use broadcast::Broadcasts;
 use bytes::{Bytes, BytesMut};
 use clients::{Client, ClientDetails, Clients};
+use connection::reply_suppression::ReplySuppression;
+use connection::users::Denials;
 use dkc_base::ids::Namespace;
 use dkc_cluster::ring::slot_of;
 use dkc_kv::operation::{Act, KeyAct, ReplyAggregation, SetAnswer, StringAct};
@@ -52,18 +41,17 @@ use dkc_resp::settings::Library;
 use dkc_resp::{BlockingCommand, ConnectionCommand, Parser, Subscription, Version};
 use dkc_router::RouteError;
 use flush::FLUSH_ALL;
-use hub::Hubs;
-use replies::ReplySuppression;
-use role::ROLE;
-use scan_positions::ScanPositions;
-use scripts::Scripts;
+use introspection::role::ROLE;
+use introspection::statistics::Statistics;
+use pubsub::hub::Hubs;
+use pubsub::subscriber::Subscriber;
+use scan::positions::ScanPositions;
+use scripting::scripts::Scripts;
 use settings::Settings;
-use statistics::Statistics;
-use subscriber::Subscriber;
 use tracking::Tracking;
+use tracking::broadcast::Broadcasts;
 use transaction::Transaction;
-use users::Denials;
-use watch::Preamble;
+use transaction::watch::Preamble;
 
 use crate::activity::Meter;
 use crate::admission::Admission;
@@ -506,7 +494,11 @@ impl Resp {
     fn lacks_library(&self, request: &dkc_resp::Request) -> bool {
         let dkc_resp::Request::Script { script, .. } = request else { return false };
         let lacks = |name| {
-            self.service.common.libraries.if_fresh().is_none_or(|all| functions::find(&all, name).is_none())
+            self.service
+                .common
+                .libraries
+                .if_fresh()
+                .is_none_or(|all| scripting::functions::find(&all, name).is_none())
         };
         script.caller.function.as_deref().is_some_and(lacks)
     }

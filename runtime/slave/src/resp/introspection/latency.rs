@@ -6,10 +6,10 @@ use dkc_kv::Value;
 use dkc_kv::number::parse_exact;
 use dkc_resp::ConnectionCommand;
 
-use super::answer::unimplemented;
-use super::{CommandResult, Resp, text};
 use crate::activity::{CommandTime, SlowEntry};
 use crate::protocol::CommandTarget;
+use crate::resp::answer::unimplemented;
+use crate::resp::{CommandResult, Resp, text};
 
 /// The only event name that `LATENCY` reports. Redis has further ones, such as `fork`.
 const EVENT: &str = "command";
@@ -43,7 +43,7 @@ fn histogram(time: &CommandTime) -> [Value; 2] {
 
 impl Resp {
     /// Answers `SLOWLOG`. A client sees and resets only the entries of the databases that it may select.
-    pub(super) fn slow_log(&self, command: &ConnectionCommand) -> CommandResult {
+    pub(crate) fn slow_log(&self, command: &ConnectionCommand) -> CommandResult {
         let is_visible = |entry: &SlowEntry| self.admission.may_open(&entry.namespace);
         let mut log = self.service.activity.slow_log();
         let count = match (command.name, &command.words[..]) {
@@ -68,7 +68,7 @@ impl Resp {
         Ok(Value::Array(log.entries().filter(|it| is_visible(it)).take(count).map(slow_entry).collect()))
     }
 
-    pub(super) fn latency(&self, command: &ConnectionCommand) -> Value {
+    pub(crate) fn latency(&self, command: &ConnectionCommand) -> Value {
         let words = &command.words;
         let is_named =
             |name: &str| words.iter().any(|word: &Bytes| word.eq_ignore_ascii_case(name.as_bytes()));
@@ -114,7 +114,7 @@ impl Resp {
     }
 
     /// Returns the fields of `INFO commandstats`, separated by spaces.
-    pub(super) fn command_fields(&self) -> String {
+    pub(crate) fn command_fields(&self) -> String {
         let field = |CommandTime { name, calls, total_us, .. }: &CommandTime| {
             let mean_us = *total_us as f64 / *calls as f64;
             format!("cmdstat_{name}:calls={calls},usec={total_us},usec_per_call={mean_us:.2} ")
@@ -124,7 +124,7 @@ impl Resp {
 
     /// Answers `OBJECT FREQ` for an existing key. The result imitates Redis's access counter with its default
     /// settings: it reaches 10 after about a hundred requests, and 255 after a few hundred thousand.
-    pub(super) fn frequency(&self, target: &CommandTarget) -> Value {
+    pub(crate) fn frequency(&self, target: &CommandTarget) -> Value {
         let requests = target.key.as_ref().map_or(0, |key| self.service.activity.recent_requests(key));
         integer(if requests == 0 { 0 } else { (5 + (requests / 5).isqrt()).min(255) })
     }

@@ -2,11 +2,11 @@
 
 use dkc_resp::Replies;
 
-use super::{Answer, ParseOutcome, Resp};
+use crate::resp::{Answer, ParseOutcome, Resp};
 
 /// The upcoming commands whose replies are suppressed.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ReplySuppression {
+pub(crate) enum ReplySuppression {
     #[default]
     None,
     All,
@@ -46,7 +46,7 @@ impl ReplySuppression {
 
 impl Resp {
     /// Removes the reply from a parsed request if `CLIENT REPLY` suppresses it.
-    pub(super) fn heard(&mut self, mut parsed: ParseOutcome<Resp>) -> ParseOutcome<Resp> {
+    pub(crate) fn heard(&mut self, mut parsed: ParseOutcome<Resp>) -> ParseOutcome<Resp> {
         if matches!(parsed, ParseOutcome::Request(_) | ParseOutcome::Alone(_)) && self.held.is_none() {
             self.is_unheard = self.unanswered.take();
         }

@@ -10,6 +10,8 @@
 //! *Invariant:* no queued command changes a key before `EXEC`. The entry is then applied completely or not at
 //! all.
 
+pub(super) mod watch;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 

@@ -11,12 +11,12 @@ use dkc_router::RouteError;
 use tokio::sync::oneshot;
 
 use super::hub::{Change, Changes};
-use super::inbox::{Inbox, PushItem};
-use super::{NO_ROOM, Resp};
 use crate::output::Output;
 use crate::protocol::Flow;
+use crate::resp::inbox::{Inbox, PushItem};
+use crate::resp::{NO_ROOM, Resp};
 
-pub(super) struct Subscriber {
+pub(crate) struct Subscriber {
     hub: Changes,
     inbox: Arc<Inbox>,
     pub topics: BTreeSet<Topic>,
@@ -72,7 +72,7 @@ impl Resp {
     /// Returns the special reply that a subscribed RESP2 client gets, or `None` if the command runs normally.
     /// A RESP2 client cannot distinguish replies from messages, so while it is subscribed, most commands get
     /// an error and `PING` gets a reply in the form of a message.
-    pub(super) fn answer_to_subscriber(&self, words: &[Bytes], request: &Request) -> Option<Value> {
+    pub(crate) fn answer_to_subscriber(&self, words: &[Bytes], request: &Request) -> Option<Value> {
         if self.subscriber.is_none()
             || self.version == Version::Three
             || matches!(request, Request::Subscription(_) | Request::Quit | Request::Reset)
@@ -97,7 +97,7 @@ impl Resp {
         })
     }
 
-    pub(super) async fn change_subscription(
+    pub(crate) async fn change_subscription(
         &mut self,
         Subscription { verb, kind, names, is_ending }: Subscription,
         output: &mut Output,
@@ -143,7 +143,7 @@ impl Resp {
         self.subscriber = Some(subscriber).filter(|subscriber| !subscriber.topics.is_empty());
     }
 
-    pub(super) async fn next_messages(&mut self, output: &mut Output) -> Flow {
+    pub(crate) async fn next_messages(&mut self, output: &mut Output) -> Flow {
         let inboxes = [
             self.subscriber.as_ref().map(|subscriber| subscriber.inbox.clone()),
             self.client.inbox.get().cloned(),

@@ -12,10 +12,10 @@ use dkc_resp::settings::{Function, Library};
 use dkc_resp::{ConnectionCommand, settings};
 use tokio::sync::Semaphore;
 
-use super::answer::{unimplemented, words_of};
-use super::settings::{Setting, SettingsByName};
-use super::{CommandResult, Resp, text};
 use crate::memory::MemoryShare;
+use crate::resp::answer::{unimplemented, words_of};
+use crate::resp::settings::{Setting, SettingsByName};
+use crate::resp::{CommandResult, Resp, text};
 
 /// At most two threads of the process run library code for `FUNCTION LOAD` or `RESTORE`, because such code
 /// can hang permanently in a Lua pattern match. Further loads wait, and fail after `LOAD_MAX`.
@@ -88,7 +88,7 @@ fn listed(all: &SettingsByName<Library>, words: &[Bytes]) -> CommandResult {
 
 impl Resp {
     /// Adds the source of the function's library to a call, and applies the function's `no-writes` flag.
-    pub(super) fn fill_in_library(&self, script: &mut Script, name: &str) -> Result<(), String> {
+    pub(crate) fn fill_in_library(&self, script: &mut Script, name: &str) -> Result<(), String> {
         let all = self.service.common.libraries.last();
         let (library, function) = find(&all, name).ok_or("ERR Function not found")?;
         let only_reads = function.flags.iter().any(|flag| flag == "no-writes");
@@ -100,7 +100,7 @@ impl Resp {
         Ok(())
     }
 
-    pub(super) async fn function(
+    pub(crate) async fn function(
         &self,
         ConnectionCommand { name, words }: &ConnectionCommand,
         share: &Arc<MemoryShare>,

@@ -19,8 +19,8 @@ use dkc_router::{RouteError, Router};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use super::answer::value_of;
-use super::inbox::{Inbox, PushItem};
+use crate::resp::answer::value_of;
+use crate::resp::inbox::{Inbox, PushItem};
 
 /// The size limit for a hub's *topics* (subscribed channels and patterns), each counted once per subscriber.
 /// All topics must fit into one query to the leader, which keeps them in memory. A subscribe that would

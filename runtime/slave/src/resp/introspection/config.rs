@@ -16,10 +16,10 @@ use dkc_kv::quota::Policy;
 use dkc_kv::{Command, Operation, Operations, Reply, Value, Write};
 use dkc_router::RouteError;
 
-use super::answer::{partly_done, words_of};
-use super::{CommandResult, Resp, SYNTAX, as_command, text};
 use crate::activity::SLOW_LOG_MAX;
 use crate::databases::DATABASES;
+use crate::resp::answer::{partly_done, words_of};
+use crate::resp::{CommandResult, Resp, SYNTAX, as_command, text};
 
 const EVENTS: &str = "notify-keyspace-events";
 const SLOW_THRESHOLD: &str = "slowlog-log-slower-than";
@@ -75,7 +75,7 @@ impl Resp {
         }
     }
 
-    pub(super) async fn config_get(&self, patterns: &[Bytes]) -> CommandResult {
+    pub(crate) async fn config_get(&self, patterns: &[Bytes]) -> CommandResult {
         let found = self
             .settings(|name| {
                 patterns.iter().any(|pattern| matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
@@ -84,7 +84,7 @@ impl Resp {
         Ok(Value::fields(found.into_iter().map(|(name, value)| (name, text(value)))))
     }
 
-    pub(super) async fn config_set(&self, words: &[Bytes]) -> CommandResult {
+    pub(crate) async fn config_set(&self, words: &[Bytes]) -> CommandResult {
         let (pairs, []) = words.as_chunks() else { return Err(SYNTAX.into()) };
         let (mut events, mut numbers) = (None, Vec::new());
         for [name, wanted] in pairs {

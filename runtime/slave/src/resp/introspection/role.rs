@@ -6,22 +6,22 @@
 
 use dkc_kv::Value;
 
-use super::{Resp, text};
 use crate::keys::{SOON, soon};
+use crate::resp::{Resp, text};
 
-pub(super) const ROLE: &str = "role";
+pub(crate) const ROLE: &str = "role";
 /// The host that a replica reports for its master, with the port 0. A slave does not know the addresses at
 /// which the slaves of the primary cluster listen.
 const UNKNOWN_HOST: &str = "?";
 
 impl Resp {
     /// Returns the last known role, without asking a server.
-    pub(super) fn is_replica(&self) -> bool {
+    pub(crate) fn is_replica(&self) -> bool {
         self.service.emulation.kind.is_none() && self.service.router.is_standby()
     }
 
     /// Asks a server for the role, so that a client sees a promotion at once.
-    pub(super) async fn refresh_role(&self) {
+    pub(crate) async fn refresh_role(&self) {
         let router = &self.service.router;
         let asking = async {
             // A slave that has just started may have no connection until its first ring map arrives.
@@ -32,7 +32,7 @@ impl Resp {
         soon(asking).await;
     }
 
-    pub(super) async fn role(&self) -> Value {
+    pub(crate) async fn role(&self) -> Value {
         self.refresh_role().await;
         Value::Array(if self.is_replica() {
             vec![text("slave"), text(UNKNOWN_HOST), Value::Integer(0), text("connected"), Value::Integer(0)]
@@ -42,7 +42,7 @@ impl Resp {
     }
 
     /// Returns the fields of `INFO replication`, separated by spaces.
-    pub(super) fn replication_fields(&self) -> String {
+    pub(crate) fn replication_fields(&self) -> String {
         let role = if self.is_replica() {
             format!(
                 "role:slave master_host:{UNKNOWN_HOST} master_port:0 master_link_status:up \

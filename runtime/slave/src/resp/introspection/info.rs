@@ -13,7 +13,7 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 
 use super::statistics::name_in_info;
-use super::{REDIS_VERSION, Resp};
+use crate::resp::{REDIS_VERSION, Resp};
 
 /// The only section that is not part of the default output.
 const COMMANDS: &str = "Commandstats";
@@ -56,7 +56,7 @@ struct DatabaseFigures {
 }
 
 impl Resp {
-    pub(super) async fn info(&self, words: &[Bytes]) -> String {
+    pub(crate) async fn info(&self, words: &[Bytes]) -> String {
         let is_named = |name: &str| words.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
         let is_wanted = |section: &str| {
             [section, "all", "everything"].into_iter().any(is_named)

@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 
-use super::Resp;
-use super::answer::unimplemented;
 use crate::memory::MemoryShare;
+use crate::resp::Resp;
+use crate::resp::answer::unimplemented;
 
 /// The size limit for the script cache of one pair. Beyond it, the cache evicts scripts. It prefers rarely
 /// used ones, but promises no strict order. `EVALSHA` of an evicted script fails with `NOSCRIPT`.
@@ -109,7 +109,7 @@ impl Scripts {
 }
 
 impl Resp {
-    pub(super) fn script_operation(
+    pub(crate) fn script_operation(
         &self,
         mut script: Box<Script>,
         is_by_digest: bool,
@@ -131,7 +131,7 @@ impl Resp {
         Ok(Operation { key: script.keys.first().cloned().unwrap_or_default(), act: Act::Script(script) })
     }
 
-    pub(super) async fn run_script(
+    pub(crate) async fn run_script(
         &self,
         operation: Operation,
         share: &Arc<MemoryShare>,
@@ -142,7 +142,7 @@ impl Resp {
 
     /// Returns the script's result, after publishing the pub/sub messages that the script left to the slave
     /// because the channels are in another slot. Returns an error instead if one of them fails.
-    pub(super) async fn end_script(&self, answer: Value, share: &Arc<MemoryShare>) -> Value {
+    pub(crate) async fn end_script(&self, answer: Value, share: &Arc<MemoryShare>) -> Value {
         self.tell_monitors_of_script(&answer);
         let (returned, unpublished) = Script::unpack(answer);
         for message in unpublished {
@@ -154,8 +154,8 @@ impl Resp {
     }
 
     /// Publishes a message of a script or transaction that ran in a different slot from the channels.
-    pub(super) async fn publish_afterwards(&self, message: Message, share: &Arc<MemoryShare>) -> Value {
+    pub(crate) async fn publish_afterwards(&self, message: Message, share: &Arc<MemoryShare>) -> Value {
         let published = self.run(Operation { key: channels::KEY, act: Act::Publish(message) }, share).await;
-        published.unwrap_or_else(|error| super::barriers::unpublished(&error))
+        published.unwrap_or_else(|error| crate::resp::barriers::unpublished(&error))
     }
 }

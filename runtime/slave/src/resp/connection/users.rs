@@ -16,9 +16,9 @@ use dkc_resp::{ConnectionCommand, Request, settings};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::answer::unimplemented;
-use super::settings::{Setting, SettingsByName};
-use super::{CommandResult, Resp, text};
+use crate::resp::answer::unimplemented;
+use crate::resp::settings::{Setting, SettingsByName};
+use crate::resp::{CommandResult, Resp, text};
 
 /// The most entries in `ACL LOG`. This is the default of Redis's `acllog-max-len`.
 const DENIALS_MAX: usize = 128;
@@ -70,12 +70,12 @@ impl Denials {
 }
 
 impl Resp {
-    pub(super) fn set_user(&mut self, user: Option<(String, Arc<User>)>) {
+    pub(crate) fn set_user(&mut self, user: Option<(String, Arc<User>)>) {
         self.client.shown.lock().user = user.as_ref().map(|(name, _)| name.clone());
         self.user = user;
     }
 
-    pub(super) async fn log_in_as(&mut self, name: &[u8], password: &[u8]) -> Result<bool, String> {
+    pub(crate) async fn log_in_as(&mut self, name: &[u8], password: &[u8]) -> Result<bool, String> {
         let (name, all) =
             (String::from_utf8_lossy(name), self.service.common.users.latest(&self.service).await?);
         let user = all.get(&*name).filter(|user| user.admits(password));
@@ -88,7 +88,7 @@ impl Resp {
 
     /// Returns whether the connection can use its ACL rights without reloading them: the pair read its users
     /// less than a second ago, and the connection has that version of its user. Always true for `default`.
-    pub(super) fn is_user_fresh(&self) -> bool {
+    pub(crate) fn is_user_fresh(&self) -> bool {
         let Some((name, user)) = &self.user else { return true };
         self.service
             .common
@@ -99,7 +99,7 @@ impl Resp {
 
     /// Reloads the connection's ACL user if its copy is outdated. Returns false if the connection must close,
     /// because the user is gone, cannot be read, or may no longer use its subscriptions or `MONITOR`.
-    pub(super) async fn renew_user(&mut self) -> bool {
+    pub(crate) async fn renew_user(&mut self) -> bool {
         let Some((name, _)) = self.user.as_ref().filter(|_| !self.is_user_fresh()) else { return true };
         let common = &self.service.common;
         let all = match common.users.if_fresh() {
@@ -127,7 +127,7 @@ impl Resp {
         true
     }
 
-    pub(super) fn check_rights(&self, words: &[Bytes], request: &Request) -> Result<(), String> {
+    pub(crate) fn check_rights(&self, words: &[Bytes], request: &Request) -> Result<(), String> {
         let Some((name, user)) = &self.user else { return Ok(()) };
         user.check(words, request).map_err(|denied| {
             let (reason, object) = denied.what();
@@ -156,7 +156,7 @@ impl Resp {
         Ok(all)
     }
 
-    pub(super) async fn acl(&self, ConnectionCommand { name, words }: &ConnectionCommand) -> CommandResult {
+    pub(crate) async fn acl(&self, ConnectionCommand { name, words }: &ConnectionCommand) -> CommandResult {
         let (users, refused) = (&self.service.common.users, |why| format!("ERR {why}"));
         let first = words.first().map(|word| String::from_utf8_lossy(word)).unwrap_or_default();
         Ok(match *name {

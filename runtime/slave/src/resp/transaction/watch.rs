@@ -16,11 +16,11 @@ use dkc_kv::{Command, Operations, Value};
 use dkc_resp::write_error;
 use dkc_router::RouteError;
 
-use super::answer::value_of;
-use super::transaction::QUEUED;
-use super::{Alone, Answer, Resp, as_command};
+use super::QUEUED;
 use crate::output::Output;
 use crate::protocol::{ParseOutcome, Request};
+use crate::resp::answer::value_of;
+use crate::resp::{Alone, Answer, Resp, as_command};
 
 /// Counts the replies that the slave holds back while it defers a `WATCH`: those to the `WATCH` commands, and
 /// to the `MULTI` and queued commands after them.
@@ -34,7 +34,7 @@ pub(crate) struct Preamble {
 impl Resp {
     /// Returns the request to execute next. Returns `None` if this request is a deferred `WATCH`, or a
     /// `MULTI` or queued command after one, whose reply is written later.
-    pub(super) fn defer_watch(&mut self, parsed: ParseOutcome<Resp>) -> Option<ParseOutcome<Resp>> {
+    pub(crate) fn defer_watch(&mut self, parsed: ParseOutcome<Resp>) -> Option<ParseOutcome<Resp>> {
         match parsed {
             ParseOutcome::Alone(Alone::Watch { keys }) if !self.is_unheard && self.can_watch(&keys) => {
                 self.transaction.defer_watches(keys);
@@ -60,24 +60,24 @@ impl Resp {
         }
     }
 
-    pub(super) fn take_deferred_watch(&mut self) -> Option<Alone> {
+    pub(crate) fn take_deferred_watch(&mut self) -> Option<Alone> {
         (self.preamble.watches > 0).then(|| Alone::DeferredWatch(std::mem::take(&mut self.preamble)))
     }
 
-    pub(super) async fn run_deferred_watch(&mut self, preamble: Preamble, output: &mut Output) {
+    pub(crate) async fn run_deferred_watch(&mut self, preamble: Preamble, output: &mut Output) {
         let keys = self.transaction.take_deferred_watches();
         let outcome = self.read_versions(keys).await;
         (0..preamble.watches).for_each(|_| self.write_outcome(&outcome, output));
         self.write_preamble(Preamble { watches: 0, ..preamble }, output);
     }
 
-    pub(super) fn write_preamble(&self, preamble: Preamble, output: &mut Output) {
+    pub(crate) fn write_preamble(&self, preamble: Preamble, output: &mut Output) {
         (0..preamble.watches).for_each(|_| self.write(&Value::OKAY, output));
         (0..preamble.others).for_each(|place| self.write(&other_reply(place), output));
     }
 
     /// Runs a `WATCH` that was not deferred.
-    pub(super) async fn watch(&mut self, keys: Vec<Bytes>, output: &mut Output) {
+    pub(crate) async fn watch(&mut self, keys: Vec<Bytes>, output: &mut Output) {
         if !self.can_watch(&keys) {
             return write_error(output.buffer(), self.cross_slot());
         }

@@ -3,6 +3,8 @@
 //! *Invariant:* a scan returns every key that exists from its first to its last step, regardless of
 //! concurrent writes and of which slaves serve the steps. A scan terminates however many keys a slot has.
 
+pub(super) mod positions;
+
 use bytes::Bytes;
 use dkc_cluster::ring::{SLOTS, SlotId, slot_of};
 use dkc_kv::glob::matches;
@@ -13,9 +15,9 @@ use dkc_router::RouteError;
 use dkc_tablet::ANSWER_MAX_BYTES;
 use dkc_tablet::rows::data_row;
 
-use super::scan_positions::ScanPosition;
 use super::{Resp, as_command};
 use crate::keys::slot_of_row;
+use positions::ScanPosition;
 
 /// The most tablet reads for one `SCAN` call. At the limit, the call returns the keys that it has found,
 /// possibly none, and a cursor from which the client continues.

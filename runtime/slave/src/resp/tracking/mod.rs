@@ -1,6 +1,8 @@
 //! Implements `CLIENT TRACKING`, which notifies a client when a key that it has read changes.
 //! [`crate::tracked`] keeps the keys.
 
+pub(super) mod broadcast;
+
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
@@ -13,12 +15,12 @@ use dkc_resp::Request;
 use dkc_router::{Call, RouteError};
 
 use super::answer::words_of;
-use super::broadcast::Broadcast;
 use super::inbox::{Inbox, PushItem};
 use super::{CommandResult, Resp, SYNTAX};
 use crate::batch::BATCH_MAX;
 use crate::protocol::Service;
 use crate::tracked::InvalidationSink;
+use broadcast::Broadcast;
 
 pub struct Tracking {
     keeper: Arc<dyn InvalidationSink>,

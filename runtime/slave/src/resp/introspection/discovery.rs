@@ -12,9 +12,9 @@ use dkc_kv::Value;
 use dkc_resp::ConnectionCommand;
 use dkc_resp::topology::{CLUSTER_SLOTS, cluster_slot};
 
-use super::answer::unimplemented;
-use super::{CommandResult, text};
 use crate::emulation::PairEmulation;
+use crate::resp::answer::unimplemented;
+use crate::resp::{CommandResult, text};
 
 /// Redis's own error, by which some clients recognise a standalone server.
 const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
@@ -31,7 +31,7 @@ fn host(address: &NodeAddress) -> Value {
     text(address.host.as_str())
 }
 
-pub(super) fn cluster(emulation: &PairEmulation, command: &ConnectionCommand) -> CommandResult {
+pub(crate) fn cluster(emulation: &PairEmulation, command: &ConnectionCommand) -> CommandResult {
     let nodes = emulation.addresses();
     let own = nodes.first().filter(|_| emulation.is_cluster()).ok_or(NO_CLUSTER)?;
     let slots = || vec![Value::Integer(0), Value::Integer(LAST_SLOT)];
@@ -89,7 +89,7 @@ fn shard_node(node: &NodeAddress, is_own: bool) -> Value {
     ])
 }
 
-pub(super) fn sentinel(emulation: &PairEmulation, command: &ConnectionCommand) -> CommandResult {
+pub(crate) fn sentinel(emulation: &PairEmulation, command: &ConnectionCommand) -> CommandResult {
     let nodes = emulation.addresses();
     let (Some(Emulation::Sentinel(name)), [own, siblings @ ..]) = (&emulation.kind, &nodes[..]) else {
         return Err(NO_SENTINEL.into());

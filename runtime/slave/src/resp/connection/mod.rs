@@ -1,6 +1,9 @@
 //! Implements the commands about the connection and the server, such as `HELLO`, `AUTH`, `SELECT` and
 //! `COMMAND`.
 
+pub(super) mod reply_suppression;
+pub(super) mod users;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,8 +16,9 @@ use dkc_resp::{COMMANDS, ConnectionCommand, Version, time};
 use dkc_router::RouteError;
 
 use super::answer::{unimplemented, words_of};
-use super::role::ROLE;
-use super::{CommandResult, REDIS_VERSION, Resp, as_command, discovery, text};
+use super::introspection::discovery;
+use super::introspection::role::ROLE;
+use super::{CommandResult, REDIS_VERSION, Resp, as_command, text};
 use crate::admission::USER;
 use crate::databases::{DATABASES, namespace_of};
 use crate::keys::soon;

@@ -1,0 +1,4 @@
+//! Serves publish and subscribe.
+
+pub(super) mod hub;
+pub(super) mod subscriber;
