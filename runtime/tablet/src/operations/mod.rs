@@ -1,4 +1,4 @@
-//! Executes the Redis commands ([`dkc_kv::operation`]), with one file for each data type.
+//! Executes the Redis commands ([`dkc_kv::operation`]), with one module for each data type.
 //!
 //! Reads are methods of [`View`], and writes are methods of [`ApplyContext`].
 //!
