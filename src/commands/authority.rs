@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use dkc_inventory::model::{Inventory, NodeName};
 use zeroize::Zeroizing;
 
-use super::backup::archive_error;
 use super::backup::create::EncryptTo;
 use crate::archive::seal::Identities;
 use crate::arguments::OfCluster;
@@ -167,7 +166,7 @@ fn opened(session: &Session, args: &ImportArgs) -> Result<AuthorityCopy, Command
             return with_any(&secrets, &sealed).map_err(refused);
         }
         (true, Some(_)) => return Err(locked(file, "it is encrypted with a passphrase, not to a key")),
-        (false, Some(identity)) => Opener::Identities(Identities::read(identity).map_err(archive_error)?),
+        (false, Some(identity)) => Opener::Identities(Identities::read(identity)?),
         (false, None) => {
             let error = locked(file, "it is encrypted to public keys");
             return Err(error.next("--identity FILE, with the secret key of one of them"));

@@ -149,7 +149,7 @@ pub fn location(session: &Session, given: Option<&BackupLocation>) -> Result<Bac
     };
     match std::path::absolute(&path) {
         Ok(path) => Ok(BackupLocation::Directory(path)),
-        Err(source) => Err(archive_error(ArchiveError::File { what: "find", path, source })),
+        Err(source) => Err(ArchiveError::File { what: "find", path, source }.into()),
     }
 }
 
@@ -223,7 +223,7 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
     let location = location(session, at.from.as_ref())?;
     let mut listing =
         Listing::new(&["backup", "cluster", "time", "records", "bytes", "description", "trouble", "owner"]);
-    let backups = archive::list(&location).map_err(archive_error)?;
+    let backups = archive::list(&location)?;
     // Backups must be listed even if the inventory is lost or damaged.
     let inventory = session.inventory().ok();
     let owners = Owners::new(&location, &backups, inventory.as_ref());
@@ -279,7 +279,7 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
         ];
         listing.push(row, listed);
     }
-    for cluster in continuous::followed_clusters(&location).map_err(archive_error)? {
+    for cluster in continuous::followed_clusters(&location)? {
         let rows = windows::rows(session, &location, &cluster, &backups);
         list_windows(&mut listing, &cluster, rows, windows::registered_id(session, &cluster));
     }
@@ -362,7 +362,7 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
         return windows::delete(session, &location.join(&existing.backup), &existing.backup);
     }
     let place = location.join(&existing.backup);
-    let store = place.open().map_err(archive_error)?;
+    let store = place.open()?;
     // A damaged backup may be deleted, but a directory that is not a backup may not.
     let what = match Manifest::read(&*store) {
         Ok(manifest) => {
@@ -370,13 +370,13 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
             words(&manifest)
         }
         Err(error @ (ArchiveError::NoBackup { .. } | ArchiveError::File { .. })) => {
-            return Err(archive_error(error));
+            return Err(error.into());
         }
         Err(error) => error.to_string(),
     };
-    let by = archive::dependants(&location, &existing.backup).map_err(archive_error)?;
+    let by = archive::dependants(&location, &existing.backup)?;
     if !by.is_empty() {
-        return Err(archive_error(ArchiveError::Needed { path: place.shown(), by }));
+        return Err(ArchiveError::Needed { path: place.shown(), by }.into());
     }
     session.ui.say(&format!("deletes {place}: {what}"));
     warn_of_owner(session, &location, &existing.backup)?;
@@ -384,7 +384,7 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
         return Ok(());
     }
     session.confirm_word("A backup that is deleted cannot be restored.", &existing.backup)?;
-    archive::remove(&place).map_err(archive_error)?;
+    archive::remove(&place)?;
     session.ui.say(&format!("{} is deleted", existing.backup));
     Ok(())
 }
@@ -392,12 +392,12 @@ fn delete(session: &Session, existing: &ExistingBackupArgs) -> Result<(), Comman
 /// Warns if the backup that is about to be deleted belongs to a namesake of a registered cluster, or is the
 /// last restorable one of its owner.
 fn warn_of_owner(session: &Session, place: &BackupLocation, name: &str) -> Result<(), CommandError> {
-    let (found, inventory) = (archive::list(place).map_err(archive_error)?, session.inventory().ok());
+    let (found, inventory) = (archive::list(place)?, session.inventory().ok());
     let owners = Owners::new(place, &found, inventory.as_ref());
     if let Some((_, manifest)) = owners.backups().iter().find(|(other, _)| *other == name) {
         warn_of_namesake(session, name, manifest);
     }
-    let last = owners.last_restorable_among(&BTreeSet::from([name])).map_err(archive_error)?;
+    let last = owners.last_restorable_among(&BTreeSet::from([name]))?;
     warn_of_last(session, &owners, &last);
     Ok(())
 }
@@ -428,16 +428,15 @@ pub fn open(session: &Session, name: &str, from: Option<&BackupLocation>) -> Res
         ArchiveError::NoBackup { .. } if continuous::cluster_of_directory(name).is_some() => {
             let advice =
                 "if it is in another place, add --from PLACE; to restore from it, use restore --at TIME";
-            archive_error(error).next(advice)
+            CommandError::from(error).next(advice)
         }
-        error => archive_error(error),
+        error => error.into(),
     })
 }
 
 /// Unlocks the backup with the `--identity` file, if one was given.
 pub fn unlock(backup: &mut Backup, key: &IdentityArgs) -> Result<(), CommandError> {
-    let unlocked = key.identity.as_ref().map_or(Ok(()), |file| backup.unlock(file));
-    unlocked.map_err(archive_error)
+    Ok(key.identity.as_ref().map_or(Ok(()), |file| backup.unlock(file))?)
 }
 
 /// Reads and checks every file of the backup, and counts the records in `selection`.
@@ -452,41 +451,16 @@ pub fn check_whole(
     let task = format!("check of {}", manifest.name);
     progress.begin(&task, manifest.chunks.len() as u64);
     let mut counted = RecordCounts::default();
-    let checked = manifest.chunks.iter().zip(0..).try_for_each(|(chunk, number)| {
-        progress.advance(&task, number, &chunk.file);
-        counted += if backup.is_readable() {
-            backup.read_each(chunk, selection, &mut |record| on_record(chunk, record))?.0
-        } else {
-            backup.check(chunk, selection)?
-        };
-        Ok(())
-    });
+    let checked: Result<(), CommandError> =
+        manifest.chunks.iter().zip(0..).try_for_each(|(chunk, number)| {
+            progress.advance(&task, number, &chunk.file);
+            counted += if backup.is_readable() {
+                backup.read_each(chunk, selection, &mut |record| on_record(chunk, record))?.0
+            } else {
+                backup.check(chunk, selection)?
+            };
+            Ok(())
+        });
     progress.end(&task, &numbers::count(manifest.chunks.len(), "file"), checked.is_ok());
-    checked.map(|()| counted).map_err(archive_error)
-}
-
-pub fn archive_error(error: ArchiveError) -> CommandError {
-    let code = match &error {
-        ArchiveError::File { .. } | ArchiveError::NoAccess { .. } => &codes::BACKUP_FILE,
-        ArchiveError::Damaged { .. } | ArchiveError::Newer { .. } => &codes::BACKUP_DAMAGED,
-        ArchiveError::NoBackup { .. } => &codes::NO_BACKUP,
-        ArchiveError::Exists { .. } => &codes::BACKUP_EXISTS,
-        ArchiveError::Needed { .. } => &codes::BACKUP_NEEDED,
-        ArchiveError::Locked { .. } | ArchiveError::WrongKey { .. } => &codes::BACKUP_LOCKED,
-        ArchiveError::BadKeys { .. } => &codes::FILE_UNREADABLE,
-    };
-    let next = match &error {
-        ArchiveError::NoBackup { .. } => "backup list",
-        ArchiveError::Exists { .. } => "choose another name: --backup NAME",
-        ArchiveError::Needed { .. } => "delete those first, or let backup prune choose",
-        ArchiveError::NoAccess { .. } => "help backup create lists the settings for buckets",
-        ArchiveError::Locked { .. } => "--identity FILE, with the key of one of them",
-        ArchiveError::WrongKey { .. } => {
-            "backup show says whom it is encrypted to; --identity FILE with one of their keys"
-        }
-        ArchiveError::Newer { .. } => "use the release that wrote it, or a later one",
-        _ => "",
-    };
-    let shown = CommandError::new(code, error.to_string()).now("nothing changed");
-    if next.is_empty() { shown } else { shown.next(next) }
+    checked.map(|()| counted)
 }

@@ -3,6 +3,7 @@
 //!
 //! *Invariant:* every error has a stable id from [`codes`], which `explain` describes in two languages.
 
+mod archive;
 pub(crate) mod changes;
 pub mod codes;
 mod language;

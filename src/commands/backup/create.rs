@@ -10,9 +10,7 @@ use time::OffsetDateTime;
 use time::macros::format_description;
 
 use self::retry::RetryArgs;
-use super::{
-    DEFAULT_DIRECTORY, absolute_text, archive_error, from_words, location, parent, place_text, text_of, words,
-};
+use super::{DEFAULT_DIRECTORY, absolute_text, from_words, location, parent, place_text, text_of, words};
 use crate::archive::owners::{Owners, short_id};
 use crate::archive::{self, ArchiveError, Backup, BackupLocation, seal};
 use crate::arguments::{CLUSTER, OfCluster};
@@ -126,7 +124,7 @@ impl EncryptTo {
             match one {
                 EncryptTo::Recipient(recipient) => recipients.push(recipient.clone()),
                 EncryptTo::File(path) => {
-                    recipients.extend(seal::read_recipients(path).map_err(archive_error)?);
+                    recipients.extend(seal::read_recipients(path)?);
                 }
             }
         }
@@ -184,7 +182,7 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
             session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
         }
         let place = location(session, args.how.to.as_ref())?.join(&request.name);
-        let backup = Backup::open(&place).map_err(archive_error)?;
+        let backup = Backup::open(&place)?;
         session.ui.say(&format!("{directory}: {}", words(&backup.manifest)));
         if backup.manifest.records() == 0 {
             session.ui.warn(&format!("{} is empty, because {} has no keys", request.name, request.cluster));
@@ -226,8 +224,8 @@ pub fn default_recipients(session: &Session) -> Result<Vec<String>, CommandError
 /// Returns the location of a new backup called `name`, as a string for a plan. Fails if the name is taken.
 pub fn new_place(session: &Session, to: Option<&BackupLocation>, name: &str) -> Result<String, CommandError> {
     let place = location(session, to)?.join(name);
-    if archive::is_taken(&place).map_err(archive_error)? {
-        return Err(archive_error(ArchiveError::Exists { path: place.shown() }));
+    if archive::is_taken(&place)? {
+        return Err(ArchiveError::Exists { path: place.shown() }.into());
     }
     place_text(&place)
 }

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 
-use super::archive_error;
 use crate::archive::{ArchiveError, seal};
 use crate::error::CommandError;
 use crate::session::Session;
@@ -35,7 +34,7 @@ pub fn run(session: &Session, args: &KeyArgs) -> Result<(), CommandError> {
     }
     let recipient = seal::make_identity(&args.file).map_err(|error| {
         let is_taken = matches!(error, ArchiveError::Exists { .. });
-        let error = archive_error(error);
+        let error = CommandError::from(error);
         if is_taken { error.next("name another file") } else { error }
     })?;
     let mut listing = Listing::new(&["recipient", "identity"]);

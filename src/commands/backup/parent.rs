@@ -2,7 +2,7 @@
 
 use dkc_base::ids::ClusterName;
 
-use super::{archive_error, location};
+use super::location;
 use crate::archive::owners::Owners;
 use crate::archive::{self, Backup, BackupLocation, Manifest};
 use crate::error::{CommandError, codes};
@@ -18,7 +18,7 @@ pub fn choose(
     named: Option<&str>,
 ) -> Result<Option<String>, CommandError> {
     let place = location(session, to)?;
-    let (inventory, found) = (session.inventory()?, archive::list(&place).map_err(archive_error)?);
+    let (inventory, found) = (session.inventory()?, archive::list(&place)?);
     let owners = Owners::new(&place, &found, Some(&inventory));
     let id = inventory.clusters.get(cluster).map(|cluster| cluster.id);
     // The recipients must be the same, so that a key for the increment also decrypts the parent's files.
@@ -32,8 +32,8 @@ pub fn choose(
         _ => None,
     };
     if let Some(name) = named {
-        let parent = Backup::open(&place.join(name)).map_err(archive_error)?;
-        let has_all_files = owners.has_all_files(name, &parent.manifest).map_err(archive_error)?;
+        let parent = Backup::open(&place.join(name))?;
+        let has_all_files = owners.has_all_files(name, &parent.manifest)?;
         return match misfit(&parent.manifest).or((!has_all_files).then_some("some of its files are missing"))
         {
             None => Ok(Some(name.to_owned())),
@@ -45,7 +45,7 @@ pub fn choose(
             .next("backup create without --parent makes a full one")),
         };
     }
-    let newest = owners.newest_restorable(|_, manifest| misfit(manifest).is_none()).map_err(archive_error)?;
+    let newest = owners.newest_restorable(|_, manifest| misfit(manifest).is_none())?;
     if newest.is_none() {
         session.ui.say("there is no earlier backup that it can build on: it becomes a full one");
     }

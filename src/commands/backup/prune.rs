@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use self::scope::Scope;
 use super::windows::{self, Pruning};
-use super::{Location, archive_error, from_words, location, time_of, warn_of_last};
+use super::{Location, from_words, location, time_of, warn_of_last};
 use crate::archive::continuous::{self, Run, SegmentName};
 use crate::archive::owners::{Owners, short_id};
 use crate::archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of};
@@ -132,9 +132,9 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
         return Err(CommandError::new(&codes::USAGE, what).next("add --keep-last 7, or --keep-daily 7"));
     }
     let (place, inventory) = (location(session, args.at.from.as_ref())?, session.inventory()?);
-    let mut found = archive::list(&place).map_err(archive_error)?;
+    let mut found = archive::list(&place)?;
     let unreadable = take_unreadable(&mut found)?;
-    let begun = archive::list_unfinished(&place).map_err(archive_error)?;
+    let begun = archive::list_unfinished(&place)?;
     let owners = Owners::new(&place, &found, Some(&inventory));
     let scope = match &args.cluster_id {
         Some(digits) => {
@@ -148,17 +148,16 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
         |(_, manifest)| manifest.needs().into_iter().chain(manifest.parent.as_deref()).map(str::to_owned),
     );
     let (held, mut first_bases, mut segments) = (held.collect(), BTreeSet::new(), Vec::new());
-    for cluster in continuous::followed_clusters(&place).map_err(archive_error)? {
+    for cluster in continuous::followed_clusters(&place)? {
         if args.of.name.as_ref().is_none_or(|only| *only == cluster) {
-            let pruning =
-                judge.runs(windows::runs(session, &place, &cluster, &found).map_err(archive_error)?);
+            let pruning = judge.runs(windows::runs(session, &place, &cluster, &found)?);
             first_bases.extend(pruning.first_bases);
             segments.extend((!pruning.removed.is_empty()).then_some((cluster, pruning.removed)));
         }
     }
-    let mut judged = judge.finished(pins_of(&held, &first_bases)).map_err(archive_error)?;
+    let mut judged = judge.finished(pins_of(&held, &first_bases))?;
     let whole = judged.iter().filter(|one| one.decision == REMOVE).map(|one| one.backup.as_str());
-    let last = owners.last_restorable_among(&whole.collect()).map_err(archive_error)?;
+    let last = owners.last_restorable_among(&whole.collect())?;
     judged.extend(unreadable);
     judged.extend(judge.unfinished(&begun));
     let removed: Vec<(String, bool)> = judged
@@ -188,7 +187,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     for (name, is_unfinished) in removed {
         let backup = place.join(&name);
         let gone = if is_unfinished { archive::remove_unfinished(&backup) } else { archive::remove(&backup) };
-        gone.map_err(archive_error)?;
+        gone?;
         changes::note(Change::BackupDeleted);
         session.ui.say(&format!("{name} is deleted"));
     }
@@ -207,7 +206,7 @@ fn take_unreadable(found: &mut Vec<BackupEntry>) -> Result<Vec<PruneDecision>, C
         match read {
             Ok(manifest) => found.push((name, Ok(manifest))),
             // A later release wrote this backup, so we cannot know which other backups it depends on.
-            Err(error @ ArchiveError::Newer { .. }) => return Err(archive_error(error)),
+            Err(error @ ArchiveError::Newer { .. }) => return Err(error.into()),
             Err(error) => rows.push(PruneDecision {
                 backup: name,
                 cluster: String::new(),

@@ -8,8 +8,8 @@ use dkc_inventory::plan::Restoration;
 use dkc_inventory::plan::forecast::Growth;
 
 use super::{
-    IdentityArgs, absolute_text, archive_error, check_whole, location, open, parameters, place_text, time_of,
-    unlock, warn_of_namesake,
+    IdentityArgs, absolute_text, check_whole, location, open, parameters, place_text, time_of, unlock,
+    warn_of_namesake,
 };
 use crate::archive::live::quota_bytes;
 use crate::archive::owners::Owners;
@@ -59,7 +59,7 @@ impl<'a> Source<'a> {
         if backup.is_readable() {
             Ok(OpenedBackup { source: self, backup })
         } else {
-            Err(archive_error(backup.locked()))
+            Err(backup.locked().into())
         }
     }
 }
@@ -99,7 +99,7 @@ impl OpenedBackup<'_> {
         let found = if empty.is_recovery() { Vec::new() } else { archive::list(&place).unwrap_or_default() };
         let filled = Owners::new(&place, &found, None)
             .newest_restorable(|_, other| other.cluster_id == empty.cluster_id && other.records() > 0);
-        let Some((other, manifest)) = filled.map_err(archive_error)? else {
+        let Some((other, manifest)) = filled? else {
             session.ui.warn(&format!("{name} is empty, so the restored cluster will have no keys"));
             return Ok(());
         };

@@ -7,7 +7,7 @@ use dkc_base::ids::{ClusterId, ClusterName};
 use dkc_cluster::feed::{Hole, HoleCause, RestoreWindow};
 use serde::Serialize;
 
-use super::{IdentityArgs, archive_error};
+use super::IdentityArgs;
 use crate::archive::continuous::{
     self, Run, SegmentName, directory_name, list_segments, map_concurrently, restore_window,
 };
@@ -53,7 +53,7 @@ pub fn runs(
 /// Returns the cluster whose continuous backup has the directory `name` in this location, if there is one.
 pub fn cluster_of(place: &BackupLocation, name: &str) -> Result<Option<ClusterName>, CommandError> {
     let Some(cluster) = continuous::cluster_of_directory(name) else { return Ok(None) };
-    let followed = continuous::followed_clusters(place).map_err(archive_error)?;
+    let followed = continuous::followed_clusters(place)?;
     Ok(followed.contains(&cluster).then_some(cluster))
 }
 
@@ -160,9 +160,8 @@ pub fn verify(
     cluster: &ClusterName,
     key: &IdentityArgs,
 ) -> Result<(), CommandError> {
-    let (name, store) =
-        (directory_name(cluster), place.join(&directory_name(cluster)).open().map_err(archive_error)?);
-    let identities = key.identity.as_deref().map(Identities::read).transpose().map_err(archive_error)?;
+    let (name, store) = (directory_name(cluster), place.join(&directory_name(cluster)).open()?);
+    let identities = key.identity.as_deref().map(Identities::read).transpose()?;
     let (progress, task) = (session.ui.progress(session.settings.output), format!("check of {name}"));
     progress.begin(&task, 100);
     let found = continuous::verify(&*store, identities.as_ref(), &|done, all| {
@@ -171,7 +170,7 @@ pub fn verify(
     });
     let is_whole = matches!(&found, Ok(Some(found)) if found.damage.is_empty() && found.missing.is_empty());
     progress.end(&task, "all files", is_whole);
-    let found = found.map_err(archive_error)?;
+    let found = found?;
     let found = found.ok_or_else(|| CommandError::new(&codes::INTERRUPTED, "interrupted"))?;
     if is_whole {
         let contents = match found.locked_files {
@@ -179,10 +178,9 @@ pub fn verify(
             _ => "; add --identity to read their changes too".into(),
         };
         session.ui.data_line(&format!("{name}: whole, {}{contents}", count(found.files, "file")));
-        let backups = archive::list(place).map_err(archive_error)?;
-        let mut runs =
-            continuous::runs_of_listing(&*store, found.segments, &backups).map_err(archive_error)?;
-        continuous::skip_incomplete_bases(place, &mut runs).map_err(archive_error)?;
+        let backups = archive::list(place)?;
+        let mut runs = continuous::runs_of_listing(&*store, found.segments, &backups)?;
+        continuous::skip_incomplete_bases(place, &mut runs)?;
         return report_windows(session, cluster, &runs);
     }
     let missing = found.missing.iter().map(|(from_ms, to_ms)| {
@@ -222,9 +220,9 @@ fn report_windows(session: &Session, cluster: &ClusterName, runs: &[Run]) -> Res
 /// Deletes the segments of one cluster from a directory that namesakes may share: those of the inventory's
 /// cluster if it has any, and otherwise those of the cluster whose changes end first. Other files stay.
 pub fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(), CommandError> {
-    let store = place.open().map_err(archive_error)?;
-    let all = list_segments(&*store).map_err(archive_error)?;
-    let runs = continuous::runs_of_listing(&*store, all.clone(), &[]).map_err(archive_error)?;
+    let store = place.open()?;
+    let all = list_segments(&*store)?;
+    let runs = continuous::runs_of_listing(&*store, all.clone(), &[])?;
     let owners: BTreeMap<u32, ClusterId> =
         runs.iter().map(|run| (run.segments[0].chain, run.cluster_id)).collect();
     let ends: BTreeMap<ClusterId, u64> = runs.iter().map(|run| (run.cluster_id, run.end.time_ms)).collect();
@@ -253,7 +251,7 @@ pub fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(
         session.ui.say(&format!("{files} of {name} deleted"));
         return Ok(());
     }
-    super::history::remove(&*store).map_err(archive_error)?;
+    super::history::remove(&*store)?;
     if let BackupLocation::Directory(path) = place {
         let _ = std::fs::remove_dir(path);
     }
@@ -267,7 +265,7 @@ pub fn remove_segments(
     place: &BackupLocation,
     names: &[SegmentName],
 ) -> Result<(), CommandError> {
-    let store = &*place.open().map_err(archive_error)?;
+    let store = &*place.open()?;
     let (progress, task) = (session.ui.progress(session.settings.output), format!("deletion in {place}"));
     progress.begin(&task, names.len() as u64);
     let removals = map_concurrently(names, |name| store.remove(&name.to_string()));
@@ -276,7 +274,7 @@ pub fn remove_segments(
         removed
     });
     progress.end(&task, &count(names.len(), "file"), removed.is_ok());
-    removed.map_err(archive_error)
+    Ok(removed?)
 }
 
 /// The effect of `backup prune` on a continuous backup.

@@ -19,7 +19,7 @@ use crate::archive::seal::Identities;
 use crate::archive::{
     self, ArchiveError, Backup, BackupEntry, BackupLocation, Manifest, Selection, UnfinishedBackup,
 };
-use crate::commands::backup::{DEFAULT_DIRECTORY, archive_error, location, windows};
+use crate::commands::backup::{DEFAULT_DIRECTORY, location, windows};
 use crate::error::{CommandError, codes};
 use crate::moment::{self, Moment};
 use crate::session::Session;
@@ -61,12 +61,12 @@ pub fn compute(session: &Session, args: &Args, moment: Moment) -> Result<Compute
     let place = location(session, args.from.as_ref())?;
     let (cluster, runs) = source_runs(session, args, &place, moment)?;
     let (run, at_ms) = choice::run(&runs, moment, &cluster)?;
-    let identities = args.key.identity.as_deref().map(Identities::read).transpose().map_err(archive_error)?;
+    let identities = args.key.identity.as_deref().map(Identities::read).transpose()?;
     session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
     let local = location(session, None)?;
     let replay = Replay { session, args, place: &place, local, cluster: &cluster, run, at_ms, identities };
     let computed = replay.on_newest_usable_base()?;
-    let manifest = Backup::open(&computed.place).map_err(archive_error)?.manifest;
+    let manifest = Backup::open(&computed.place)?.manifest;
     if let Err(error) = choice::check_age(run, at_ms, manifest.taken_at_ms, &cluster) {
         computed.discard(session, false);
         return Err(error);
@@ -148,7 +148,7 @@ impl Replay<'_> {
                 | ArchiveError::Locked { path, .. }
                 | ArchiveError::WrongKey { path }
                     if !path.starts_with(&segments) => {}
-                _ => return Err(archive_error(error)),
+                _ => return Err(error.into()),
             }
             if let Some((earlier, _)) = bases.peek().filter(|_| matches!(error, ArchiveError::Damaged { .. }))
             {
@@ -156,7 +156,7 @@ impl Replay<'_> {
             }
             first_failure.get_or_insert(error);
         }
-        Err(first_failure.map_or_else(|| CommandError::bug("a window without a base"), archive_error))
+        Err(first_failure.map_or_else(|| CommandError::bug("a window without a base"), CommandError::from))
     }
 
     fn on_base(&self, base_name: &str) -> Result<Computed, ArchiveError> {
@@ -233,7 +233,7 @@ fn source_cluster(
     args: &Args,
     backups: &[BackupEntry],
 ) -> Result<(ClusterName, Option<ClusterId>), CommandError> {
-    let followed = continuous::followed_clusters(place).map_err(archive_error)?;
+    let followed = continuous::followed_clusters(place)?;
     let wanted = args.source.as_ref().unwrap_or(&args.of.name);
     let manifests = backups.iter().filter_map(|(_, read)| read.as_ref().ok());
     // The first digits of an id suffice, unless they are the name of a cluster or begin several ids.
@@ -267,11 +267,11 @@ fn source_runs(
     place: &BackupLocation,
     moment: Moment,
 ) -> Result<(ClusterName, Vec<Run>), CommandError> {
-    let backups = archive::list(place).map_err(archive_error)?;
+    let backups = archive::list(place)?;
     let (cluster, named_id) = source_cluster(place, args, &backups)?;
     // A base that lacks a file stays in the list. It may have the selected namespace, and otherwise the
     // replay names the file.
-    let mut runs = windows::readable_runs(session, place, &cluster, &backups).map_err(archive_error)?;
+    let mut runs = windows::readable_runs(session, place, &cluster, &backups)?;
     let id = named_id.or_else(|| windows::registered_id(session, &cluster));
     let manifests = backups.iter().filter_map(|(_, read)| read.as_ref().ok());
     // The time of a recovery's backup does not show when its cluster ran.

@@ -11,7 +11,7 @@ use dkc_inventory::plan::{self, KeyCounts, LiveRestoration, LiveRestoreRequest};
 use super::Args;
 use crate::archive::live::{Batches, quota_bytes, size_in, size_request};
 use crate::archive::{Backup, Selection};
-use crate::commands::backup::{DEFAULT_DIRECTORY, Source, archive_error, create};
+use crate::commands::backup::{DEFAULT_DIRECTORY, Source, create};
 use crate::commands::data::Server;
 use crate::error::{CommandError, codes};
 use crate::operation::{self, InventoryChanges};
@@ -104,7 +104,7 @@ async fn count(
     growth.compressed_bytes = Some(backup.manifest.chunks.iter().map(|chunk| chunk.bytes).sum());
     let key_of = |record: &ExportedRecord| record.key.to_bytes().unwrap_or_default();
     let mut batches = Batches::of(backup, wanted);
-    while let Some((namespace, mut records)) = batches.next_batch().map_err(archive_error)? {
+    while let Some((namespace, mut records)) = batches.next_batch()? {
         if session.interrupt.is_requested() {
             return Err(CommandError::new(&codes::INTERRUPTED, "interrupted").now("nothing changed"));
         }

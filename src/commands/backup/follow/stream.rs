@@ -17,7 +17,6 @@ use super::upload::Uploads;
 use crate::archive::continuous::{Checker, MARKER_REACH_MS, Run, Segment, Step, directory_name};
 use crate::archive::store::Store;
 use crate::archive::{ArchiveError, BackupLocation};
-use crate::commands::backup::archive_error;
 use crate::commands::backup::create::{HowArgs, recipients};
 use crate::commands::backup::history::ChainHistory;
 use crate::commands::feed_client::{Checkpoint, FeedClient, Marked, Page, Pages};
@@ -140,12 +139,10 @@ impl Stream<'_> {
     ) -> Result<(), CommandError> {
         let mut feed = FeedClient::new(self.session, self.cluster);
         let mut checker = Checker::new(self.place, self.cluster, cluster_id);
-        let mut runs = checker.check(None).map_err(archive_error)?;
-        let store = self.place.join(&directory_name(self.cluster)).open().map_err(archive_error)?;
+        let mut runs = checker.check(None)?;
+        let store = self.place.join(&directory_name(self.cluster)).open()?;
         let (chain, start, history) = match runs.last().filter(|run| run.window().is_some()) {
-            Some(run) => {
-                (run.segments[0].chain, run.end.clone(), history_of(run, &*store).map_err(archive_error)?)
-            }
+            Some(run) => (run.segments[0].chain, run.end.clone(), history_of(run, &*store)?),
             None => {
                 base.want();
                 let Marked { marker, history, .. } = feed.mark(self.report(None)).await?;
@@ -175,7 +172,7 @@ impl Stream<'_> {
         progress.end_segment();
         while !progress.uploads.is_empty() {
             progress.uploads.start();
-            progress.uploads.finish_one().await.map_err(archive_error)?;
+            progress.uploads.finish_one().await?;
         }
         if let Some(newest) = progress.uploads.newest() {
             self.session.ui.say(&format!("the changes up to {} are stored", moment::text(newest.to_ms)));
