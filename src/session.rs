@@ -321,11 +321,10 @@ impl Session {
     pub fn confirm_word(&self, question: &str, word: &str) -> Result<(), CommandError> {
         match &self.settings.confirm {
             Some(given) if given == word => Ok(()),
-            Some(given) => Err(CommandError::new(
+            Some(given) => Err(CommandError::unchanged(
                 &codes::WRONG_CONFIRMATION,
                 format!("--confirm {given} does not match"),
             )
-            .now("nothing changed")
             .next(format!("review the plan, then add --confirm {word}"))),
             None => {
                 let answer =
@@ -339,12 +338,11 @@ impl Session {
 fn confirmed(answer: Answer, how: &str) -> Result<(), CommandError> {
     match answer {
         Answer::Yes => Ok(()),
-        Answer::No => Err(CommandError::new(&codes::DECLINED, "not confirmed").now("nothing changed")),
-        Answer::NoTerminal => Err(CommandError::new(
+        Answer::No => Err(CommandError::unchanged(&codes::DECLINED, "not confirmed")),
+        Answer::NoTerminal => Err(CommandError::unchanged(
             &codes::CONFIRMATION_NEEDED,
             "confirmation required, but there is no terminal",
         )
-        .now("nothing changed")
         .next(how)),
     }
 }

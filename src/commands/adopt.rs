@@ -98,7 +98,7 @@ fn provisional(inventory: &Inventory, node: &NodeName, host: Option<HostAddress>
 }
 
 fn refused(what: String) -> CommandError {
-    CommandError::new(&codes::NOT_ADOPTED, what).now("nothing changed")
+    CommandError::unchanged(&codes::NOT_ADOPTED, what)
 }
 
 /// Returns the UUID that the cluster enrolled under the slave's id.
@@ -130,7 +130,7 @@ fn view_of<'a>(
                 .next("status shows where each slave that joined is connected from\nif it is in another directory: add --dir DIR")),
 },
         Some(HostView::Silent { message, .. }) => {
-            Err(CommandError::new(&codes::UNREACHABLE, format!("{place}: {message}")).now("nothing changed"))
+            Err(CommandError::unchanged(&codes::UNREACHABLE, format!("{place}: {message}")))
         }
         None => Err(CommandError::bug("a host was not asked")),
     }

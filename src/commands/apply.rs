@@ -14,7 +14,7 @@ use dkc_inventory::show;
 use super::change_members::new_lock;
 use super::deploy::authorities_of;
 use crate::arguments::{ConfigTarget, OfConfig};
-use crate::error::{CommandError, codes};
+use crate::error::CommandError;
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
@@ -81,7 +81,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             let allow_silent = config.allow_silent || args.allow_silent;
             run_config(session, ConfigArgs { allow_silent, ..config }).await
         }
-        _ => Err(CommandError::new(&codes::USAGE, "apply takes either a file or config").next("help apply")),
+        _ => Err(CommandError::usage("apply takes either a file or config").next("help apply")),
     }
 }
 

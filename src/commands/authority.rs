@@ -238,10 +238,10 @@ async fn asked(
     let installed: Vec<_> = said.iter().filter(|(_, anchors)| !anchors.is_empty()).collect();
     let is_founded = inventory.clusters.get(name).is_some_and(|cluster| cluster.founded);
     if installed.is_empty() && (is_founded || !silent.is_empty()) {
-        let error = CommandError::new(&codes::NO_SERVER, format!("no server of {name} says whom it trusts"))
-            .now("nothing changed")
-            .next("run the command again when one of its hosts answers");
-        return Err(silent.into_iter().fold(error, CommandError::cause).exit(Exit::Unreachable));
+        let error =
+            CommandError::unchanged(&codes::NO_SERVER, format!("no server of {name} says whom it trusts"))
+                .next("run the command again when one of its hosts answers");
+        return Err(error.causes(silent).exit(Exit::Unreachable));
     }
     let judged = installed.iter().map(|(node, anchors)| (node, copy.others_trusted(anchors)));
     let (trusting, not): (Vec<_>, Vec<_>) = judged.partition(|(_, others)| others.is_some());
@@ -249,9 +249,7 @@ async fn asked(
         let error =
             foreign(format!("{} of {} servers do not trust this authority of {name}", not.len(), said.len()))
                 .next(format!("use the file that was exported after the last tls rotate -n {name} --ca"));
-        return Err(not
-            .iter()
-            .fold(error, |error, (node, _)| error.cause(format!("{node} trusts another one"))));
+        return Err(error.causes(not.iter().map(|(node, _)| format!("{node} trusts another one"))));
     }
     let other = trusting.iter().find_map(|(_, others)| others.as_ref()?.first().cloned());
     let asked = if installed.is_empty() { 0 } else { servers.len() };
@@ -269,20 +267,18 @@ pub(super) async fn anchors(
 }
 
 fn unknown(what: &str) -> CommandError {
-    CommandError::new(&codes::UNKNOWN_CLUSTER, format!("{what} is not registered")).now("nothing changed")
+    CommandError::unchanged(&codes::UNKNOWN_CLUSTER, format!("{what} is not registered"))
 }
 
 fn cannot(file: &Path, what: &str, why: &str) -> CommandError {
     let what = format!("cannot {what} {}", file.display());
-    CommandError::new(&codes::AUTHORITY_FILE, what).cause(why).now("nothing changed")
+    CommandError::unchanged(&codes::AUTHORITY_FILE, what).cause(why)
 }
 
 fn locked(file: &Path, why: &str) -> CommandError {
-    CommandError::new(&codes::AUTHORITY_LOCKED, format!("cannot read {}", file.display()))
-        .cause(why)
-        .now("nothing changed")
+    CommandError::unchanged(&codes::AUTHORITY_LOCKED, format!("cannot read {}", file.display())).cause(why)
 }
 
 fn foreign(what: String) -> CommandError {
-    CommandError::new(&codes::AUTHORITY_FOREIGN, what).now("nothing changed")
+    CommandError::unchanged(&codes::AUTHORITY_FOREIGN, what)
 }

@@ -165,7 +165,7 @@ fn rules(args: &Args) -> Result<Rules, CommandError> {
         cooldown_ms: ms(args.cooldown),
         serviceout_after_ms: ms(args.serviceout_after),
     };
-    rules.check().map_err(|bad| CommandError::new(&codes::USAGE, format!("autoscale: {bad}")))?;
+    rules.check().map_err(|bad| CommandError::usage(format!("autoscale: {bad}")))?;
     Ok(rules)
 }
 
@@ -175,11 +175,10 @@ fn check_consent(session: &Session) -> Result<(), CommandError> {
     if session.settings.yes || session.settings.dry_run || session.is_interactive {
         Ok(())
     } else {
-        Err(CommandError::new(
+        Err(CommandError::unchanged(
             &codes::CONFIRMATION_NEEDED,
             "autoscale: confirmation required for each step, but there is no terminal",
         )
-        .now("nothing changed")
         .next("add --yes to apply steps without asking"))
     }
 }

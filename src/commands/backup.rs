@@ -33,7 +33,7 @@ use crate::archive::continuous;
 use crate::archive::owners::Owners;
 use crate::archive::{self, ArchiveError, Backup, BackupLocation, Manifest, RecordCounts, Selection};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
-use crate::error::{CommandError, codes};
+use crate::error::CommandError;
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
 
@@ -165,7 +165,7 @@ pub fn from_words(session: &Session, given: Option<&BackupLocation>) -> Result<S
 /// Converts a path to a string for a plan. Plans are JSON, so the path must be UTF-8.
 pub fn text_of(path: &Path) -> Result<String, CommandError> {
     let text = path.to_str().map(str::to_owned);
-    text.ok_or_else(|| CommandError::new(&codes::USAGE, format!("{} is not UTF-8", path.display())))
+    text.ok_or_else(|| CommandError::usage(format!("{} is not UTF-8", path.display())))
 }
 
 /// Converts a path to an absolute one, for a resumed operation or a timer that has another working directory.

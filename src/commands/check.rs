@@ -154,7 +154,7 @@ async fn compare_data(
     names.retain(|name| inventory.clusters[name].founded);
     if names.is_empty() {
         let what = "--data needs a whole cluster that has been started";
-        return Err(CommandError::new(&codes::USAGE, what).next("check cluster -n NAME --data"));
+        return Err(CommandError::usage(what).next("check cluster -n NAME --data"));
     }
     let mut is_equal = true;
     for name in &names {

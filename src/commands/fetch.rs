@@ -76,7 +76,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 /// Returns the hosts of the selected cluster, or of all clusters.
 fn registered_hosts(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAddress>, CommandError> {
     if inventory.clusters.is_empty() {
-        return Err(CommandError::new(&codes::USAGE, "fetch: no cluster is registered, so a host is needed")
+        return Err(CommandError::usage("fetch: no cluster is registered, so a host is needed")
             .next("fetch --follow HOST     (the host of any server)"));
     }
     match &args.of.name {
@@ -135,13 +135,10 @@ fn check_answers(
         silent.iter().for_each(|line| session.ui.warn(&format!("{line}; fetch again when it answers")));
         return Ok(());
     }
-    let error = CommandError::new(
-        &codes::UNREACHABLE,
-        format!("fetch: {} did not answer", numbers::count(silent.len(), "host")),
-    )
-    .now("nothing changed")
-    .next("name only hosts that answer; the others are named by them");
-    Err(silent.into_iter().fold(error, CommandError::cause))
+    let what = format!("fetch: {} did not answer", numbers::count(silent.len(), "host"));
+    Err(CommandError::unchanged(&codes::UNREACHABLE, what)
+        .causes(silent)
+        .next("name only hosts that answer; the others are named by them"))
 }
 
 #[derive(serde::Serialize)]

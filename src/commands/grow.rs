@@ -4,7 +4,7 @@ use dkc_base::ids::NodeAddress;
 
 use super::change_members::{self, HowArgs, MemberChanges};
 use crate::arguments::OfCluster;
-use crate::error::{CommandError, codes};
+use crate::error::CommandError;
 use crate::session::Session;
 
 /// Add servers to a running cluster
@@ -36,7 +36,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         come.remove(0);
     }
     if come.is_empty() {
-        return Err(CommandError::new(&codes::USAGE, "grow: no server is given").next("grow HOST:PORT"));
+        return Err(CommandError::usage("grow: no server is given").next("grow HOST:PORT"));
     }
     let wanted = MemberChanges {
         cluster: session.cluster_name(args.of.name.as_ref())?,

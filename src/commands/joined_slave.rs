@@ -87,8 +87,7 @@ pub async fn find(
 pub async fn stop(session: &Session, node: &NodeName, slave: &JoinedSlave) -> Result<(), CommandError> {
     let (inventory, JoinedSlave { id, cluster, .. }) = (session.inventory()?, slave);
     let refused = |what: String, next: String| {
-        CommandError::new(&codes::REFUSED, format!("stop: slave {id} {what}"))
-            .now("nothing changed")
+        CommandError::unchanged(&codes::REFUSED, format!("stop: slave {id} {what}"))
             .next(format!("{next}\nor cut it off: tls revoke -n {cluster} --slave {id}"))
     };
     let Some(address) = slave.address.as_ref().and_then(|address| address.parse::<HostAddress>().ok()) else {

@@ -47,7 +47,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         return Ok(());
     }
     let words = format!("metrics: {} of {} nodes could not be asked", failures.len(), nodes.len());
-    Err(failures.into_iter().fold(CommandError::new(&codes::UNREACHABLE, words), CommandError::cause))
+    Err(CommandError::new(&codes::UNREACHABLE, words).causes(failures))
 }
 
 /// Prints the metrics verbatim. If there are several nodes, a comment line names each.

@@ -100,8 +100,7 @@ fn staged(session: &Session, target: &TargetArgs) -> Result<(ClusterName, Staged
     let cluster = cluster(session, target)?;
     let staged = session.store.staged(&cluster)?.filter(|staged| !staged.is_empty());
     let staged = staged.ok_or_else(|| {
-        CommandError::new(&codes::NOTHING_STAGED, format!("nothing is staged for {cluster}"))
-            .now("nothing changed")
+        CommandError::unchanged(&codes::NOTHING_STAGED, format!("nothing is staged for {cluster}"))
             .next(format!("grow -n {cluster} HOST:PORT --stage"))
     })?;
     Ok((cluster, staged))
@@ -139,9 +138,9 @@ async fn apply(
     let (cluster, staged) = staged(session, target)?;
     if staged.version != version {
         let what = format!("{cluster}: version {version} is outdated; version {} is staged", staged.version);
-        return Err(CommandError::new(&codes::STALE_STAGE, what)
-            .now("nothing changed")
-            .next(format!("plan show -n {cluster}")));
+        return Err(
+            CommandError::unchanged(&codes::STALE_STAGE, what).next(format!("plan show -n {cluster}"))
+        );
     }
     let prepared =
         change_members::prepare(session, "plan apply", &wanted(&cluster, &staged, allow_no_tolerance))

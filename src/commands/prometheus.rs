@@ -136,8 +136,7 @@ async fn trusted_authorities(
     name: &ClusterName,
 ) -> Result<String, CommandError> {
     let mut error =
-        CommandError::new(&codes::NO_SERVER, format!("no server of {name} has sent its authority"))
-            .now("nothing changed")
+        CommandError::unchanged(&codes::NO_SERVER, format!("no server of {name} has sent its authority"))
             .next(format!("status cluster -n {name}"))
             .exit(Exit::Unreachable);
     for node in inventory.servers_of(name) {

@@ -50,15 +50,14 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 pub fn split(words: &[String]) -> Result<(&[String], [&str; 2]), CommandError> {
     match words {
         [selectors @ .., first, second] if !selectors.is_empty() => Ok((selectors, [first, second])),
-        _ => Err(CommandError::new(&codes::USAGE, "it takes at least one host and two paths")),
+        _ => Err(CommandError::usage("it takes at least one host and two paths")),
     }
 }
 
 fn read(file: &str) -> Result<LocalFile, CommandError> {
     LocalFile::read(Path::new(file)).map_err(|error| {
-        CommandError::new(&codes::FILE_UNREADABLE, format!("cannot push {file}"))
+        CommandError::unchanged(&codes::FILE_UNREADABLE, format!("cannot push {file}"))
             .cause(error.to_string())
-            .now("nothing changed")
     })
 }
 

@@ -92,16 +92,10 @@ pub struct Args {
 pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
     if args.servers.is_empty() && !session.inventory()?.clusters.contains_key(&args.of.name) {
         // The usual suggestion of a similar name would point at a cluster that is in use.
-        let error = CommandError::new(
-            &codes::UNKNOWN_NAME,
-            format!("restore: cluster {} is not registered", args.of.name),
-        );
+        let what = format!("restore: cluster {} is not registered", args.of.name);
         let advice = format!("to create it, name its servers: {} HOST:PORT…", session.line);
-        return Err(error.now("nothing changed").next(if args.live.into_live {
-            "list cluster".into()
-        } else {
-            advice
-        }));
+        let advice = if args.live.into_live { "list cluster" } else { &advice };
+        return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, what).next(advice));
     }
     let Some(moment) = args.at else { return restore(session, args).await };
     let computed = at::compute(session, &args, moment)?;

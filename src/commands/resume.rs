@@ -18,9 +18,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let operation = match args.operation {
         Some(operation) => operation,
         None => JournalContent::last_open(&session.store.journal_dir(), session.inventory()?.generation)
-            .ok_or_else(|| {
-                CommandError::new(&codes::UNKNOWN_OPERATION, "no unfinished operation").now("nothing changed")
-            })?,
+            .ok_or_else(|| CommandError::unchanged(&codes::UNKNOWN_OPERATION, "no unfinished operation"))?,
     };
     operation::resume(session, &operation).await
 }

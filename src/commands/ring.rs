@@ -156,8 +156,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 
 async fn change(session: &mut Session, word: RingSubcommand, args: Args) -> Result<(), CommandError> {
     let line = args.word.line().to_lowercase();
-    let usage =
-        |what: String| CommandError::new(&codes::USAGE, what).next(format!("help ring     (ring {line})"));
+    let usage = |what: String| CommandError::usage(what).next(format!("help ring     (ring {line})"));
     if args.word.wants_members() && args.no.is_empty() {
         return Err(usage(format!("ring {line} requires a member: add --no NO")));
     }
@@ -243,9 +242,10 @@ async fn ask_all(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
     let what =
         format!("ring {}: {} of {} servers did not answer", args.word.line(), failures.len(), nodes.len());
-    let error =
-        failures.into_iter().fold(CommandError::new(&codes::NO_DAEMON, what), |e, cause| e.cause(cause));
-    Err(error.exit(Exit::Unreachable).next("status cluster"))
+    Err(CommandError::new(&codes::NO_DAEMON, what)
+        .causes(failures)
+        .exit(Exit::Unreachable)
+        .next("status cluster"))
 }
 
 /// Prints the answers verbatim, each under its node's name if there are several.

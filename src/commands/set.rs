@@ -1,6 +1,6 @@
 //! `set` shows or changes the settings of this session. They are not saved.
 
-use crate::error::{CommandError, codes};
+use crate::error::CommandError;
 use crate::session::Session;
 use crate::ui::Listing;
 use serde::Serialize;
@@ -35,8 +35,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         show(session);
         return Ok(());
     };
-    let bad =
-        |cause: String| CommandError::new(&codes::USAGE, format!("invalid value '{value}'")).cause(cause);
+    let bad = |cause: String| CommandError::usage(format!("invalid value '{value}'")).cause(cause);
     match (key, value.as_str()) {
         (Key::Output, "default") => session.defaults.output = None,
         (Key::Timeout, "default") => session.defaults.timeout = None,

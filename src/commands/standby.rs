@@ -177,8 +177,7 @@ async fn cancel(session: &mut Session, cluster: &ClusterName) -> Result<(), Comm
 async fn create(session: &mut Session, args: CreateArgs) -> Result<(), CommandError> {
     let CreateArgs { of: NamedCluster { name: primary }, standby, servers, shape } = args;
     let before = session.inventory()?;
-    let usage =
-        |what: String, next: String| CommandError::new(&codes::USAGE, what).now("nothing changed").next(next);
+    let usage = |what: String, next: String| CommandError::unchanged(&codes::USAGE, what).next(next);
     if primary == standby {
         return Err(usage(format!("{primary} cannot be its own standby"), "give --as another name".into()));
     }

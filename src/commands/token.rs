@@ -159,13 +159,12 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
     let numbers = 0..if args.databases { DATABASES } else { 1 };
     let databases =
         args.namespace.iter().flat_map(|name| numbers.clone().map(|number| name.database(number)));
-    let mut namespaces: Vec<Namespace> = databases
-        .collect::<Result<_, _>>()
-        .map_err(|error| CommandError::new(&codes::USAGE, error.to_string()))?;
+    let mut namespaces: Vec<Namespace> =
+        databases.collect::<Result<_, _>>().map_err(|error| CommandError::usage(error.to_string()))?;
     if namespaces.len() > TOKEN_NAMESPACES_MAX {
         let or = if args.databases { ", so --databases allows only one --namespace" } else { "" };
         let what = format!("a token is for at most {TOKEN_NAMESPACES_MAX} namespaces{or}");
-        return Err(CommandError::new(&codes::USAGE, what).now("nothing changed"));
+        return Err(CommandError::unchanged(&codes::USAGE, what));
     }
     let (cluster, inventory, observed) = observed(session, &args.of, "token issue").await?;
     let (token, hash) = new_token(session, &inventory, &observed, &cluster)?;

@@ -127,12 +127,11 @@ async fn update(session: &mut Session, name: String, wanted: Option<String>) -> 
     match wanted {
         Some(wanted) if wanted == shown => {}
         Some(wanted) => {
-            return Err(CommandError::new(
+            return Err(CommandError::unchanged(
                 &codes::HOST_KEY_CHANGED,
                 format!("{address} presents a different key"),
             )
-            .cause(format!("expected {wanted}, presented {shown}"))
-            .now("nothing changed"));
+            .cause(format!("expected {wanted}, presented {shown}")));
         }
         None => session.confirm("Pin the presented key?")?,
     }

@@ -64,8 +64,7 @@ fn replace_broken(
     to: Option<Generation>,
 ) -> Result<(), CommandError> {
     if session.inventory().is_ok() {
-        return Err(CommandError::new(&codes::REFUSED, "the inventory file is intact")
-            .now("nothing changed")
+        return Err(CommandError::unchanged(&codes::REFUSED, "the inventory file is intact")
             .next("undo     (without --broken)"));
     }
     let newest = session.store.last_intact()?.ok_or_else(none_kept)?;

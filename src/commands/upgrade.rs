@@ -104,5 +104,5 @@ fn told(bytes: &[u8], what: &str) -> Result<ProgramVersions, CommandError> {
 }
 
 fn no_program(words: String) -> CommandError {
-    CommandError::new(&codes::NOT_A_PROGRAM, words).now("nothing changed")
+    CommandError::unchanged(&codes::NOT_A_PROGRAM, words)
 }

@@ -86,7 +86,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 }
 
 fn refused(what: String) -> CommandError {
-    CommandError::new(&codes::NOT_JOINED, what).now("nothing changed")
+    CommandError::unchanged(&codes::NOT_JOINED, what)
 }
 
 /// Fails if no machine could join with this token and these pair options.

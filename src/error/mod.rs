@@ -153,6 +153,16 @@ impl CommandError {
         }
     }
 
+    /// Creates an error for a failure that has changed nothing.
+    pub(crate) fn unchanged(code: &'static Code, what: impl Into<String>) -> CommandError {
+        CommandError::new(code, what).now("nothing changed")
+    }
+
+    /// Creates an error for an invalid command line.
+    pub(crate) fn usage(what: impl Into<String>) -> CommandError {
+        CommandError::new(&codes::USAGE, what)
+    }
+
     /// Creates an error for a bug in dkc, such as a broken invariant.
     pub fn bug(what: impl Into<String>) -> CommandError {
         CommandError::new(&codes::BUG, what)
@@ -161,6 +171,12 @@ impl CommandError {
     /// Adds a cause. An error can have several, such as one per host.
     pub fn cause(mut self, cause: impl Into<String>) -> CommandError {
         self.cause.push(cause.into());
+        self
+    }
+
+    /// Adds several causes.
+    pub(crate) fn causes(mut self, causes: impl IntoIterator<Item = String>) -> CommandError {
+        self.cause.extend(causes);
         self
     }
 

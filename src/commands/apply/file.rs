@@ -45,7 +45,7 @@ pub async fn run(session: &mut Session, path: &Path, options: Options) -> Result
     let located = |inventory: &Inventory, error: EditError| {
         let place = spec::locate(&text, &spec, inventory, &error);
         let place = place.map(|(line, column)| format!("see {}:{line}:{column}", path.display()));
-        place.into_iter().fold(CommandError::from(error), CommandError::cause)
+        CommandError::from(error).causes(place)
     };
     let inventory = session.inventory()?;
     spec::spec_hosts(&inventory, &spec).map_err(|error| located(&inventory, error))?;

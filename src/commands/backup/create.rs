@@ -14,7 +14,7 @@ use super::{DEFAULT_DIRECTORY, absolute_text, from_words, location, parent, plac
 use crate::archive::owners::{Owners, short_id};
 use crate::archive::{self, ArchiveError, Backup, BackupLocation, seal};
 use crate::arguments::{CLUSTER, OfCluster};
-use crate::error::{CommandError, codes};
+use crate::error::CommandError;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 
@@ -133,10 +133,11 @@ impl EncryptTo {
         if recipients.len() <= seal::RECIPIENTS_MAX {
             Ok(recipients)
         } else {
-            Err(CommandError::new(
-                &codes::USAGE,
-                format!("{} recipients; the most are {}", recipients.len(), seal::RECIPIENTS_MAX),
-            ))
+            Err(CommandError::usage(format!(
+                "{} recipients; the most are {}",
+                recipients.len(),
+                seal::RECIPIENTS_MAX
+            )))
         }
     }
 }
@@ -254,5 +255,5 @@ pub fn default_name(cluster: &ClusterName) -> Result<String, CommandError> {
     let now =
         OffsetDateTime::now_utc().format(format).map_err(|error| CommandError::bug(error.to_string()))?;
     archive::check_name(&format!("{cluster}-{now}"))
-        .map_err(|why| CommandError::new(&codes::USAGE, why).next("add --backup NAME"))
+        .map_err(|why| CommandError::usage(why).next("add --backup NAME"))
 }

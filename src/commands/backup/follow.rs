@@ -54,9 +54,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     }
     let Some(cluster_id) = session.inventory()?.clusters.get(&cluster).map(|known| known.id) else {
         let what = format!("backup follow: cluster {cluster} is not registered");
-        return Err(CommandError::new(&codes::UNKNOWN_NAME, what)
-            .now("nothing changed")
-            .next("list cluster"));
+        return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, what).next("list cluster"));
     };
     let (place, recipients) = (location(session, args.how.to.as_ref())?, recipients(session, &args.how)?);
     let program = std::env::current_exe().map_err(|error| CommandError::bug(error.to_string()))?;
@@ -71,7 +69,7 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     }
     if session.ui.is_remote() {
         let what = "backup follow runs until Ctrl-C, so it needs a terminal or --install";
-        return Err(CommandError::new(&codes::USAGE, what).now("nothing changed"));
+        return Err(CommandError::unchanged(&codes::USAGE, what));
     }
     let sealed = if recipients.is_empty() { "not encrypted" } else { "encrypted" };
     session.ui.say(&format!("stores every change of {cluster} in {place}, {sealed}, until Ctrl-C"));
@@ -94,9 +92,7 @@ fn check_owner(session: &Session, installed: &str, service: &str) -> Result<(), 
         return Ok(());
     }
     let what = format!("{service} belongs to another inventory: {}", written.environment);
-    Err(CommandError::new(&codes::SCHEDULE, what)
-        .now("nothing changed")
-        .next("uninstall it with that inventory"))
+    Err(CommandError::unchanged(&codes::SCHEDULE, what).next("uninstall it with that inventory"))
 }
 
 fn install(session: &Session, units: &Units, service: &str, text: String) -> Result<(), CommandError> {

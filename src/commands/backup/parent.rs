@@ -37,11 +37,10 @@ pub fn choose(
         return match misfit(&parent.manifest).or((!has_all_files).then_some("some of its files are missing"))
         {
             None => Ok(Some(name.to_owned())),
-            Some(why) => Err(CommandError::new(
+            Some(why) => Err(CommandError::unchanged(
                 &codes::BACKUP_NEEDED,
                 format!("no increment can build on {name}: {why}"),
             )
-            .now("nothing changed")
             .next("backup create without --parent makes a full one")),
         };
     }

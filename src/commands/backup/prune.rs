@@ -21,7 +21,7 @@ use crate::archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of
 use crate::archive::{self, ArchiveError, BackupEntry, Manifest};
 use crate::arguments::OnlyCluster;
 use crate::error::changes::{self, Change};
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, Exit};
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
 
@@ -129,7 +129,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
             Some(_) => "backup prune: --keep-window needs a rule for the backups themselves",
             None => "backup prune: no rule says what to keep, and everything would be removed",
         };
-        return Err(CommandError::new(&codes::USAGE, what).next("add --keep-last 7, or --keep-daily 7"));
+        return Err(CommandError::usage(what).next("add --keep-last 7, or --keep-daily 7"));
     }
     let (place, inventory) = (location(session, args.at.from.as_ref())?, session.inventory()?);
     let mut found = archive::list(&place)?;

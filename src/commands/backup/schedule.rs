@@ -111,9 +111,7 @@ fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     if !session.inventory()?.clusters.contains_key(&cluster) {
         let what = format!("backup schedule: cluster {cluster} is not registered");
-        return Err(CommandError::new(&codes::UNKNOWN_NAME, what)
-            .now("nothing changed")
-            .next("list cluster"));
+        return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, what).next("list cluster"));
     }
     let every = args.every.clone().unwrap_or_default();
     check_time(&every)?;
@@ -128,7 +126,7 @@ fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
             "run this as another user or on another machine; or, to end the backups of that cluster: backup \
              schedule remove -n {cluster}"
         );
-        return Err(CommandError::new(&codes::SCHEDULE, what).now("nothing changed").next(next));
+        return Err(CommandError::unchanged(&codes::SCHEDULE, what).next(next));
     }
     let commands = commands(session, args, &cluster)?;
     let schedule = Schedule {
@@ -177,7 +175,7 @@ fn commands(
     let rules = args.keep.rules();
     if rules == Rules::default() && args.keep.keep_window.is_some() {
         let what = "backup schedule: --keep-window needs a rule for the backups themselves";
-        return Err(CommandError::new(&codes::USAGE, what).now("nothing changed").next("add --keep-daily 7"));
+        return Err(CommandError::unchanged(&codes::USAGE, what).next("add --keep-daily 7"));
     }
     if rules == Rules::default() {
         return Ok(vec![create]);
@@ -214,9 +212,7 @@ fn check_time(every: &str) -> Result<(), CommandError> {
     }
     let why = String::from_utf8_lossy(&output.stderr).trim().to_owned();
     let what = format!("'{every}' is not a calendar time of systemd");
-    Err(CommandError::new(&codes::USAGE, what)
-        .cause(why)
-        .next("daily, hourly, weekly, or see: man systemd.time"))
+    Err(CommandError::usage(what).cause(why).next("daily, hourly, weekly, or see: man systemd.time"))
 }
 
 /// One line of `backup schedule list`.
@@ -252,9 +248,7 @@ fn list(session: &Session, units: &Units) -> Result<(), CommandError> {
 fn remove(session: &Session, units: &Units, cluster: &ClusterName) -> Result<(), CommandError> {
     let Some(written) = read(units, cluster)? else {
         let what = format!("there is no schedule for {cluster}");
-        return Err(CommandError::new(&codes::UNKNOWN_NAME, what)
-            .now("nothing changed")
-            .next("backup schedule list"));
+        return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, what).next("backup schedule list"));
     };
     let timer = units::timer_name(cluster);
     session.ui.say(&format!("removes {timer} from {}; backups stay", units.directory.display()));

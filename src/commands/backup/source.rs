@@ -52,7 +52,7 @@ impl<'a> Source<'a> {
             let what = format!("{} has no namespace {namespace}", self.backup);
             let cause =
                 if has.is_empty() { "it is empty".into() } else { format!("it has {}", has.join(", ")) };
-            return Err(CommandError::new(&codes::NO_BACKUP, what).cause(cause).now("nothing changed"));
+            return Err(CommandError::unchanged(&codes::NO_BACKUP, what).cause(cause));
         }
         warn_of_namesake(session, self.backup, &backup.manifest);
         unlock(&mut backup, self.key)?;
@@ -81,7 +81,7 @@ impl OpenedBackup<'_> {
         let checked = self.check_files(session, inventory, into)?;
         if checked.records.records == 0 && !selection.prefixes.is_empty() {
             let what = format!("{name} has no key that begins with {}", selection.prefixes.join(" or "));
-            return Err(CommandError::new(&codes::NO_BACKUP, what).now("nothing changed"));
+            return Err(CommandError::unchanged(&codes::NO_BACKUP, what));
         }
         if checked.records.records == 0 {
             self.check_empty(session)?;
@@ -104,10 +104,12 @@ impl OpenedBackup<'_> {
             return Ok(());
         };
         let (records, time) = (numbers::count(manifest.records(), "record"), time_of(manifest.taken_at_ms));
-        Err(CommandError::new(&codes::NO_BACKUP, format!("{name} is empty, so there is nothing to restore"))
-            .cause(format!("the backup {other} of the same cluster has {records}, of {time}"))
-            .now("nothing changed")
-            .next(format!("run the command again with --backup {other}")))
+        Err(CommandError::unchanged(
+            &codes::NO_BACKUP,
+            format!("{name} is empty, so there is nothing to restore"),
+        )
+        .cause(format!("the backup {other} of the same cluster has {records}, of {time}"))
+        .next(format!("run the command again with --backup {other}")))
     }
 
     /// Reads the whole backup, and checks that the selected records fit into the cluster `into`.
@@ -140,7 +142,7 @@ impl OpenedBackup<'_> {
         {
             let what = format!("{name} has a value of {largest} bytes, and {into} takes {most}");
             let next = format!("restore into a new cluster with --config value_max_bytes={largest}");
-            return Err(CommandError::new(&codes::REFUSED, what).now("nothing changed").next(next));
+            return Err(CommandError::unchanged(&codes::REFUSED, what).next(next));
         }
         let records = Restoration {
             directory: place_text(self.backup.place())?,

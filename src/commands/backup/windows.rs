@@ -188,8 +188,7 @@ pub fn verify(
     });
     let causes: Vec<String> = missing.chain(found.damage.iter().map(ToString::to_string)).collect();
     let what = format!("{name} is damaged in {}", count(causes.len(), "place"));
-    let error = CommandError::new(&codes::BACKUP_DAMAGED, what);
-    let error = causes.into_iter().take(DAMAGE_SHOWN).fold(error, CommandError::cause);
+    let error = CommandError::new(&codes::BACKUP_DAMAGED, what).causes(causes.into_iter().take(DAMAGE_SHOWN));
     Err(error.next("make a backup in the same place while backup follow runs, and delete the damaged files; moments after that backup do not need them"))
 }
 

@@ -100,10 +100,8 @@ pub(super) async fn run_on_host(
         }
     }
     let name = &slaves[0].cluster;
-    let error = failed(format!("bench of {name}: no host with a slave answers"));
-    Err(silent
-        .into_iter()
-        .fold(error, |error, cause| error.cause(cause))
+    Err(failed(format!("bench of {name}: no host with a slave answers"))
+        .causes(silent)
         .now("no request was sent")
         .next(format!("bench -n {name} --own-slave"))
         .exit(Exit::Unreachable))

@@ -25,7 +25,7 @@ pub fn history(key: &str) -> Result<Bytes, CommandError> {
 fn companion(key: &str, what: &str) -> Result<Bytes, CommandError> {
     dkc_cluster::ring::companion(key.as_bytes(), what).ok_or_else(|| {
         let why = format!("\"{key}\" can have no {what}: it has a }} but no {{tag}}");
-        CommandError::new(&codes::BAD_VALUE, why).now("nothing changed")
+        CommandError::unchanged(&codes::BAD_VALUE, why)
     })
 }
 

@@ -151,10 +151,10 @@ async fn export_records(
 /// entries, and `left_out` counts the records that are missing entirely.
 fn check_complete(lost: Vec<String>, left_out: u64) -> Result<(), CommandError> {
     if !lost.is_empty() {
-        let error = CommandError::new(&codes::DATA_REFUSED, "pending entries of large streams are left out")
+        return Err(CommandError::new(&codes::DATA_REFUSED, "pending entries of large streams are left out")
             .now("everything else is exported")
-            .next("data export --format json     (everything)");
-        return Err(lost.into_iter().fold(error, CommandError::cause));
+            .next("data export --format json     (everything)")
+            .causes(lost));
     }
     match left_out {
         0 => Ok(()),

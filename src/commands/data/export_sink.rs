@@ -33,7 +33,7 @@ impl Sink<'_> {
         let Some(path) = path else { return Ok(Sink::Output(session)) };
         if path.symlink_metadata().is_ok() {
             let what = format!("{} exists", path.display());
-            let error = CommandError::new(&codes::EXPORT_FILE, what).now("nothing changed");
+            let error = CommandError::unchanged(&codes::EXPORT_FILE, what);
             return Err(error.next("name another file with --to, or remove this one"));
         }
         let mut part = path.as_os_str().to_owned();
@@ -78,7 +78,6 @@ impl Drop for Part {
 }
 
 fn cannot(what: &str, path: &Path, error: &std::io::Error) -> CommandError {
-    CommandError::new(&codes::EXPORT_FILE, format!("cannot {what} {}", path.display()))
+    CommandError::unchanged(&codes::EXPORT_FILE, format!("cannot {what} {}", path.display()))
         .cause(error.to_string())
-        .now("nothing changed")
 }

@@ -88,9 +88,9 @@ pub async fn run(
     if left_out.is_empty() {
         return Ok(());
     }
-    let error = CommandError::new(&codes::DATA_REFUSED, "a part of the file is left out")
-        .now("all other keys are stored");
-    Err(left_out.into_iter().fold(error, CommandError::cause))
+    Err(CommandError::new(&codes::DATA_REFUSED, "a part of the file is left out")
+        .now("all other keys are stored")
+        .causes(left_out))
 }
 
 /// Warns if the namespace has a quota. Returns whether that quota evicts keys.
@@ -279,6 +279,6 @@ fn command_error(error: ImportError) -> CommandError {
         ImportError::Unreadable { why, .. } => CommandError::new(&codes::EXPORT_FILE, what).cause(why),
         ImportError::Invalid { why, .. } => CommandError::new(&codes::NOT_AN_EXPORT, what).cause(why),
         ImportError::Refused { why, .. } => CommandError::new(&codes::DATA_REFUSED, what).cause(why),
-        ImportError::NoDatabases => CommandError::new(&codes::USAGE, what),
+        ImportError::NoDatabases => CommandError::usage(what),
     }
 }

@@ -332,9 +332,9 @@ fn finish(
 ) -> Result<(), CommandError> {
     let keys = numbers::count(report.keys, "key");
     if !report.left_out.is_empty() {
-        let error = CommandError::new(&codes::DATA_REFUSED, "a part of the source is left out")
-            .now("all other keys have moved; switch only if the applications do not need these");
-        return Err(report.left_out.into_iter().fold(error, CommandError::cause));
+        return Err(CommandError::new(&codes::DATA_REFUSED, "a part of the source is left out")
+            .now("all other keys have moved; switch only if the applications do not need these")
+            .causes(report.left_out));
     }
     if report.keys == 0 && !keeps_existing {
         session.ui.warn(&format!("the source has no keys to move, so namespace {namespace} is empty"));
@@ -374,10 +374,9 @@ fn show_dry(session: &Session, cluster: &ClusterName, preview: Preview) -> Resul
         session.ui.warn(&format!("{warning}. In a script, confirm that with --confirm {cluster}"));
     }
     if !causes.is_empty() {
-        let error = CommandError::new(&codes::MIGRATION, WOULD_FAIL)
-            .now("nothing changed")
-            .next("remove the cause, and then run the command again");
-        return Err(causes.into_iter().fold(error, CommandError::cause));
+        return Err(CommandError::unchanged(&codes::MIGRATION, WOULD_FAIL)
+            .next("remove the cause, and then run the command again")
+            .causes(causes));
     }
     if preview.databases.is_empty() {
         session.ui.warn("the source has no keys to move");
@@ -393,16 +392,14 @@ fn show_dry(session: &Session, cluster: &ClusterName, preview: Preview) -> Resul
 async fn check_accepts_writes(server: &mut Server, cluster: &ClusterName) -> Result<(), CommandError> {
     let reply = server.ask_unchecked(&FeedRequest::Role.to_control(), REQUEST_TIMEOUT).await;
     let reply = reply.map_err(|error| {
-        CommandError::new(&codes::NO_SERVER, format!("{cluster} does not answer: {error}"))
-            .now("nothing changed")
+        CommandError::unchanged(&codes::NO_SERVER, format!("{cluster} does not answer: {error}"))
             .next(format!("status cluster -n {cluster}"))
     })?;
     match FeedReply::of_control(reply) {
-        FeedReply::Role(view) if view.role != ClusterRole::Primary => Err(CommandError::new(
+        FeedReply::Role(view) if view.role != ClusterRole::Primary => Err(CommandError::unchanged(
             &codes::REFUSED,
             format!("{cluster} is a standby or fenced, and accepts no writes"),
         )
-        .now("nothing changed")
         .next(format!("migrate into its primary, which standby status -n {cluster} shows"))),
         _ => Ok(()),
     }
@@ -426,9 +423,7 @@ fn check_no_upstream(
                 "--keep-existing needs a pair with an upstream, and namespace {} has none",
                 options.namespace
             );
-            return Err(CommandError::new(&codes::REFUSED, what)
-                .now("nothing changed")
-                .next("omit --keep-existing"));
+            return Err(CommandError::unchanged(&codes::REFUSED, what).next("omit --keep-existing"));
         }
         None => return Ok(()),
     };
@@ -438,16 +433,15 @@ fn check_no_upstream(
             return Ok(());
         }
         let what = format!("the pair of namespace {} fetches from database {database}", options.namespace);
-        return Err(CommandError::new(&codes::REFUSED, what)
-            .now("nothing changed")
-            .next(format!("end the URL with /{database}")));
+        return Err(
+            CommandError::unchanged(&codes::REFUSED, what).next(format!("end the URL with /{database}"))
+        );
     }
     let what = format!(
         "namespace {} has a pair with an upstream, so applications may already write to it",
         options.namespace
     );
-    Err(CommandError::new(&codes::REFUSED, what)
-        .now("nothing changed")
+    Err(CommandError::unchanged(&codes::REFUSED, what)
         .next(format!("data migrate --from {} --keep-existing", word(&options.url.to_string()))))
 }
 
@@ -457,7 +451,7 @@ fn options(
     cluster: &ClusterName,
     args: Args,
 ) -> Result<Options, CommandError> {
-    let usage = |what: String| CommandError::new(&codes::USAGE, what).now("nothing changed");
+    let usage = |what: String| CommandError::unchanged(&codes::USAGE, what);
     let mut url: SourceUrl = args.from.parse().map_err(|why| usage(format!("invalid --from: {why}")))?;
     if let Some(path) = &args.password_file {
         // With a password file, a single word before the `@` can only be the user.
@@ -493,12 +487,11 @@ fn password(path: &Path) -> Result<String, CommandError> {
         .map_err(|error| cannot("read", Path::new(&secrets::file_name(path)), &error))?;
     let text = String::from_utf8_lossy(&bytes);
     let line = text.lines().next().filter(|line| !line.is_empty());
-    let empty = || CommandError::new(&codes::USAGE, format!("the first line of {} is empty", path.display()));
+    let empty = || CommandError::usage(format!("the first line of {} is empty", path.display()));
     line.map(str::to_owned).ok_or_else(empty)
 }
 
 fn cannot(what: &str, path: &Path, error: &std::io::Error) -> CommandError {
-    CommandError::new(&codes::MIGRATION, format!("cannot {what} {}", path.display()))
+    CommandError::unchanged(&codes::MIGRATION, format!("cannot {what} {}", path.display()))
         .cause(error.to_string())
-        .now("nothing changed")
 }

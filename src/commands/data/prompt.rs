@@ -10,7 +10,7 @@ use dkc_kv::Reply;
 
 use super::KEYS_PAGE;
 use super::server::Server;
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, Exit};
 use crate::session::{DataPrompt, Session};
 
 /// Opens a prompt that accepts the subcommands of `data`, and returns when the operator leaves it.
@@ -20,8 +20,9 @@ pub async fn open(
     namespace: Namespace,
 ) -> Result<(), CommandError> {
     if !session.is_interactive {
-        return Err(CommandError::new(&codes::USAGE, "which operation?")
-            .next("data keys\nhelp data     (lists all operations)"));
+        return Err(
+            CommandError::usage("which operation?").next("data keys\nhelp data     (lists all operations)")
+        );
     }
     // Report an unreachable cluster now, rather than for every line typed.
     Server::find(session, cluster.clone(), namespace.clone()).await?;

@@ -131,8 +131,7 @@ fn select(
     now: &Namespace,
     number: &str,
 ) -> Result<(), CommandError> {
-    let bad =
-        |why: String| CommandError::new(&codes::USAGE, why).next(format!("list namespace -n {cluster}"));
+    let bad = |why: String| CommandError::usage(why).next(format!("list namespace -n {cluster}"));
     let number = number.parse().ok().filter(|number| *number < dkc_cluster::config::DATABASES);
     let number = number.ok_or_else(|| bad("ERR DB index is out of range".into()))?;
     let inventory = session.inventory()?;

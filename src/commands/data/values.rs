@@ -55,7 +55,7 @@ pub fn of_word(session: &Session, word: &str) -> Result<Vec<u8>, CommandError> {
 }
 
 fn interrupted() -> CommandError {
-    CommandError::new(&codes::INTERRUPTED, "interrupted").now("nothing changed")
+    CommandError::unchanged(&codes::INTERRUPTED, "interrupted")
 }
 
 fn whole(from: impl std::io::Read) -> Result<Vec<u8>, CommandError> {
@@ -69,7 +69,7 @@ fn whole(from: impl std::io::Read) -> Result<Vec<u8>, CommandError> {
 }
 
 fn cannot(cause: String) -> CommandError {
-    CommandError::new(&codes::FILE_UNREADABLE, "cannot read the value").cause(cause).now("nothing changed")
+    CommandError::unchanged(&codes::FILE_UNREADABLE, "cannot read the value").cause(cause)
 }
 
 // The options that choose how values are printed.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::HostAddress;
 use dkc_inventory::edit::{self, EditOutcome, RegisterHosts};
 
-use crate::error::{CommandError, codes};
+use crate::error::CommandError;
 use crate::target::{Resolver, SelectorMatches};
 use crate::world::names::SshAlias;
 
@@ -57,7 +57,7 @@ fn register_one(
 ) -> Result<HostAddress, CommandError> {
     let parse = |name: &str| {
         name.parse::<HostAddress>().map_err(|error| {
-            CommandError::new(&codes::USAGE, error.to_string())
+            CommandError::usage(error.to_string())
                 .cause("name the hosts without ports; --port sets the servers' port")
         })
     };

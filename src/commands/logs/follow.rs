@@ -70,18 +70,17 @@ pub async fn run(
         failures = ended => failures,
     };
     operation::pin_learned(session)?;
-    let error = CommandError::new(&codes::UNREACHABLE, "logs: no host is followed any more");
-    Err(failures.into_iter().fold(error, CommandError::cause))
+    Err(CommandError::new(&codes::UNREACHABLE, "logs: no host is followed any more").causes(failures))
 }
 
 fn check(session: &Session, nodes: &[NodeName]) -> Result<(), CommandError> {
     if nodes.len() > FOLLOWED_MAX {
         let what = format!("logs: {} nodes, and at most {FOLLOWED_MAX} are followed at once", nodes.len());
-        return Err(CommandError::new(&codes::USAGE, what).next("name some of them with --no or --id"));
+        return Err(CommandError::usage(what).next("name some of them with --no or --id"));
     }
     match session.settings.output {
         None | Some(Format::Jsonl) => Ok(()),
-        Some(_) => Err(CommandError::new(&codes::USAGE, "logs --follow prints lines without end")
+        Some(_) => Err(CommandError::usage("logs --follow prints lines without end")
             .next("use -o jsonl, or no --output")),
     }
 }

@@ -88,11 +88,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     if failures.is_empty() {
         return Ok(());
     }
-    let error = CommandError::new(
-        &codes::UNREACHABLE,
-        format!("logs: {} could not be read", numbers::count(failures.len(), "node")),
-    );
-    Err(failures.into_iter().fold(error, |error, cause| error.cause(cause)))
+    let what = format!("logs: {} could not be read", numbers::count(failures.len(), "node"));
+    Err(CommandError::new(&codes::UNREACHABLE, what).causes(failures))
 }
 
 fn selected(session: &Session, inventory: &Inventory, args: &Args) -> Result<Vec<NodeName>, CommandError> {

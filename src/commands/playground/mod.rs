@@ -92,7 +92,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 /// removes it.
 async fn up(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     if session.is_playground {
-        return Err(CommandError::new(&codes::REFUSED, "already inside a playground").now("nothing changed"));
+        return Err(CommandError::unchanged(&codes::REFUSED, "already inside a playground"));
     }
     let (mut inner, mut place) = start(session, args).await?;
     let exit = play(session, &mut inner, &place, args).await;
@@ -161,8 +161,7 @@ async fn make(
 ) -> Result<(), CommandError> {
     let choosing = place.lock_all().map_err(playground_error)?;
     let ports = free_ports(args.servers + args.slaves, port_offset).ok_or_else(|| {
-        CommandError::new(&codes::PLAYGROUND, format!("no free ports from {FIRST_PORT} upwards"))
-            .now("nothing changed")
+        CommandError::unchanged(&codes::PLAYGROUND, format!("no free ports from {FIRST_PORT} upwards"))
     })?;
     let (servers, slaves) = ports.split_at(usize::from(args.servers));
     let locked = inner.lock()?;

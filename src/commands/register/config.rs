@@ -9,7 +9,7 @@ use dkc_cluster::config::{Parameter, Parameters, Setting};
 use dkc_inventory::edit::{self, ModifyCluster, RegisterConfig};
 
 use crate::arguments::{ConfigTarget, NamedConfig};
-use crate::error::{CommandError, codes};
+use crate::error::CommandError;
 use crate::session::Session;
 
 #[derive(Debug, clap::Args)]
@@ -50,7 +50,7 @@ pub fn target(
         Some(name) if has_parameters => session.config_named(name),
         Some(name) => Ok(ConfigTarget::Config(name.clone())),
         None if has_parameters => Ok(ConfigTarget::Cluster(session.cluster_name(None)?)),
-        None => Err(CommandError::new(&codes::USAGE, "no configuration group named").next("add -n NAME")),
+        None => Err(CommandError::usage("no configuration group named").next("add -n NAME")),
     }
 }
 
@@ -60,13 +60,14 @@ pub fn parse_config(
 ) -> Result<(Option<ConfigName>, BTreeMap<String, Setting>), CommandError> {
     let (parameters, groups): (Vec<String>, Vec<String>) =
         words.iter().cloned().partition(|word| word.contains('='));
-    let usage = |what: String| CommandError::new(&codes::USAGE, what);
     let group = match groups.as_slice() {
         [] => None,
-        [one] => Some(one.parse().map_err(|error: dkc_base::ids::BadWord| usage(error.to_string()))?),
+        [one] => Some(
+            one.parse().map_err(|error: dkc_base::ids::BadWord| CommandError::usage(error.to_string()))?,
+        ),
         [one, other, ..] => {
             let what = format!("a cluster has one configuration group, not {one} and {other}");
-            return Err(usage(what).next("for a parameter: --config KEY=VALUE"));
+            return Err(CommandError::usage(what).next("for a parameter: --config KEY=VALUE"));
         }
     };
     Ok((group, parse_parameters(&parameters)?))
@@ -90,15 +91,14 @@ pub fn parse_parameters(words: &[String]) -> Result<BTreeMap<String, Setting>, C
 
 fn parse_parameter(word: &str) -> Result<(String, Setting), CommandError> {
     let (key, value) = word.split_once('=').filter(|(key, _)| !key.is_empty()).ok_or_else(|| {
-        CommandError::new(&codes::USAGE, format!("'{word}' is not KEY=VALUE"))
-            .next("for example: log_level=debug")
+        CommandError::usage(format!("'{word}' is not KEY=VALUE")).next("for example: log_level=debug")
     })?;
     let small = key.to_lowercase();
     let key = Parameter::named(&small).map_or(key, |parameter| parameter.name);
     if let (None, Some(instead)) =
         (Parameter::named(key), crate::legacy_words::advice_for(&[small], crate::complete::inventory()))
     {
-        return Err(CommandError::new(&codes::USAGE, format!("'{key}' is no parameter here")).next(instead));
+        return Err(CommandError::usage(format!("'{key}' is no parameter here")).next(instead));
     }
     let Ok(value) = value.parse();
     Ok((key.to_owned(), value))

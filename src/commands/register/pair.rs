@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::arguments::parse_duration;
 use crate::commands::playground::RedisPair;
-use crate::error::{CommandError, codes};
+use crate::error::CommandError;
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
@@ -206,7 +206,7 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     }
     if args.spread && namespace.tag().is_some() {
         let what = format!("namespace {namespace} begins with a tag, so all its keys are in one slot");
-        return Err(CommandError::new(&codes::USAGE, what).next("omit --spread, or the braces"));
+        return Err(CommandError::usage(what).next("omit --spread, or the braces"));
     }
     let is_undecided = args.protocol == Some(Protocol::Redis)
         && !args.spread
@@ -242,7 +242,7 @@ pub fn one_slot(namespace: Namespace) -> Result<Namespace, CommandError> {
     }
     format!("{{{namespace}}}")
         .parse()
-        .map_err(|error: dkc_base::ids::BadWord| CommandError::new(&codes::USAGE, error.to_string()))
+        .map_err(|error: dkc_base::ids::BadWord| CommandError::usage(error.to_string()))
 }
 
 /// Explains the default to an operator who chose neither `--one-slot` nor `--spread`.

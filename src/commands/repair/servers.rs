@@ -52,8 +52,7 @@ impl Servers {
     }
 
     pub fn refusal(&self, why: String) -> CommandError {
-        CommandError::new(&codes::NOT_REPAIRABLE, format!("{}: {why}", self.verb))
-            .now("nothing changed")
+        CommandError::unchanged(&codes::NOT_REPAIRABLE, format!("{}: {why}", self.verb))
             .next(format!("status cluster -n {}", self.cluster))
     }
 

@@ -63,7 +63,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let path = args.to.clone().unwrap_or_else(default_path);
     if path.exists() {
         let what = format!("report: {} exists", path.display());
-        return Err(CommandError::new(&codes::REPORT_FILE, what).now("nothing changed").next("--to FILE"));
+        return Err(CommandError::unchanged(&codes::REPORT_FILE, what).next("--to FILE"));
     }
     let nodes = nodes(session, &args)?;
     let inventory = session.inventory()?;

@@ -101,7 +101,7 @@ fn empty(args: &Args, cluster: &ClusterName, runs: &[Run], at_ms: u64) -> Comman
         None => "if they were already deleted by then, choose an earlier moment".into(),
     };
     let what = format!("{cluster} had {keys} at that moment");
-    CommandError::new(&codes::NO_BACKUP, what).now("nothing changed").next(next)
+    CommandError::unchanged(&codes::NO_BACKUP, what).next(next)
 }
 
 /// Warns if the latest moment that can be restored is not as recent as the operator may expect.
@@ -139,7 +139,7 @@ impl Replay<'_> {
             let error = match self.on_base(name) {
                 Ok(computed) => return Ok(computed),
                 Err(_) if self.session.interrupt.is_requested() => {
-                    return Err(CommandError::new(&codes::INTERRUPTED, "interrupted").now("nothing changed"));
+                    return Err(CommandError::unchanged(&codes::INTERRUPTED, "interrupted"));
                 }
                 Err(error) => error,
             };
@@ -257,7 +257,7 @@ fn source_cluster(
         _ => format!("name the cluster with --of: {}", names.join(", ")),
     };
     let what = format!("{place} has no continuous backup of {wanted}");
-    Err(CommandError::new(&codes::NO_BACKUP, what).now("nothing changed").next(next))
+    Err(CommandError::unchanged(&codes::NO_BACKUP, what).next(next))
 }
 
 /// Returns the source cluster's name and runs. Runs of other clusters with the same name are left out.

@@ -37,7 +37,7 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
     let (cluster, LiveArgs { keys, as_namespace, .. }) = (&args.of.name, &args.live);
     if as_namespace.as_ref().is_some_and(|name| name.is_settings() || name == dkc_kv::standby::staging()) {
         let what = "--as-namespace names a namespace that is reserved for dkc";
-        return Err(CommandError::new(&codes::USAGE, what).now("nothing changed"));
+        return Err(CommandError::unchanged(&codes::USAGE, what));
     }
     let selection =
         Selection { namespace: args.namespace.as_ref(), prefixes: &[&keys[..], &args.prefix].concat() };
@@ -106,7 +106,7 @@ async fn count(
     let mut batches = Batches::of(backup, wanted);
     while let Some((namespace, mut records)) = batches.next_batch()? {
         if session.interrupt.is_requested() {
-            return Err(CommandError::new(&codes::INTERRUPTED, "interrupted").now("nothing changed"));
+            return Err(CommandError::unchanged(&codes::INTERRUPTED, "interrupted"));
         }
         on_progress(total);
         total += records.len() as u64;
@@ -162,5 +162,5 @@ async fn present_sizes(
         return Err(CommandError::bug("unexpected reply to a lookup of keys"));
     };
     let sizes: Result<Vec<u64>, String> = replies.into_iter().map(size_in).collect();
-    sizes.map_err(|why| CommandError::new(&codes::DATA_REFUSED, why).now("nothing changed"))
+    sizes.map_err(|why| CommandError::unchanged(&codes::DATA_REFUSED, why))
 }

@@ -50,7 +50,7 @@ impl<'a> Scope<'a> {
             Some(_) => format!("backup prune: the ids of several clusters begin with {digits}"),
             None => format!("backup prune: no backup in this place has the cluster id {digits}"),
         };
-        Err(CommandError::new(&codes::UNKNOWN_NAME, what).now("nothing changed").next("backup list -o yaml"))
+        Err(CommandError::unchanged(&codes::UNKNOWN_NAME, what).next("backup list -o yaml"))
     }
 
     pub fn may_delete(&self, owner: Owner) -> bool {

@@ -58,9 +58,7 @@ impl Connection {
             }
             if session.console.is_in_transaction {
                 let what = format!("a transaction is open in {} of {}", kept.namespace, kept.slave.cluster());
-                return Err(CommandError::new(&codes::USAGE, what)
-                    .now("nothing changed")
-                    .next("data discard"));
+                return Err(CommandError::unchanged(&codes::USAGE, what).next("data discard"));
             }
             session.console = RedisConsole::default();
         }
@@ -246,5 +244,5 @@ pub fn no_pair(
         "{} needs a running slave with a Redis pair for {namespace}",
         name.replace('|', " ").to_uppercase()
     );
-    CommandError::new(&codes::DATA_REFUSED, what).now("nothing changed").next(advice)
+    CommandError::unchanged(&codes::DATA_REFUSED, what).next(advice)
 }

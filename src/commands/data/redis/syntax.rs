@@ -1,6 +1,6 @@
 //! Describes the arguments of Redis commands, for hints, help and errors.
 
-use crate::error::{CommandError, codes};
+use crate::error::CommandError;
 
 const SYNTAX: &str = include_str!("syntax.txt");
 
@@ -60,7 +60,7 @@ fn parts(arguments: &str) -> Vec<&str> {
 
 /// Returns the error for a command that Redis's parser refuses.
 pub fn syntax_error(words: &[String], why: &str) -> CommandError {
-    let error = CommandError::new(&codes::USAGE, why.trim_start_matches("ERR "));
+    let error = CommandError::usage(why.trim_start_matches("ERR "));
     let name = words[0].to_uppercase();
     match find(words) {
         Some((count, arguments)) if !why.contains("not supported") => {

@@ -24,7 +24,7 @@ pub struct Wanted<'a> {
 }
 
 fn not_stored(what: String) -> CommandError {
-    CommandError::new(&codes::NO_BACKUP, what).now("nothing changed")
+    CommandError::unchanged(&codes::NO_BACKUP, what)
 }
 
 /// Returns the id of the cluster whose runs are used, or `None` if no cluster has the moment. A namesake is
@@ -56,9 +56,8 @@ pub fn cluster_id(
         None => format!("several clusters named {name} have that moment"),
     });
     let windows = candidates.iter().filter_map(|id| Some((id, restore_window(of(*id))?)));
-    let error = windows
-        .fold(error, |error, (id, window)| error.cause(format!("{id} has {}", windows::describe(&window))));
-    Err(error.next("to restore one of them, name its id with --of ID"))
+    let causes = windows.map(|(id, window)| format!("{id} has {}", windows::describe(&window)));
+    Err(error.causes(causes).next("to restore one of them, name its id with --of ID"))
 }
 
 /// Returns the run whose window has the moment, and the moment's time.
