@@ -43,8 +43,7 @@ fn listing(entries: &[AuditEntry]) -> Listing {
             (before, after) if before == after => before.to_string(),
             (before, after) => format!("{before}→{after}"),
         };
-        let row = [&entry.time, &entry.who, &entry.from, &entry.result, &generation, &entry.command];
-        listing.push(row.map(|cell| cell.to_owned()).to_vec(), entry);
+        listing.add(entry, &[("generation", &generation)]);
     }
     listing
 }

@@ -200,7 +200,7 @@ pub fn time_of(ms: u64) -> String {
 }
 
 /// One line of `backup list`.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct BackupRow<'a> {
     backup: &'a str,
     cluster: String,
@@ -253,31 +253,13 @@ fn list(session: &Session, at: &Location) -> Result<(), CommandError> {
                     }),
                 window: None,
             },
-            Err(error) => BackupRow {
-                backup: name,
-                cluster: String::new(),
-                cluster_id: None,
-                owner: None,
-                time: String::new(),
-                records: 0,
-                bytes: 0,
-                description: "",
-                trouble: Some(error.to_string()),
-                window: None,
-            },
+            Err(error) => {
+                BackupRow { backup: name, trouble: Some(error.to_string()), ..BackupRow::default() }
+            }
         };
-        let row = vec![
-            name.clone(),
-            listed.cluster.clone(),
-            listed.time.clone(),
-            listed.records.to_string(),
-            // Scripts may read the plain number from the table.
-            session.brief_screen().map_or(listed.bytes.to_string(), |_| numbers::bytes(listed.bytes)),
-            listed.description.to_owned(),
-            listed.trouble.clone().unwrap_or_default(),
-            listed.owner.clone().unwrap_or_default(),
-        ];
-        listing.push(row, listed);
+        // Scripts may read the plain number from the table.
+        let size = session.brief_screen().map_or(listed.bytes.to_string(), |_| numbers::bytes(listed.bytes));
+        listing.add(listed, &[("bytes", &size)]);
     }
     for cluster in continuous::followed_clusters(&location)? {
         let rows = windows::rows(session, &location, &cluster, &backups);
@@ -296,26 +278,20 @@ fn list_windows(listing: &mut Listing, name: &ClusterName, rows: Vec<windows::Ro
         let (cluster, time) = (name.to_string(), time_ms.map(time_of).unwrap_or_default());
         let owner =
             cluster_id.filter(|id| has_namesake && own != Some(*id)).map(|id| format!("{name} ({id})"));
-        let (trouble_text, owner_text) =
-            (trouble.as_deref().unwrap_or_default(), owner.as_deref().unwrap_or_default());
-        let row =
-            [backup, &cluster, &time, "", "", &description, trouble_text, owner_text].map(str::to_owned);
         let description = &description;
-        listing.push(
-            row.to_vec(),
-            BackupRow {
-                backup,
-                cluster,
-                cluster_id,
-                owner,
-                time,
-                records: 0,
-                bytes: 0,
-                description,
-                trouble,
-                window,
-            },
-        );
+        let row = BackupRow {
+            backup,
+            cluster,
+            cluster_id,
+            owner,
+            time,
+            records: 0,
+            bytes: 0,
+            description,
+            trouble,
+            window,
+        };
+        listing.add(row, &[("records", ""), ("bytes", "")]);
     }
 }
 

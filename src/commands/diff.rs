@@ -1,6 +1,6 @@
 //! `diff config` compares the parameters that the nodes use with the inventory.
 
-use dkc_inventory::config_drift::{self, DiffRow};
+use dkc_inventory::config_drift;
 use dkc_inventory::model::NodeName;
 
 use super::apply::{clusters, hosts};
@@ -34,12 +34,11 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let rows = config_drift::rows(&inventory, &observed, &nodes);
     let mut listing = Listing::new(&["node", "parameter", "now", "wanted", "takes"]);
     for row in &rows {
-        let DiffRow { node, parameter, now, wanted, takes, .. } = row.clone();
-        let [now, wanted] = [now, wanted].map(|value| match session.brief_screen() {
-            Some(_) => with_unit(&parameter, &value),
-            None => value,
+        let [now, wanted] = [&row.now, &row.wanted].map(|value| match session.brief_screen() {
+            Some(_) => with_unit(&row.parameter, value),
+            None => value.clone(),
         });
-        listing.push(vec![node, parameter, now, wanted, takes.into()], row);
+        listing.add(row, &[("now", &now), ("wanted", &wanted)]);
     }
     session.show(Format::Table, &listing);
     match rows.iter().any(|row| row.is_silent) {

@@ -58,14 +58,12 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     operation::pin_learned(session)?;
     events.sort_by_key(|(event, _)| event.at_s);
     let older = events.len().saturating_sub(args.last);
-    let mut listing = Listing::new(&["time", "cluster", "what"]);
-    for (event, cluster) in events.into_iter().skip(older) {
+    let shown = events.into_iter().skip(older).map(|(event, cluster)| {
         let at = std::time::UNIX_EPOCH + Duration::from_secs(event.at_s);
         let time = humantime::format_rfc3339_seconds(at).to_string();
-        let event = Event { time, cluster: cluster.to_string(), what: event.what };
-        listing.push(vec![event.time.clone(), event.cluster.clone(), event.what.clone()], event);
-    }
-    session.show(Format::Table, &listing);
+        Event { time, cluster: cluster.to_string(), what: event.what }
+    });
+    session.show(Format::Table, &Listing::of(&["time", "cluster", "what"], shown));
     if older > 0 {
         session.ui.say(&format!("{older} older events are left out; --last shows more"));
     }

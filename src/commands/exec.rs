@@ -36,7 +36,7 @@ pub struct Args {
 #[derive(Serialize)]
 struct ExecResult {
     host: String,
-    status: Option<i32>,
+    status: i32,
     stdout: String,
     stderr: String,
 }
@@ -56,16 +56,13 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let mut listing = Listing::new(&["host", "status", "output"]);
     for (host, output) in std::mem::take(&mut answers.said) {
         let ended = ended(&host, output);
-        if ended.status != Some(0) {
-            answers.failures.push(format!("{host}: exit status {}", ended.status.unwrap_or(-1)));
+        if ended.status != 0 {
+            answers.failures.push(format!("{host}: exit status {}", ended.status));
         }
         if session.settings.output.is_none() {
             print_lines(session, &ended);
         }
-        listing.push(
-            vec![ended.host.clone(), ended.status.unwrap_or(-1).to_string(), ended.stdout.clone()],
-            ended,
-        );
+        listing.add(&ended, &[("output", &ended.stdout)]);
     }
     if session.settings.output.is_some() {
         session.show(Format::Table, &listing);
@@ -95,7 +92,7 @@ fn confirm_outage(
 fn ended(host: &HostAddress, output: Output) -> ExecResult {
     ExecResult {
         host: host.to_string(),
-        status: Some(output.status),
+        status: output.status,
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
     }

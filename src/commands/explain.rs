@@ -42,19 +42,13 @@ fn text(code: &Code, language: Language) -> String {
 fn listing(listed: &[&Code], language: Language) -> Listing {
     let mut listing = Listing::new(&["id", "exit", "meaning"]);
     for code in listed {
-        listing.push(
-            vec![
-                code.to_string(),
-                code.exit.number().to_string(),
-                first_sentence(code.words(language)).to_owned(),
-            ],
-            serde_json::json!({
-                "id": code.to_string(),
-                "exit": code.exit.number(),
-                "english": code.english,
-                "japanese": code.japanese,
-            }),
-        );
+        let document = serde_json::json!({
+            "id": code.to_string(),
+            "exit": code.exit.number(),
+            "english": code.english,
+            "japanese": code.japanese,
+        });
+        listing.add(document, &[("meaning", first_sentence(code.words(language)))]);
     }
     listing
 }

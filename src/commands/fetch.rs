@@ -160,8 +160,7 @@ fn show(session: &Session, observed: &ObservedState) {
                 (false, false) => "stopped",
             };
             let uuid = view.marker.map(|uuid| uuid.to_string()).unwrap_or_default();
-            let row = Row { node: name.to_string(), host: host.to_string(), uuid, status };
-            listing.push(vec![row.node.clone(), row.host.clone(), row.uuid.clone(), status.into()], row);
+            listing.add(Row { node: name.to_string(), host: host.to_string(), uuid, status }, &[]);
         }
     }
     session.show(Format::Table, &listing);

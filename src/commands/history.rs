@@ -49,15 +49,7 @@ pub async fn run(session: &mut Session, _args: Args) -> Result<(), CommandError>
             time: maker.map(|entry| entry.time.clone()).unwrap_or_default(),
         };
         let mark = if is_current { " (current)" } else { "" };
-        let cells = vec![
-            format!("{}{mark}", row.generation),
-            row.hosts.to_string(),
-            row.clusters.to_string(),
-            row.slaves.to_string(),
-            row.time.clone(),
-            row.made_by.clone(),
-        ];
-        listing.push(cells, row);
+        listing.add(&row, &[("generation", &format!("{}{mark}", row.generation)), ("command", &row.made_by)]);
     }
     session.show(Format::Table, &listing);
     Ok(())

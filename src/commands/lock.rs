@@ -28,10 +28,10 @@ impl Args {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let mut listing = Listing::new(&["who", "from", "process", "since", "what"]);
     let mut owners = session.store.claim_owners()?;
     let editor = session.store.lock_owner()?;
     owners.extend(editor.filter(|editor| owners.iter().all(|owner| owner.process != editor.process)));
+    let listing = Listing::of(&["who", "from", "process", "since", "what"], &owners);
     if owners.is_empty() {
         session.ui.note_change(false);
         match (args, session.settings.output) {
@@ -41,13 +41,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         return Ok(());
     }
     match args {
-        Args::Show => {
-            for owner in &owners {
-                let row = [&owner.who, &owner.from, &owner.process.to_string(), &owner.since, &owner.what];
-                listing.push(row.map(|cell| cell.to_owned()).to_vec(), owner);
-            }
-            session.show(Format::Table, &listing);
-        }
+        Args::Show => session.show(Format::Table, &listing),
         Args::Break => {
             owners.iter().for_each(|owner| session.ui.say(&format!("held by {owner}")));
             session.confirm_word("Its operation may be left half done.", "break")?;

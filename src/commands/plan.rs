@@ -167,15 +167,12 @@ struct StagedChangeRow {
 }
 
 fn list(session: &Session) -> Result<(), CommandError> {
-    let mut listing = Listing::new(&["cluster", "version", "change"]);
-    for (cluster, staged) in all_staged(session)? {
-        let (name, version, change) = (cluster.to_string(), staged.version, staged.words());
-        listing.push(
-            vec![name.clone(), version.to_string(), change.clone()],
-            StagedChangeRow { cluster: name, version, change },
-        );
-    }
-    session.show(Format::Table, &listing);
+    let rows = all_staged(session)?.into_iter().map(|(cluster, staged)| StagedChangeRow {
+        cluster: cluster.to_string(),
+        version: staged.version,
+        change: staged.words(),
+    });
+    session.show(Format::Table, &Listing::of(&["cluster", "version", "change"], rows));
     Ok(())
 }
 
@@ -215,14 +212,9 @@ fn rings(prepared: &PreparedChange, cluster: &ClusterName, staged: &StagedChange
         };
         let words =
             |replicas: usize, leads: usize| format!("{}, leads {leads}", numbers::count(replicas, "replica"));
-        let row = vec![
-            share.number.to_string(),
-            share.address.clone(),
-            change.to_owned(),
-            words(share.replicas_now, share.leads_now),
-            words(share.replicas_then, share.leads_then),
-        ];
-        listing.push(row, share);
+        let before = words(share.replicas_now, share.leads_now);
+        let after = words(share.replicas_then, share.leads_then);
+        listing.add(share, &[("before", &before), ("after", &after)]);
     }
     Some(listing)
 }

@@ -80,8 +80,7 @@ pub fn report(
             let would = if session.settings.dry_run { "would write " } else { "" };
             session.ui.data_line(&format!("{host}: {would}{path}"));
         }
-        let row = CopyRow { host: host.to_string(), path, bytes };
-        listing.push(vec![row.host.clone(), row.path.clone(), bytes.to_string()], row);
+        listing.add(CopyRow { host: host.to_string(), path, bytes }, &[]);
     }
     if session.settings.output.is_some() {
         session.show(Format::Table, &listing);

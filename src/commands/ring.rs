@@ -231,10 +231,7 @@ async fn ask_all(session: &mut Session, args: Args) -> Result<(), CommandError> 
     for (node, text) in answers {
         let host = inventory.host_of(node).map(|host| host.to_string()).unwrap_or_default();
         let text = text.trim_end().to_owned();
-        listing.push(
-            vec![node.to_string(), host.clone(), text.clone()],
-            NodeAnswer { node: node.to_string(), host, text },
-        );
+        listing.add(NodeAnswer { node: node.to_string(), host, text: text.clone() }, &[("answer", &text)]);
     }
     show(session, &listing, nodes.len() > 1);
     if failures.is_empty() {

@@ -57,10 +57,9 @@ fn show(session: &Session) {
     });
     let output = output.unwrap_or_else(|| "default".into());
     let timeout = format!("{:?}", session.defaults.timeout.unwrap_or(crate::session::TIMEOUT_DEFAULT));
-    let mut listing = Listing::new(&["setting", "value"]);
-    for (setting, value) in [("output", output), ("timeout", timeout)] {
-        listing.push(vec![setting.into(), value.clone()], Setting { setting, value });
-    }
+    let settings =
+        [("output", output), ("timeout", timeout)].map(|(setting, value)| Setting { setting, value });
+    let listing = Listing::of(&["setting", "value"], settings);
     match session.settings.output {
         Some(format) => session.ui.show(format, &listing),
         None => {

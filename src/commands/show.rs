@@ -236,17 +236,7 @@ async fn instances(session: &mut Session, words: &InstanceWords) -> Result<Listi
     let mut listing =
         Listing::new(&["instance", "role", "cluster", "config", "address", "version", "status", "why"]);
     for report in InstanceReport::all(&inventory, &observed, &nodes) {
-        let row = vec![
-            report.instance.clone(),
-            report.role.to_owned(),
-            report.cluster.clone(),
-            report.config.clone().unwrap_or_default(),
-            report.address.clone(),
-            report.version.clone().unwrap_or_default(),
-            report.status.to_string(),
-            report.why.clone().unwrap_or_default(),
-        ];
-        listing.push(row, report);
+        listing.add(&report, &[("status", &report.status.to_string())]);
     }
     Ok(listing)
 }
@@ -265,15 +255,6 @@ fn parameters(inventory: &Inventory, target: &ConfigTarget) -> Result<Listing, C
     };
     let mut listing = Listing::new(&["parameter", "value", "origin", "unit", "allowed", "change", "meaning"]);
     for ResolvedParameter { parameter, value, origin } in resolved {
-        let row = vec![
-            parameter.name.to_owned(),
-            value.to_string(),
-            origin.to_string(),
-            parameter.unit.to_owned(),
-            parameter.allowed(),
-            parameter.takes_effect(),
-            parameter.explanation.to_owned(),
-        ];
         let document = serde_json::json!({
             "parameter": parameter.name,
             "value": value,
@@ -283,7 +264,8 @@ fn parameters(inventory: &Inventory, target: &ConfigTarget) -> Result<Listing, C
             "change": parameter.change.to_string(),
             "meaning": parameter.explanation,
         });
-        listing.push(row, document);
+        let (value, allowed, change) = (value.to_string(), parameter.allowed(), parameter.takes_effect());
+        listing.add(document, &[("value", &value), ("allowed", &allowed), ("change", &change)]);
     }
     Ok(listing)
 }

@@ -96,27 +96,20 @@ async fn show(session: &mut Session, of: &OfCluster) -> Result<(), CommandError>
     let mut listing =
         Listing::new(&["holder", "role", "from", "until", "days left", "issuer", "fingerprint", "notice"]);
     for row in &rows {
-        listing.push(columns(row), row);
+        add_row(&mut listing, row);
     }
     session.show(Format::Table, &listing);
     if rows.iter().any(|row| row.is_silent) { Err(CommandError::silent(Exit::Unreachable)) } else { Ok(()) }
 }
 
-fn columns(row: &CertificateRow) -> Vec<String> {
+fn add_row(listing: &mut Listing, row: &CertificateRow) {
     let day = |at_s: Option<i64>| {
         let at = at_s.and_then(|at_s| time::OffsetDateTime::from_unix_timestamp(at_s).ok());
         at.map(|at| at.date().to_string()).unwrap_or_default()
     };
-    vec![
-        row.holder.clone(),
-        row.role.into(),
-        day(row.from_s),
-        day(row.until_s),
-        row.days_left.map(|days| days.to_string()).unwrap_or_default(),
-        row.issuer.clone().unwrap_or_default(),
-        row.fingerprint.as_deref().map(|hex| hex.chars().take(16).collect()).unwrap_or_default(),
-        row.notice.clone().unwrap_or_default(),
-    ]
+    let fingerprint: String = row.fingerprint.iter().flat_map(|hex| hex.chars().take(16)).collect();
+    listing
+        .add(row, &[("from", &day(row.from_s)), ("until", &day(row.until_s)), ("fingerprint", &fingerprint)]);
 }
 
 async fn rotate(session: &mut Session, of: &OfCluster, ca: bool) -> Result<(), CommandError> {

@@ -42,6 +42,30 @@ impl Listing {
         self.rows.push(row);
     }
 
+    /// Lists documents whose fields fill the columns, as [`Listing::add`] describes.
+    pub(crate) fn of(columns: &[&str], documents: impl IntoIterator<Item = impl Serialize>) -> Listing {
+        let mut listing = Listing::new(columns);
+        documents.into_iter().for_each(|document| listing.add(document, &[]));
+        listing
+    }
+
+    /// Adds a document and derives its row. A column shows its text in `cells`, or else the document's text
+    /// or number of the same name. The column `days left` matches the field `days_left`.
+    pub(crate) fn add(&mut self, document: impl Serialize, cells: &[(&str, &str)]) {
+        let fields = serde_yaml::to_value(document).unwrap_or_default();
+        let cell = |column: &String| {
+            let given = cells.iter().find(|(name, _)| name == column);
+            match (given, fields.get(column.replace(' ', "_"))) {
+                (Some((_, text)), _) => (*text).to_owned(),
+                (None, Some(serde_yaml::Value::String(text))) => text.clone(),
+                (None, Some(serde_yaml::Value::Number(number))) => number.to_string(),
+                (None, _) => String::new(),
+            }
+        };
+        self.rows.push(self.columns.iter().map(cell).collect());
+        self.documents.push(fields.into());
+    }
+
     /// Hides these columns from the table by emptying their cells.
     pub fn clear(&mut self, columns: &[&str]) {
         for (cell, column) in self.rows.iter_mut().flat_map(|row| row.iter_mut().zip(&self.columns)) {
@@ -127,6 +151,17 @@ mod tests {
     struct Row {
         name: &'static str,
         user: &'static str,
+    }
+
+    #[test]
+    fn row_is_derived_from_fields_and_given_cells() {
+        let document = serde_json::json!({ "host": "007", "days_left": -3, "zone": null, "size": 1024 });
+        let mut listing = Listing::of(&["host", "days left", "zone", "absent", "size"], [&document]);
+        listing.add(&document, &[("size", "1 KiB")]);
+        assert_eq!(listing.rows, [["007", "-3", "", "", "1024"], ["007", "-3", "", "", "1 KiB"]]);
+        let mut pushed = Listing::default();
+        pushed.push(Vec::new(), &document);
+        assert_eq!(listing.render(Format::Jsonl, false), pushed.render(Format::Jsonl, false).repeat(2));
     }
 
     fn check(format: Format, want: &str) {

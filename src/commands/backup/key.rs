@@ -37,9 +37,7 @@ pub fn run(session: &Session, args: &KeyArgs) -> Result<(), CommandError> {
         let error = CommandError::from(error);
         if is_taken { error.next("name another file") } else { error }
     })?;
-    let mut listing = Listing::new(&["recipient", "identity"]);
-    let identity = args.file.display().to_string();
-    listing.push(vec![recipient.clone(), identity.clone()], NewKeyOutput { recipient, identity });
-    session.show(Format::Table, &listing);
+    let key = NewKeyOutput { recipient, identity: args.file.display().to_string() };
+    session.show(Format::Table, &Listing::of(&["recipient", "identity"], [key]));
     Ok(())
 }

@@ -90,7 +90,7 @@ impl KeepArgs {
 }
 
 /// The decision to keep or remove one backup, as a row of the output.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct PruneDecision {
     backup: String,
     cluster: String,
@@ -167,7 +167,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
         .collect();
     let all = judged.len();
     judged.extend(segments.iter().map(|(cluster, names)| judge_segments(cluster, names)));
-    show(session, judged);
+    session.show(Format::Table, &Listing::of(&["backup", "cluster", "time", "decision", "why"], judged));
     judge.report_other_owners(session)?;
     warn_of_last(session, &owners, &last);
     if removed.is_empty() && segments.is_empty() {
@@ -209,12 +209,9 @@ fn take_unreadable(found: &mut Vec<BackupEntry>) -> Result<Vec<PruneDecision>, C
             Err(error @ ArchiveError::Newer { .. }) => return Err(error.into()),
             Err(error) => rows.push(PruneDecision {
                 backup: name,
-                cluster: String::new(),
-                cluster_id: None,
-                time: String::new(),
                 decision: KEEP,
                 why: error.to_string(),
-                is_unfinished: false,
+                ..PruneDecision::default()
             }),
         }
     }
@@ -352,13 +349,4 @@ impl Judge<'_> {
         }
         Ok(())
     }
-}
-
-fn show(session: &Session, judged: Vec<PruneDecision>) {
-    let mut listing = Listing::new(&["backup", "cluster", "time", "decision", "why"]);
-    for one in judged {
-        let row = [one.backup.as_str(), &one.cluster, &one.time, one.decision, &one.why].map(str::to_owned);
-        listing.push(row.to_vec(), one);
-    }
-    session.show(Format::Table, &listing);
 }

@@ -317,8 +317,7 @@ fn list(session: &Session) -> Result<(), CommandError> {
         let (dir, inventory) =
             (place.dir().display().to_string(), place.inventory_dir().display().to_string());
         let state = if place.is_in_use() { "in use" } else { "kept" };
-        let document = serde_json::json!({ "directory": dir, "inventory": inventory, "state": state });
-        listing.push(vec![dir, inventory, state.into()], document);
+        listing.add(serde_json::json!({ "directory": dir, "inventory": inventory, "state": state }), &[]);
     }
     session.show(Format::Table, &listing);
     Ok(())

@@ -311,7 +311,5 @@ pub fn print_password(session: &Session, password: &str) {
     if session.settings.output.is_none() {
         return session.ui.data_line(password);
     }
-    let mut listing = Listing::new(&["password"]);
-    listing.push(vec![password.to_owned()], PasswordOutput { password });
-    session.show(Format::Table, &listing);
+    session.show(Format::Table, &Listing::of(&["password"], [PasswordOutput { password }]));
 }

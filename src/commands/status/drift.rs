@@ -61,14 +61,7 @@ fn show(session: &Session, inventory: &Inventory, found: &[FileDrift]) {
     }
     let mut listing = Listing::new(&["node", "host", "file", "cause", "advice"]);
     for drift in found {
-        let row = [
-            drift.node.clone(),
-            drift.host.to_string(),
-            drift.file.clone(),
-            drift.cause.words().into(),
-            drift.advice.clone(),
-        ];
-        listing.push(row.to_vec(), drift);
+        listing.add(drift, &[("host", drift.host.as_str()), ("cause", drift.cause.words())]);
     }
     session.show(Format::Table, &listing);
 }
