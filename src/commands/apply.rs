@@ -15,7 +15,6 @@ use super::change_members::new_lock;
 use super::deploy::authorities_of;
 use crate::arguments::{ConfigTarget, OfConfig};
 use crate::error::CommandError;
-use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 
@@ -89,8 +88,8 @@ async fn run_config(session: &mut Session, args: ConfigArgs) -> Result<(), Comma
     let ConfigArgs { of, allow_silent, allow_no_quorum } = args;
     session.ui.note_change(false);
     let Some(clusters) = clusters(session, &of)? else { return Ok(()) };
-    let scope = Scope::of(hosts(&session.inventory()?, &clusters), session.timeout());
-    let (inventory, observed) = operation::observe_scope(session, scope).await?;
+    let hosts = hosts(&session.inventory()?, &clusters);
+    let (inventory, observed) = operation::observe(session, hosts).await?;
     let operation = operation::begin(session);
     let authorities = authorities_of(session, &inventory, clusters.iter())?;
     let request = ApplyRequest { operation, clusters, authorities, allow_silent, allow_no_quorum };

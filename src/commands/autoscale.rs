@@ -19,7 +19,6 @@ use serde::Serialize;
 use super::change_members::{self, MemberChanges};
 use crate::arguments::{OfCluster, parse_duration};
 use crate::error::{CommandError, Exit, codes};
-use crate::observe::Scope;
 use crate::operation::{self, JournalContent};
 use crate::session::Session;
 use crate::target::{Resolver, SelectorMatches};
@@ -253,8 +252,7 @@ impl AutoscaleLoop {
         let inventory = session.inventory()?;
         let nodes = inventory.servers_of(&self.name);
         let hosts = nodes.iter().filter_map(|node| inventory.host_of(node));
-        let scope = Scope::of(hosts, session.timeout());
-        let (inventory, observed) = operation::observe_scope(session, scope).await?;
+        let (inventory, observed) = operation::observe(session, hosts).await?;
         let at_ms = self.began.elapsed().as_millis() as u64;
         let before = self.last.as_ref().map(|(observed, at_ms)| (observed, *at_ms));
         let look = autoscale::look(&inventory, &self.name, before, (&observed, at_ms));
@@ -276,8 +274,7 @@ impl AutoscaleLoop {
             return Ok(decision);
         }
         let hosts: Vec<HostAddress> = spares.iter().map(|spare| spare.host.clone()).collect();
-        let scope = Scope::of(hosts.iter().cloned(), session.timeout());
-        let (_, observed) = operation::observe_scope(session, scope).await?;
+        let (_, observed) = operation::observe(session, hosts.iter().cloned()).await?;
         spares.retain(|spare| observed.facts(&spare.host).is_some());
         if !spares.is_empty() {
             return Ok(decision);

@@ -167,8 +167,7 @@ async fn compare_data(
 /// Plans and carries out the safe repairs on these hosts, then offers to delete the directories of removed
 /// servers.
 async fn fix(session: &mut Session, hosts: &BTreeSet<HostAddress>) -> Result<(), CommandError> {
-    let scope = Scope::of(hosts.clone(), session.timeout());
-    let (inventory, observed) = operation::observe_scope(session, scope).await?;
+    let (inventory, observed) = operation::observe(session, hosts.clone()).await?;
     let nodes: Vec<NodeName> = hosts.iter().flat_map(|host| inventory.nodes_on(host)).collect();
     let request = RepairRequest {
         operation: operation::begin(session),

@@ -7,7 +7,6 @@ use super::apply::{clusters, hosts};
 use super::show::with_unit;
 use crate::arguments::OfConfig;
 use crate::error::{CommandError, Exit};
-use crate::observe::Scope;
 use crate::operation;
 use crate::session::Session;
 use crate::ui::{Format, Listing};
@@ -28,8 +27,8 @@ pub enum Args {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let Args::Config(of) = args;
     let Some(clusters) = clusters(session, &of)? else { return Ok(()) };
-    let scope = Scope::of(hosts(&session.inventory()?, &clusters), session.timeout());
-    let (inventory, observed) = operation::observe_scope(session, scope).await?;
+    let hosts = hosts(&session.inventory()?, &clusters);
+    let (inventory, observed) = operation::observe(session, hosts).await?;
     let nodes: Vec<NodeName> = clusters.iter().flat_map(|name| inventory.nodes_of(name)).collect();
     let rows = config_drift::rows(&inventory, &observed, &nodes);
     let mut listing = Listing::new(&["node", "parameter", "now", "wanted", "takes"]);

@@ -20,8 +20,7 @@ pub async fn observe_pair(
     verb: &str,
     cluster: &ClusterName,
 ) -> Result<(Inventory, ObservedState), CommandError> {
-    let hosts = operation::cluster_hosts(verb, &session.inventory()?, cluster)?;
-    let (inventory, mut observed) = operation::observe(session, hosts).await?;
+    let (inventory, mut observed) = operation::observe_cluster(session, verb, cluster).await?;
     let serving = RingFacts::of(&inventory, &observed, cluster)
         .filter(|facts| facts.standby().is_some() || !facts.lacks_leader());
     let hosts = match serving.map(|facts| facts.partner(&inventory)) {

@@ -170,8 +170,7 @@ async fn change(session: &mut Session, word: RingSubcommand, args: Args) -> Resu
         return Err(usage("--take-over requires abortmerge".into()));
     }
     let cluster = session.cluster_name(args.of.name.as_ref())?;
-    let hosts = operation::cluster_hosts("ring", &session.inventory()?, &cluster)?;
-    let (mut inventory, mut observed) = operation::observe(session, hosts).await?;
+    let (mut inventory, mut observed) = operation::observe_cluster(session, "ring", &cluster).await?;
     let mut base = inventory.generation;
     let mut begun = None;
     if word == RingSubcommand::AbortMerge

@@ -14,7 +14,6 @@ use dkc_inventory::status::InstanceReport;
 use super::data::namespaces;
 use crate::arguments::{CLUSTER, ConfigTarget, OfCluster, OfConfig, OnlyCluster};
 use crate::error::CommandError;
-use crate::observe::Scope;
 use crate::operation;
 use crate::session::Session;
 use crate::target::{Resolver, SelectorMatches};
@@ -231,8 +230,7 @@ async fn instances(session: &mut Session, words: &InstanceWords) -> Result<Listi
     let inventory = session.inventory()?;
     let nodes = nodes(&inventory, words)?;
     let hosts: BTreeSet<HostAddress> = nodes.iter().filter_map(|node| inventory.host_of(node)).collect();
-    let scope = Scope::of(hosts, session.timeout());
-    let (inventory, observed) = operation::observe_scope(session, scope).await?;
+    let (inventory, observed) = operation::observe(session, hosts).await?;
     let mut listing =
         Listing::new(&["instance", "role", "cluster", "config", "address", "version", "status", "why"]);
     for report in InstanceReport::all(&inventory, &observed, &nodes) {

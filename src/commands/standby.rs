@@ -115,8 +115,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Args::Promote { of, force, cancel: false } => {
             // A lost primary would only delay the plan.
             let (inventory, observed) = if force {
-                let hosts = operation::cluster_hosts("standby", &session.inventory()?, &of.name)?;
-                operation::observe(session, hosts).await?
+                operation::observe_cluster(session, "standby", &of.name).await?
             } else {
                 observe_pair(session, "standby", &of.name).await?
             };
@@ -138,8 +137,7 @@ fn role_of(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterNam
 /// Cancels an open planned promotion. This has no plan, because the command that is being cancelled has
 /// claimed the promotion.
 async fn cancel(session: &mut Session, cluster: &ClusterName) -> Result<(), CommandError> {
-    let hosts = operation::cluster_hosts("standby", &session.inventory()?, cluster)?;
-    let (inventory, observed) = operation::observe(session, hosts).await?;
+    let (inventory, observed) = operation::observe_cluster(session, "standby", cluster).await?;
     let order = role_of(&inventory, &observed, cluster).and_then(|status| status.order);
     let is_open = order.is_some_and(|order| order.stage == OrderStage::CatchingUp);
     session.ui.note_change(is_open);

@@ -9,7 +9,7 @@ use dkc_inventory::plan::{self, NamedSlave, Plan, RevokeRequest, RotateRequest};
 
 use super::deploy;
 use super::partner::observe_pair;
-use super::token::anchors_pem;
+use super::token::{anchors_pem, observed};
 use crate::arguments::OfCluster;
 use crate::authority;
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
@@ -87,9 +87,7 @@ fn show_authority(session: &Session, of: &OfCluster) -> Result<(), CommandError>
 }
 
 async fn show(session: &mut Session, of: &OfCluster) -> Result<(), CommandError> {
-    let cluster = session.cluster_name(of.name.as_ref())?;
-    let hosts = operation::cluster_hosts("tls", &session.inventory()?, &cluster)?;
-    let (inventory, observed) = operation::observe(session, hosts).await?;
+    let (cluster, inventory, observed) = observed(session, of, "tls").await?;
     let authority = authority::certificate(&session.store.authority_dir(), &cluster)?;
     let now_s = time::OffsetDateTime::now_utc().unix_timestamp();
     let rows = certificates::rows(&inventory, &observed, &cluster, authority.as_ref(), now_s);
@@ -113,9 +111,7 @@ fn add_row(listing: &mut Listing, row: &CertificateRow) {
 }
 
 async fn rotate(session: &mut Session, of: &OfCluster, ca: bool) -> Result<(), CommandError> {
-    let cluster = session.cluster_name(of.name.as_ref())?;
-    let hosts = operation::cluster_hosts("tls rotate", &session.inventory()?, &cluster)?;
-    let (inventory, observed) = operation::observe(session, hosts).await?;
+    let (cluster, inventory, observed) = observed(session, of, "tls rotate").await?;
     let request = RotateRequest {
         operation: operation::begin(session),
         authorities: deploy::authorities_of(session, &inventory, [&cluster].into_iter())?,

@@ -150,8 +150,7 @@ pub async fn observed(
     verb: &'static str,
 ) -> Result<(ClusterName, Inventory, ObservedState), CommandError> {
     let cluster = session.cluster_name(of.name.as_ref())?;
-    let hosts = operation::cluster_hosts(verb, &session.inventory()?, &cluster)?;
-    let (inventory, observed) = operation::observe(session, hosts).await?;
+    let (inventory, observed) = operation::observe_cluster(session, verb, &cluster).await?;
     Ok((cluster, inventory, observed))
 }
 

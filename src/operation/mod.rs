@@ -30,6 +30,7 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterName, HostAddress};
 use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::observed::ObservedState;
 use dkc_inventory::plan::{Operation, PlanRefusals, Target};
 
 pub use activity::activity;
@@ -85,6 +86,16 @@ pub(crate) fn hosts_of_clusters(
         hosts.extend(cluster_hosts(verb, inventory, cluster)?);
     }
     Ok(hosts)
+}
+
+/// Observes the hosts of a cluster's servers and slaves. Fails like [`cluster_servers`].
+pub(crate) async fn observe_cluster(
+    session: &mut Session,
+    verb: &str,
+    cluster: &ClusterName,
+) -> Result<(Inventory, ObservedState), CommandError> {
+    let hosts = cluster_hosts(verb, &session.inventory()?, cluster)?;
+    observe(session, hosts).await
 }
 
 fn all_servers(cluster: &ClusterName) -> Target {

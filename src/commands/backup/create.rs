@@ -163,8 +163,7 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
         (None, false) => None,
         (named, _) => parent::choose(session, args.how.to.as_ref(), &cluster, &encrypt_to, named.as_deref())?,
     };
-    let hosts = operation::cluster_hosts("backup", &session.inventory()?, &cluster)?;
-    let (inventory, observed) = operation::observe(session, hosts).await?;
+    let (inventory, observed) = operation::observe_cluster(session, "backup", &cluster).await?;
     let request = BackupRequest {
         operation: operation::begin(session),
         cluster,

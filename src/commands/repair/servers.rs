@@ -31,8 +31,7 @@ impl Servers {
         verb: &'static str,
         cluster: &ClusterName,
     ) -> Result<Servers, CommandError> {
-        let hosts = operation::cluster_hosts(verb, &session.inventory()?, cluster)?;
-        let (inventory, observed) = operation::observe(session, hosts).await?;
+        let (inventory, observed) = operation::observe_cluster(session, verb, cluster).await?;
         Ok(Servers { cluster: cluster.clone(), verb, inventory, observed })
     }
 

@@ -56,8 +56,7 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
     let counts = count(session, cluster, source.backup(), &mut records, on_progress).await;
     progress.end(&task, &numbers::count(records.from.records, "record"), counts.is_ok());
     let (counts, growth) = counts?;
-    let hosts = operation::cluster_hosts("restore", &session.inventory()?, cluster)?;
-    let (inventory, observed) = operation::observe(session, hosts).await?;
+    let (inventory, observed) = operation::observe_cluster(session, "restore", cluster).await?;
     let operation = operation::begin(session);
     let undo_name = format!("undo-{}", operation.id);
     let undo_directory = create::new_place(session, None, &undo_name)?;

@@ -73,8 +73,7 @@ async fn show(
     cluster: &ClusterName,
     list: impl FnOnce(&RingFacts<'_>) -> Listing,
 ) -> Result<(), CommandError> {
-    let hosts = operation::cluster_hosts("ring", &session.inventory()?, cluster)?;
-    let (inventory, observed) = operation::observe(session, hosts).await?;
+    let (inventory, observed) = operation::observe_cluster(session, "ring", cluster).await?;
     let ring = RingFacts::of(&inventory, &observed, cluster).ok_or_else(|| {
         CommandError::new(&codes::NO_SERVER, format!("no server of {cluster} answers"))
             .next(format!("status -n {cluster}"))

@@ -9,7 +9,6 @@ use dkc_inventory::plan::{DriftCause, DriftRequest, FileDrift, drift, drift_text
 use super::super::deploy::{authorities_of, own_program};
 use super::{Args, hosts_of, wanted};
 use crate::error::{CommandError, Exit};
-use crate::observe::Scope;
 use crate::operation;
 use crate::session::Session;
 use crate::ui::{Format, Listing};
@@ -22,8 +21,7 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
     let nodes: Vec<NodeName> =
         inventory.node_names().into_iter().filter(|node| is_wanted(node, &wanted)).collect();
     let hosts = hosts_of(&inventory, &wanted);
-    let scope = Scope::of(hosts.clone(), session.timeout());
-    let (inventory, observed) = operation::observe_scope(session, scope).await?;
+    let (inventory, observed) = operation::observe(session, hosts.clone()).await?;
     let request = DriftRequest {
         authorities: authorities_of(session, &inventory, clusters(&nodes).into_iter())?,
         nodes,
