@@ -11,6 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
+use crate::error::{CommandError, Exit};
+
 /// The interrupt state, shared by the signal handler, the running command and the questions that it asks.
 #[derive(Clone)]
 pub struct Interrupt {
@@ -61,5 +63,15 @@ impl Interrupt {
         let mut receiver = self.count.subscribe();
         // The sender lives in `self`, so waiting cannot fail.
         let _ = receiver.wait_for(|count| *count >= times).await;
+    }
+
+    /// Runs `work` until Ctrl-C. That is the normal end of a command that keeps watching, so the error is
+    /// silent.
+    pub(crate) async fn until_pressed<T>(&self, work: impl Future<Output = T>) -> Result<T, CommandError> {
+        tokio::select! {
+            biased;
+            () = self.pressed(1) => Err(CommandError::silent(Exit::Interrupted)),
+            done = work => Ok(done),
+        }
     }
 }

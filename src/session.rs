@@ -154,11 +154,14 @@ impl Session {
         if self.settings.dry_run {
             let would = if edited.is_changed { "would make" } else { "no change to" };
             self.ui.say(&format!("{would} generation {}", edited.inventory.generation));
-            if edited.is_changed && self.settings.exit_code {
-                return Err(CommandError::silent(Exit::Pending));
-            }
+            self.exit_if_pending(edited.is_changed)?;
         }
         Ok(())
+    }
+
+    /// Ends the command with the status for pending changes, if there are any and `--exit-code` was given.
+    pub(crate) fn exit_if_pending(&self, is_pending: bool) -> Result<(), CommandError> {
+        if is_pending && self.settings.exit_code { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) }
     }
 
     /// Appends a command to the audit log, with its result and the generations before and after it. A failure

@@ -232,13 +232,7 @@ impl AutoscaleLoop {
             if self.args.once {
                 return Ok(());
             }
-            let interrupt = session.interrupt.clone();
-            // Ctrl-C is the normal end: no error message.
-            tokio::select! {
-                biased;
-                () = interrupt.pressed(1) => return Err(CommandError::silent(Exit::Interrupted)),
-                () = tokio::time::sleep(self.args.interval) => {}
-            }
+            session.interrupt.until_pressed(tokio::time::sleep(self.args.interval)).await?;
         }
     }
 

@@ -40,9 +40,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         listing.add(row, &[("now", &now), ("wanted", &wanted)]);
     }
     session.show(Format::Table, &listing);
-    match rows.iter().any(|row| row.is_silent) {
-        true => Err(CommandError::silent(Exit::Unreachable)),
-        false if session.settings.exit_code && !rows.is_empty() => Err(CommandError::silent(Exit::Pending)),
-        false => Ok(()),
+    if rows.iter().any(|row| row.is_silent) {
+        return Err(CommandError::silent(Exit::Unreachable));
     }
+    session.exit_if_pending(!rows.is_empty())
 }

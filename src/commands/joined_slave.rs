@@ -6,7 +6,7 @@ use dkc_inventory::model::{NodeName, node_dir};
 use dkc_inventory::observed::ServiceManager;
 use dkc_inventory::status::{JoinedSlave, joined_slaves};
 
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, codes};
 use crate::observe;
 use crate::operation::{self, world_error};
 use crate::session::Session;
@@ -116,7 +116,7 @@ pub async fn stop(session: &Session, node: &NodeName, slave: &JoinedSlave) -> Re
         "  undo:   adopt slave -n {cluster} --id {id} --host {address} --dir {dir}, deploy, start slave"
     ));
     if session.settings.dry_run {
-        return if session.settings.exit_code { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) };
+        return session.exit_if_pending(true);
     }
     session.confirm("Apply?")?;
     match manager {

@@ -94,10 +94,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     if !has_written {
         session.ui.say("already up to date");
     }
-    if has_written && session.settings.dry_run && session.settings.exit_code {
-        return Err(CommandError::silent(Exit::Pending));
-    }
-    Ok(())
+    session.exit_if_pending(has_written && session.settings.dry_run)
 }
 
 fn parameters(inventory: &Inventory, name: &ClusterName) -> Parameters {

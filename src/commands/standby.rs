@@ -21,7 +21,7 @@ use super::partner::observe_pair;
 use super::register::parse_config;
 use crate::arguments::{NamedCluster, NewShape, OnlyCluster};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, codes};
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
@@ -148,8 +148,7 @@ async fn cancel(session: &mut Session, cluster: &ClusterName) -> Result<(), Comm
         } else {
             nothing_to_do
         });
-        let is_pending = session.settings.exit_code && is_open;
-        return if is_pending { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) };
+        return session.exit_if_pending(is_open);
     }
     // The request is sent in any case, because a server of release 0.2.0 does not report its order.
     let request = FeedRequest::Order(0, Order::Cancel).to_control();

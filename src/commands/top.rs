@@ -66,11 +66,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             list(session, &place, live, view.interval, count).await
         }
     };
-    tokio::select! {
-        biased;
-        () = interrupt.pressed(1) => Err(CommandError::silent(Exit::Interrupted)),
-        ended = watching => ended,
-    }
+    interrupt.until_pressed(watching).await?
 }
 
 impl WatchedCluster {

@@ -20,8 +20,8 @@ use crate::archive::owners::{Owners, short_id};
 use crate::archive::retention::{Candidate, Pin, Rules, decide_with_pins, pins_of};
 use crate::archive::{self, ArchiveError, BackupEntry, Manifest};
 use crate::arguments::OnlyCluster;
+use crate::error::CommandError;
 use crate::error::changes::{self, Change};
-use crate::error::{CommandError, Exit};
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
 
@@ -176,8 +176,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
         return Ok(());
     }
     if session.settings.dry_run {
-        let is_pending = session.settings.exit_code;
-        return if is_pending { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) };
+        return session.exit_if_pending(true);
     }
     let moments = if segments.is_empty() { "" } else { " and the oldest moments" };
     let question = format!("{} of {all} backups{moments} cannot be restored afterwards.", removed.len());

@@ -16,7 +16,7 @@ use dkc_kv::quota::Policy;
 
 use super::Server;
 use super::server::evicted;
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::numbers;
 
@@ -184,7 +184,7 @@ fn show_dry(
         numbers::count(total, "record"),
         expired_text(source)
     ));
-    if session.settings.exit_code && total > 0 { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) }
+    session.exit_if_pending(total > 0)
 }
 
 async fn store(

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use super::server::{self, Server, word};
 use crate::arguments::{Secret, parse_duration};
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, codes};
 use crate::interrupt::Interrupt;
 use crate::session::Session;
 use crate::ui::numbers;
@@ -381,11 +381,7 @@ fn show_dry(session: &Session, cluster: &ClusterName, preview: Preview) -> Resul
     if preview.databases.is_empty() {
         session.ui.warn("the source has no keys to move");
     }
-    if session.settings.exit_code && !(preview.databases.is_empty() && preview.at_risk.is_empty()) {
-        Err(CommandError::silent(Exit::Pending))
-    } else {
-        Ok(())
-    }
+    session.exit_if_pending(!preview.databases.is_empty() || !preview.at_risk.is_empty())
 }
 
 /// Refuses a standby or a fenced cluster. A server that does not know the question belongs to neither.

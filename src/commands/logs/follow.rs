@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::since::Since;
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Ui};
 use crate::world::follow::FOLLOW_LIMIT;
@@ -53,7 +53,6 @@ pub async fn run(
                 }
             })
             .collect();
-    let interrupt = session.interrupt.clone();
     let ended = async {
         let mut failures = Vec::new();
         while let Some((address, ended)) = following.next().await {
@@ -63,12 +62,7 @@ pub async fn run(
         }
         failures
     };
-    // Ctrl-C is the normal way to stop, so print no error.
-    let failures = tokio::select! {
-        biased;
-        () = interrupt.pressed(1) => return Err(CommandError::silent(Exit::Interrupted)),
-        failures = ended => failures,
-    };
+    let failures = session.interrupt.until_pressed(ended).await?;
     operation::pin_learned(session)?;
     Err(CommandError::new(&codes::UNREACHABLE, "logs: no host is followed any more").causes(failures))
 }

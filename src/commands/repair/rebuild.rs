@@ -5,7 +5,7 @@ use dkc_cluster::control::ReplicaRequest;
 use dkc_inventory::ring_facts::amount;
 
 use super::compare;
-use super::servers::{Servers, end_dry_run};
+use super::servers::Servers;
 use crate::arguments::OfCluster;
 use crate::error::{CommandError, Exit};
 use crate::session::Session;
@@ -55,7 +55,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         amount(ring.tablet_bytes(tablet))
     ));
     if session.settings.dry_run {
-        return end_dry_run(session);
+        return session.exit_if_pending(true);
     }
     if replicas.is_trusted(source) {
         session.confirm("Apply?")?;

@@ -9,7 +9,7 @@ use dkc_inventory::observed::ObservedState;
 use dkc_inventory::replicas::TabletReplicas;
 use dkc_inventory::ring_facts::RingFacts;
 
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::{observe, operation};
 
@@ -84,9 +84,4 @@ impl Servers {
             Err(error) => Err(unknown(error.to_string())),
         }
     }
-}
-
-/// Ends a dry run that found work to do. With `--exit-code`, the exit status reports pending changes.
-pub fn end_dry_run(session: &Session) -> Result<(), CommandError> {
-    if session.settings.exit_code { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) }
 }

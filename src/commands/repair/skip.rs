@@ -6,7 +6,7 @@ use dkc_base::ids::TabletId;
 use dkc_cluster::control::{ControlReply, FailedEntry, ReplicaRequest};
 use dkc_inventory::replicas::listed;
 
-use super::servers::{Servers, end_dry_run};
+use super::servers::Servers;
 use crate::arguments::OfCluster;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -77,7 +77,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
     if session.settings.dry_run {
         session.ui.say(&format!("  to confirm: {word}"));
-        return end_dry_run(session);
+        return session.exit_if_pending(true);
     }
     session.confirm_word("This operation discards the writes of the entry.", &word)?;
     save(&path, &entry).map_err(|error| {

@@ -158,12 +158,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             tokio::time::sleep(interval).await;
         }
     };
-    // Ctrl-C is the normal way to stop, so print no error.
-    tokio::select! {
-        biased;
-        () = interrupt.pressed(1) => Err(CommandError::silent(Exit::Interrupted)),
-        ended = watching => ended,
-    }
+    interrupt.until_pressed(watching).await?
 }
 
 /// Returns the cluster that `--watch` shows in full screen. That requires exactly one whole cluster, a
