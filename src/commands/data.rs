@@ -31,7 +31,7 @@ use bytes::Bytes;
 use dkc_base::ids::{ClusterName, Namespace};
 use dkc_base::text::quoted;
 use dkc_cluster::control::DataRequest;
-use dkc_kv::{Command, Expiry, Key, Reply, StoreMode, Value, Write};
+use dkc_kv::{Command, Expiry, Reply, StoreMode, Value, Write};
 use outcome::{print, print_done, print_number, print_outcome};
 pub use prompt::keys_with_prefix;
 pub use redis::{remaining_syntax, syntax, syntax_error};
@@ -333,16 +333,35 @@ async fn run_command(
             server.has_missed = record.is_none();
             print(session, &key, record, long, style, opener)
         }
-        DataCommand::Set { key, given, expires, history: Some(kept), encrypt, .. } => {
+        DataCommand::Set { key, given, expires, flags, add, replace, cas, history, encrypt } => {
             let value = encrypt.sealed(session, vec![given.bytes(session)?])?.remove(0);
-            attributes::set_with_history(server, &key, value, expires, kept).await?;
-            print_done(session, &key, "stored", None)
+            if let Some(kept) = history {
+                attributes::set_with_history(server, &key, value, expires, kept).await?;
+                return print_done(session, &key, "stored", None);
+            }
+            let mode = match (add, replace, cas) {
+                (true, _, _) => StoreMode::Add,
+                (_, true, _) => StoreMode::Replace,
+                (_, _, Some(version)) => StoreMode::Cas(version),
+                _ => StoreMode::Set,
+            };
+            let (expiry, value) = (expiry(expires), value.into());
+            let store = Write::Store { key: server.key(&key), mode, flags, expiry, value };
+            write(session, server, &key, store).await
         }
-        other => {
-            let (words, command) = key_command(session, &server.namespace, other)?;
-            let reply = server.ask(DataRequest::Command(command)).await?;
-            print_outcome(session, &words, reply)
+        DataCommand::Incr { key, by } => {
+            let increment = Write::Increment { key: server.key(&key), by, is_decrement: false };
+            write(session, server, &key, increment).await
         }
+        DataCommand::Decr { key, by } => {
+            let decrement = Write::Increment { key: server.key(&key), by, is_decrement: true };
+            write(session, server, &key, decrement).await
+        }
+        DataCommand::Touch { key, expires } => {
+            let touch = Write::Touch { key: server.key(&key), expiry: expiry(expires) };
+            write(session, server, &key, touch).await
+        }
+        DataCommand::Run(_) | DataCommand::Locate { .. } => Err(CommandError::bug("handled before")),
     }
 }
 
@@ -359,11 +378,14 @@ fn answer(key: &str, value: Value) -> Result<i64, CommandError> {
     }
 }
 
-/// Flattens a reply into its strings. Nil and other types yield none.
+/// Flattens a reply into its strings and scores. Nil and other types yield none.
 fn texts(value: Value) -> Vec<Vec<u8>> {
     match value {
         Value::Text(text) => vec![text.to_vec()],
-        Value::Array(all) | Value::Set(all) | Value::Map(all) => all.into_iter().flat_map(texts).collect(),
+        Value::Double(score) => vec![dkc_kv::decimal::score_text(score.0).into_bytes()],
+        Value::Array(all) | Value::Set(all) | Value::Map(all) | Value::Pairs(all) => {
+            all.into_iter().flat_map(texts).collect()
+        }
         _ => Vec::new(),
     }
 }
@@ -376,37 +398,7 @@ fn expiry(time: Option<Duration>) -> Expiry {
     time.map_or(Expiry::Never, |time| Expiry::After(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)))
 }
 
-/// Converts `set`, `incr`, `decr` or `touch` to a key-value command. Also returns the key, for messages.
-fn key_command(
-    session: &Session,
-    namespace: &Namespace,
-    command: DataCommand,
-) -> Result<(String, Command), CommandError> {
-    let named = |key: &str| Key { namespace: namespace.clone(), bytes: key.to_owned().into() };
-    Ok(match command {
-        DataCommand::Set { key, given, expires, flags, add, replace, cas, encrypt, history: None } => {
-            let mode = match (add, replace, cas) {
-                (true, _, _) => StoreMode::Add,
-                (_, true, _) => StoreMode::Replace,
-                (_, _, Some(version)) => StoreMode::Cas(version),
-                _ => StoreMode::Set,
-            };
-            let value = encrypt.sealed(session, vec![given.bytes(session)?])?.remove(0).into();
-            let write = Write::Store { key: named(&key), mode, flags, expiry: expiry(expires), value };
-            (key, Command::Write(write))
-        }
-        DataCommand::Incr { key, by } => {
-            let write = Write::Increment { key: named(&key), by, is_decrement: false };
-            (key, Command::Write(write))
-        }
-        DataCommand::Decr { key, by } => {
-            let write = Write::Increment { key: named(&key), by, is_decrement: true };
-            (key, Command::Write(write))
-        }
-        DataCommand::Touch { key, expires } => {
-            let write = Write::Touch { key: named(&key), expiry: expiry(expires) };
-            (key, Command::Write(write))
-        }
-        _ => return Err(CommandError::bug("handled before")),
-    })
+/// Sends one write for `key` and prints its outcome.
+async fn write(session: &Session, server: &mut Server, key: &str, write: Write) -> Result<(), CommandError> {
+    print_outcome(session, key, server.ask(DataRequest::Command(Command::Write(write))).await?)
 }

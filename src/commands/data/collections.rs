@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::server::{Server, fault};
 use super::values::{Style, document, shown};
-use super::{answer, quoted, words};
+use super::{answer, quoted, texts, words};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing, in_one_line, numbers};
@@ -95,29 +95,17 @@ async fn read(server: &mut Server, key: &str, kind: &str, limit: u32) -> Result<
     let named = |mut parts: Vec<Vec<u8>>| Element { name: Some(parts.remove(0)), parts };
     let mut elements: Vec<Element> = match (kind, reply) {
         ("stream", Value::Array(entries)) => {
-            entries.into_iter().map(flat).filter(|parts| !parts.is_empty()).map(named).collect()
+            entries.into_iter().map(texts).filter(|parts| !parts.is_empty()).map(named).collect()
         }
-        ("hash" | "zset", reply) => flat(reply).chunks(2).map(|pair| named(pair.to_vec())).collect(),
+        ("hash" | "zset", reply) => texts(reply).chunks(2).map(|pair| named(pair.to_vec())).collect(),
         (_, reply) => {
-            flat(reply).into_iter().map(|value| Element { name: None, parts: vec![value] }).collect()
+            texts(reply).into_iter().map(|value| Element { name: None, parts: vec![value] }).collect()
         }
     };
     if matches!(kind, "hash" | "set") {
         elements.sort_by(|a, b| (&a.name, &a.parts).cmp(&(&b.name, &b.parts)));
     }
     Ok(elements)
-}
-
-/// Returns the strings and scores of a reply, in order.
-fn flat(value: Value) -> Vec<Vec<u8>> {
-    match value {
-        Value::Text(text) => vec![text.to_vec()],
-        Value::Double(score) => vec![dkc_kv::decimal::score_text(score.0).into_bytes()],
-        Value::Array(all) | Value::Set(all) | Value::Map(all) | Value::Pairs(all) => {
-            all.into_iter().flat_map(flat).collect()
-        }
-        _ => Vec::new(),
-    }
 }
 
 fn element_line(kind: &str, Element { name, parts }: &Element, style: Style) -> String {

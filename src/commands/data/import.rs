@@ -99,9 +99,7 @@ fn warn_of_quota(
     cluster: &ClusterName,
     namespace: &Namespace,
 ) -> Result<bool, CommandError> {
-    let inventory = session.inventory()?;
-    let parameters = inventory.clusters.get(cluster).and_then(|known| inventory.parameters_of(known).ok());
-    let quotas = parameters.and_then(|parameters| parameters.quotas().ok()).unwrap_or_default();
+    let quotas = super::namespaces::quotas(&session.inventory()?, cluster);
     let Some(quota) = quotas.get(namespace) else { return Ok(false) };
     let effect = match quota.policy {
         Policy::Lru => "keys are evicted, including those that it has now",

@@ -352,9 +352,7 @@ fn finish(
 }
 
 fn show_dry(session: &Session, cluster: &ClusterName, preview: Preview) -> Result<(), CommandError> {
-    let inventory = session.inventory()?;
-    let parameters = inventory.clusters.get(cluster).and_then(|known| inventory.parameters_of(known).ok());
-    let quotas = parameters.and_then(|parameters| parameters.quotas().ok()).unwrap_or_default();
+    let quotas = super::namespaces::quotas(&session.inventory()?, cluster);
     let mut causes: Vec<String> = preview.left_out.iter().map(|line| format!("left out: {line}")).collect();
     for database in &preview.databases {
         let (keys, namespace) = (numbers::count(database.keys, "key"), &database.namespace);

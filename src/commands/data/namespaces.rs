@@ -34,6 +34,12 @@ struct PairRow {
     listen: String,
 }
 
+/// Returns the quota of each namespace that has one.
+pub fn quotas(inventory: &Inventory, cluster: &ClusterName) -> BTreeMap<Namespace, Quota> {
+    let parameters = inventory.clusters.get(cluster).and_then(|entry| inventory.parameters_of(entry).ok());
+    parameters.and_then(|parameters| parameters.quotas().ok()).unwrap_or_default()
+}
+
 /// Returns the registered pairs of each namespace.
 fn pairs(inventory: &Inventory, cluster: &ClusterName) -> BTreeMap<Namespace, Vec<PairRow>> {
     let mut all: BTreeMap<Namespace, Vec<PairRow>> = BTreeMap::new();
@@ -51,8 +57,7 @@ fn pairs(inventory: &Inventory, cluster: &ClusterName) -> BTreeMap<Namespace, Ve
 pub async fn listing(session: &Session, cluster: &ClusterName) -> Result<Listing, CommandError> {
     let mut server = Server::find(session, cluster.clone(), Namespace::default()).await?;
     let inventory = session.inventory()?;
-    let parameters = inventory.clusters.get(cluster).and_then(|entry| inventory.parameters_of(entry).ok());
-    let quotas = parameters.and_then(|parameters| parameters.quotas().ok()).unwrap_or_default();
+    let quotas = quotas(&inventory, cluster);
     let mut pairs = pairs(&inventory, cluster);
     let mut names = stored(session, &inventory, cluster).await?;
     names.extend(quotas.keys().chain(pairs.keys()).cloned());
