@@ -22,6 +22,7 @@ use crate::error::{CommandError, Exit, codes};
 use crate::operation::{self, JournalContent};
 use crate::session::Session;
 use crate::target::{Resolver, SelectorMatches};
+use crate::ui::numbers::count;
 use crate::ui::{Format, Listing};
 
 /// Suffix of each step's command in the audit log and in journals. `autoscale` resumes only operations that
@@ -316,8 +317,8 @@ impl AutoscaleLoop {
             return;
         }
         *said = kind;
-        let noun = if servers == 1 { "server" } else { "servers" };
-        let line = format!("{}: {servers} {noun}, {} spare: {word}: {why}", self.name, spares.len());
+        let line =
+            format!("{}: {}, {} spare: {word}: {why}", self.name, count(servers, "server"), spares.len());
         if !is_json {
             return session.ui.say(&line);
         }

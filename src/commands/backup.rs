@@ -33,7 +33,7 @@ use crate::archive::continuous;
 use crate::archive::owners::Owners;
 use crate::archive::{self, ArchiveError, Backup, BackupLocation, Manifest, RecordCounts, Selection};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
-use crate::error::CommandError;
+use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
 
@@ -439,4 +439,17 @@ pub fn check_whole(
         });
     progress.end(&task, &numbers::count(manifest.chunks.len(), "file"), checked.is_ok());
     checked.map(|()| counted)
+}
+
+/// Returns the id of a cluster. Fails if it is not registered, and names `backup VERB` in that error.
+fn cluster_id(session: &Session, verb: &str, cluster: &ClusterName) -> Result<ClusterId, CommandError> {
+    let what = format!("backup {verb}: cluster {cluster} is not registered");
+    let id = session.inventory()?.clusters.get(cluster).map(|known| known.id);
+    id.ok_or_else(|| CommandError::unchanged(&codes::UNKNOWN_NAME, what).next("list cluster"))
+}
+
+/// Returns the command line that runs `backup VERB` for a cluster with this program.
+fn own_command(verb: &str, cluster: &ClusterName) -> Result<Vec<String>, CommandError> {
+    let program = std::env::current_exe().map_err(|error| CommandError::bug(error.to_string()))?;
+    Ok(vec![text_of(&program)?, "backup".into(), verb.into(), "-n".into(), cluster.to_string()])
 }

@@ -81,20 +81,22 @@ pub async fn run_selection(
         let scope = Scope { down_limit: Some(DOWN_TIMEOUT), ..Scope::of(others, session.timeout()) };
         observed.hosts.extend(operation::observe_scope(session, scope).await?.1.hosts);
     }
+    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).collect();
     let request = DeployRequest {
         operation: operation::begin(session),
         program: own_program()?,
-        authorities: authorities(session, &inventory, &selection)?,
+        // A step of the plan creates the missing ones.
+        authorities: authorities_of(session, &inventory, clusters.into_iter())?,
         selection,
         config_only,
         past: operation::past(&session.store.journal_dir()),
     };
     let mut plan = plan::deploy(&inventory, &observed, &request).map_err(operation::refused("deploy"))?;
-    let deployed = request.selection.nodes(&inventory).map_err(operation::refused("deploy"))?;
-    plan.verify_if_empty((&inventory, &observed), &deployed, Evidence::Installed, session.settings.exit_code)
+    plan.verify_if_empty((&inventory, &observed), &nodes, Evidence::Installed, session.settings.exit_code)
         .map_err(operation::refused("deploy"))?;
     let left = plan::still_stopped(&inventory, &observed, &request, &plan);
-    operation::carry_out(session, plan, InventoryChanges { deployed, ..InventoryChanges::default() }).await?;
+    let record = InventoryChanges { deployed: nodes, ..InventoryChanges::default() };
+    operation::carry_out(session, plan, record).await?;
     if !session.settings.dry_run {
         left.iter().for_each(|line| session.ui.say(line));
     }
@@ -115,18 +117,6 @@ fn selection(inventory: &Inventory, args: &Args) -> Result<Selection, CommandErr
 /// next to it.
 pub fn own_program() -> Result<Program, CommandError> {
     builds::own().map_err(operation::world_error)
-}
-
-/// Returns the existing certificate authorities of the selected clusters. A step of the plan creates the
-/// missing ones.
-fn authorities(
-    session: &Session,
-    inventory: &Inventory,
-    selection: &Selection,
-) -> Result<BTreeMap<ClusterName, AuthorityView>, CommandError> {
-    let nodes = selection.nodes(inventory).map_err(operation::refused("deploy"))?;
-    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).collect();
-    authorities_of(session, inventory, clusters.into_iter())
 }
 
 /// Returns the existing certificate authorities of these clusters. An authority that an earlier cluster of

@@ -94,23 +94,9 @@ pub enum Word {
 }
 
 impl Word {
-    fn line(self) -> &'static str {
-        match self {
-            Word::Version => "VERSION",
-            Word::Selfstatus => "SELFSTATUS",
-            Word::Allstatus => "ALLSTATUS",
-            Word::Dump => "DUMP",
-            Word::Updatestatus => "UPDATESTATUS",
-            Word::Servicein => "SERVICEIN",
-            Word::Serviceout => "SERVICEOUT",
-            Word::Merge => "MERGE",
-            Word::Compmerge => "COMPMERGE",
-            Word::Abortmerge => "ABORTMERGE",
-            Word::Suspendmerge => "SUSPENDMERGE",
-            Word::Nosuspendmerge => "NOSUSPENDMERGE",
-            Word::Split => "SPLIT",
-            Word::Tablets => "TABLETS",
-        }
+    /// Returns the word in upper case, as a node's control socket expects it.
+    fn line(self) -> String {
+        format!("{self:?}").to_uppercase()
     }
 
     /// Returns the change that this word requests, or `None` for a query.
@@ -224,7 +210,8 @@ async fn ask_all(session: &mut Session, args: Args) -> Result<(), CommandError> 
         return tablets::list(session, cluster, &args.no).await;
     }
     session.world.expect(inventory.hosts.iter());
-    let ask = |node| ask(&session.world, &inventory, node, args.word.line(), session.timeout());
+    let line = args.word.line();
+    let ask = |node| ask(&session.world, &inventory, node, &line, session.timeout());
     let (answers, failures) = operation::ask_each(session, &nodes, ask).await?;
     let mut listing = Listing::new(&["node", "host", "answer"]);
     for (node, text) in answers {
@@ -236,8 +223,7 @@ async fn ask_all(session: &mut Session, args: Args) -> Result<(), CommandError> 
     if failures.is_empty() {
         return Ok(());
     }
-    let what =
-        format!("ring {}: {} of {} servers did not answer", args.word.line(), failures.len(), nodes.len());
+    let what = format!("ring {line}: {} of {} servers did not answer", failures.len(), nodes.len());
     Err(CommandError::new(&codes::NO_DAEMON, what)
         .causes(failures)
         .exit(Exit::Unreachable)

@@ -21,8 +21,8 @@ use dkc_inventory::plan::{self, IssueTokenRequest, RevokeTokenRequest};
 use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
+use super::backup::time_of;
 use crate::arguments::{OfCluster, parse_duration};
 use crate::authority::{self, Authority};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
@@ -316,11 +316,6 @@ pub fn end_of(token: &TokenView) -> Option<String> {
         Some(TokenEnd::Expired) => Some("expired".into()),
         None => (token.expires_at_ms <= now_ms()).then(|| "expired".into()),
     }
-}
-
-fn time_of(at_ms: u64) -> String {
-    let at = OffsetDateTime::from_unix_timestamp(i64::try_from(at_ms / 1000).unwrap_or(i64::MAX));
-    at.ok().and_then(|at| at.format(&Rfc3339).ok()).unwrap_or_default()
 }
 
 async fn revoke(session: &mut Session, of: &OfCluster, id: TokenId) -> Result<(), CommandError> {

@@ -5,11 +5,9 @@
 //! longer be used.
 
 use dkc_base::ids::{HostAddress, SlaveId};
-use dkc_inventory::edit::{
-    self, ModifyCluster, ModifyConfig, UnregisterCluster, UnregisterPair, UnregisterSlave,
-};
+use dkc_inventory::edit::{self, UnregisterCluster, UnregisterPair, UnregisterSlave};
 
-use super::register::{config_target, edit_pair};
+use super::register::{config_target, edit_pair, edit_parameters};
 use super::tls;
 use crate::arguments::{ConfigTarget, NamedCluster, NamedConfig};
 use crate::error::CommandError;
@@ -98,14 +96,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
                 ConfigTarget::Config(name) if unset.is_empty() => {
                     session.edit(|inventory| edit::unregister_config(inventory, &name))
                 }
-                ConfigTarget::Config(name) => {
-                    let request = ModifyConfig { name, set: Default::default(), unset };
-                    session.edit(|inventory| edit::modify_config(inventory, &request))
-                }
-                ConfigTarget::Cluster(name) => {
-                    let request = ModifyCluster::parameters(name, Default::default(), unset);
-                    session.edit(|inventory| edit::modify_cluster(inventory, &request))
-                }
+                target => edit_parameters(session, target, Default::default(), unset),
             }
         }
     }

@@ -12,7 +12,7 @@ use dkc_cluster::feed::{ConsumerKind, FeedRequest};
 use super::create::{HowArgs, recipients};
 use super::schedule::units;
 use super::systemd::{Units, UnitsArg};
-use super::{DEFAULT_DIRECTORY, absolute_text, location, text_of};
+use super::{DEFAULT_DIRECTORY, absolute_text, cluster_id, location, own_command};
 use crate::arguments::OfCluster;
 use crate::commands::feed_client::FeedClient;
 use crate::error::{CommandError, codes};
@@ -52,15 +52,11 @@ pub async fn run(session: &Session, args: &FollowArgs) -> Result<(), CommandErro
     if args.uninstall {
         return uninstall(session, &Units::of(&args.units)?, &cluster, &service).await;
     }
-    let Some(cluster_id) = session.inventory()?.clusters.get(&cluster).map(|known| known.id) else {
-        let what = format!("backup follow: cluster {cluster} is not registered");
-        return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, what).next("list cluster"));
-    };
+    let cluster_id = cluster_id(session, "follow", &cluster)?;
     let (place, recipients) = (location(session, args.how.to.as_ref())?, recipients(session, &args.how)?);
-    let program = std::env::current_exe().map_err(|error| CommandError::bug(error.to_string()))?;
+    let how = HowArgs { incremental: false, ..args.how.clone() };
     let command = |verb: &str| -> Result<Vec<String>, CommandError> {
-        let start = [&text_of(&program)?, "backup", verb, "-n", cluster.as_str(), "--yes"].map(str::to_owned);
-        Ok([start.to_vec(), HowArgs { incremental: false, ..args.how.clone() }.words(session)?].concat())
+        Ok([own_command(verb, &cluster)?, vec!["--yes".into()], how.words(session)?].concat())
     };
     if args.install {
         let units = Units::of(&args.units)?;

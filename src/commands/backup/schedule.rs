@@ -14,7 +14,7 @@ use self::units::{Schedule, UnitFiles};
 use super::create::{HowArgs, warn_if_exposed};
 use super::prune::{self, KeepArgs};
 use super::systemd::{Units, UnitsArg, failed};
-use super::{absolute_text, location, place_text, text_of};
+use super::{absolute_text, cluster_id, location, own_command, place_text};
 use crate::archive::retention::Rules;
 use crate::arguments::{NamedCluster, OfCluster};
 use crate::behaviour::{Behaviour, DryRun, Read, Remote};
@@ -109,10 +109,7 @@ fn read(units: &Units, cluster: &ClusterName) -> Result<Option<UnitFiles>, Comma
 
 fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
-    if !session.inventory()?.clusters.contains_key(&cluster) {
-        let what = format!("backup schedule: cluster {cluster} is not registered");
-        return Err(CommandError::unchanged(&codes::UNKNOWN_NAME, what).next("list cluster"));
-    }
+    cluster_id(session, "schedule", &cluster)?;
     let every = args.every.clone().unwrap_or_default();
     check_time(&every)?;
     let units = Units::of(&args.units)?;
@@ -163,12 +160,7 @@ fn commands(
     args: &ScheduleArgs,
     cluster: &ClusterName,
 ) -> Result<Vec<Vec<String>>, CommandError> {
-    let program = std::env::current_exe().map_err(|error| CommandError::bug(error.to_string()))?;
-    let line = |verb: &str| -> Result<Vec<String>, CommandError> {
-        let words = ["backup", verb, "-n", cluster.as_str()].map(str::to_owned);
-        Ok([vec![text_of(&program)?], words.to_vec()].concat())
-    };
-    let mut create = line("create")?;
+    let mut create = own_command("create", cluster)?;
     let place = args.how.to.as_ref().map(|to| place_text(&location(session, Some(to))?)).transpose()?;
     create.extend(args.how.words(session)?);
     create.extend(["--retries".into(), RETRIES.to_string(), "--yes".into()]);
@@ -180,7 +172,7 @@ fn commands(
     if rules == Rules::default() {
         return Ok(vec![create]);
     }
-    let mut prune = line("prune")?;
+    let mut prune = own_command("prune", cluster)?;
     if let Some(place) = place {
         prune.extend(["--from".into(), place]);
     }

@@ -11,6 +11,7 @@ use super::IdentityArgs;
 use crate::archive::continuous::{
     self, Run, SegmentName, directory_name, list_segments, map_concurrently, restore_window,
 };
+use crate::archive::owners::short_id;
 use crate::archive::seal::Identities;
 use crate::archive::{self, ArchiveError, BackupEntry, BackupLocation};
 use crate::error::{CommandError, codes};
@@ -243,7 +244,7 @@ pub fn delete(session: &Session, place: &BackupLocation, name: &str) -> Result<(
     if session.settings.dry_run {
         return Ok(());
     }
-    let word = foreign.map_or_else(|| name.to_owned(), |id| format!("{:08x}", id.0.as_fields().0));
+    let word = foreign.map_or_else(|| name.to_owned(), short_id);
     session.confirm_word("No moment between the backups can be restored afterwards.", &word)?;
     remove_segments(session, place, &removed)?;
     if !kept.is_empty() {

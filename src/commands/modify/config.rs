@@ -1,9 +1,7 @@
 //! `modify config` changes the parameters of a configuration group, or of a single cluster.
 
-use dkc_inventory::edit::{self, ModifyCluster, ModifyConfig};
-
-use crate::arguments::{ConfigTarget, OfConfig};
-use crate::commands::register::parse_parameters;
+use crate::arguments::OfConfig;
+use crate::commands::register::{edit_parameters, parse_parameters};
 use crate::error::CommandError;
 use crate::session::Session;
 
@@ -23,15 +21,6 @@ pub struct Args {
 }
 
 pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let (set, unset) = (parse_parameters(&args.parameters)?, args.reset);
-    match session.config_target(&args.of)? {
-        ConfigTarget::Config(name) => {
-            let request = ModifyConfig { name, set, unset };
-            session.edit(|inventory| edit::modify_config(inventory, &request))
-        }
-        ConfigTarget::Cluster(name) => {
-            let request = ModifyCluster::parameters(name, set, unset);
-            session.edit(|inventory| edit::modify_cluster(inventory, &request))
-        }
-    }
+    let set = parse_parameters(&args.parameters)?;
+    edit_parameters(session, session.config_target(&args.of)?, set, args.reset)
 }

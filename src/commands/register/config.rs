@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use dkc_base::ids::ConfigName;
 use dkc_base::units::Unit;
 use dkc_cluster::config::{Parameter, Parameters, Setting};
-use dkc_inventory::edit::{self, ModifyCluster, RegisterConfig};
+use dkc_inventory::edit::{self, ModifyCluster, ModifyConfig, RegisterConfig};
 
 use crate::arguments::{ConfigTarget, NamedConfig};
 use crate::error::CommandError;
@@ -30,11 +30,23 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         ConfigTarget::Config(name) => {
             session.edit(|inventory| edit::register_config(inventory, &RegisterConfig { name, set }))
         }
-        ConfigTarget::Cluster(name) => {
-            let request = ModifyCluster::parameters(name, set, Vec::new());
-            session.edit(|inventory| edit::modify_cluster(inventory, &request))
-        }
+        cluster => edit_parameters(session, cluster, set, Vec::new()),
     }
+}
+
+/// Sets and unsets parameters of a configuration group or of a cluster.
+pub fn edit_parameters(
+    session: &Session,
+    target: ConfigTarget,
+    set: BTreeMap<String, Setting>,
+    unset: Vec<String>,
+) -> Result<(), CommandError> {
+    session.edit(|inventory| match target {
+        ConfigTarget::Config(name) => edit::modify_config(inventory, &ModifyConfig { name, set, unset }),
+        ConfigTarget::Cluster(name) => {
+            edit::modify_cluster(inventory, &ModifyCluster::parameters(name, set, unset))
+        }
+    })
 }
 
 /// Resolves the target of `register config` and `unregister config`, which is normally a group.

@@ -7,7 +7,7 @@ mod host;
 pub mod pair;
 mod slave;
 
-pub use config::{parse_config, parse_parameters, target as config_target};
+pub use config::{edit_parameters, parse_config, parse_parameters, target as config_target};
 pub use pair::{
     NewPassword, ReadPolicyArgs, UpstreamAccessArgs, edit_pair, one_slot, print_password, protocol, upstream,
     upstream_writes,

@@ -18,12 +18,12 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
     let mut wanted = wanted(&inventory, args)?;
     // A slave that joined with a token is not in the inventory, so it cannot drift from it.
     wanted.joined.clear();
-    let nodes: Vec<NodeName> =
-        inventory.node_names().into_iter().filter(|node| is_wanted(node, &wanted)).collect();
+    let nodes: Vec<NodeName> = inventory.node_names().into_iter().filter(|node| wanted.shows(node)).collect();
     let hosts = hosts_of(&inventory, &wanted);
     let (inventory, observed) = operation::observe(session, hosts.clone()).await?;
+    let clusters: BTreeSet<&ClusterName> = nodes.iter().map(NodeName::cluster).collect();
     let request = DriftRequest {
-        authorities: authorities_of(session, &inventory, clusters(&nodes).into_iter())?,
+        authorities: authorities_of(session, &inventory, clusters.into_iter())?,
         nodes,
         hosts: hosts.into_iter().collect(),
         program: own_program()?,
@@ -33,20 +33,6 @@ pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError>
         show(session, &inventory, &found);
     }
     ended(session, args, &found)
-}
-
-fn is_wanted(node: &NodeName, wanted: &super::StatusScope) -> bool {
-    match node {
-        NodeName::Server(cluster, number) => {
-            let is_named = wanted.numbers.is_empty() || wanted.numbers.contains(number);
-            wanted.clusters.contains(cluster) && is_named
-        }
-        NodeName::Slave(_, id) => wanted.slaves.contains(id),
-    }
-}
-
-fn clusters(nodes: &[NodeName]) -> BTreeSet<&ClusterName> {
-    nodes.iter().map(NodeName::cluster).collect()
 }
 
 fn show(session: &Session, inventory: &Inventory, found: &[FileDrift]) {

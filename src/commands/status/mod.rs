@@ -187,8 +187,7 @@ pub async fn verdict(session: &mut Session, name: &ClusterName) -> Result<String
         }
     };
     let Some(report) = ClusterReport::of(&inventory, &observed, name) else { return Ok(String::new()) };
-    let servers = report.server.len();
-    let servers = if servers == 1 { "1 server".into() } else { format!("{servers} servers") };
+    let servers = numbers::count(report.server.len(), "server");
     Ok(format!("{name}: {}, {servers}; {}", report.status, report.words()))
 }
 

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::evidence::Verdict;
 use crate::archive::continuous::{Segment, SegmentName};
+use crate::archive::owners::short_id;
 use crate::archive::{self, Backup, BackupLocation};
 use crate::commands::backup::create::default_name;
 use crate::ui::Ui;
@@ -142,7 +143,7 @@ impl Base {
             .map_err(|_| std::io::Error::other("the cluster's name is too long"))?;
         // The suffix distinguishes it from a scheduled backup of the same second, and from the base of
         // another cluster with this name. A long name leaves no room for the id.
-        let with_id = archive::check_name(&format!("{name}-{:08x}-base", cluster_id.0.as_fields().0));
+        let with_id = archive::check_name(&format!("{name}-{}-base", short_id(cluster_id)));
         self.name = with_id.unwrap_or_else(|_| format!("{name}-base"));
         let mut command = Command::new(&self.command[0]);
         command.args(&self.command[1..]).args((!self.must_be_full).then_some("--incremental"));
