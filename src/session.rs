@@ -159,6 +159,13 @@ impl Session {
         Ok(())
     }
 
+    /// Ends a command that has found nothing to change, and says why.
+    pub(crate) fn nothing_to_do(&self, why: &str) -> Result<(), CommandError> {
+        self.ui.note_change(false);
+        self.ui.say(why);
+        Ok(())
+    }
+
     /// Ends the command with the status for pending changes, if there are any and `--exit-code` was given.
     pub(crate) fn exit_if_pending(&self, is_pending: bool) -> Result<(), CommandError> {
         if is_pending && self.settings.exit_code { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) }

@@ -129,9 +129,7 @@ async fn import(session: &mut Session, args: &ImportArgs) -> Result<(), CommandE
     check_cluster(&inventory, &copy)?;
     let root = session.store.authority_dir();
     if copy.is_in(&root)? {
-        session.ui.note_change(false);
-        session.ui.say(&format!("{name}: its certificate authority is there already"));
-        return Ok(());
+        return session.nothing_to_do(&format!("{name}: its certificate authority is there already"));
     }
     let trust = asked(session, &inventory, &copy).await?;
     if session.settings.dry_run {

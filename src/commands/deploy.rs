@@ -59,9 +59,7 @@ pub async fn run_selection(
     let inventory = session.inventory()?;
     let hosts = selection.hosts(&inventory).map_err(operation::refused("deploy"))?;
     if hosts.is_empty() {
-        session.ui.note_change(false);
-        session.ui.say("deploy: no clusters or slaves are registered; see: help register");
-        return Ok(());
+        return session.nothing_to_do("deploy: no clusters or slaves are registered; see: help register");
     }
     let timeout = session.timeout();
     let scope = || Scope { wants_manager: true, ..Scope::of(hosts.clone(), timeout) };

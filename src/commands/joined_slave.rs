@@ -91,9 +91,8 @@ pub async fn stop(session: &Session, node: &NodeName, slave: &JoinedSlave) -> Re
             .next(format!("{next}\nor cut it off: tls revoke -n {cluster} --slave {id}"))
     };
     let Some(address) = slave.address.as_ref().and_then(|address| address.parse::<HostAddress>().ok()) else {
-        session.ui.note_change(false);
-        session.ui.say(&format!("slave {id}: nothing to do; no server has a connection of it"));
-        return Ok(());
+        return session
+            .nothing_to_do(&format!("slave {id}: nothing to do; no server has a connection of it"));
     };
     if inventory.host(&address).is_none() {
         return Err(refused(

@@ -45,9 +45,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let inventory = session.inventory()?;
     let removed = inventory.clusters.get(&cluster).map(|c| c.removed.as_slice()).unwrap_or_default();
     if removed.iter().any(|server| server.number == args.no) {
-        session.ui.note_change(false);
-        session.ui.say(&format!("nothing to do: No.{} has left {cluster}", args.no));
-        return Ok(());
+        return session.nothing_to_do(&format!("nothing to do: No.{} has left {cluster}", args.no));
     }
     let hosts = operation::cluster_hosts("rescue", &inventory, &cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;

@@ -115,9 +115,7 @@ async fn update(session: &mut Session, name: String, wanted: Option<String>) -> 
     let PinnedHost { address, host, is_jump_host } = entry(&session.inventory()?, &name)?;
     let shown = match session.world.shown_key(&address, &host).await {
         Ok(KeyVerdict::Trusted) => {
-            session.ui.note_change(false);
-            session.ui.say(&format!("{address}: the pinned key is current; nothing changed"));
-            return Ok(());
+            return session.nothing_to_do(&format!("{address}: the pinned key is current; nothing changed"));
         }
         Ok(KeyVerdict::Changed(shown) | KeyVerdict::Unknown(shown)) => shown,
         Err(error) => return Err(operation::world_error(error)),

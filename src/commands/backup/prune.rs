@@ -171,9 +171,7 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
     judge.report_other_owners(session)?;
     warn_of_last(session, &owners, &last);
     if removed.is_empty() && segments.is_empty() {
-        session.ui.note_change(false);
-        session.ui.say("backup prune: nothing to remove");
-        return Ok(());
+        return session.nothing_to_do("backup prune: nothing to remove");
     }
     if session.settings.dry_run {
         return session.exit_if_pending(true);
