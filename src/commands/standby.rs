@@ -264,8 +264,7 @@ async fn status(session: &mut Session, only: Option<&ClusterName>) -> Result<(),
             operation::observe(session, hosts).await?
         }
     };
-    let (mut listing, mut is_empty) =
-        (Listing::new(&["cluster", "role", "partner", "lag", "moment", "state"]), true);
+    let mut listing = Listing::new(&["cluster", "role", "partner", "lag", "moment", "state"]);
     let mut advice = BTreeSet::new();
     for cluster in inventory.clusters.keys() {
         let is_wanted =
@@ -289,12 +288,11 @@ async fn status(session: &mut Session, only: Option<&ClusterName>) -> Result<(),
         let row =
             vec![cluster.to_string(), role.into(), status.partner.to_string(), lag, moment, state(&status)];
         listing.push(row, RoleRow { cluster, status: &status });
-        is_empty = false;
         advice.extend(observed.pair_advice(&inventory, cluster));
     }
     session.show(Format::Table, &listing);
     advice.iter().for_each(|advice| session.ui.say(&format!("try: {advice}")));
-    if is_empty {
+    if listing.rows.is_empty() {
         session.ui.say("no cluster that answers is paired with another; see: help standby create");
     }
     Ok(())

@@ -73,7 +73,11 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Args::Show { of, ca: true } => show_authority(session, &of),
         Args::Show { of, ca: false } => show(session, &of).await,
         Args::Rotate { of, ca } => rotate(session, &of, ca).await,
-        Args::Revoke { of, slave, with_token } => revoke(session, &of, slave, with_token).await,
+        Args::Revoke { of, slave, with_token } => {
+            let cluster = session.cluster_name(of.name.as_ref())?;
+            let (plan, _) = revocation(session, cluster, slave, with_token).await?;
+            operation::carry_out(session, plan, InventoryChanges::default()).await
+        }
     }
 }
 
@@ -119,17 +123,6 @@ async fn rotate(session: &mut Session, of: &OfCluster, ca: bool) -> Result<(), C
         ca,
     };
     let plan = plan::rotate(&inventory, &observed, &request).map_err(operation::refused("tls rotate"))?;
-    operation::carry_out(session, plan, InventoryChanges::default()).await
-}
-
-async fn revoke(
-    session: &mut Session,
-    of: &OfCluster,
-    slave: NamedSlave,
-    with_token: bool,
-) -> Result<(), CommandError> {
-    let cluster = session.cluster_name(of.name.as_ref())?;
-    let (plan, _) = revocation(session, cluster, slave, with_token).await?;
     operation::carry_out(session, plan, InventoryChanges::default()).await
 }
 

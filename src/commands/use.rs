@@ -33,20 +33,14 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             return Ok(());
         }
         Args::None => None,
-        Args::Cluster { name } if session.inventory()?.clusters.contains_key(&name) => Some(name),
         Args::Cluster { name } => {
-            return Err(CommandError::new(
-                &codes::UNKNOWN_CLUSTER,
-                format!("cluster {name} is not registered"),
-            )
-            .next(
-                suggestion(
-                    name.as_str(),
-                    session.inventory()?.clusters.keys().map(ToString::to_string),
-                    "cluster",
-                )
-                .join("\n"),
-            ));
+            let clusters = session.inventory()?.clusters;
+            if !clusters.contains_key(&name) {
+                let advice = suggestion(name.as_str(), clusters.keys().map(ToString::to_string), "cluster");
+                let what = format!("cluster {name} is not registered");
+                return Err(CommandError::new(&codes::UNKNOWN_CLUSTER, what).next(advice.join("\n")));
+            }
+            Some(name)
         }
     };
     session.use_namespace(None);

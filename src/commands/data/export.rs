@@ -116,7 +116,12 @@ async fn export_records(
     let (mut records, mut left_out, mut cursor) = (0, 0, None);
     let mut redis = RedisCommands::new(STREAM_MAX_BYTES);
     loop {
-        let (page, next) = page(server, &args.prefix, cursor.take()).await?;
+        let (namespace, prefix) = (server.namespace.clone(), Blob::Text(args.prefix.as_str().into()));
+        let request = ControlRequest::Export { namespace, prefix, cursor: cursor.take() };
+        let (page, next) = match server.ask_control(&request, PAGE_TIMEOUT).await? {
+            ControlReply::Exported { records, next } => (records, next),
+            other => return Err(CommandError::bug(format!("unexpected reply to an export: {other:?}"))),
+        };
         for record in page {
             match bytes_of(record, args.format, &mut redis)? {
                 Some(bytes) => sink.write(&bytes)?,
@@ -156,31 +161,16 @@ fn check_complete(lost: Vec<String>, left_out: u64) -> Result<(), CommandError> 
             .next("data export --format json     (everything)")
             .causes(lost));
     }
-    match left_out {
-        0 => Ok(()),
-        _ => Err(CommandError::new(
-            &codes::DATA_REFUSED,
-            format!(
-                "{} left out: memcached has no collections, and its keys are words of at most 250 bytes",
-                numbers::count(left_out, "record")
-            ),
-        )
+    if left_out == 0 {
+        return Ok(());
+    }
+    let records = numbers::count(left_out, "record");
+    let what = format!(
+        "{records} left out: memcached has no collections, and its keys are words of at most 250 bytes"
+    );
+    Err(CommandError::new(&codes::DATA_REFUSED, what)
         .now("all other records are exported")
-        .next("data export --format json     (everything)")),
-    }
-}
-
-async fn page(
-    server: &mut Server,
-    prefix: &str,
-    cursor: Option<String>,
-) -> Result<(Vec<ExportedRecord>, Option<String>), CommandError> {
-    let (namespace, prefix) = (server.namespace.clone(), Blob::Text(prefix.into()));
-    let request = ControlRequest::Export { namespace, prefix, cursor };
-    match server.ask_control(&request, PAGE_TIMEOUT).await? {
-        ControlReply::Exported { records, next } => Ok((records, next)),
-        other => Err(CommandError::bug(format!("unexpected reply to an export: {other:?}"))),
-    }
+        .next("data export --format json     (everything)"))
 }
 
 /// Encodes a record. Returns `None` if the format cannot represent it.

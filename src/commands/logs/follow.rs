@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::since::Since;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
-use crate::ui::{Format, Ui};
+use crate::ui::Format;
 use crate::world::follow::FOLLOW_LIMIT;
 use crate::world::{Script, WorldError};
 use crate::{observe, operation};
@@ -41,18 +41,10 @@ pub async fn run(
     operation::connect(session, &inventory, nodes).await;
     let hosts = by_host(&inventory, nodes);
     let session = &*session;
-    let ui = session.ui.clone();
-    let is_json = session.settings.output.is_some();
-    let mut following: FuturesUnordered<_> =
-        hosts
-            .iter()
-            .map(|(address, nodes)| {
-                let (inventory, ui) = (&inventory, &ui);
-                async move {
-                    (address, follow(session, inventory, address, nodes, (lines, since), ui, is_json).await)
-                }
-            })
-            .collect();
+    let each = hosts.iter().map(async |(address, nodes)| {
+        (address, follow(session, &inventory, address, nodes, lines, since).await)
+    });
+    let mut following: FuturesUnordered<_> = each.collect();
     let ended = async {
         let mut failures = Vec::new();
         while let Some((address, ended)) = following.next().await {
@@ -92,9 +84,8 @@ async fn follow(
     inventory: &Inventory,
     address: &HostAddress,
     nodes: &[&NodeName],
-    (lines, since): (u32, Option<SystemTime>),
-    ui: &Ui,
-    is_json: bool,
+    lines: u32,
+    since: Option<SystemTime>,
 ) -> Result<(), WorldError> {
     let (host, root) = observe::root_of(&session.world, inventory, address).await?;
     let mut arguments = vec![lines.to_string()];
@@ -103,6 +94,7 @@ async fn follow(
     }
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let script = Script::new("follow logs", FOLLOW, &arguments, FOLLOW_LIMIT);
+    let (ui, is_json) = (&session.ui, session.settings.output.is_some());
     let filters = Mutex::new(BTreeMap::new());
     let on_line = |line: &str| {
         let (node, line) = line.split_once('\t').unwrap_or(("", line));

@@ -65,11 +65,10 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         let what = format!("report: {} exists", path.display());
         return Err(CommandError::unchanged(&codes::REPORT_FILE, what).next("--to FILE"));
     }
-    let nodes = nodes(session, &args)?;
     let inventory = session.inventory()?;
-    let hosts: BTreeSet<HostAddress> = match args.of.name {
-        Some(_) => nodes.iter().filter_map(|node| inventory.host_of(node)).collect(),
-        None => inventory.hosts.keys().cloned().collect(),
+    let (nodes, hosts) = match &args.of.name {
+        Some(name) => (inventory.nodes_of(name), operation::cluster_hosts("report", &inventory, name)?),
+        None => (inventory.node_names(), inventory.hosts.keys().cloned().collect()),
     };
     let mut archive = Archive::default();
     add_here(session, &mut archive);
@@ -79,17 +78,6 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     add_hosts(&mut archive, &inventory, &observed, &hosts);
     add_nodes(session, &mut archive, &inventory, &observed, &nodes, args.lines).await?;
     write(session, archive, &path)
-}
-
-fn nodes(session: &Session, args: &Args) -> Result<Vec<NodeName>, CommandError> {
-    let inventory = session.inventory()?;
-    match &args.of.name {
-        None => Ok(inventory.node_names()),
-        Some(name) => {
-            operation::cluster_servers("report", &inventory, name)?;
-            Ok(inventory.nodes_of(name))
-        }
-    }
 }
 
 fn default_path() -> PathBuf {

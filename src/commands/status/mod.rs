@@ -92,6 +92,7 @@ pub struct Args {
 }
 
 /// The clusters, slaves and hosts that the arguments select.
+#[derive(Default)]
 struct StatusScope {
     clusters: Vec<ClusterName>,
     /// The member numbers of the servers to show. Empty means all.
@@ -239,12 +240,8 @@ async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     if !args.id.is_empty() {
         reports.unknown.clear();
         reports.joined.retain(|slave| args.id.contains(&slave.id));
-        let ids = args
-            .id
-            .iter()
-            .copied()
-            .filter(|id| reports.joined.iter().all(|slave| slave.id != *id))
-            .collect::<Vec<_>>();
+        let mut ids = args.id.clone();
+        ids.retain(|id| reports.joined.iter().all(|slave| slave.id != *id));
         if !ids.is_empty() {
             Target::Slaves { ids }.nodes(&inventory).map_err(operation::refused("status"))?;
         }
@@ -286,13 +283,7 @@ fn wanted(inventory: &Inventory, args: &Args) -> Result<StatusScope, CommandErro
         is_everything || is_named || is_slave || selected.means(inventory, node)
     };
     let nodes: Vec<NodeName> = inventory.node_names().into_iter().filter(is_meant).collect();
-    let mut wanted = StatusScope {
-        clusters: Vec::new(),
-        numbers: args.no.clone(),
-        slaves: Vec::new(),
-        joined: Vec::new(),
-        hosts: BTreeSet::new(),
-    };
+    let mut wanted = StatusScope { numbers: args.no.clone(), ..StatusScope::default() };
     let names_joined = args.id.iter().any(|id| may_have_joined(inventory, *id));
     if wants(Noun::Slave) && (args.id.is_empty() || names_joined) {
         let is_meant =
