@@ -132,7 +132,6 @@ mod lock_holders;
 mod measurements;
 mod node_port;
 mod own_router;
-mod peer_control;
 mod roll_call;
 mod rollback_check;
 pub mod salvage;

@@ -11,11 +11,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_base::ids::{GroupId, NodeId};
 use dkc_cluster::config::layout;
-use dkc_cluster::control::{ControlReply, ROLL_CALL_MAX, RollCallAnswer};
+use dkc_cluster::control::{ControlReply, ROLL_CALL_MAX};
 use dkc_cluster::wire::Kind;
 use dkc_node::directory_lock::read_pid;
 use dkc_raft::Transport;
-use futures::future::BoxFuture;
 use sha2::{Digest, Sha256};
 
 /// The body of the `PeerControl` request. The reply is a `RollCallAnswer` in JSON. A server that replies with
@@ -24,9 +23,6 @@ pub const ROLL_CALL: &[u8] = b"\x01roll-call";
 /// The timeout for one server's reply. A slower server is left out of the result, and the shell then contacts
 /// it directly.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
-
-/// A callback that produces this server's reply to a roll call.
-pub type RollCallResponder = Box<dyn Fn() -> BoxFuture<'static, Option<RollCallAnswer>> + Send + Sync>;
 
 /// Collects the status of the given servers. Servers that are not connected, answer late or give no status
 /// are left out.

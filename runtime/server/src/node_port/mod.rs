@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use admission::Admission;
+use bytes::Bytes;
 pub use connections::PortConnections;
 use dkc_base::ids::{GroupId, NodeId, NodeUuid};
 use dkc_base::mutant;
@@ -43,11 +44,11 @@ use requests::Reads;
 pub use requests::Requests;
 
 use crate::disk::Disk;
-use crate::peer_control::PeerControl;
 use crate::rollback_check::RollbackCheck;
 use crate::standby::Standby;
 use crate::state::known_ring::KnownRing;
 use crate::state::leadership::Leadership;
+use crate::state::liveness::Liveness;
 use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
@@ -74,7 +75,9 @@ pub struct NodePort {
     pub admission: Arc<Admission>,
     pub certificates: Arc<Certificates>,
     pub slaves: ConnectedSlaves,
-    pub peer_control: PeerControl,
+    /// Returns the reply to a `PeerControl` message from another server.
+    pub peer_control: Box<dyn Fn(NodeUuid, Bytes) -> BoxFuture<'static, Bytes> + Send + Sync>,
+    pub liveness: Arc<Liveness>,
     pub ring: Arc<KnownRing>,
     pub meta: Arc<MetaGroup>,
     pub replicas: Arc<Replicas>,
@@ -154,7 +157,7 @@ async fn has_come_back(port: Arc<NodePort>, node: NodeId) {
     if !mutant::is_active(Mutant::RestartWakesNoGroup) {
         led().for_each(|group| group.hibernation.wake());
     }
-    if port.peer_control.has_come_back(node).await {
+    if port.liveness.has_come_back(node).await {
         futures::future::join_all(led().map(|group| async move { group.replicate_at_once(node).await }))
             .await;
     }
@@ -350,7 +353,7 @@ async fn meta_propose(port: Arc<NodePort>, frame: Frame, sender: Sender) {
 }
 
 async fn peer_control(port: Arc<NodePort>, from: NodeUuid, frame: Frame, sender: Sender) {
-    let answer = port.peer_control.answer(from, &frame.body).await;
+    let answer = (port.peer_control)(from, frame.body).await;
     // Id 0 marks a notification (`Client::notify`), which gets no reply.
     if frame.id == 0 {
         return;

@@ -3,6 +3,7 @@
 //! decisions.
 
 mod metrics;
+mod peer_control;
 mod status;
 
 use std::path::{Path, PathBuf};
@@ -49,8 +50,7 @@ use crate::node_port;
 use crate::node_port::{
     Admission, NodePort, OwnProgram, PortConnections, Relays, Requests, learn_member_sources,
 };
-use crate::peer_control::PeerControl;
-use crate::roll_call::{NodeHome, RollCallResponder};
+use crate::roll_call::NodeHome;
 use crate::rollback_check::RollbackCheck;
 use crate::standby::Standby;
 use crate::state::known_ring::KnownRing;
@@ -248,14 +248,6 @@ impl Server {
         }
     }
 
-    fn answering(self: &Arc<Self>) -> RollCallResponder {
-        let server = Arc::downgrade(self);
-        Box::new(move || {
-            let server = server.upgrade();
-            Box::pin(async move { server?.present().await })
-        })
-    }
-
     fn serve(self: &Arc<Self>, listener: Listener, tasks: &mut JoinSet<()>) {
         let sources = learn_member_sources(self.transport.clone(), self.ring.subscribe(), listener.members());
         let admission = Arc::new(Admission::new(
@@ -265,6 +257,7 @@ impl Server {
             self.certificates.clone(),
             self.program.clone(),
         ));
+        let server = self.clone();
         let port = Arc::new(NodePort {
             requests: self.requests.clone(),
             relays: self.relays.clone(),
@@ -272,19 +265,11 @@ impl Server {
             admission: admission.clone(),
             certificates: self.certificates.clone(),
             slaves: listener.connected_slaves(),
-            peer_control: PeerControl {
-                bootstrapper: self.bootstrapper.clone(),
-                hibernator: self.hibernator.clone(),
-                liveness: self.liveness.clone(),
-                gossip: self.gossip.clone(),
-                cuts: self.cuts.clone(),
-                feed: self.feed.clone(),
-                loads: self.loads.clone(),
-                rollback_check: self.rollback_check.clone(),
-                clocks: self.clocks.clone(),
-                replica_checks: self.replica_checks.clone(),
-                present: self.answering(),
-            },
+            peer_control: Box::new(move |from, body| {
+                let server = server.clone();
+                Box::pin(async move { server.answer_peer(from, &body).await })
+            }),
+            liveness: self.liveness.clone(),
             ring: self.ring.clone(),
             meta: self.meta.clone(),
             replicas: self.replicas.clone(),
