@@ -42,22 +42,13 @@ pub enum BootstrapError {
 
 /// Runs the bootstrap: it initialises the meta group, proposes the first ring map, and waits for the tablets.
 pub struct Bootstrapper {
-    local: Arc<LocalNode>,
-    meta: Arc<MetaGroup>,
-    replicas: Arc<Replicas>,
-    transport: Arc<Transport>,
+    pub(crate) local: Arc<LocalNode>,
+    pub(crate) meta: Arc<MetaGroup>,
+    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) transport: Arc<Transport>,
 }
 
 impl Bootstrapper {
-    pub fn new(
-        local: Arc<LocalNode>,
-        meta: Arc<MetaGroup>,
-        replicas: Arc<Replicas>,
-        transport: Arc<Transport>,
-    ) -> Bootstrapper {
-        Bootstrapper { local, meta, replicas, transport }
-    }
-
     /// Bootstraps the cluster if it has no ring map yet, then waits until the tablets have leaders.
     pub async fn found(&self) -> Result<(), BootstrapError> {
         let until = Instant::now() + FOUND_MAX;

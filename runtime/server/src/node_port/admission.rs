@@ -12,32 +12,20 @@ use dkc_net::certificates::Certificates;
 use dkc_net::{Admit, Alpn, Download, NodeRole, Peer, revocation};
 use futures::future::BoxFuture;
 
-use super::enrolment::Enroller;
 use super::own_program::OwnProgram;
 use crate::state::known_ring::KnownRing;
 use crate::state::local_node::LocalNode;
 use crate::state::meta_group::MetaGroup;
 
 pub struct Admission {
-    local: Arc<LocalNode>,
-    ring: Arc<KnownRing>,
-    meta: Arc<MetaGroup>,
-    enroller: Enroller,
-    program: Arc<OwnProgram>,
+    pub local: Arc<LocalNode>,
+    pub ring: Arc<KnownRing>,
+    pub meta: Arc<MetaGroup>,
+    pub certificates: Arc<Certificates>,
+    pub program: Arc<OwnProgram>,
 }
 
 impl Admission {
-    pub fn new(
-        local: Arc<LocalNode>,
-        ring: Arc<KnownRing>,
-        meta: Arc<MetaGroup>,
-        certificates: Arc<Certificates>,
-        program: Arc<OwnProgram>,
-    ) -> Admission {
-        let enroller = Enroller::new(local.clone(), meta.clone(), certificates);
-        Admission { local, ring, meta, enroller, program }
-    }
-
     /// Returns a refusal if the peer's certificate is valid but its access was withdrawn, and otherwise
     /// `None`. Access is withdrawn if the peer was removed or revoked, if its certificate allows a namespace
     /// that it has lost, or if the server that signed its certificate was removed.
@@ -73,7 +61,7 @@ impl Admission {
 
 impl Admit for Admission {
     fn enrol(&self, request: EnrolRequest) -> BoxFuture<'_, EnrolAnswer> {
-        Box::pin(self.enroller.enrol(request))
+        Box::pin(self.answer_enrolment(request))
     }
 
     fn download(&self, path: String) -> BoxFuture<'_, Option<Download>> {

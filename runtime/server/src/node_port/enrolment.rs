@@ -4,7 +4,6 @@
 //!
 //! *Invariant:* a server checks that it can sign the certificate before it spends one of the token's uses.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::NodeUuid;
@@ -12,12 +11,11 @@ use dkc_cluster::meta::{MetaCommand, MetaReply, MetaState};
 use dkc_cluster::ring::Node;
 use dkc_cluster::token::SecretHash;
 use dkc_cluster::wire::{EnrolAnswer, EnrolRequest, Enrolment, WIRE_VERSION_PAGES};
-use dkc_net::certificates::{Certificates, FirstCertificateRequest};
+use dkc_net::certificates::FirstCertificateRequest;
 use dkc_raft::ProposeError;
 use sha2::{Digest, Sha256};
 
-use crate::state::local_node::LocalNode;
-use crate::state::meta_group::MetaGroup;
+use super::admission::Admission;
 
 /// The timeout for the meta group to redeem a token. After it, the slave gets a temporary failure. It must be
 /// shorter than the handshake timeout, which covers the whole enrolment.
@@ -31,18 +29,8 @@ enum EnrolFailure {
     NotNow(String),
 }
 
-pub struct Enroller {
-    local: Arc<LocalNode>,
-    meta: Arc<MetaGroup>,
-    certificates: Arc<Certificates>,
-}
-
-impl Enroller {
-    pub fn new(local: Arc<LocalNode>, meta: Arc<MetaGroup>, certificates: Arc<Certificates>) -> Enroller {
-        Enroller { local, meta, certificates }
-    }
-
-    pub async fn enrol(&self, request: EnrolRequest) -> EnrolAnswer {
+impl Admission {
+    pub(super) async fn answer_enrolment(&self, request: EnrolRequest) -> EnrolAnswer {
         let token = request.token;
         match self.try_enrol(request).await {
             Ok(enrolment) => {

@@ -97,7 +97,7 @@ pub struct Server {
     replicas: Arc<Replicas>,
     replica_checks: Arc<ReplicaChecks>,
     leadership: Arc<Leadership>,
-    bootstrapper: Arc<Bootstrapper>,
+    bootstrapper: Bootstrapper,
     hibernator: Arc<Hibernator>,
     requests: Arc<Requests>,
     relays: Arc<Relays>,
@@ -156,7 +156,10 @@ impl Server {
             clocks.clone(),
             takes_part,
         );
-        let (meta, replicas) = open_meta_group(context, &disk).await?;
+        // Only the meta group is opened here. The tablets are opened later.
+        let (store, log) = (disk.store().clone(), disk.log().clone());
+        let meta = Arc::new(MetaGroup::open(&context, &store, &log).await?);
+        let replicas = Arc::new(Replicas::new(context, log, store, meta.group().clone()));
         let liveness = Arc::new(Liveness::new(local.id(), transport.clone()));
         let leadership =
             Leadership::new(ring.clone(), liveness.clone(), replicas.clone(), disk.clone(), stopped);
@@ -169,8 +172,12 @@ impl Server {
             leadership.clone(),
             transport.clone(),
         );
-        let bootstrapper =
-            Bootstrapper::new(local.clone(), meta.clone(), replicas.clone(), transport.clone());
+        let bootstrapper = Bootstrapper {
+            local: local.clone(),
+            meta: meta.clone(),
+            replicas: replicas.clone(),
+            transport: transport.clone(),
+        };
         let requests = Requests::new(local.clone(), ring.clone(), replicas.clone(), disk.clone());
         let relays = Relays::new(ring.clone(), replicas.clone(), transport.clone());
         let cuts = Arc::new(ConsistentSnapshots::new(
@@ -207,7 +214,7 @@ impl Server {
             replica_checks: Arc::new(ReplicaChecks::new(replicas.clone())),
             replicas,
             leadership,
-            bootstrapper: Arc::new(bootstrapper),
+            bootstrapper,
             hibernator: Arc::new(hibernator),
             requests: Arc::new(requests),
             relays: Arc::new(relays),
@@ -250,13 +257,13 @@ impl Server {
 
     fn serve(self: &Arc<Self>, listener: Listener, tasks: &mut JoinSet<()>) {
         let sources = learn_member_sources(self.transport.clone(), self.ring.subscribe(), listener.members());
-        let admission = Arc::new(Admission::new(
-            self.local.clone(),
-            self.ring.clone(),
-            self.meta.clone(),
-            self.certificates.clone(),
-            self.program.clone(),
-        ));
+        let admission = Arc::new(Admission {
+            local: self.local.clone(),
+            ring: self.ring.clone(),
+            meta: self.meta.clone(),
+            certificates: self.certificates.clone(),
+            program: self.program.clone(),
+        });
         let server = self.clone();
         let port = Arc::new(NodePort {
             requests: self.requests.clone(),
@@ -488,15 +495,4 @@ fn group_context(
         standstill: Arc::new(Standstill::default()),
         skipped: Arc::new(skipped),
     })
-}
-
-/// Opens the meta group, and creates a [`Replicas`] that holds only that group. The tablets are opened later.
-async fn open_meta_group(
-    context: GroupContext,
-    disk: &Disk,
-) -> Result<(Arc<MetaGroup>, Arc<Replicas>), ReplicaError> {
-    let (store, log) = (disk.store().clone(), disk.log().clone());
-    let meta = Arc::new(MetaGroup::open(&context, &store, &log).await?);
-    let replicas = Arc::new(Replicas::new(context, log, store, meta.group().clone()));
-    Ok((meta, replicas))
 }

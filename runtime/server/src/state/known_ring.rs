@@ -24,21 +24,12 @@ pub fn is_large_map(ring: &RingMap) -> bool {
     is_large(ring.nodes.len()) || ring.tablets.len() > FEW_TABLETS
 }
 
+#[derive(Default)]
 pub struct KnownRing {
     map: watch::Sender<Option<Arc<RingMap>>>,
     /// The version of `map`, shared with the groups so that they can include it in redirects.
     version: RingVersionSource,
     answers: Mutex<RingAnswers>,
-}
-
-impl Default for KnownRing {
-    fn default() -> Self {
-        KnownRing {
-            map: watch::channel(None).0,
-            version: RingVersionSource::default(),
-            answers: Mutex::default(),
-        }
-    }
 }
 
 impl KnownRing {

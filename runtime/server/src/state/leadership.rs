@@ -86,15 +86,8 @@ impl Leadership {
         disk: Arc<Disk>,
         stopped: watch::Receiver<bool>,
     ) -> Leadership {
-        Leadership {
-            node: replicas.node(),
-            ring,
-            liveness,
-            replicas,
-            disk,
-            stops: StopRequests::default(),
-            stopped,
-        }
+        let (node, stops) = (replicas.node(), StopRequests::default());
+        Leadership { node, ring, liveness, replicas, disk, stops, stopped }
     }
 
     pub fn is_stopping(&self) -> bool {
