@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_base::ids::{GroupId, NodeId};
-use dkc_cluster::wire::Kind;
+use dkc_base::ids::NodeId;
 use dkc_platform::clock::agreed::AgreedClock;
 use dkc_platform::clock::now_ms;
 use dkc_platform::worker;
@@ -61,7 +60,7 @@ impl Clocks {
     /// Asks a server for its time and records the reading. A delayed reply makes that server's clock appear
     /// behind, never ahead.
     pub async fn ask(&self, node: NodeId, timeout: Duration) {
-        let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, TIME.into(), timeout);
+        let asking = self.transport.ask_control(node, TIME.into(), timeout);
         let Ok(Ok(answer)) = tokio::time::timeout(timeout, asking).await else { return };
         let told = answer.strip_prefix(TIME).and_then(|told| told.try_into().ok()).map(u64::from_be_bytes);
         self.agreed.hear(node, told);

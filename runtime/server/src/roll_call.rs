@@ -9,10 +9,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_base::ids::{GroupId, NodeId};
+use dkc_base::ids::NodeId;
 use dkc_cluster::config::layout;
 use dkc_cluster::control::{ControlReply, ROLL_CALL_MAX};
-use dkc_cluster::wire::Kind;
 use dkc_node::directory_lock::read_pid;
 use dkc_raft::Transport;
 use sha2::{Digest, Sha256};
@@ -33,7 +32,7 @@ pub async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlReply {
     let ask = async |node: &NodeId| {
         transport.link(*node).filter(|link| link.state().is_connected)?;
         let body = Bytes::from_static(ROLL_CALL);
-        let answer = transport.ask(*node, Kind::PeerControl, GroupId::META, body, ANSWER_MAX).await.ok()?;
+        let answer = transport.ask_control(*node, body, ANSWER_MAX).await.ok()?;
         serde_json::from_slice(&answer).ok()
     };
     ControlReply::Roll(futures::future::join_all(nodes.iter().map(ask)).await.into_iter().flatten().collect())

@@ -15,11 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_base::ids::{GroupId, NodeId, NodeUuid};
+use dkc_base::ids::{NodeId, NodeUuid};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use dkc_cluster::lineage::{LineageReport, LogEnd, RunMark};
-use dkc_cluster::wire::Kind;
 use dkc_platform::worker;
 use dkc_raft::Transport;
 use parking_lot::Mutex;
@@ -169,7 +168,7 @@ impl RollbackCheck {
     async fn tell(&self, node: NodeId, timeout: Duration) -> bool {
         let (end, at) = (self.disk.log().synced_end(), Instant::now());
         let body: Bytes = [RUNS, &self.disk.lineage().tell(end).encode()].concat().into();
-        let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, body, timeout);
+        let asking = self.transport.ask_control(node, body, timeout);
         let Ok(Ok(answer)) = tokio::time::timeout(timeout, asking).await else { return false };
         self.told.lock().insert(node, (end, at));
         let remembered = answer.strip_prefix(REMEMBERED).map(RunMark::decode_answer);

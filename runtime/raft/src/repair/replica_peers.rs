@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_base::ids::{GroupId, NodeId};
-use dkc_cluster::wire::Kind;
+use dkc_base::ids::NodeId;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -46,7 +45,7 @@ impl Group {
         question: RepairQuery,
     ) -> Option<T> {
         let body = self.message(question);
-        let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, body, ANSWER_MAX);
+        let asking = self.transport.ask_control(node, body, ANSWER_MAX);
         serde_json::from_slice(&tokio::time::timeout(ANSWER_MAX, asking).await.ok()?.ok()?).ok()
     }
 

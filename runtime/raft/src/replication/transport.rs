@@ -226,6 +226,11 @@ impl Transport {
         Ok(client.request(kind, group, &body, timeout).await?.body)
     }
 
+    /// Sends one `PeerControl` message and returns the reply's body.
+    pub async fn ask_control(&self, node: NodeId, body: Bytes, timeout: Duration) -> Result<Bytes, NetError> {
+        self.ask(node, Kind::PeerControl, GroupId::META, body, timeout).await
+    }
+
     /// Asks the leader for the index that a replica must apply before a follower read. Returns `None` if the
     /// leader does not provide it.
     pub async fn ask_read_index(&self, leader: NodeId, group: GroupId, timeout: Duration) -> Option<u64> {
@@ -243,7 +248,7 @@ impl Transport {
         let is_connected = |node: &NodeId| self.link(*node).is_some_and(|link| link.state().is_connected);
         let peer_set = self.peer_set();
         let telling = peer_set.watched.iter().copied().filter(is_connected).map(|node| {
-            let asking = self.ask(node, Kind::PeerControl, GroupId::META, body.clone(), REPORT_TIMEOUT);
+            let asking = self.ask_control(node, body.clone(), REPORT_TIMEOUT);
             tokio::time::timeout(REPORT_TIMEOUT, asking)
         });
         futures::future::join_all(telling).await;

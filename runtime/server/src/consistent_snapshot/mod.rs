@@ -28,11 +28,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use dkc_base::ids::{GroupId, NodeId, TabletId};
+use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::control::SnapshotPart;
 use dkc_cluster::feed::{TabletPosition, feed_slots};
 use dkc_cluster::ring::{RingMap, SLOTS};
-use dkc_cluster::wire::Kind;
 use dkc_platform::worker;
 use dkc_raft::Transport;
 use dkc_raft::read::consistent_snapshot::{FrozenTablet, FrozenTabletReader};
@@ -208,7 +207,7 @@ impl ConsistentSnapshots {
             return self.carry_out(step, id).await;
         }
         let body = encode(step, id);
-        match self.transport.ask(node, Kind::PeerControl, GroupId::META, body, ROUND_MAX).await {
+        match self.transport.ask_control(node, body, ROUND_MAX).await {
             Ok(answer) => decode_answer(&answer).unwrap_or_else(|| {
                 Err(SnapshotFailure::Failed(format!("node {node} has a release that cannot be backed up")))
             }),

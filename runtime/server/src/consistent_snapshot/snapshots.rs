@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use dkc_base::ids::{GroupId, NodeId, TabletId};
+use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::ring::{RingMap, SlotId, slot_of};
-use dkc_cluster::wire::{Kind, WIRE_VERSION_SAFETY};
+use dkc_cluster::wire::WIRE_VERSION_SAFETY;
 use dkc_kv::codec::{decode_command, decode_reply, encode_command, encode_reply};
 use dkc_kv::{Command, Key, Read, Reply};
 use dkc_platform::{blocking, random};
@@ -123,7 +123,7 @@ impl Snapshots {
             self.answer(&body).await?
         } else if self.transport.is_known_to_speak(id.node, WIRE_VERSION_SAFETY, SHORT_STEP_MAX).await {
             let timeout = if step == READ { READ_MAX } else { SHORT_STEP_MAX };
-            self.transport.ask(id.node, Kind::PeerControl, GroupId::META, body, timeout).await.ok()?
+            self.transport.ask_control(id.node, body, timeout).await.ok()?
         } else {
             return None;
         };

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_base::ids::{GroupId, NodeId};
+use dkc_base::ids::NodeId;
 use dkc_cluster::meta::{InitialMember, MetaCommand, MetaReply, first_nodes};
 use dkc_cluster::ring::{RingMap, voters_of_meta};
-use dkc_cluster::wire::Kind;
 use dkc_raft::Transport;
 use tokio::time::Instant;
 
@@ -105,11 +104,7 @@ impl Bootstrapper {
     async fn ask_voter_to_begin(&self, voters: &[NodeId]) {
         let request = Bytes::from_static(BEGIN_META);
         for voter in voters {
-            match self
-                .transport
-                .ask(*voter, Kind::PeerControl, GroupId::META, request.clone(), BEGIN_MAX)
-                .await
-            {
+            match self.transport.ask_control(*voter, request.clone(), BEGIN_MAX).await {
                 Ok(_) => return,
                 Err(error) => tracing::info!(%voter, %error, "founder unreachable"),
             }

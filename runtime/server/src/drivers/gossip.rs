@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_base::ids::{GroupId, NodeId};
-use dkc_cluster::wire::Kind;
+use dkc_base::ids::NodeId;
 use dkc_platform::worker;
 use dkc_raft::Transport;
 use parking_lot::Mutex;
@@ -78,7 +77,7 @@ impl Gossip {
 
     /// Asks one voter for gossip. Returns false if another voter should be tried.
     async fn ask(&self, voter: NodeId) -> bool {
-        let asking = self.transport.ask(voter, Kind::PeerControl, GroupId::META, SEEN.into(), ASK_MAX);
+        let asking = self.transport.ask_control(voter, SEEN.into(), ASK_MAX);
         let Ok(Ok(answer)) = tokio::time::timeout(ASK_MAX, asking).await else { return false };
         let Some(seen) = answer.strip_prefix(SEEN) else {
             self.liveness.hear(None);

@@ -202,7 +202,7 @@ impl Hibernator {
             let (transport, body) = (self.transport.clone(), body.clone());
             dkc_platform::task::spawn(async move {
                 // Errors need no handling, because a peer that misses beats wakes its groups.
-                let asking = transport.ask(node, Kind::PeerControl, GroupId::META, body, timeout);
+                let asking = transport.ask_control(node, body, timeout);
                 let _ = tokio::time::timeout(timeout, asking).await;
             });
         }
@@ -321,7 +321,7 @@ impl Hibernator {
     ) -> bool {
         let body = HibernateRequest { process: self.own_process(), group: group.id, term, last }.encode();
         let ask = |node: NodeId| {
-            let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, body.clone(), timeout);
+            let asking = self.transport.ask_control(node, body.clone(), timeout);
             async move {
                 let answer = tokio::time::timeout(timeout, asking).await;
                 matches!(answer, Ok(Ok(body)) if body == AGREED)

@@ -15,10 +15,10 @@ use std::time::Duration;
 use bytes::Bytes;
 pub use consumers::Consumers;
 use consumers::safe;
-use dkc_base::ids::{GroupId, NodeId};
+use dkc_base::ids::NodeId;
 use dkc_base::mutant::{self, Mutant};
 use dkc_cluster::feed::{ConsumerStatus, FeedReply, FeedRequest};
-use dkc_cluster::wire::{Kind, WIRE_VERSION_SWAPS};
+use dkc_cluster::wire::WIRE_VERSION_SWAPS;
 use dkc_kv::change::ChangeForm;
 use dkc_kv::codec::{pack, unpack};
 use dkc_kv::standby::Mode;
@@ -116,7 +116,7 @@ impl Feed {
             return Ok(self.carry_out(request.clone()).await);
         }
         let body = [PREFIX, &pack(request)].concat().into();
-        let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, body, timeout);
+        let asking = self.transport.ask_control(node, body, timeout);
         let silent = |why: String| AskError::Silent(format!("node {node}: {why}"));
         let answer =
             tokio::time::timeout(timeout, asking).await.map_err(|_| silent("no reply in time".into()))?;
