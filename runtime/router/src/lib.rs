@@ -374,6 +374,19 @@ impl Router {
         }
     }
 
+    /// Executes a read that counts on every tablet, and returns the sums of the records and of the bytes.
+    #[doc(hidden)]
+    pub async fn count_everywhere(&self, read: dkc_kv::Read) -> Result<(u64, u64), RouteError> {
+        let (mut all_records, mut all_bytes) = (0, 0);
+        for outcome in self.execute_everywhere(Command::Read(read)).await? {
+            if let Reply::Count { records, bytes } = outcome? {
+                all_records += records;
+                all_bytes += bytes;
+            }
+        }
+        Ok((all_records, all_bytes))
+    }
+
     /// Returns all tablet ids in ascending order, so tablets from later splits come last. If there is no ring
     /// map yet, it waits for one, and fails at the request deadline or if this node's identity was revoked.
     pub async fn tablets(&self) -> Result<Vec<TabletId>, RouteError> {

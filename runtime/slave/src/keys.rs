@@ -51,7 +51,7 @@ impl<P: Protocol> Service<P> {
 
     /// Returns the number of live records in a namespace and their size in bytes, summed over all tablets.
     pub async fn count(&self, namespace: &Namespace) -> Result<(u64, u64), RouteError> {
-        self.sum(Read::Count { namespace: namespace.clone() }).await
+        self.router.count_everywhere(Read::Count { namespace: namespace.clone() }).await
     }
 
     /// Returns the quota of a namespace and the number of evicted keys, for statistics. `None` if there is no
@@ -64,19 +64,8 @@ impl<P: Protocol> Service<P> {
             return None;
         };
         let quota = unpack::<Option<Quota>>(&packed, "quota").ok()??;
-        Some((quota, soon(self.sum(Read::Evicted { namespace: namespace.clone() })).await?.ok()?.0))
-    }
-
-    async fn sum(&self, read: Read) -> Result<(u64, u64), RouteError> {
-        let command = Command::Read(read);
-        let (mut all_records, mut all_bytes) = (0, 0);
-        for outcome in self.router.execute_everywhere(command).await? {
-            if let Reply::Count { records, bytes } = outcome? {
-                all_records += records;
-                all_bytes += bytes;
-            }
-        }
-        Ok((all_records, all_bytes))
+        let evicted = self.router.count_everywhere(Read::Evicted { namespace: namespace.clone() });
+        Some((quota, soon(evicted).await?.ok()?.0))
     }
 
     /// Like [`Self::count`], but returns `None` if a tablet fails or does not answer in time.

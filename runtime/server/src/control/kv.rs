@@ -93,7 +93,10 @@ impl ServerControl {
             DataRequest::Keys { namespace, prefix, cursor, limit } => {
                 self.keys(namespace, &prefix, cursor.as_deref(), limit.clamp(1, KEYS_MAX)).await
             }
-            DataRequest::Count { namespace } => self.count(namespace).await,
+            DataRequest::Count { namespace } => {
+                let (records, bytes) = self.router.count_everywhere(Read::Count { namespace }).await?;
+                Ok(Reply::Count { records, bytes })
+            }
             DataRequest::Run { namespace, commands, watched } => {
                 let is_transaction = watched.is_some();
                 let command = as_command(namespace, &commands, watched)?;
@@ -106,18 +109,6 @@ impl ServerControl {
                 Ok(reply)
             }
         }
-    }
-
-    async fn count(&self, namespace: Namespace) -> Result<Reply, DataRequestError> {
-        let command = Command::Read(Read::Count { namespace });
-        let (mut records, mut bytes) = (0, 0);
-        for reply in self.router.execute_everywhere(command).await? {
-            if let Reply::Count { records: r, bytes: b } = reply? {
-                records += r;
-                bytes += b;
-            }
-        }
-        Ok(Reply::Count { records, bytes })
     }
 
     /// Lists keys tablet by tablet. The cursor names the tablet and the last key seen in it.

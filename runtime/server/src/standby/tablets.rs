@@ -68,14 +68,8 @@ impl Tablets {
         if Tablets::state(router.clone()).await? != StandbyState::default() {
             return Ok(0);
         }
-        let count = Command::Read(Read::Count { namespace: staging().clone() });
-        let mut keys = 0;
-        for reply in router.execute_everywhere(count).await.map_err(|error| error.to_string())? {
-            if let Reply::Count { records, .. } = reply.map_err(|error| error.to_string())? {
-                keys += records;
-            }
-        }
-        Ok(keys)
+        let counted = router.count_everywhere(Read::Count { namespace: staging().clone() }).await;
+        counted.map(|(keys, _)| keys).map_err(|error| error.to_string())
     }
 
     /// Stores an order (a request to change the cluster's role) for the driver, replacing the previous one.
@@ -114,12 +108,8 @@ impl Tablets {
     }
 
     pub async fn staged(&self, key: Key) -> Result<Vec<Change>, String> {
-        match self
-            .router
-            .execute(Command::Read(Read::Get { key }))
-            .await
-            .map_err(|error| error.to_string())?
-        {
+        let reply = self.router.execute(Command::Read(Read::Get { key })).await;
+        match reply.map_err(|error| error.to_string())? {
             Reply::Record(record) => unpack(&record.value, "staged changes").map_err(|bad| bad.to_string()),
             _ => Err("staged changes are missing".into()),
         }
