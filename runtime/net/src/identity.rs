@@ -11,9 +11,10 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use dkc_base::ids::{ClusterId, HostAddress, Namespace, NodeUuid};
+use dkc_base::ids::{ClusterId, HostAddress, Namespace, NodeId, NodeUuid, RingVersion};
 use dkc_cluster::certificate;
 use dkc_cluster::certificate::{CHAIN_MAX, CertificateRole, SERVER_NAME, Validity};
+use dkc_cluster::wire::Hello;
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
@@ -38,6 +39,15 @@ pub struct Identity {
     pub role: NodeRole,
     pub node: NodeUuid,
 }
+impl Identity {
+    /// Returns the `Hello` with which this node opens a connection. Only a server has a `node_id` above 0.
+    #[doc(hidden)]
+    pub fn hello(self, node_id: NodeId, ring_version: RingVersion) -> Hello {
+        let release = env!("CARGO_PKG_VERSION").into();
+        Hello { cluster: self.cluster, node: self.node, node_id, ring_version, release }
+    }
+}
+
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "dkc://{}/{}/{}", self.cluster, self.role, self.node)

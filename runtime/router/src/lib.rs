@@ -87,7 +87,6 @@ use dkc_base::ids::{MemberNo, NodeId, RingVersion, TabletId};
 use dkc_cluster::config::ServerEntry;
 use dkc_cluster::control::ServerLink;
 use dkc_cluster::ring::RingMap;
-use dkc_cluster::wire::Hello;
 use dkc_kv::{Command, Reply};
 use dkc_net::{Alpn, Peers, PushReceiver, Target, Tls};
 use in_flight::InFlightCommand;
@@ -248,13 +247,7 @@ impl Router {
         let ring_version = Arc::new(AtomicU64::new(0));
         let identity = options.tls.identity();
         let (node_id, version) = (options.node_id, ring_version.clone());
-        let hello = move || Hello {
-            cluster: identity.cluster,
-            node: identity.node,
-            node_id,
-            ring_version: RingVersion(version.load(Ordering::Relaxed)),
-            release: env!("CARGO_PKG_VERSION").into(),
-        };
+        let hello = move || identity.hello(node_id, RingVersion(version.load(Ordering::Relaxed)));
         let told = options.cache.clone().map(|cache| Arc::new(CacheListener(cache)) as Arc<dyn PushReceiver>);
         let shared = Arc::new(Shared {
             peers: Peers::listening(options.tls, options.alpn, Arc::new(hello), told),
@@ -499,16 +492,10 @@ impl Shared {
     fn targets(&self) -> Vec<(MemberNo, Target)> {
         match self.view() {
             Some(view) => {
-                let target = |node: &dkc_cluster::ring::Node| (node.number, routes::target_of(node));
+                let target = |node: &dkc_cluster::ring::Node| (node.number, Target::from(node));
                 view.ring.nodes.iter().map(target).collect()
             }
-            None => {
-                let target = |server: &ServerEntry| {
-                    let node = Some(server.node_uuid);
-                    (server.number, Target { address: server.address.clone(), node })
-                };
-                self.servers.iter().map(target).collect()
-            }
+            None => self.servers.iter().map(|server| (server.number, server.into())).collect(),
         }
     }
 
@@ -536,9 +523,7 @@ impl Shared {
     fn ring_sources(&self) -> Vec<Target> {
         let mut all: Vec<Target> = self.targets().into_iter().map(|(_, target)| target).collect();
         let of_map: HashSet<Target> = all.iter().cloned().collect();
-        let target =
-            |server: &ServerEntry| Target { address: server.address.clone(), node: Some(server.node_uuid) };
-        all.extend(self.servers.iter().map(target).filter(|target| !of_map.contains(target)));
+        all.extend(self.servers.iter().map(Target::from).filter(|target| !of_map.contains(target)));
         all
     }
 

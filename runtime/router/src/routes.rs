@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use dkc_base::ids::{NodeId, RingVersion, TabletId};
-use dkc_cluster::ring::{Node, RingMap, TabletPlace, slot_of};
+use dkc_cluster::ring::{RingMap, TabletPlace, slot_of};
 use dkc_kv::Key;
-use dkc_net::{Link, Peers, Target, is_large};
+use dkc_net::{Link, Peers, is_large};
 
 use crate::latency::ReadLatency;
 use crate::session::TabletState;
@@ -33,17 +33,13 @@ pub(super) struct Route<'a> {
     pub version: RingVersion,
 }
 
-pub(super) fn target_of(node: &Node) -> Target {
-    Target { address: node.address.clone(), node: Some(node.uuid) }
-}
-
 impl View {
     /// Prepares `ring` for routing. `before` is the previous map, which identifies the parents of new
     /// tablets.
     pub fn new(ring: Arc<RingMap>, before: Option<&RingMap>, peers: &Peers, tablets: &mut Tablets) -> View {
         let states = ring.tablets.iter().map(|place| state_of(place, before, tablets)).collect();
         let mut links: Vec<_> =
-            ring.nodes.iter().map(|node| (node.node_id, peers.link(&target_of(node)))).collect();
+            ring.nodes.iter().map(|node| (node.node_id, peers.link(&node.into()))).collect();
         links.sort_by_key(|(node, _)| *node);
         let paces = ring.nodes.iter().map(|_| ReadLatency::default()).collect();
         View { ring, states, links, paces }

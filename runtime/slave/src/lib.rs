@@ -252,20 +252,8 @@ impl Slave {
     /// server has signed would be refused after that server's removal.
     fn servers(&self) -> Vec<Target> {
         match &*self.router.own_ring().borrow() {
-            Some(ring) => {
-                let target = |node: &dkc_cluster::ring::Node| Target {
-                    address: node.address.clone(),
-                    node: Some(node.uuid),
-                };
-                ring.nodes.iter().filter(|node| node.stays()).map(target).collect()
-            }
-            None => {
-                let target = |server: &dkc_cluster::config::ServerEntry| Target {
-                    address: server.address.clone(),
-                    node: Some(server.node_uuid),
-                };
-                self.config.servers.iter().map(target).collect()
-            }
+            Some(ring) => ring.nodes.iter().filter(|node| node.stays()).map(Target::from).collect(),
+            None => self.config.servers.iter().map(Target::from).collect(),
         }
     }
 

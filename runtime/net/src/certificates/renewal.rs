@@ -7,7 +7,7 @@ use std::time::Duration;
 use dkc_base::ids::{GroupId, NodeId, RingVersion};
 use dkc_cluster::certificate::shown;
 use dkc_cluster::config::layout;
-use dkc_cluster::wire::{CertifyOutcome, Hello, Kind};
+use dkc_cluster::wire::{CertifyOutcome, Kind};
 use dkc_platform::{clock, durable_file};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 
@@ -91,7 +91,8 @@ impl Certificates {
     }
 
     async fn ask(&self, server: &Target, request: &[u8]) -> Result<String, CertificateError> {
-        let client = Client::connect(&self.tls, Alpn::Slave, server, &self.hello()).await?;
+        let hello = self.tls.identity().hello(NodeId(0), RingVersion(0));
+        let client = Client::connect(&self.tls, Alpn::Slave, server, &hello).await?;
         let answer = client.request(Kind::Certify, GroupId::META, request, ANSWER_MAX).await?;
         match CertifyOutcome::decode(&answer.body) {
             Ok(CertifyOutcome::Chain(chain)) => Ok(chain),
@@ -99,17 +100,6 @@ impl Certificates {
                 Err(CertificateError::Refused(format!("{}: {why}", server.address)))
             }
             Err(error) => Err(CertificateError::Refused(format!("{}: {error}", server.address))),
-        }
-    }
-
-    fn hello(&self) -> Hello {
-        let identity = self.tls.identity();
-        Hello {
-            cluster: identity.cluster,
-            node: identity.node,
-            node_id: NodeId(0),
-            ring_version: RingVersion(0),
-            release: env!("CARGO_PKG_VERSION").into(),
         }
     }
 

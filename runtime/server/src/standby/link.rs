@@ -10,7 +10,7 @@ use std::time::Duration;
 use dkc_base::ids::{GroupId, NodeAddress, NodeId, RingVersion};
 use dkc_cluster::feed::{FeedReply, FeedRequest};
 use dkc_cluster::token::JoinToken;
-use dkc_cluster::wire::{Hello, Kind, WIRE_VERSION_FEED, WIRE_VERSION_SWAPS};
+use dkc_cluster::wire::{Kind, WIRE_VERSION_FEED, WIRE_VERSION_SWAPS};
 use dkc_kv::codec::{pack, unpack};
 use dkc_net::{Alpn, Client, Identity, NodeRole, Target, Tls};
 use parking_lot::Mutex;
@@ -92,9 +92,7 @@ impl Link {
 
 async fn connect(token: &JoinToken, address: &NodeAddress) -> Result<(Client, JoinToken), String> {
     let (tls, refreshed) = enrol(token, address).await?;
-    let Identity { cluster, node, .. } = tls.identity();
-    let release = env!("CARGO_PKG_VERSION").into();
-    let hello = Hello { cluster, node, node_id: NodeId(0), ring_version: RingVersion(0), release };
+    let hello = tls.identity().hello(NodeId(0), RingVersion(0));
     let target = Target { address: address.clone(), node: None };
     let client = Client::connect(&tls, Alpn::Slave, &target, &hello).await;
     match client.map_err(|error| format!("{address}: {error}"))? {

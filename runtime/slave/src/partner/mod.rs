@@ -93,8 +93,7 @@ impl Follower {
         let ring = router.own_ring();
         let signers = move || {
             let ring = ring.borrow();
-            let nodes = ring.iter().flat_map(|ring| &ring.nodes).filter(|node| node.stays());
-            nodes.map(|node| Target { address: node.address.clone(), node: Some(node.uuid) }).collect()
+            ring.iter().flat_map(|ring| &ring.nodes).filter(|node| node.stays()).map(Target::from).collect()
         };
         let mut tasks = JoinSet::new();
         let certificates = Certificates::new(tls, self.directory.clone());
