@@ -17,7 +17,7 @@ use dkc_base::ids::GroupId;
 use dkc_cluster::wire::{Frame, Hello, Kind, Progress, Refusal, WIRE_VERSION_PROGRESS};
 use dkc_platform::clock::grid;
 use dkc_platform::retry::Retry;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -193,12 +193,6 @@ struct Shared {
     unrequested: OnceLock<Arc<dyn PushReceiver>>,
 }
 
-impl Shared {
-    fn pending(&self) -> MutexGuard<'_, OutstandingRequests> {
-        self.pending.lock()
-    }
-}
-
 /// A connection to one server. Clones share the connection. It ends when the last clone is dropped or either
 /// side closes it.
 #[derive(Clone)]
@@ -276,7 +270,7 @@ impl Client {
         receiver: Box<R>,
         body: impl FnOnce(&R, &mut BytesMut),
     ) {
-        let mut pending = self.shared.pending();
+        let mut pending = self.shared.pending.lock();
         if pending.is_over || pending.len() >= PENDING_MAX {
             let why =
                 if pending.is_over { "the connection has ended" } else { "too many requests in flight" };
@@ -339,7 +333,7 @@ impl Client {
 
     /// Returns true if a request is in flight.
     pub(super) fn is_busy(&self) -> bool {
-        let pending = self.shared.pending();
+        let pending = self.shared.pending.lock();
         !pending.is_over && pending.len() > 0
     }
 
@@ -490,7 +484,7 @@ async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: str
         }
     };
     let everybody = {
-        let mut pending = shared.pending();
+        let mut pending = shared.pending.lock();
         pending.is_over = true;
         std::mem::take(&mut pending.slots)
     };
@@ -505,7 +499,7 @@ async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: str
 fn dispatch(shared: &Shared, batch: Vec<Frame>) {
     let mut invalidated = Vec::new();
     let answered: Vec<(OutstandingRequest, Frame)> = {
-        let mut pending = shared.pending();
+        let mut pending = shared.pending.lock();
         let answered = |frame: Frame| match frame.kind {
             Kind::Invalidate => {
                 invalidated.push(frame.body);
@@ -535,7 +529,7 @@ fn dispatch(shared: &Shared, batch: Vec<Frame>) {
 fn expire_overdue(shared: &Shared) {
     let now = Instant::now();
     let may_query = shared.sender.wire_version() >= WIRE_VERSION_PROGRESS;
-    let TickOutcome { timed_out, to_query } = shared.pending().review(now, may_query);
+    let TickOutcome { timed_out, to_query } = shared.pending.lock().review(now, may_query);
     for group in to_query {
         // A failed send is noticed at the next read.
         let _ = shared.sender.send(Kind::ProgressQuery, 0, group, &[]);
@@ -565,7 +559,7 @@ impl IdleWatch {
         }
         let is_excused = self.ticks == 0
             && TICK * (self.excused_ticks + 1) <= shared.quality.patience()
-            && shared.pending().len() == 0;
+            && shared.pending.lock().len() == 0;
         self.excused_ticks += u32::from(is_excused);
         is_excused
     }

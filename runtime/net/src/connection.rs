@@ -22,7 +22,7 @@ use dkc_cluster::wire::{
     BadFrame, FRAME_MAX_BYTES, FRAME_MAX_BYTES_BEFORE_HELLO, Frame, FrameDecoder, Kind, encode_with,
 };
 use futures::task::AtomicWaker;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
@@ -91,12 +91,8 @@ struct Shared {
 }
 
 impl Shared {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock()
-    }
-
     fn close(&self, why: &str) {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         if queue.closed.is_none() {
             queue.closed = Some(why.into());
         }
@@ -123,7 +119,7 @@ impl Sender {
         group: GroupId,
         body: impl FnOnce(&mut BytesMut),
     ) -> Result<(), NetError> {
-        let mut queue = self.shared.queue();
+        let mut queue = self.shared.queue.lock();
         if let Some(why) = &queue.closed {
             return Err(NetError::NotSent(why.clone()));
         }
@@ -151,7 +147,7 @@ impl Sender {
         loop {
             let room = self.shared.room.notified();
             {
-                let queue = self.shared.queue();
+                let queue = self.shared.queue.lock();
                 if queue.closed.is_some() || queue.buffer.len() + queue.writing_bytes <= QUEUE_SOFT_MAX_BYTES
                 {
                     return;
@@ -172,7 +168,7 @@ impl Sender {
     /// Returns false while the send queue is more than half full. The caller should then send only small
     /// frames.
     pub fn has_room_for_large(&self) -> bool {
-        let queue = self.shared.queue();
+        let queue = self.shared.queue.lock();
         queue.buffer.len() + queue.writing_bytes <= QUEUE_LARGE_MAX_BYTES
     }
 
@@ -188,7 +184,7 @@ impl Sender {
 
     /// Returns the reason why the connection was closed, or `None` while it is open.
     pub fn closed(&self) -> Option<Arc<str>> {
-        self.shared.queue().closed.clone()
+        self.shared.queue.lock().closed.clone()
     }
 
     pub(crate) async fn until_closed(&self) {
@@ -396,7 +392,7 @@ async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
             shared.close(&explain(&error));
             return;
         }
-        shared.queue().writing_bytes = 0;
+        shared.queue.lock().writing_bytes = 0;
         shared.room.notify_waiters();
         if is_closed {
             // The peer may be gone already.
@@ -412,7 +408,7 @@ fn take_queued(shared: &Shared, taken: &mut BytesMut) -> bool {
         *taken = BytesMut::new();
     }
     taken.clear();
-    let mut queue = shared.queue();
+    let mut queue = shared.queue.lock();
     std::mem::swap(&mut queue.buffer, taken);
     queue.writing_bytes = taken.len();
     queue.closed.is_some()

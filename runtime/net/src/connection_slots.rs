@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use dkc_base::ids::NodeUuid;
 use dkc_cluster::wire::Refusal;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::connection::Sender;
 use crate::identity::{Identity, NodeRole, Peer};
@@ -69,7 +69,7 @@ impl ConnectedSlaves {
 
     /// Records that a connected slave has received a certificate that expires at `until_s`.
     pub fn renewed(&self, slave: NodeUuid, until_s: i64) {
-        let mut taken = self.0.taken();
+        let mut taken = self.0.0.taken.lock();
         let of_it = taken.by_identity.iter_mut().filter(|((peer, _), _)| peer.node == slave);
         of_it.flat_map(|(_, takers)| takers).for_each(|taker| taker.until_s = until_s);
     }
@@ -101,7 +101,7 @@ impl ConnectionSlots {
 
     /// Maps each slave to a property of its newest connection.
     fn slaves<T>(&self, told: impl Fn(&SlotHolder) -> T) -> BTreeMap<NodeUuid, T> {
-        let taken = self.taken();
+        let taken = self.0.taken.lock();
         let slaves = taken.by_identity.iter().filter(|((peer, _), _)| peer.role == NodeRole::Slave);
         slaves.filter_map(|((peer, _), takers)| Some((peer.node, told(takers.last()?)))).collect()
     }
@@ -122,7 +122,7 @@ impl ConnectionSlots {
     ) -> Result<ConnectionSlot, Refusal> {
         let access = peer.access.map(|access| (access, peer.validity.from_s));
         let (source, until_s, peer) = (source.to_canonical(), peer.validity.until_s, peer.identity);
-        let mut taken = self.taken();
+        let mut taken = self.0.taken.lock();
         let connections_max = self.0.connections_max.load(Ordering::Relaxed);
         let slaves_max = Self::slaves_max(connections_max);
         let full = Refusal::Full { connections_max };
@@ -154,10 +154,6 @@ impl ConnectionSlots {
         drop(taken);
         Ok(ConnectionSlot { number, peer, alpn, source, places: self.clone() })
     }
-
-    fn taken(&self) -> MutexGuard<'_, Occupancy> {
-        self.0.taken.lock()
-    }
 }
 
 /// One connection slot. Dropping it releases the slot.
@@ -171,7 +167,7 @@ pub(super) struct ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let mut taken = self.places.taken();
+        let mut taken = self.places.0.taken.lock();
         self.places.0.count.fetch_sub(1, Ordering::Relaxed);
         if self.peer.role == NodeRole::Slave {
             taken.slaves -= 1;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::NodeAddress;
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
 use crate::stream;
@@ -99,23 +99,19 @@ impl Handshakes {
 
     /// Returns the number of peers that were evicted and have not dropped their slot yet.
     pub fn evicted(&self) -> usize {
-        self.under_way().evicted
+        self.0.lock().evicted
     }
 
     fn begin_within(&self, limits: Limits, source: IpAddr, is_member: bool) -> (HandshakeSlot, Eviction) {
         let (evict, evicted) = oneshot::channel();
         let source = source.to_canonical();
-        let mut under_way = self.under_way();
+        let mut under_way = self.0.lock();
         under_way.make_room(limits, source, is_member);
         let number = under_way.next;
         under_way.next += 1;
         under_way.all.insert(number, PendingHandshake { source, is_member, evict });
         drop(under_way);
         (HandshakeSlot { number, all: self.clone() }, Eviction(evicted))
-    }
-
-    fn under_way(&self) -> MutexGuard<'_, HandshakeTable> {
-        self.0.lock()
     }
 }
 
@@ -176,7 +172,7 @@ impl Eviction {
 
 impl Drop for HandshakeSlot {
     fn drop(&mut self) {
-        let mut under_way = self.all.under_way();
+        let mut under_way = self.all.0.lock();
         if under_way.all.remove(&self.number).is_none() {
             under_way.evicted -= 1;
         }
@@ -206,7 +202,7 @@ mod tests {
         let standing = silent.iter_mut().filter_map(|one| (!is_lost(one)).then_some(one.0.number));
         assert_eq!(standing.collect::<Vec<_>>(), (969..=1000).collect::<Vec<_>>());
         drop(silent);
-        assert_eq!(all.under_way().all.len(), 1);
+        assert_eq!(all.0.lock().all.len(), 1);
     }
 
     #[test]
@@ -214,11 +210,11 @@ mod tests {
         let all = Handshakes::default();
         let mut member = all.begin(source(0), true);
         let silent: Vec<Handshake> = (1..2000).map(|number| all.begin(source(number), false)).collect();
-        assert_eq!(all.under_way().all.len(), HANDSHAKES_MAX - HANDSHAKES_RESERVED + 1);
+        assert_eq!(all.0.lock().all.len(), HANDSHAKES_MAX - HANDSHAKES_RESERVED + 1);
         let mut members: Vec<Handshake> =
             (1..HANDSHAKES_MAX).map(|number| all.begin(source(number + 5000), true)).collect();
         assert!(!is_lost(&mut member) && !members.iter_mut().any(is_lost));
-        assert_eq!(all.under_way().all.len(), HANDSHAKES_MAX);
+        assert_eq!(all.0.lock().all.len(), HANDSHAKES_MAX);
         let mut late = all.begin(source(9999), false);
         drop(silent);
         // Members hold all other slots, so the handshake of the non-member is evicted first.

@@ -13,7 +13,7 @@ use dkc_cluster::config::MovedAddresses;
 use dkc_cluster::wire::{Hello, Refusal};
 use dkc_platform::retry::backoff;
 use futures::future::{join_all, select_ok};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -199,7 +199,7 @@ impl Link {
     /// Disconnects the link and clears its error and backoff, unless `note_use` was called since the last
     /// call of this method. A link that is connecting or has requests in flight is kept.
     pub fn rest_if_unused(&self) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let is_needed = match &inner.state {
             State::Idle => false,
             State::Connecting(_) => true,
@@ -217,7 +217,7 @@ impl Link {
     /// Returns the open connection without waiting. If there is none, returns an error and starts a
     /// connection attempt, unless the backoff forbids it.
     pub fn current(self: &Arc<Self>) -> Result<Client, NetError> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         match &inner.state {
             State::Connected(client, _) if client.is_open() => return Ok(client.clone()),
             State::Connecting(_) => {}
@@ -231,7 +231,7 @@ impl Link {
     /// Fails immediately during the backoff.
     pub async fn client(self: &Arc<Self>) -> Result<Client, NetError> {
         let mut ended = {
-            let mut inner = self.lock();
+            let mut inner = self.inner.lock();
             match &inner.state {
                 State::Connected(client, _) if client.is_open() => return Ok(client.clone()),
                 State::Connecting(ended) => ended.clone(),
@@ -240,7 +240,7 @@ impl Link {
         };
         // The attempt signals its end by dropping the sender.
         let _ = ended.changed().await;
-        let inner = self.lock();
+        let inner = self.inner.lock();
         match &inner.state {
             State::Connected(client, _) => Ok(client.clone()),
             _ => Err(inner
@@ -252,7 +252,7 @@ impl Link {
 
     /// Returns the connection if it is open and the peer is not silent. Never starts a connection attempt.
     pub fn answering(&self) -> Option<Client> {
-        match &self.lock().state {
+        match &self.inner.lock().state {
             State::Connected(client, _) if client.is_open() && !client.is_silent() => Some(client.clone()),
             _ => None,
         }
@@ -261,17 +261,17 @@ impl Link {
     /// Returns true once a connection attempt has ended, even a successful one. If such a link has no open
     /// connection, it has either lost it or failed to connect.
     pub fn has_failed(&self) -> bool {
-        self.lock().error.is_some()
+        self.inner.lock().error.is_some()
     }
 
     pub fn is_connecting(&self) -> bool {
-        matches!(self.lock().state, State::Connecting(_))
+        matches!(self.inner.lock().state, State::Connecting(_))
     }
 
     /// Like [`Link::client`], but ignores the backoff. Use it when the server is known to be reachable again.
     pub async fn client_now(self: &Arc<Self>) -> Result<Client, NetError> {
         {
-            let mut inner = self.lock();
+            let mut inner = self.inner.lock();
             inner.failures = 0;
             inner.not_before = None;
         }
@@ -280,7 +280,7 @@ impl Link {
 
     /// Returns the wire version of the most recent connection, or `None` if the link was never connected.
     pub fn wire_version(&self) -> Option<u8> {
-        self.lock().wire_version
+        self.inner.lock().wire_version
     }
 
     /// Returns the recent measurements of round trips, packet loss and silence on this link.
@@ -290,14 +290,14 @@ impl Link {
 
     /// Returns how long the connection has been open, or `None` if it is not open.
     pub fn connected_for(&self) -> Option<Duration> {
-        match &self.lock().state {
+        match &self.inner.lock().state {
             State::Connected(client, since) if client.is_open() => Some(since.elapsed()),
             _ => None,
         }
     }
 
     pub fn state(&self) -> LinkState {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         match &inner.state {
             State::Connected(client, _) => match client.closed() {
                 None => LinkState { is_connected: true, error: None, is_removed: false },
@@ -315,7 +315,7 @@ impl Link {
 
     /// Returns the server's message if it has refused this node permanently because its identity was revoked.
     pub fn revoked(&self) -> Option<String> {
-        match &self.lock().error {
+        match &self.inner.lock().error {
             Some(NetError::Refused(refusal)) if is_revocation(refusal) => Some(refusal_words(refusal)),
             _ => None,
         }
@@ -325,7 +325,7 @@ impl Link {
     /// ready, and requests in flight have up to 10 s to get their replies there. The old connection is given
     /// up even if the new one fails.
     async fn reconnect(self: &Arc<Self>) {
-        let attempt = match &self.lock().state {
+        let attempt = match &self.inner.lock().state {
             State::Connecting(ended) => Some(ended.clone()),
             _ => None,
         };
@@ -334,7 +334,7 @@ impl Link {
             // connection.
             let _ = ended.changed().await;
         }
-        let old = match &self.lock().state {
+        let old = match &self.inner.lock().state {
             State::Connected(client, _) if client.is_open() => client.clone(),
             _ => return,
         };
@@ -343,12 +343,8 @@ impl Link {
         dkc_platform::task::spawn(old.finish());
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
-    }
-
     fn close(&self) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.is_closed = true;
         inner.state = State::Idle;
     }
@@ -404,7 +400,7 @@ impl Link {
     }
 
     fn finish(&self, result: Result<Client, NetError>) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.is_closed {
             return;
         }

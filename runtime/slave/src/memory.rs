@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dkc_router::AdmitValue;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
@@ -202,17 +202,13 @@ fn units_of(used_bytes: usize) -> usize {
 }
 
 impl MemoryShare {
-    fn held(&self) -> MutexGuard<'_, HeldMemory> {
-        self.held.lock()
-    }
-
     pub fn used_bytes(&self) -> usize {
-        self.held().used_bytes
+        self.held.lock().used_bytes
     }
 
     /// Reserves this many additional bytes if they are free now, and returns whether it did.
     pub fn try_take(&self, bytes: usize) -> bool {
-        let mut held = self.held();
+        let mut held = self.held.lock();
         let used_bytes = held.used_bytes.saturating_add(bytes);
         let missing = held.missing_units(used_bytes);
         let is_small = used_bytes <= SMALL_MAX_BYTES;
@@ -230,7 +226,7 @@ impl MemoryShare {
             return true;
         }
         let (missing, most) = {
-            let held = self.held();
+            let held = self.held.lock();
             let missing = held.missing_units(held.used_bytes.saturating_add(bytes));
             (missing, self.memory.common.units().saturating_sub(held.common_units))
         };
@@ -242,7 +238,7 @@ impl MemoryShare {
             return false;
         };
         taken.forget();
-        let mut held = self.held();
+        let mut held = self.held.lock();
         held.common_units += missing;
         held.used_bytes += bytes;
         true
@@ -259,7 +255,7 @@ impl MemoryShare {
     /// Sets the connection's usage to `used_bytes`, and returns any memory reserved beyond that to the
     /// budget. It never reserves more, and the base reservation stays.
     pub fn settle(&self, used_bytes: usize) {
-        let mut held = self.held();
+        let mut held = self.held.lock();
         held.used_bytes = used_bytes;
         let surplus = (held.common_units + held.reserve_units).saturating_sub(units_of(used_bytes));
         if surplus > 0 {
