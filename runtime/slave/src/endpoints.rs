@@ -115,7 +115,6 @@ fn listen<P: Protocol>(
         socket: socket.clone(),
         tls: pair.password_sha256.map(|_| shared.tls.clone()),
         service,
-        connections_max: shared.connections_max.clone(),
         sources: shared.sources.clone(),
     };
     let (entrance, pair) = (listener.entrance(), pair.clone());

@@ -143,9 +143,9 @@ impl Slave {
     /// Passes the dynamic parameters to every component that keeps a copy of them.
     fn apply(&self, parameters: &Parameters) {
         self.router.set_deadline(Duration::from_millis(parameters.request_deadline_ms));
-        self.memory.set_bytes(parameters.slave_memory_bytes as usize);
-        self.timeouts.set_limits(Limits::of(parameters));
-        self.connections_max.store(parameters.connections_max, Ordering::Relaxed);
+        self.shared.memory.set_bytes(parameters.slave_memory_bytes as usize);
+        self.shared.timeouts.set_limits(Limits::of(parameters));
+        self.shared.connections_max.store(parameters.connections_max, Ordering::Relaxed);
     }
 
     fn status(&self) -> NodeStatus {
@@ -155,12 +155,12 @@ impl Slave {
             cluster_id: self.config.cluster_id,
             node_uuid: self.config.node_uuid,
             pid: std::process::id(),
-            uptime_s: self.started.elapsed().as_secs(),
+            uptime_s: self.shared.started.elapsed().as_secs(),
             role: RoleStatus::Slave(self.slave_status()),
             ring_version: self.ring().map_or(RingVersion(0), |ring| ring.version),
             memory_bytes: resident_bytes(),
             memory_max_bytes: 0,
-            connections: self.traffic.connections(),
+            connections: self.shared.traffic.connections(),
             config_in_use: self.in_use.text(),
             certificate: self.certificates.status(),
             program: Some(dkc_node::versions::running(None)),
@@ -174,8 +174,8 @@ impl Slave {
             listeners: self.pairs.listeners(),
             servers: self.router.links(),
             operations: self.router.operations(),
-            client_connections: self.traffic.connections(),
-            latency: self.traffic.latency.counted(),
+            client_connections: self.shared.traffic.connections(),
+            latency: self.shared.traffic.latency.counted(),
             upstreams: self.pairs.upstreams(),
             reloads_pairs: true,
             cross_slot: self.pairs.cross_slot(),

@@ -131,7 +131,6 @@ mod resp;
 mod saved_ring;
 mod sources;
 mod statistics;
-mod stream;
 #[cfg(test)]
 mod tests;
 mod timeouts;
@@ -185,11 +184,7 @@ pub(crate) struct Slave {
     /// The namespaces that the slave's certificate granted when the router last connected. If a reloaded
     /// certificate grants other ones, the router must reconnect.
     pub granted: parking_lot::Mutex<Vec<Namespace>>,
-    pub traffic: Arc<Traffic>,
-    pub memory: Arc<Memory>,
-    pub timeouts: Arc<Timeouts>,
-    pub connections_max: Arc<AtomicU32>,
-    pub started: Instant,
+    shared: Arc<SharedResources>,
     /// The state of the connection to the partner cluster, for `status`. `None` until the slave has a
     /// certificate for a partner.
     pub partner: parking_lot::Mutex<Option<PartnerLink>>,
@@ -211,19 +206,17 @@ impl Slave {
         let memory = Memory::new(config.parameters.slave_memory_bytes as usize);
         let limits = Limits::of(&config.parameters);
         let timeouts = Arc::new(Timeouts::new(limits, memory.clone(), traffic.clone()));
-        let connections_max = Arc::new(AtomicU32::new(config.parameters.connections_max));
-        let started = Instant::now();
-        let pairs = Pairs::new(SharedResources {
+        let shared = Arc::new(SharedResources {
             router: router.clone(),
             tls: tls.clone(),
-            traffic: traffic.clone(),
-            memory: memory.clone(),
-            timeouts: timeouts.clone(),
+            traffic,
+            memory,
+            timeouts,
             value_max_bytes: config.parameters.value_max_bytes as usize,
-            connections_max: connections_max.clone(),
+            connections_max: Arc::new(AtomicU32::new(config.parameters.connections_max)),
             sources: Arc::default(),
             own,
-            started,
+            started: Instant::now(),
         });
         let directory = directory.to_owned();
         let certificates = Certificates::new(tls, directory.clone());
@@ -232,17 +225,13 @@ impl Slave {
             directory,
             config,
             id,
-            pairs,
+            pairs: Pairs::new(shared.clone()),
             consoles: console::Consoles::default(),
             workers: Workers::default(),
             router,
             granted: granted_namespaces(&certificates).into(),
             certificates,
-            traffic,
-            memory,
-            timeouts,
-            connections_max,
-            started,
+            shared,
             partner: parking_lot::Mutex::default(),
         })
     }
@@ -259,14 +248,14 @@ impl Slave {
 
     /// Returns the slave's metrics in the Prometheus text format.
     fn metrics(&self) -> String {
-        let mut all = counts(&self.traffic.counters);
+        let mut all = counts(&self.shared.traffic.counters);
         all.extend(self.pairs.counts());
         let mut text = Text::default();
         let (old_connections, old_logins) = self.pairs.old_password_use();
         let gauges = [
-            (&metrics::SLAVE_CONNECTIONS, self.traffic.connections().into()),
+            (&metrics::SLAVE_CONNECTIONS, self.shared.traffic.connections().into()),
             (&metrics::SLAVE_MEMORY, resident_bytes()),
-            (&metrics::SLAVE_MEMORY_FREE, self.memory.free_bytes() as u64),
+            (&metrics::SLAVE_MEMORY_FREE, self.shared.memory.free_bytes() as u64),
             (&metrics::SLAVE_OLD_PASSWORD, old_connections),
             (&metrics::SLAVE_OLD_LOGINS, old_logins),
         ];
@@ -280,7 +269,7 @@ impl Slave {
         for link in &links {
             text.sample(&metrics::SLAVE_RELAYED, &label(link), link.relayed);
         }
-        text.latency(&metrics::SLAVE_BATCH_LATENCY, &self.traffic.latency.counted());
+        text.latency(&metrics::SLAVE_BATCH_LATENCY, &self.shared.traffic.latency.counted());
         statistics::write_metrics(&mut text, all);
         text.end()
     }
@@ -350,7 +339,7 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
     workers.spawn(&mut tasks, "certificates", slave.certificates.clone().keep(signer(slave.clone())));
     workers.spawn(&mut tasks, "saved-ring", saved_ring::keep(slave.clone()));
     workers.spawn(&mut tasks, "metrics-port", metrics);
-    workers.spawn(&mut tasks, "client-timeouts", slave.timeouts.clone().run());
+    workers.spawn(&mut tasks, "client-timeouts", slave.shared.timeouts.clone().run());
     workers.spawn(&mut tasks, "partner", partner.run());
     workers.spawn(&mut tasks, "history", history.clone().keep());
     workers.spawn(&mut tasks, "control-socket", control::serve(control, history.clone()));

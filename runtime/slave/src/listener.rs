@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dkc_net::Tls;
@@ -62,7 +62,6 @@ pub(super) struct Listener<P: Protocol> {
     /// Present if the pair has a password.
     pub tls: Option<Arc<Tls>>,
     pub service: Arc<Service<P>>,
-    pub connections_max: Arc<AtomicU32>,
     pub sources: Arc<Sources>,
 }
 
@@ -123,7 +122,8 @@ impl<P: Protocol> Listener<P> {
         accepted: AcceptedStream,
         noted: Arc<WaitState>,
     ) -> impl Future<Output = ()> + Send + use<P> {
-        let (service, connections_max) = (self.service.clone(), self.connections_max.load(Ordering::Relaxed));
+        let service = self.service.clone();
+        let connections_max = service.connections_max.load(Ordering::Relaxed);
         let (sources, tls) = (self.sources.clone(), self.tls.clone());
         async move {
             if let AcceptedStream::Tcp(stream) = &accepted {

@@ -7,13 +7,15 @@
 //! deadlock.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use dkc_router::AdmitValue;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
+
+use crate::statistics::ConnectionGuard;
 
 /// The granularity of reservations.
 const UNIT_BYTES: usize = 1024;
@@ -41,7 +43,7 @@ pub(crate) struct Memory {
     /// Enforces [`LARGE_IN_FLIGHT_MAX_BYTES`], with one permit per unit.
     in_flight: Semaphore,
     /// The number of connections that are waiting for memory.
-    waiting: AtomicUsize,
+    waiting: AtomicU32,
 }
 
 /// One connection's share of the budget. It is released when the connection and all requests in flight for it
@@ -113,7 +115,7 @@ impl Memory {
             common: Pool::new(common),
             reserve: Pool::new(reserve),
             in_flight: Semaphore::new(LARGE_IN_FLIGHT_MAX_BYTES / UNIT_BYTES),
-            waiting: AtomicUsize::new(0),
+            waiting: AtomicU32::new(0),
         })
     }
 
@@ -231,8 +233,7 @@ impl MemoryShare {
             (missing, self.memory.common.units().saturating_sub(held.common_units))
         };
         let Some(count) = u32::try_from(missing).ok().filter(|_| missing <= most) else { return false };
-        self.memory.waiting.fetch_add(1, Ordering::Relaxed);
-        let _waiting = WaiterGuard(&self.memory.waiting);
+        let _waiting = ConnectionGuard::new(&self.memory.waiting);
         let Ok(Ok(taken)) = tokio::time::timeout(timeout, self.memory.common.free.acquire_many(count)).await
         else {
             return false;
@@ -281,14 +282,6 @@ impl Drop for MemoryShare {
         let held = self.held.get_mut();
         self.memory.reserve.give_back(held.reserve_units);
         self.memory.common.give_back(held.common_units);
-    }
-}
-
-/// Decrements the count of connections that wait for memory when it is dropped.
-struct WaiterGuard<'a>(&'a AtomicUsize);
-impl Drop for WaiterGuard<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

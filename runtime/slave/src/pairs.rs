@@ -34,7 +34,7 @@ pub(super) type ReadyFuture = SharedFuture<BoxFuture<'static, ()>>;
 
 /// All pairs of one slave.
 pub(super) struct Pairs {
-    shared: SharedResources,
+    shared: Arc<SharedResources>,
     state: Mutex<State>,
 }
 
@@ -61,7 +61,7 @@ impl ClosingPairs {
 }
 
 impl Pairs {
-    pub fn new(shared: SharedResources) -> Pairs {
+    pub fn new(shared: Arc<SharedResources>) -> Pairs {
         Pairs { shared, state: Mutex::default() }
     }
 

@@ -69,7 +69,7 @@ pub(crate) struct Traffic {
 pub(crate) struct ConnectionGuard<'a>(&'a AtomicU32);
 
 impl ConnectionGuard<'_> {
-    fn new(count: &AtomicU32) -> ConnectionGuard<'_> {
+    pub fn new(count: &AtomicU32) -> ConnectionGuard<'_> {
         count.fetch_add(1, Ordering::Relaxed);
         ConnectionGuard(count)
     }

@@ -8,12 +8,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use dkc_net::redis_client::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use super::backlog::{Backlog, CHUNK_BYTES, Queue};
 use crate::memory::Memory;
 use crate::output::Output;
-use crate::stream::Stream;
 
 /// How long [`Socket::closed`] waits before it reads the rest of a long pipeline into the backlog. A blocking
 /// command that succeeds within this time thus needs no backlog.
