@@ -43,10 +43,7 @@ pub(super) fn understood(packet: Packet, admission: &mut Admission) -> ParseOutc
     };
     let (commands, form) = match request {
         BinaryRequest::Command(command) => {
-            let kind = match &command {
-                Command::Read(_) => None,
-                Command::Write(write) => Some(WriteKind::of(write)),
-            };
+            let kind = WriteKind::of_command(&command);
             (Commands::One(command), Form::Command(kind))
         }
         BinaryRequest::Unstored { key, status } => {

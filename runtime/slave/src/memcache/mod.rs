@@ -377,10 +377,7 @@ fn understood(kind: RequestKind, noreply: bool) -> ParseOutcome<Memcache> {
             (Commands::One(delete), Answer::Unstored { why, noreply })
         }
         RequestKind::Meta { command, meta } => {
-            let kind = match &command {
-                Command::Read(_) => None,
-                Command::Write(write) => Some(WriteKind::of(write)),
-            };
+            let kind = WriteKind::of_command(&command);
             (Commands::One(command), Answer::Meta { meta, kind })
         }
         RequestKind::FlushAll { when } => return ParseOutcome::Alone(Alone::FlushAll { when, noreply }),

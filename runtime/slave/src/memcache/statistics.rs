@@ -2,7 +2,7 @@
 
 use std::sync::atomic::AtomicU64;
 
-use dkc_kv::{Delta, Reply, StoreMode, Write};
+use dkc_kv::{Command, Delta, Reply, StoreMode, Write};
 use dkc_memcache::AccessTable;
 
 use super::detail::{PrefixAccess, Prefixes};
@@ -109,6 +109,11 @@ pub(crate) enum WriteKind {
 }
 
 impl WriteKind {
+    /// Returns `None` for a read.
+    pub fn of_command(command: &Command) -> Option<WriteKind> {
+        if let Command::Write(write) = command { Some(WriteKind::of(write)) } else { None }
+    }
+
     /// Returns the command name under which statistics report all writes of this kind. For example, `add` and
     /// `append` appear as `set`.
     pub fn name(self) -> &'static str {

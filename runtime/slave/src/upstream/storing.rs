@@ -46,35 +46,28 @@ impl Upstream {
         let outcomes = self.router.execute_all(ready.iter().map(call).collect()).await;
         let mut unknown = Vec::new();
         for ((wanted, ..), outcome) in ready.into_iter().zip(outcomes) {
-            match not_carried_out(outcome) {
+            let not_taken = |why: &str| {
+                add(&self.counters.upstream_failed, 1);
+                RouteError::Refused(self.not_taken(why))
+            };
+            let error = match not_carried_out(outcome) {
                 Ok(Reply::Value(Value::Array(parts))) => match parts.first() {
-                    Some(Value::Fault(fault)) => {
-                        add(&self.counters.upstream_failed, 1);
-                        let why = self.not_taken(&fault.to_string());
-                        brought.failed.insert(wanted.key, RouteError::Refused(why));
-                    }
-                    Some(Value::Error(why)) => {
-                        add(&self.counters.upstream_failed, 1);
-                        brought.failed.insert(
-                            wanted.key,
-                            RouteError::Refused(self.not_taken(&String::from_utf8_lossy(why))),
-                        );
-                    }
+                    Some(Value::Fault(fault)) => not_taken(&fault.to_string()),
+                    Some(Value::Error(why)) => not_taken(&String::from_utf8_lossy(why)),
                     _ => {
                         add(&self.counters.upstream_stored, 1);
                         brought.has(wanted, to_mark);
+                        continue;
                     }
                 },
-                Ok(_) => unknown.push(wanted),
-                // The cluster refuses the value, for example because it is too large for one write. The slave
-                // adds an explanation, except to out-of-space errors, which clients recognise by the prefix
-                // `OOM`.
-                Err(RouteError::Refused(why)) if !why.starts_with(NO_SPACE) => {
-                    add(&self.counters.upstream_failed, 1);
-                    brought.failed.insert(wanted.key, RouteError::Refused(self.not_taken(&why)));
+                Ok(_) => {
+                    unknown.push(wanted);
+                    continue;
                 }
-                Err(error) => drop(brought.failed.insert(wanted.key, error)),
-            }
+                Err(RouteError::Refused(why)) if !why.starts_with(NO_SPACE) => not_taken(&why),
+                Err(error) => error,
+            };
+            brought.failed.insert(wanted.key, error);
         }
         unknown
     }
