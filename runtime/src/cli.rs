@@ -148,6 +148,11 @@ pub(crate) struct Failure {
     pub status: i32,
 }
 impl Failure {
+    /// Returns a failure with the general exit status 1.
+    pub fn new(message: impl ToString) -> Failure {
+        Failure { message: message.to_string(), status: 1 }
+    }
+
     /// Prints the message, and returns the exit status.
     pub fn report(self) -> ExitCode {
         // Standard error may be a file on a full disk: the exit status still says what it was.
@@ -190,7 +195,7 @@ impl From<supervise::SuperviseError> for Failure {
 
 fn carry_out(command: Command) -> Result<ExitCode, Failure> {
     match command {
-        Command::Run(directory) => run_node(&directory.path)?,
+        Command::Run(directory) => run_config(&directory.path, config::read(&directory.path)?)?,
         #[cfg(not(feature = "simulation"))]
         Command::Slave(arguments) => run_slave(arguments)?,
         Command::Supervise { directory, foreground } => {
@@ -223,11 +228,10 @@ fn carry_out(command: Command) -> Result<ExitCode, Failure> {
         }
         Command::Ctl { directory, words } => return ctl(&directory.path, &line_of(&words)?),
         Command::Version { json: true } => {
-            println!(
-                "{}",
-                serde_json::to_string(&versions::own())
-                    .map_err(|error| Failure { message: error.to_string(), status: fatal::EXIT_BUG })?
-            );
+            let json = serde_json::to_string(&versions::own());
+            let bug =
+                |error: serde_json::Error| Failure { message: error.to_string(), status: fatal::EXIT_BUG };
+            println!("{}", json.map_err(bug)?);
         }
         Command::Version { json: false } => println!("dkcd {}", env!("CARGO_PKG_VERSION")),
     }
@@ -257,25 +261,19 @@ fn run_slave(arguments: SlaveArguments) -> Result<(), Failure> {
 #[cfg(not(feature = "simulation"))]
 pub(crate) fn join_now(directory: &Path, token: &Path, wanted: &WantedPair) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime =
-        runtime.map_err(|error| Failure { message: format!("cannot start: {error}"), status: 1 })?;
+    let runtime = runtime.map_err(|error| Failure::new(format!("cannot start: {error}")))?;
     Ok(runtime.block_on(join_directory(directory, token, wanted)).map(drop)?)
 }
 
 fn salvage(directory: &Path) -> Result<(), Failure> {
     let detached = DetachHandle::begin()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let runtime =
-        runtime.map_err(|error| Failure { message: format!("cannot start threads: {error}"), status: 1 })?;
+    let runtime = runtime.map_err(|error| Failure::new(format!("cannot start threads: {error}")))?;
     // A caller that waits for it gives up by itself.
     let ready = || drop(detached.has_begun());
     let result = runtime.block_on(dkc_server::salvage::run(directory, ready));
     runtime.shutdown_timeout(Duration::from_secs(1));
-    result.map_err(|error| Failure { message: error.to_string(), status: 1 })
-}
-
-fn run_node(directory: &Path) -> Result<(), Failure> {
-    run_config(directory, config::read(directory)?)
+    result.map_err(Failure::new)
 }
 
 fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {
@@ -300,8 +298,7 @@ pub(crate) fn run_on_threads<T>(role: &Role, node: impl Future<Output = T>) -> R
         .thread_stack_size(dkc_script::STACK_BYTES)
         .enable_all()
         .build();
-    let runtime =
-        runtime.map_err(|error| Failure { message: format!("cannot start threads: {error}"), status: 1 })?;
+    let runtime = runtime.map_err(|error| Failure::new(format!("cannot start threads: {error}")))?;
     let result = runtime.block_on(node);
     // Blocking work in progress must not delay the exit.
     runtime.shutdown_timeout(Duration::from_secs(1));
@@ -336,16 +333,14 @@ fn line_of(words: &[String]) -> Result<String, Failure> {
     }
     let mut line = String::new();
     let read = std::io::stdin().read_line(&mut line);
-    read.map_err(|error| Failure { message: format!("cannot read the request: {error}"), status: 1 })?;
+    read.map_err(|error| Failure::new(format!("cannot read the request: {error}")))?;
     Ok(line.trim_end_matches('\n').to_owned())
 }
 
 fn ctl(directory: &Path, line: &str) -> Result<ExitCode, Failure> {
     let path = directory.join(layout::CONTROL_SOCKET);
-    let answer = control::ask(&path, line, CTL_TIMEOUT).map_err(|error| Failure {
-        message: format!("{}: {error}; is the node running?", path.display()),
-        status: 1,
-    })?;
+    let answer = control::ask(&path, line, CTL_TIMEOUT)
+        .map_err(|error| Failure::new(format!("{}: {error}; is the node running?", path.display())))?;
     print!("{answer}");
     let is_error = ["{\"error\"", "ERROR", "Unknown command"].iter().any(|mark| answer.starts_with(mark));
     Ok(if is_error { ExitCode::FAILURE } else { ExitCode::SUCCESS })

@@ -110,7 +110,7 @@ pub fn check(directory: &Path) -> Result<(), Failure> {
         Some((slave, true)) if slave.servers.iter().any(|server| server.is_connected) => return Ok(()),
         Some(_) => "it reaches no server".into(),
     };
-    Err(Failure { message: format!("not ready: {why}"), status: 1 })
+    Err(Failure::new(format!("not ready: {why}")))
 }
 
 /// Runs a command as the whole program.

@@ -134,7 +134,7 @@ async fn run_nodes(
         }
     };
     match server_node.during(founded).await? {
-        Some(ControlReply::Error { message, .. }) => return Err(Failure { message, status: 1 }),
+        Some(ControlReply::Error { message, .. }) => return Err(Failure::new(message)),
         Some(_) => {}
         None => return server_node.stop().await,
     }

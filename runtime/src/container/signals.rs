@@ -22,10 +22,8 @@ impl Signals {
     /// Starts to listen. Until [`Signals::defer`] is called, a signal ends the process at once, so everything
     /// that is written before then must survive a crash.
     pub fn listen() -> Result<Arc<Signals>, Failure> {
-        let failed = |error: std::io::Error| Failure {
-            message: format!("cannot start the thread for signals: {error}"),
-            status: 1,
-        };
+        let failed =
+            |error: std::io::Error| Failure::new(format!("cannot start the thread for signals: {error}"));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
         let mut signal = {
             let _context = runtime.enter();
