@@ -168,3 +168,8 @@ impl MetaState {
 fn held_by(running: &MembershipOperation) -> MetaRefusal {
     MetaRefusal::Held { id: running.id, holder: running.holder.clone(), what: running.what.clone() }
 }
+
+/// Refuses the change `word`, which is not possible in `state`. `next` says what the operator can do.
+pub(super) fn illegal<T>(word: &str, state: String, next: &str) -> Result<T, MetaRefusal> {
+    Err(MetaRefusal::Illegal { word: word.into(), state, next: next.into() })
+}

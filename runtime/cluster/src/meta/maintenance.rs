@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use dkc_base::ids::NodeUuid;
 
-use super::apply::Outcome;
-use super::{MetaRefusal, MetaReply, MetaState};
+use super::apply::{Outcome, illegal};
+use super::{MetaReply, MetaState};
 
 /// The most nodes that can be in maintenance. It bounds the meta state, because a slave that is unregistered
 /// during maintenance stays in the record.
@@ -37,11 +37,11 @@ impl MetaState {
         if !is_on {
             nodes.iter().for_each(|node| _ = marked.remove(node));
         } else if marked.len() + nodes.iter().filter(|node| !marked.contains(node)).count() > MAINTAINED_MAX {
-            return Err(MetaRefusal::Illegal {
-                word: "beginning maintenance".into(),
-                state: format!("at most {MAINTAINED_MAX} nodes can be in maintenance"),
-                next: "maintenance exit".into(),
-            });
+            return illegal(
+                "beginning maintenance",
+                format!("at most {MAINTAINED_MAX} nodes can be in maintenance"),
+                "maintenance exit",
+            );
         } else {
             marked.extend(nodes);
         }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use dkc_base::ids::{NodeId, RingVersion, TabletId};
 use serde::{Deserialize, Serialize};
 
-use super::apply::Outcome;
+use super::apply::{Outcome, illegal};
 use super::service::notation;
 use super::{LeavingReplica, MemberChange, MergePlan, MetaCommand, MetaRefusal, MetaReply, MetaState};
 use crate::ring::{
@@ -451,10 +451,6 @@ fn merge_towards(ring: &RingMap, target: Assignment) -> Merge {
         moves.push(Move { tablet: place.tablet, add, remove, state });
     }
     Merge { id: ring.version, target: target.into(), moves, is_completing: false }
-}
-
-fn illegal(word: &str, state: String, next: &str) -> Outcome {
-    Err(MetaRefusal::Illegal { word: word.into(), state, next: next.into() })
 }
 
 /// Refuses a driver's late command for a merge that has ended or was aborted.

@@ -5,8 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::apply::Outcome;
-use super::{MetaRefusal, MetaReply, MetaState};
+use super::apply::{Outcome, illegal};
+use super::{MetaReply, MetaState};
 use crate::ring::{ActionProgress, REPLICAS_MAX, RingMap};
 
 const WORD: &str = "changing the number of replicas";
@@ -58,9 +58,7 @@ impl MetaState {
         if replicas == ring.replicas {
             return Ok(MetaReply::Done);
         }
-        let refuse = |state: String, next: &str| {
-            Err(MetaRefusal::Illegal { word: WORD.into(), state, next: next.into() })
-        };
+        let refuse = |state: String, next: &str| illegal(WORD, state, next);
         if !(1..=REPLICAS_MAX).contains(&replicas) {
             return refuse(format!("{replicas} is not from 1 to {REPLICAS_MAX}"), "another number");
         }

@@ -5,8 +5,8 @@
 
 use dkc_base::ids::{NodeUuid, SlaveId};
 
-use super::apply::Outcome;
-use super::{MetaRefusal, MetaReply, MetaState, RevokedSlave};
+use super::apply::{Outcome, illegal};
+use super::{MetaReply, MetaState, RevokedSlave};
 
 /// The maximum number of revoked identities. It is far above the expected number of lost slaves, and small
 /// enough to include in every Raft snapshot of the meta group.
@@ -17,21 +17,21 @@ impl MetaState {
     pub(super) fn revoke_slave(&mut self, uuid: NodeUuid, id: SlaveId, by: &str) -> Outcome {
         let ring = self.founded_ring()?;
         if let Some(node) = ring.nodes.iter().find(|node| node.uuid == uuid) {
-            return Err(MetaRefusal::Illegal {
-                word: "revoking".into(),
-                state: format!("{uuid} is No.{}, a server", node.number),
-                next: "shrink or replace takes a server out".into(),
-            });
+            return illegal(
+                "revoking",
+                format!("{uuid} is No.{}, a server", node.number),
+                "shrink or replace takes a server out",
+            );
         }
         if self.revoked.contains_key(&uuid) {
             return Ok(MetaReply::Done);
         }
         if self.revoked.len() >= REVOKED_MAX {
-            return Err(MetaRefusal::Illegal {
-                word: "revoking".into(),
-                state: format!("{REVOKED_MAX} identities are revoked, as many as are remembered"),
-                next: "tls rotate --ca, which ends all certificates there are".into(),
-            });
+            return illegal(
+                "revoking",
+                format!("{REVOKED_MAX} identities are revoked, as many as are remembered"),
+                "tls rotate --ca, which ends all certificates there are",
+            );
         }
         self.revoked.insert(uuid, RevokedSlave { id, by: by.to_owned() });
         self.founded_ring_mut()?.version.0 += 1;

@@ -6,7 +6,7 @@ use dkc_base::ids::{MemberNo, NodeAddress, NodeId, NodeUuid};
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 
-use super::apply::Outcome;
+use super::apply::{Outcome, illegal};
 use super::{MetaRefusal, MetaReply, MetaState, RemovedNode};
 use crate::ring::{ActionProgress, MemberAction, Node, SERVERS_MAX, ServiceState};
 
@@ -40,11 +40,11 @@ impl MetaState {
             return Err(MetaRefusal::NodeIdUsed { node_id, next: next_node_id });
         }
         if ring.nodes.len() >= SERVERS_MAX {
-            return Err(MetaRefusal::Illegal {
-                word: "registering a node".into(),
-                state: format!("the ring has {SERVERS_MAX} members, as many as it can have"),
-                next: "removing a node".into(),
-            });
+            return illegal(
+                "registering a node",
+                format!("the ring has {SERVERS_MAX} members, as many as it can have"),
+                "removing a node",
+            );
         }
         ring.nodes.push(Node {
             node_id,
@@ -100,11 +100,11 @@ impl MetaState {
         }
         let stays = |other: &&Node| other.node_id != node_id && other.stays();
         if self.founded_ring()?.nodes.iter().filter(stays).count() == 0 {
-            return Err(MetaRefusal::Illegal {
-                word: "SERVICEOUT".into(),
-                state: format!("{} and the last member in service", notation(&node)),
-                next: "SERVICEIN of another member".into(),
-            });
+            return illegal(
+                "SERVICEOUT",
+                format!("{} and the last member in service", notation(&node)),
+                "SERVICEIN of another member",
+            );
         }
         // This cancels a pending SERVICEIN. The member has no data yet, so no merge is needed.
         if node.action == MemberAction::Add {
@@ -126,11 +126,7 @@ impl MetaState {
         let holds_data =
             |place: &crate::ring::TabletPlace| place.replicas().any(|replica| replica == node_id);
         if node.in_ring != ServiceState::ServiceOut || self.founded_ring()?.tablets.iter().any(holds_data) {
-            return Err(MetaRefusal::Illegal {
-                word: "removing a node".into(),
-                state: notation(&node),
-                next: next_towards_out(&node).into(),
-            });
+            return illegal("removing a node", notation(&node), next_towards_out(&node));
         }
         let gone = RemovedNode { node_id, number: node.number, address: node.address };
         self.removed.insert(node.uuid, gone);
@@ -157,7 +153,7 @@ impl MetaState {
         } else {
             "wait until all is Done, or ABORTMERGE"
         };
-        Err(MetaRefusal::Illegal { word: word.into(), state: merge.describe(), next: next.into() })
+        illegal(word, merge.describe(), next)
     }
 
     fn set_state(

@@ -17,7 +17,7 @@ use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
 use serde::{Deserialize, Serialize};
 
-use super::apply::Outcome;
+use super::apply::{Outcome, illegal};
 use super::{MetaRefusal, MetaReply, MetaState};
 use crate::ring::{RingMap, SLOTS, SlotId, TabletPlace};
 
@@ -80,9 +80,7 @@ impl MetaState {
         if is_retry || is_done {
             return Ok(MetaReply::Done);
         }
-        let refused = |state: String, next: &str| {
-            Err(MetaRefusal::Illegal { word: word.into(), state, next: next.into() })
-        };
+        let refused = |state: String, next: &str| illegal(word, state, next);
         let next = ring.next_tablet(self.splits.pending.len());
         if child != next {
             return refused(
@@ -142,11 +140,9 @@ impl MetaState {
     pub(super) fn check_nothing_splits(&self, word: &str) -> Result<(), MetaRefusal> {
         match self.splits.pending.first() {
             None => Ok(()),
-            Some(one) => Err(MetaRefusal::Illegal {
-                word: word.into(),
-                state: format!("tablet {} is being split", one.tablet),
-                next: "wait until that has ended".into(),
-            }),
+            Some(one) => {
+                illegal(word, format!("tablet {} is being split", one.tablet), "wait until that has ended")
+            }
         }
     }
 }

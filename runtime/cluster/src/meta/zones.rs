@@ -8,7 +8,7 @@
 
 use dkc_base::ids::NodeId;
 
-use super::apply::Outcome;
+use super::apply::{Outcome, illegal};
 use super::{MetaRefusal, MetaReply, MetaState};
 use crate::ring::RingMap;
 
@@ -66,7 +66,7 @@ impl MetaState {
         self.check_nothing_splits(WORD)?;
         if self.needs_merge() {
             let state = "another change is waiting for its merge".into();
-            return Err(MetaRefusal::Illegal { word: WORD.into(), state, next: "MERGE".into() });
+            return illegal(WORD, state, "MERGE");
         }
         self.founded_ring_mut()?.set_zones(zones);
         self.zones_before = Some(before);
