@@ -86,10 +86,7 @@ async fn enrol_at(
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
     let (mut frames, sender) = connection::open(stream.into(), WIRE_VERSION_OLDEST);
     let anchors = next(&mut frames, Kind::AnchorsAre).await.map_err(broken)?.body;
-    check_server(token, &anchors, &chain).map_err(|why| match why {
-        ServerCheckError::Other(why) => EnrolError::OtherCluster { address: address.clone(), why },
-        ServerCheckError::Clock(why) => EnrolError::Clock { address: address.clone(), why },
-    })?;
+    check_server(token, address, &anchors, &chain)?;
     let asked = EnrolRequest {
         cluster: token.cluster,
         token: token.id,
@@ -115,35 +112,28 @@ async fn next(frames: &mut FrameReader, wanted: Kind) -> Result<Frame, String> {
     if frame.kind == wanted { Ok(frame) } else { Err(format!("unexpected reply: {:?}", frame.kind)) }
 }
 
-/// The reason why a server is not accepted as a member of the token's cluster.
-enum ServerCheckError {
-    Other(String),
-    /// The chain is expired or not yet valid by the local clock, which may be wrong.
-    Clock(String),
-}
-
 /// Checks that the chain leads to a CA that the token pins, and that it identifies a server of the token's
 /// cluster.
 fn check_server(
     token: &JoinToken,
+    address: &NodeAddress,
     anchors_pem: &[u8],
     chain: &[CertificateDer<'_>],
-) -> Result<(), ServerCheckError> {
-    let mut anchors = tls::certificates(anchors_pem).map_err(ServerCheckError::Other)?;
+) -> Result<(), EnrolError> {
+    let other = |why: String| EnrolError::OtherCluster { address: address.clone(), why };
+    let mut anchors = tls::certificates(anchors_pem).map_err(other)?;
     anchors.retain(|anchor| token.authorities.iter().any(|digest| digest[..] == Sha256::digest(anchor)[..]));
     if anchors.is_empty() {
-        return Err(ServerCheckError::Other("its CA is not the one that the token names".into()));
+        return Err(other("its CA is not the one that the token names".into()));
     }
     tls::verify_chain(anchors, chain).map_err(|error| {
-        if tls::is_of_time(&error) {
-            ServerCheckError::Clock(explain(&std::io::Error::other(error)))
-        } else {
-            ServerCheckError::Other(explain(&std::io::Error::other(error)))
-        }
+        let is_of_time = tls::is_of_time(&error);
+        let why = explain(&std::io::Error::other(error));
+        if is_of_time { EnrolError::Clock { address: address.clone(), why } } else { other(why) }
     })?;
-    let server = Peer::of_chain(chain).map_err(|error| ServerCheckError::Other(error.to_string()))?.identity;
+    let server = Peer::of_chain(chain).map_err(|error| other(error.to_string()))?.identity;
     if server.cluster != token.cluster || server.role != NodeRole::Server {
-        return Err(ServerCheckError::Other(format!("it is {server}")));
+        return Err(other(format!("it is {server}")));
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 //!
 //! *Invariant:* a server checks that it can sign the certificate before it spends one of the token's uses.
 
+use std::convert::identity;
 use std::time::Duration;
 
 use dkc_base::ids::NodeUuid;
@@ -21,49 +22,36 @@ use super::admission::Admission;
 /// shorter than the handshake timeout, which covers the whole enrolment.
 const REDEEM_MAX: Duration = Duration::from_secs(4);
 
-/// The reason why a machine was not enrolled, as text for the operator.
-enum EnrolFailure {
-    /// A final refusal, which other servers would repeat.
-    Refused(String),
-    /// A temporary failure. Another server or a later attempt may succeed.
-    NotNow(String),
-}
-
 impl Admission {
     pub(super) async fn answer_enrolment(&self, request: EnrolRequest) -> EnrolAnswer {
         let token = request.token;
-        match self.try_enrol(request).await {
-            Ok(enrolment) => {
-                tracing::info!(%token, slave = %enrolment.slave, node = %enrolment.node, "slave enrolled");
-                EnrolAnswer::Enrolled(Box::new(enrolment))
+        let answer = self.try_enrol(request).await.map(Box::new).map_or_else(identity, EnrolAnswer::Enrolled);
+        match &answer {
+            EnrolAnswer::Enrolled(enrolment) => {
+                tracing::info!(%token, slave = %enrolment.slave, node = %enrolment.node, "slave enrolled")
             }
-            Err(EnrolFailure::Refused(why)) => {
-                tracing::info!(%token, why, "enrolment refused");
-                EnrolAnswer::Refused(why)
-            }
-            Err(EnrolFailure::NotNow(why)) => {
-                tracing::info!(%token, why, "enrolment not possible now");
-                EnrolAnswer::NotNow(why)
-            }
+            EnrolAnswer::Refused(why) => tracing::info!(%token, why, "enrolment refused"),
+            EnrolAnswer::NotNow(why) => tracing::info!(%token, why, "enrolment not possible now"),
         }
+        answer
     }
 
-    async fn try_enrol(&self, request: EnrolRequest) -> Result<Enrolment, EnrolFailure> {
+    /// The error is a final refusal, which other servers would repeat, or a temporary failure.
+    async fn try_enrol(&self, request: EnrolRequest) -> Result<Enrolment, EnrolAnswer> {
         let state = self.meta.state();
         if state.cluster() != Some(request.cluster) {
-            return Err(EnrolFailure::Refused("the token is of another cluster".into()));
+            return Err(EnrolAnswer::Refused("the token is of another cluster".into()));
         }
         if !state.node(self.meta.node()).is_some_and(Node::stays) {
-            return Err(EnrolFailure::NotNow("this server is not in service".into()));
+            return Err(EnrolAnswer::NotNow("this server is not in service".into()));
         }
         let hash = SecretHash(Sha256::digest(request.secret.0).into());
         if !state.has_token(request.token, &hash) {
-            return Err(EnrolFailure::Refused(dkc_cluster::meta::MetaRefusal::NoSuchToken.to_string()));
+            return Err(EnrolAnswer::Refused(dkc_cluster::meta::MetaRefusal::NoSuchToken.to_string()));
         }
         let newcomer = self.certificates.newcomer(&request.request);
-        let newcomer = newcomer.map_err(|error| EnrolFailure::NotNow(error.to_string()))?;
-        let no_time =
-            || EnrolFailure::NotNow("this server has not heard the clock of another one yet".into());
+        let newcomer = newcomer.map_err(|error| EnrolAnswer::NotNow(error.to_string()))?;
+        let no_time = || EnrolAnswer::NotNow("this server has not heard the clock of another one yet".into());
         let (id, slave, now_ms) =
             (request.token, newcomer.node, self.meta.agreed_now_ms().ok_or_else(no_time)?);
         let command = if state.wants_pages() && self.meta.all_speak(WIRE_VERSION_PAGES) {
@@ -74,17 +62,17 @@ impl Admission {
         // Try the command on a copy of the local state first, so that an expired or spent token never causes
         // a log entry.
         if let MetaReply::Refused(why) = MetaState::clone(&state).apply(&command) {
-            return Err(EnrolFailure::Refused(why.to_string()));
+            return Err(EnrolAnswer::Refused(why.to_string()));
         }
         match self.meta.propose(&command, REDEEM_MAX).await {
             Ok(MetaReply::Enrolled { slave, namespaces }) => {
                 let access = state.unrecorded_slave(id, newcomer.node, now_ms).map(|_| NodeUuid(id.0));
                 self.sign(&newcomer, slave, namespaces, access)
             }
-            Ok(MetaReply::Refused(why)) => Err(EnrolFailure::Refused(why.to_string())),
-            Ok(other) => Err(EnrolFailure::NotNow(format!("unexpected answer of the meta group: {other:?}"))),
+            Ok(MetaReply::Refused(why)) => Err(EnrolAnswer::Refused(why.to_string())),
+            Ok(other) => Err(EnrolAnswer::NotNow(format!("unexpected answer of the meta group: {other:?}"))),
             Err(ProposeError::NotLeader(_) | ProposeError::Unknown) => {
-                Err(EnrolFailure::NotNow("the meta group has no leader; try again with the same key".into()))
+                Err(EnrolAnswer::NotNow("the meta group has no leader; try again with the same key".into()))
             }
         }
     }
@@ -95,9 +83,9 @@ impl Admission {
         slave: dkc_base::ids::SlaveId,
         namespaces: Vec<dkc_base::ids::Namespace>,
         access: Option<NodeUuid>,
-    ) -> Result<Enrolment, EnrolFailure> {
+    ) -> Result<Enrolment, EnrolAnswer> {
         let chain = self.certificates.enrol_with_access(newcomer, &namespaces, access);
-        let chain = chain.map_err(|error| EnrolFailure::NotNow(error.to_string()))?;
+        let chain = chain.map_err(|error| EnrolAnswer::NotNow(error.to_string()))?;
         let state = self.meta.state();
         let nodes = state.ring().map(|ring| ring.nodes.as_slice()).unwrap_or_default();
         let servers = nodes.iter().filter(|node| node.stays()).cloned().collect();
