@@ -48,28 +48,17 @@ pub fn targets(config: &NodeConfig, ring: Option<&RingMap>, own: NodeId) -> BTre
 }
 
 pub struct MetaFollower {
-    local: Arc<LocalNode>,
-    meta: Arc<MetaGroup>,
-    ring: Arc<KnownRing>,
-    replicas: Arc<Replicas>,
-    leadership: Arc<Leadership>,
-    transport: Arc<Transport>,
+    pub local: Arc<LocalNode>,
+    pub meta: Arc<MetaGroup>,
+    pub ring: Arc<KnownRing>,
+    pub replicas: Arc<Replicas>,
+    pub leadership: Arc<Leadership>,
+    pub transport: Arc<Transport>,
     /// Held while a ring map is adopted, so that an older map cannot replace a newer one.
-    adopting: Mutex<()>,
+    pub adopting: Mutex<()>,
 }
 
 impl MetaFollower {
-    pub fn new(
-        local: Arc<LocalNode>,
-        meta: Arc<MetaGroup>,
-        ring: Arc<KnownRing>,
-        replicas: Arc<Replicas>,
-        leadership: Arc<Leadership>,
-        transport: Arc<Transport>,
-    ) -> MetaFollower {
-        MetaFollower { local, meta, ring, replicas, leadership, transport, adopting: Mutex::default() }
-    }
-
     /// Adopts every new ring map. Run this in a task separate from [`Self::keep_groups`], which can wait for
     /// the disk or the meta group. New maps must not wait that long, because this server refuses a tablet's
     /// requests while its map has an old epoch for that tablet.

@@ -130,27 +130,16 @@ fn take_process(rest: &mut &[u8]) -> Option<LeaderProcess> {
 }
 
 pub struct Hibernator {
-    local: Arc<LocalNode>,
-    meta: Arc<MetaGroup>,
-    replicas: Arc<Replicas>,
-    liveness: Arc<Liveness>,
-    leadership: Arc<Leadership>,
-    transport: Arc<Transport>,
-    beats: Beats,
+    pub local: Arc<LocalNode>,
+    pub meta: Arc<MetaGroup>,
+    pub replicas: Arc<Replicas>,
+    pub liveness: Arc<Liveness>,
+    pub leadership: Arc<Leadership>,
+    pub transport: Arc<Transport>,
+    pub beats: Beats,
 }
 
 impl Hibernator {
-    pub fn new(
-        local: Arc<LocalNode>,
-        meta: Arc<MetaGroup>,
-        replicas: Arc<Replicas>,
-        liveness: Arc<Liveness>,
-        leadership: Arc<Leadership>,
-        transport: Arc<Transport>,
-    ) -> Hibernator {
-        Hibernator { local, meta, replicas, liveness, leadership, transport, beats: Beats::default() }
-    }
-
     /// Sends beats, wakes the groups whose leader's beats are missing, and makes the awake clock tick. Never
     /// returns.
     pub async fn keep_beating(self: Arc<Self>) {

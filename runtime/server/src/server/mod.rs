@@ -164,14 +164,15 @@ impl Server {
         let leadership =
             Leadership::new(ring.clone(), liveness.clone(), replicas.clone(), disk.clone(), stopped);
         let leadership = Arc::new(leadership);
-        let hibernator = Hibernator::new(
-            local.clone(),
-            meta.clone(),
-            replicas.clone(),
-            liveness.clone(),
-            leadership.clone(),
-            transport.clone(),
-        );
+        let hibernator = Hibernator {
+            local: local.clone(),
+            meta: meta.clone(),
+            replicas: replicas.clone(),
+            liveness: liveness.clone(),
+            leadership: leadership.clone(),
+            transport: transport.clone(),
+            beats: Default::default(),
+        };
         let bootstrapper = Bootstrapper {
             local: local.clone(),
             meta: meta.clone(),
@@ -235,14 +236,15 @@ impl Server {
     }
 
     fn meta_follower(&self) -> MetaFollower {
-        MetaFollower::new(
-            self.local.clone(),
-            self.meta.clone(),
-            self.ring.clone(),
-            self.replicas.clone(),
-            self.leadership.clone(),
-            self.transport.clone(),
-        )
+        MetaFollower {
+            local: self.local.clone(),
+            meta: self.meta.clone(),
+            ring: self.ring.clone(),
+            replicas: self.replicas.clone(),
+            leadership: self.leadership.clone(),
+            transport: self.transport.clone(),
+            adopting: Default::default(),
+        }
     }
 
     fn peer_set_keeper(&self) -> PeerSetKeeper {
