@@ -23,7 +23,7 @@ use crate::protocol::{Protocol, Service};
 use crate::read_cache::{ReadCache, RecentWrites};
 use crate::resp::Resp;
 use crate::sources::Sources;
-use crate::statistics::{CounterBaseline, Counters, Traffic, counts};
+use crate::statistics::{CounterBaseline, Counters, Traffic};
 use crate::timeouts::Timeouts;
 use crate::upstream::Upstream;
 
@@ -50,20 +50,9 @@ pub(super) struct Endpoint {
     pub socket: Arc<Socket>,
     /// Set to true to make the pair stop accepting and close its connections.
     pub stop: watch::Sender<bool>,
-    pub statistics: Arc<dyn Counts>,
+    pub statistics: Arc<dyn Counters>,
     pub upstream: Option<Arc<Upstream>>,
     pub entrance: Entrance,
-}
-
-/// Object-safe access to the counters of any protocol.
-pub(crate) trait Counts: Send + Sync {
-    fn counts(&self) -> Vec<(&'static str, u64)>;
-}
-
-impl<C: Counters> Counts for C {
-    fn counts(&self) -> Vec<(&'static str, u64)> {
-        counts(self)
-    }
 }
 
 /// Opens a pair on a bound socket. The returned future serves connections until the pair is stopped.
@@ -79,7 +68,7 @@ pub(super) fn open(
     }
 }
 
-fn listen<P: Protocol>(
+fn listen<P: Protocol<Statistics: Default>>(
     pair: &Pair,
     databases: Databases,
     socket: Arc<Socket>,

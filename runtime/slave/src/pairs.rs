@@ -167,7 +167,7 @@ impl Pairs {
     /// Returns the addresses of the pairs that have refused a command with `CROSSSLOT`.
     pub fn cross_slot(&self) -> Vec<String> {
         let has_refused = |endpoint: &&Endpoint| {
-            endpoint.statistics.counts().iter().any(|counted| matches!(counted, ("errors_cross_slot", 1..)))
+            counts(&*endpoint.statistics).iter().any(|counted| matches!(counted, ("errors_cross_slot", 1..)))
         };
         self.state
             .lock()
@@ -231,5 +231,5 @@ fn lacks_directory(pair: &Pair) -> bool {
 
 fn counts_of(endpoint: &Endpoint) -> Vec<(&'static str, u64)> {
     let of_upstream = endpoint.upstream.iter().flat_map(|upstream| counts(&*upstream.counters));
-    endpoint.statistics.counts().into_iter().chain(of_upstream).collect()
+    counts(&*endpoint.statistics).into_iter().chain(of_upstream).collect()
 }

@@ -9,7 +9,7 @@ use dkc_platform::histogram::Histogram;
 use parking_lot::Mutex;
 
 /// A set of counters with names.
-pub(crate) trait Counters: Default + Send + Sync + 'static {
+pub(crate) trait Counters: Send + Sync + 'static {
     /// Returns every counter with its name, in display order.
     fn counters(&self) -> Vec<(&'static str, &AtomicU64)>;
 }
@@ -187,7 +187,7 @@ impl CounterBaseline {
 }
 
 /// Returns the current value of every counter.
-pub(crate) fn counts(counters: &impl Counters) -> Vec<(&'static str, u64)> {
+pub(crate) fn counts(counters: &dyn Counters) -> Vec<(&'static str, u64)> {
     let load = |(name, counter): (&'static str, &AtomicU64)| (name, counter.load(Ordering::Relaxed));
     counters.counters().into_iter().map(load).collect()
 }

@@ -64,6 +64,9 @@ impl Upstream {
                     unknown.push(wanted);
                     continue;
                 }
+                // The cluster refuses the value, for example because it is too large for one write. The slave
+                // adds an explanation, except to out-of-space errors, which clients recognise by the prefix
+                // `OOM`.
                 Err(RouteError::Refused(why)) if !why.starts_with(NO_SPACE) => not_taken(&why),
                 Err(error) => error,
             };
