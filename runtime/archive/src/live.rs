@@ -5,10 +5,11 @@ use bytes::BytesMut;
 use dkc_base::ids::Namespace;
 use dkc_cluster::control::{Blob, ControlRequest, ExportedContent, ExportedRecord};
 use dkc_inventory::plan::LiveRestoration;
+use dkc_kv::change::Attributes;
 use dkc_kv::codec::{decode_reply, encode_command};
 use dkc_kv::operation::stream::StreamPart;
 use dkc_kv::operation::{Act, KeyAct};
-use dkc_kv::{Command, Operation, Operations, Read, Recache, Reply, Value, Write};
+use dkc_kv::{Command, Operation, Operations, Read, Reply, Value, Write};
 use dkc_tablet::rows::ROW_OVERHEAD_BYTES;
 
 use super::{ArchiveError, Backup, Chunk, ChunkBatches, Selection};
@@ -16,14 +17,7 @@ use super::{ArchiveError, Backup, Chunk, ChunkBatches, Selection};
 /// Returns the record with which an undo backup deletes a key. It has expired long ago.
 pub fn tombstone(key: Blob) -> ExportedRecord {
     let content = ExportedContent::String(Blob::Text(String::new()));
-    ExportedRecord {
-        key,
-        content,
-        flags: 0,
-        expires_at_ms: Some(1),
-        continues: false,
-        recache: Recache::default(),
-    }
+    ExportedRecord::new(key, content, Attributes { expires_at_ms: Some(1), ..Attributes::default() }, false)
 }
 
 /// Returns the bytes that a quota counts for this record if it is stored at `now_ms`. The result is exact,
@@ -66,11 +60,7 @@ fn stream_part_bytes(part: &StreamPart<Blob>) -> u64 {
 }
 
 fn length(blob: &Blob) -> u64 {
-    let bytes = match blob {
-        Blob::Text(text) => text.len(),
-        Blob::Base64(text) => text.trim_end_matches('=').len() * 3 / 4,
-    };
-    bytes as u64
+    blob.decoded_len() as u64
 }
 
 /// Returns the request that asks what a quota counts for each key. [`size_in`] decodes its replies.

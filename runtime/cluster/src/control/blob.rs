@@ -28,6 +28,15 @@ fn escaped_bytes(text: &[u8]) -> usize {
 pub struct BadBase64(#[from] base64::DecodeError);
 
 impl Blob {
+    /// Returns the length of the bytes, without decoding them.
+    #[doc(hidden)]
+    pub fn decoded_len(&self) -> usize {
+        match self {
+            Blob::Text(text) => text.len(),
+            Blob::Base64(text) => text.trim_end_matches('=').len() * 3 / 4,
+        }
+    }
+
     /// Wraps bytes as text if they are UTF-8 and their escaped form is short enough to send. Otherwise it
     /// uses base64.
     pub fn from_bytes(bytes: &[u8]) -> Blob {

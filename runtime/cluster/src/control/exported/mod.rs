@@ -22,14 +22,14 @@ pub struct ExportedRecord {
     #[serde(flatten)]
     pub content: ExportedContent,
     /// The memcached flags. Only strings have them.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub flags: u32,
     /// The key's expiry time, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at_ms: Option<u64>,
     /// Whether these elements are added to the previous record, which has the same key. Otherwise the record
     /// replaces the key.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub continues: bool,
     /// The state with which memcached's meta commands let one client recompute a stale value. Only strings
     /// have it.
@@ -87,10 +87,7 @@ impl ExportedContent {
     /// content. Hash field names and members of sets and sorted sets do not count, because they have the size
     /// limit of keys.
     pub fn largest_value_bytes(&self) -> usize {
-        let bytes = |blob: &Blob| match blob {
-            Blob::Text(text) => text.len(),
-            Blob::Base64(text) => text.trim_end_matches('=').len() * 3 / 4,
-        };
+        let bytes = Blob::decoded_len;
         let largest = match self {
             ExportedContent::String(value) => Some(bytes(value)),
             ExportedContent::List(all) => all.iter().map(bytes).max(),
@@ -214,16 +211,8 @@ impl ExportedRecord {
     }
 }
 
-fn is_zero(number: &u32) -> bool {
-    *number == 0
-}
-
-fn is_false(flag: &bool) -> bool {
-    !flag
-}
-
-fn is_default(recache: &Recache) -> bool {
-    *recache == Recache::default()
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 #[cfg(test)]
