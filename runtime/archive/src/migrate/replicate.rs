@@ -44,11 +44,9 @@ pub fn run(migration: &mut Migration<'_>) -> Result<Equal, MigrateError> {
 
 /// Names the keys that cannot move, before the operator stops the applications.
 fn warn_of_left_out(migration: &Migration<'_>) {
-    migration
-        .target
-        .describe_left_out()
-        .iter()
-        .for_each(|line| migration.shell.warn(&format!("left out: {line}")));
+    for line in migration.target.describe_left_out() {
+        migration.shell.warn(&format!("left out: {line}"));
+    }
 }
 
 /// Resumes the replication, or stores a snapshot of every shard. Returns `None` if the source accepts no

@@ -59,10 +59,8 @@ impl<'m> Target<'m> {
     }
 
     pub fn count(&self, database: u64) -> Result<u64, MigrateError> {
-        match self
-            .shell
-            .ask(ControlRequest::Data(DataRequest::Count { namespace: self.namespace(database) }))?
-        {
+        let request = DataRequest::Count { namespace: self.namespace(database) };
+        match self.shell.ask(ControlRequest::Data(request))? {
             ControlReply::Data(Reply::Count { records, .. }) => Ok(records),
             other => Err(unexpected(&other)),
         }
@@ -71,10 +69,7 @@ impl<'m> Target<'m> {
     /// Deletes all keys of a database.
     pub fn empty(&self, database: u64) -> Result<(), MigrateError> {
         let flush = Command::Write(Write::Flush { namespace: self.namespace(database), after_ms: 0 });
-        self.execute(&[flush])?
-            .into_iter()
-            .try_for_each(|answers| answers.map(drop))
-            .map_err(MigrateError::Refused)
+        require_success(self.execute(&[flush])?)
     }
 
     /// Executes independent commands, and returns their answers in order.
@@ -171,10 +166,7 @@ impl<'m> Target<'m> {
         self.send_records()?;
         let (keys, delete) =
             (std::mem::take(&mut self.deletions), crate::import::step::delete(&Default::default()).act);
-        self.on_each(&keys, &[delete])?
-            .into_iter()
-            .try_for_each(|answers| answers.map(drop))
-            .map_err(MigrateError::Refused)
+        require_success(self.on_each(&keys, &[delete])?)
     }
 
     /// Describes the keys that were left out, with one line for each reason.
@@ -195,4 +187,8 @@ fn answers(encoded: &Blob) -> Answers {
         Reply::Value(Value::Error(why)) => Err(String::from_utf8_lossy(&why).into_owned()),
         other => Err(format!("unexpected reply: {other:?}")),
     }
+}
+
+fn require_success(outcomes: Vec<Answers>) -> Result<(), MigrateError> {
+    outcomes.into_iter().try_for_each(|answers| answers.map(drop)).map_err(MigrateError::Refused)
 }
