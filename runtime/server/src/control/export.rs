@@ -65,7 +65,11 @@ pub(super) enum KeyReadResult {
     Changed,
 }
 
-type Page = (Vec<ExportedRecord>, Option<ExportPosition>);
+pub(super) type Page = (Vec<ExportedRecord>, Option<ExportPosition>);
+
+fn exported_page((records, next): Page) -> ControlReply {
+    ControlReply::Exported { records, next: next.map(|place| place.text()) }
+}
 
 impl ServerControl {
     pub async fn export(&self, namespace: Namespace, prefix: &Blob, cursor: Option<&str>) -> ControlReply {
@@ -74,10 +78,7 @@ impl ServerControl {
             let place = cursor.map_or(Ok(ExportPosition::default()), ExportPosition::parse)?;
             self.export_page(&namespace, &prefix, place).await
         };
-        match page.await {
-            Ok((records, next)) => ControlReply::Exported { records, next: next.map(|place| place.text()) },
-            Err(error) => failed(error),
-        }
+        page.await.map_or_else(failed, exported_page)
     }
 
     /// Answers [`dkc_cluster::control::ControlRequest::ExportKeys`].
@@ -105,10 +106,7 @@ impl ServerControl {
                 None => Ok((records, None)),
             }
         };
-        match page.await {
-            Ok((records, next)) => ControlReply::Exported { records, next: next.map(|place| place.text()) },
-            Err(error) => failed(error),
-        }
+        page.await.map_or_else(failed, exported_page)
     }
 
     /// Completes a page after `read_all` stopped early on the live cluster. If it stopped at a collection
@@ -471,7 +469,7 @@ fn unexpected(key: &Key, answers: &[Value]) -> DataRequestError {
     DataRequestError::Bad(format!(
         "{}: {}",
         shown(&key.bytes),
-        fault.unwrap_or_else(|| "unexpected reply".into())
+        fault.as_deref().unwrap_or("unexpected reply")
     ))
 }
 

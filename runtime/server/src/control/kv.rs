@@ -38,10 +38,7 @@ impl From<RouteError> for DataRequestError {
 
 impl ServerControl {
     pub async fn data(&self, request: DataRequest) -> ControlReply {
-        match self.try_data(request).await {
-            Ok(reply) => ControlReply::Data(reply),
-            Err(error) => failed(error),
-        }
+        self.try_data(request).await.map_or_else(failed, ControlReply::Data)
     }
 
     /// Answers [`dkc_cluster::control::ControlRequest::Execute`].
@@ -87,7 +84,7 @@ impl ServerControl {
     async fn try_data(&self, request: DataRequest) -> Result<Reply, DataRequestError> {
         match request {
             DataRequest::Command(command) => {
-                check_key(&command)?;
+                check_key_bytes(command.key().map_or(&[], |key| &key.bytes))?;
                 Ok(self.router.execute(command).await?)
             }
             DataRequest::Keys { namespace, prefix, cursor, limit } => {
@@ -234,10 +231,6 @@ fn finish_scans(commands: &[Vec<Bytes>], answers: &mut [Value]) {
     }
 }
 
-fn check_key(command: &Command) -> Result<(), DataRequestError> {
-    check_key_bytes(command.key().map_or(&[], |key| &key.bytes))
-}
-
 /// Checks the length of a key. The empty key is valid, as in Redis.
 fn check_key_bytes(key: &[u8]) -> Result<(), DataRequestError> {
     let bytes = key.len();
@@ -267,8 +260,7 @@ impl Cursor {
             let (tablet, after) = text.split_once(':')?;
             Some(Cursor { tablet: tablet.parse().ok()?, after: hex::decode(after).ok()? })
         };
-        let shown = || text.chars().take(80).collect::<String>();
-        parse().ok_or_else(|| DataRequestError::Bad(format!("invalid cursor '{}'", shown())))
+        parse().ok_or_else(|| DataRequestError::Bad(format!("invalid cursor '{}'", shown(cursor))))
     }
 }
 

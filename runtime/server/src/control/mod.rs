@@ -38,7 +38,10 @@ impl Handler for ServerControl {
                 ControlRequest::Ring => {
                     ControlReply::Ring(self.server.ring().map().map(|ring| (*ring).clone()))
                 }
-                ControlRequest::Found => self.found().await,
+                ControlRequest::Found => match self.server.bootstrapper().found().await {
+                    Ok(()) => ControlReply::Ok,
+                    Err(error) => ControlReply::refusal(error.to_string()),
+                },
                 ControlRequest::PrepareStop => {
                     self.server.leadership().prepare_stop().await;
                     ControlReply::Ok
@@ -124,13 +127,6 @@ impl Handler for ServerControl {
 }
 
 impl ServerControl {
-    async fn found(&self) -> ControlReply {
-        match self.server.bootstrapper().found().await {
-            Ok(()) => ControlReply::Ok,
-            Err(error) => ControlReply::refusal(error.to_string()),
-        }
-    }
-
     async fn feed(&self, request: &Blob) -> ControlReply {
         let Some((request, history)) = FeedRequest::of_control_with_history(request) else {
             return ControlReply::refusal(dkc_kv::NOT_EVERYWHERE);

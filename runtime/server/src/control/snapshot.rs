@@ -9,7 +9,7 @@ use dkc_kv::{Key, Read, Reply};
 use dkc_raft::read::consistent_snapshot::FrozenTabletReader;
 
 use super::ServerControl;
-use super::export::{ExportPosition, ExportSource, KeyReadResult, PAGE_KEYS_MAX, ReadStop};
+use super::export::{ExportPosition, ExportSource, KeyReadResult, PAGE_KEYS_MAX, Page, ReadStop};
 use super::kv::{Cursor, DataRequestError, SCANS_MAX, failed, not_given_out};
 use crate::consistent_snapshot::ConsistentSnapshotError;
 
@@ -130,7 +130,7 @@ async fn page(
     namespace: &Namespace,
     tablet: TabletId,
     ExportPosition { mut at, within }: ExportPosition,
-) -> Result<(Vec<dkc_cluster::control::ExportedRecord>, Option<ExportPosition>), DataRequestError> {
+) -> Result<Page, DataRequestError> {
     if let Some(within) = within {
         let key = Key { namespace: namespace.clone(), bytes: within.key.clone().into() };
         return page_of_part(Vec::new(), keys.unless_lost(&key, keys.part(&key, Some(&within)).await)?, at);
@@ -163,7 +163,7 @@ fn page_of_part(
     mut records: Vec<ExportedRecord>,
     part: KeyReadResult,
     at: Cursor,
-) -> Result<(Vec<ExportedRecord>, Option<ExportPosition>), DataRequestError> {
+) -> Result<Page, DataRequestError> {
     if let KeyReadResult::Changed = part {
         return Err(DataRequestError::Bad(
             "a collection changed although the backup reads a snapshot".into(),
