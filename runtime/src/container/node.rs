@@ -87,10 +87,8 @@ pub fn write_config(directory: &Path, config: &NodeConfig) -> Result<(), Failure
 /// Sends a request to the node in this directory. Returns `None` if it does not answer.
 pub fn ask(directory: &Path, request: &ControlRequest, timeout: Duration) -> Option<ControlReply> {
     let line = serde_json::to_string(request).ok()?;
-    serde_json::from_str(
-        &dkc_node::control::ask(&directory.join(layout::CONTROL_SOCKET), &line, timeout).ok()?,
-    )
-    .ok()
+    let reply = dkc_node::control::ask(&directory.join(layout::CONTROL_SOCKET), &line, timeout).ok()?;
+    serde_json::from_str(&reply).ok()
 }
 
 /// Returns the status of a slave, and whether it has a ring map.
@@ -113,10 +111,15 @@ pub fn check(directory: &Path) -> Result<(), Failure> {
     Err(Failure::new(format!("not ready: {why}")))
 }
 
-/// Runs a command as the whole program.
-pub fn main(command: impl FnOnce() -> Result<(), Failure>) -> ExitCode {
+/// Runs a command as the whole program. With `--check`, it only checks the slave in `slave_dir`.
+pub fn main(
+    common: &CommonArguments,
+    slave_dir: &str,
+    command: impl FnOnce() -> Result<(), Failure>,
+) -> ExitCode {
     dkc_platform::crash::report_panics();
-    command().map_or_else(Failure::report, |()| ExitCode::SUCCESS)
+    let outcome = if common.check { check(&common.dir.join(slave_dir)) } else { command() };
+    outcome.map_or_else(Failure::report, |()| ExitCode::SUCCESS)
 }
 
 /// A node that runs in this process.
@@ -147,9 +150,7 @@ impl RunningNode {
 
     pub async fn stop(self) -> Result<(), Failure> {
         self.stop.send_replace(true);
-        Ok(self
-            .task
-            .await
-            .map_err(|error| Failure { message: error.to_string(), status: fatal::EXIT_BUG })??)
+        let ended = self.task.await;
+        Ok(ended.map_err(|error| Failure { message: error.to_string(), status: fatal::EXIT_BUG })??)
     }
 }

@@ -66,13 +66,7 @@ fn with_port(word: &str) -> Result<NodeAddress, String> {
 
 /// Runs `dkc serve` to its end.
 pub fn serve(arguments: ServeArguments) -> ExitCode {
-    node::main(|| {
-        if arguments.common.check {
-            node::check(&arguments.common.dir.join(SLAVE_DIR))
-        } else {
-            run(&arguments)
-        }
-    })
+    node::main(&arguments.common, SLAVE_DIR, || run(&arguments))
 }
 
 fn parameters(given: &[String]) -> Result<Parameters, Failure> {

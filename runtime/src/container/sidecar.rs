@@ -56,13 +56,7 @@ pub struct SidecarArguments {
 
 /// Runs `dkc sidecar` to its end.
 pub fn sidecar(arguments: SidecarArguments) -> ExitCode {
-    node::main(|| {
-        if arguments.common.check {
-            node::check(&arguments.common.dir.join(SLAVE_DIR))
-        } else {
-            run(&arguments)
-        }
-    })
+    node::main(&arguments.common, SLAVE_DIR, || run(&arguments))
 }
 
 fn run(arguments: &SidecarArguments) -> Result<(), Failure> {
