@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::ClusterName;
-use dkc_cluster::config::Parameters;
 
 use super::authority::{Authorities, AuthorityView, issue_certificate, lacks_access, replaced_authorities};
 use super::deploy::{config_step, parameter_refusals, reload_access_step, service_step, unreadable};
@@ -19,9 +18,9 @@ use super::restart::{meta_leader_last, restart_steps};
 use super::revoke_access::take_back_steps;
 use super::staleness::divergence_refusals;
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
-use super::timeouts::timeouts_refusal;
+use super::timeouts::{timeouts_refusal, wanted_timeouts};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal};
-use crate::config_drift::{ConfigAction, closed_by_reload, in_use};
+use crate::config_drift::{ConfigAction, closed_by_reload};
 use crate::edit::record_deployed;
 use crate::model::{Inventory, NodeName};
 use crate::observed::ObservedState;
@@ -79,7 +78,7 @@ pub(super) fn apply_to(
     let authorities = Authorities::of(inventory, &request.authorities, &places);
     let mut by_cluster: BTreeMap<&ClusterName, Vec<(ObservedNode<'_>, ConfigAction)>> = BTreeMap::new();
     for place in places {
-        let way = ConfigAction::of(inventory, &place.node, &place.facts.node(&place.node));
+        let way = ConfigAction::of(inventory, &place.node, &place.view());
         refusals.extend(unreadable(inventory, &place));
         if !request.authorities.contains_key(place.node.cluster()) && lacks_access(inventory, &place) {
             refusals.push(Refusal::authority_lost(place.node.cluster()));
@@ -123,25 +122,22 @@ impl RollingApply<'_> {
         plan: &mut Plan,
     ) -> Vec<Refusal> {
         if nodes.iter().all(|(_, way)| *way == ConfigAction::NotInstalled) {
-            let refusal = |(place, _): (ObservedNode<'_>, ConfigAction)| {
-                Refusal::not_installed(&place.host, &place.node)
-            };
-            return nodes.into_iter().map(refusal).collect();
+            return nodes.iter().map(|(place, _)| Refusal::not_installed(&place.host, &place.node)).collect();
         }
         plan.impact.extend(words(&nodes));
         let reloaded = nodes.iter().filter(|(_, way)| matches!(way, ConfigAction::Reload(_)));
-        plan.impact.extend(reloaded.filter_map(|(place, _)| {
-            closed_by_reload(self.inventory, &place.node, &place.facts.node(&place.node))
-        }));
+        plan.impact.extend(
+            reloaded.filter_map(|(place, _)| closed_by_reload(self.inventory, &place.node, &place.view())),
+        );
         let mut refusals = Vec::new();
-        let restarts = |(place, way): &&(ObservedNode<'_>, ConfigAction)| {
-            matches!(way, ConfigAction::Restart(_)) && place.node.is_server()
-        };
-        if nodes.iter().any(|(_, way)| matches!(way, ConfigAction::Restart(_))) {
+        let restarted = || nodes.iter().filter(|(_, way)| matches!(way, ConfigAction::Restart(_)));
+        if restarted().next().is_some() {
             plan.danger = Danger::Disruptive;
         }
-        if nodes.iter().filter(restarts).count() > 0 {
-            refusals.extend(self.timeouts(name, &nodes));
+        if restarted().any(|(place, _)| place.node.is_server()) {
+            let servers = nodes.iter().filter(|(place, _)| place.node.is_server());
+            let changes = servers.filter_map(|(place, _)| wanted_timeouts(self.inventory, place));
+            refusals.extend(timeouts_refusal(name, changes, false));
         }
         let gate = Gate::of(self.inventory, self.observed, name);
         let (mut servers, slaves): (Vec<_>, Vec<_>) =
@@ -160,17 +156,8 @@ impl RollingApply<'_> {
         refusals
     }
 
-    fn timeouts(&self, name: &ClusterName, nodes: &[(ObservedNode<'_>, ConfigAction)]) -> Option<Refusal> {
-        let servers = nodes.iter().filter(|(place, _)| place.node.is_server());
-        let parameters = |(place, _): &(ObservedNode<'_>, ConfigAction)| -> Option<(Parameters, Parameters)> {
-            let wanted = render::node_config(self.inventory, &place.node)?.parameters;
-            Some((in_use(&place.facts.node(&place.node))?.parameters, wanted))
-        };
-        timeouts_refusal(name, servers.filter_map(parameters), false)
-    }
-
     fn node(&mut self, place: &ObservedNode<'_>, way: &ConfigAction, gate: Option<&Gate>) {
-        let view = place.facts.node(&place.node);
+        let view = place.view();
         let Some(config) = render::installed_config(self.inventory, &place.node, &view) else { return };
         // A new pair of another slave can take a database away from this one.
         let loses_access = || {
@@ -216,7 +203,7 @@ impl RollingApply<'_> {
     /// and addresses of its pairs, so a change of pairs can outdate it.
     fn needs_certificate(&self, place: &ObservedNode<'_>) -> bool {
         let has_authority = self.request.authorities.contains_key(place.node.cluster());
-        let is_taken = place.facts.node(&place.node).takes_certificates();
+        let is_taken = place.view().takes_certificates();
         !place.node.is_server() && has_authority && is_taken && self.authorities.needs_certificate(place)
     }
 }

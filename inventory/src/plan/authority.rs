@@ -48,7 +48,7 @@ impl<'a> Authorities<'a> {
         places: &[ObservedNode<'_>],
     ) -> Authorities<'a> {
         let is_founded = |place: &&ObservedNode<'_>| {
-            let status = place.facts.node(&place.node).status;
+            let status = place.view().status;
             let cluster = inventory.clusters.get(place.node.cluster());
             // Also ask the nodes, because the inventory may be an old copy or belong to another operator.
             cluster.is_some_and(|cluster| cluster.founded)
@@ -61,7 +61,7 @@ impl<'a> Authorities<'a> {
     /// Returns whether the node's certificate is missing, torn, about to expire or does not match the
     /// authority and the inventory.
     pub fn needs_certificate(&self, place: &ObservedNode<'_>) -> bool {
-        let view = place.facts.node(&place.node);
+        let view = place.view();
         let ends_soon = view.certificate_days.is_none_or(|days| days < CERTIFICATE_RENEW_DAYS);
         let present = view.files.get(layout::TLS_CA);
         let view_of = self.views.get(place.node.cluster());
@@ -106,11 +106,8 @@ impl<'a> Authorities<'a> {
             let is_missing = !self.views.contains_key(cluster) && !self.founded.contains(cluster);
             if is_missing && made.insert(cluster) {
                 let (root, cluster) = (place.facts.root.clone(), cluster.clone());
-                steps.host(
-                    Phase::PrepareHosts,
-                    &place.host,
-                    HostAction::MakeAuthority { root, cluster, instead_of: None },
-                );
+                let action = HostAction::MakeAuthority { root, cluster, instead_of: None };
+                steps.host(Phase::PrepareHosts, &place.host, action);
             }
         }
     }
@@ -143,7 +140,7 @@ pub(super) fn replaced_authorities(
 
 /// Returns whether a slave's certificate lacks a namespace or an address that one of its pairs needs.
 pub(super) fn lacks_access(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
-    let Some(certificate) = place.facts.node(&place.node).certificate else { return false };
+    let Some(certificate) = place.view().certificate else { return false };
     certificate.namespaces.is_some_and(|granted| {
         pairs(inventory, &place.node).iter().any(|pair| !granted.contains(&pair.namespace))
             || !addresses(inventory, &place.node).is_subset(&certificate.addresses)
@@ -182,16 +179,12 @@ fn says_founded(status: &NodeStatus) -> bool {
 
 impl Refusal {
     pub(crate) fn authority_lost(cluster: &ClusterName) -> Refusal {
-        Refusal::new(
-            error_ids::AUTHORITY_LOST,
-            format!(
-                "cannot issue certificates: the certificate authority of {cluster} is not on this machine"
-            ),
-        )
-        .because("the cluster was created with it; its nodes trust no other authority")
-        .advise([
-            "authority import --from FILE, with the file that authority export wrote".into(),
-            format!("or restore authority/{cluster} next to the inventory; then run the command again"),
-        ])
+        let why = format!("the certificate authority of {cluster} is not on this machine");
+        Refusal::new(error_ids::AUTHORITY_LOST, format!("cannot issue certificates: {why}"))
+            .because("the cluster was created with it; its nodes trust no other authority")
+            .advise([
+                "authority import --from FILE, with the file that authority export wrote".into(),
+                format!("or restore authority/{cluster} next to the inventory; then run the command again"),
+            ])
     }
 }

@@ -85,7 +85,7 @@ pub fn mend(
 
 /// Returns whether the node is installed, owns its directory and was not restored from an old disk image.
 fn is_mendable(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
-    let view = place.facts.node(&place.node);
+    let view = place.view();
     let Some(uuid) = inventory.uuid_of(&place.node) else { return false };
     let is_ours = ownership_refusal(&place.host, &place.dir(), &view, uuid).is_none();
     is_ours && view.exists && view.identity.is_some() && view.put_back.is_none()
@@ -97,11 +97,8 @@ fn mend_roots(steps: &mut Steps, observed: &ObservedState, request: &RepairReque
     for host in &request.hosts {
         let Some(facts) = observed.facts(host).filter(|facts| facts.root_has_marker) else { continue };
         for path in &facts.leftovers {
-            steps.host(
-                Phase::PrepareHosts,
-                host,
-                HostAction::RemoveLeftover { root: facts.root.clone(), path: path.clone() },
-            );
+            let action = HostAction::RemoveLeftover { root: facts.root.clone(), path: path.clone() };
+            steps.host(Phase::PrepareHosts, host, action);
         }
         if facts.root_exposure.as_ref().is_some_and(|why| why.starts_with(EXPOSED_BY_MODE)) {
             steps.host(Phase::PrepareHosts, host, HostAction::CloseRoot { root: facts.root.clone() });
@@ -115,7 +112,7 @@ fn lacks_program(place: &ObservedNode<'_>, view: &NodeView) -> bool {
 }
 
 fn bring_programs(steps: &mut Steps, request: &RepairRequest, places: &[ObservedNode<'_>]) {
-    let lacking = places.iter().filter(|place| lacks_program(place, &place.facts.node(&place.node)));
+    let lacking = places.iter().filter(|place| lacks_program(place, &place.view()));
     let wanted = lacking.filter(|place| !request.program.is_on(place.facts));
     let hosts: BTreeMap<_, _> = wanted.map(|place| (&place.host, place.facts)).collect();
     for (host, facts) in hosts {
@@ -130,7 +127,7 @@ fn node_steps(
     authorities: &Authorities<'_>,
     place: &ObservedNode<'_>,
 ) {
-    let (view, dir) = (place.facts.node(&place.node), place.dir());
+    let (view, dir) = (place.view(), place.dir());
     let (Some(config), Some(uuid)) =
         (render::installed_config(inventory, &place.node, &view), inventory.uuid_of(&place.node))
     else {
@@ -149,10 +146,7 @@ fn node_steps(
     let vocabulary = if lacks_program(place, &view) { Vocabulary::NEWEST } else { view.vocabulary() };
     actions.extend(config_step(&dir, &config, &view, vocabulary));
     if lacks_program(place, &view) {
-        actions.push(HostAction::LinkProgram {
-            dir: dir.clone(),
-            digest: request.program.for_host(place.facts).digest.clone(),
-        });
+        actions.push(request.program.for_host(place.facts).link(&dir));
     }
     if !actions.is_empty() {
         actions.push(HostAction::CheckConfiguration { dir: dir.clone() });

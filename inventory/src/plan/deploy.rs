@@ -13,17 +13,17 @@ use super::authority::{Authorities, AuthorityView, issue_certificate, replaced_a
 use super::forecast::Draft;
 use super::grants;
 use super::header::ring_version;
-use super::ownership::has_held_data;
+use super::ownership::has_lost_data;
 pub(super) use super::ownership::ownership_refusal;
 use super::revive::{listens_elsewhere, move_steps, revive_steps};
 use super::revoke_access::{owed_steps, take_back_steps};
 use super::staleness::divergence_refusals;
 use super::steps::{ObservedNode, Phase, Steps, places};
-use super::timeouts::timeouts_refusal;
+use super::timeouts::{timeouts_refusal, wanted_timeouts};
 use super::{
     Danger, HostAction, Operation, PastPlan, Plan, PlanRefusals, Program, Refusal, Selection, unified,
 };
-use crate::config_drift::{change_in_use, closed_by_reload, in_use};
+use crate::config_drift::{change_in_use, closed_by_reload};
 use crate::edit::record_deployed;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, NodeView, ObservedState, ServiceManager, UNIT_FILE};
@@ -53,6 +53,24 @@ pub struct DeployRequest {
     /// The earlier operations on this machine, newest first. The deploy completes any certificate revocation
     /// that they left unfinished.
     pub past: Vec<PastPlan>,
+}
+
+impl DeployRequest {
+    /// Returns the request with which another planner installs nodes that it has selected itself.
+    pub(super) fn to_install(
+        operation: &Operation,
+        program: &Program,
+        authorities: &BTreeMap<ClusterName, AuthorityView>,
+    ) -> DeployRequest {
+        DeployRequest {
+            operation: operation.clone(),
+            selection: Selection::default(),
+            program: program.clone(),
+            authorities: authorities.clone(),
+            config_only: false,
+            past: Vec::new(),
+        }
+    }
 }
 
 /// Plans the steps that make the hosts match the inventory. The plan is empty if they already match.
@@ -102,7 +120,8 @@ pub(super) fn parameter_refusals(inventory: &Inventory, nodes: &[NodeName]) -> V
     let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).collect();
     let refusal = |name: &ClusterName| {
         let message = inventory.parameters_of(inventory.clusters.get(name)?).err()?;
-        Some(refuse_parameters(name, &message))
+        let what = format!("invalid parameters of {name}: {message}");
+        Some(Refusal::new(error_ids::PARAMETERS, what).advise([format!("modify cluster -n {name} …")]))
     };
     clusters.into_iter().filter_map(refusal).collect()
 }
@@ -115,13 +134,9 @@ pub(super) fn timeouts_refusals(
     places: &[ObservedNode<'_>],
 ) -> Vec<Refusal> {
     let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).collect();
-    let change = |place: &ObservedNode<'_>| -> Option<_> {
-        let wanted = render::node_config(inventory, &place.node)?.parameters;
-        Some((in_use(&place.facts.node(&place.node))?.parameters, wanted))
-    };
     let refusal = |name: &ClusterName| {
         let servers = places.iter().filter(|place| place.node.is_server() && place.node.cluster() == name);
-        timeouts_refusal(name, servers.filter_map(change), false)
+        timeouts_refusal(name, servers.filter_map(|place| wanted_timeouts(inventory, place)), false)
     };
     clusters.into_iter().filter_map(refusal).collect()
 }
@@ -141,20 +156,19 @@ pub(super) fn host_refusals(program: &Program, places: &[ObservedNode<'_>]) -> V
 }
 
 fn root_refusal(host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
-    let exposed = exposures(host, facts).into_iter().next();
-    let (host, root) = (host.clone(), facts.root.clone());
     match (facts.root_is_foreign, facts.root_is_writable) {
-        (true, _) => Some(Refusal::foreign_root(&host, &root)),
-        (false, false) => Some(Refusal::root_not_writable(&host, &root, &facts.user)),
-        (false, true) => exposed,
+        (true, _) => Some(Refusal::foreign_root(host, &facts.root)),
+        (false, false) => Some(Refusal::root_not_writable(host, &facts.root, &facts.user)),
+        (false, true) => exposures(host, facts).into_iter().next(),
     }
 }
 
 /// Returns a refusal for each of dkc's directories in which another user could replace files.
 pub(crate) fn exposures(host: &HostAddress, facts: &HostFacts) -> Vec<Refusal> {
     let exposed = |(dir, why): (String, String)| {
-        let user = facts.user.clone();
-        refuse_exposed(host, &dir, &why, &user)
+        Refusal::new(error_ids::EXPOSED, format!("{host}: {dir} is not safe: {why}"))
+            .because("anyone who can write there could replace the program")
+            .advise([format!("on {host}: chown {} {dir} && chmod go-w {dir}", facts.user)])
     };
     let root = facts.root_exposure.clone().map(|why| (facts.root.clone(), why));
     let runtime = facts.runtime_exposure.clone().map(|exposure| (exposure.dir, exposure.why));
@@ -166,27 +180,22 @@ pub(super) fn node_refusal(
     request: &DeployRequest,
     place: &ObservedNode<'_>,
 ) -> Option<Refusal> {
-    let (host, dir, node) = (place.host.clone(), place.dir(), place.node.clone());
-    let view = place.facts.node(&node);
-    let uuid = inventory.uuid_of(&node)?;
-    let path = format!("{dir}/{}", layout::CONTROL_SOCKET);
+    let (host, node, view) = (&place.host, &place.node, place.view());
+    let uuid = inventory.uuid_of(node)?;
+    let path = format!("{}/{}", place.dir(), layout::CONTROL_SOCKET);
     if path.len() > render::SOCKET_PATH_MAX_BYTES {
-        return Some(Refusal::socket_path(&host, &path));
+        return Some(Refusal::socket_path(host, &path));
     }
-    ownership_refusal(&host, &dir, &view, uuid).or_else(|| {
+    ownership_refusal(host, &place.dir(), &view, uuid).or_else(|| {
         if request.config_only && !view.exists {
-            return Some(Refusal::not_installed(&host, &node));
+            return Some(Refusal::not_installed(host, node));
         }
         // If a server has changed its address, a running node needs the new configuration, so its program
         // must be able to read it.
         let has_moved = inventory.clusters[node.cluster()].servers.iter().any(|server| server.has_moved);
-        if let Some(refusal) =
-            unreadable(inventory, place).filter(|_| request.config_only || (has_moved && view.is_running()))
-        {
-            return Some(refusal);
-        }
-        (view.identity.is_none() && has_held_data(inventory, &node))
-            .then_some(Refusal::lost_data(&host, &node))
+        let must_read = request.config_only || (has_moved && view.is_running());
+        let lost = has_lost_data(inventory, node, &view).then(|| Refusal::lost_data(host, node));
+        unreadable(inventory, place).filter(|_| must_read).or(lost)
     })
 }
 
@@ -204,7 +213,7 @@ pub(super) fn program_steps(steps: &mut Steps, request: &DeployRequest, places: 
 
 /// Adds steps that create the system users of new nodes. They run before the node directories are created.
 pub(super) fn user_steps(steps: &mut Steps, inventory: &Inventory, places: &[ObservedNode<'_>]) {
-    let is_new = |place: &&ObservedNode<'_>| !place.facts.node(&place.node).exists;
+    let is_new = |place: &&ObservedNode<'_>| !place.view().exists;
     let wanted = places
         .iter()
         .filter(is_new)
@@ -228,7 +237,7 @@ pub(super) fn node_steps(
     authorities: &Authorities<'_>,
     place: &ObservedNode<'_>,
 ) {
-    let view = place.facts.node(&place.node);
+    let view = place.view();
     let config = if request.config_only {
         render::installed_config(inventory, &place.node, &view)
     } else {
@@ -246,7 +255,7 @@ pub(super) fn node_steps(
     if is_linked && view.program.is_some() {
         // Switch the program first. A node that restarts during the deploy must be able to read its files,
         // and a newer program can read older files.
-        actions.push(link_program(&dir, program));
+        actions.push(program.link(&dir));
     }
     if authorities.needs_certificate(place) && (!request.config_only || view.takes_certificates()) {
         actions.push(issue_certificate(inventory, place, uuid));
@@ -254,7 +263,7 @@ pub(super) fn node_steps(
     let vocabulary = if request.config_only { view.vocabulary() } else { Vocabulary::NEWEST };
     actions.extend(config_step(&dir, &config, &view, vocabulary));
     if is_linked && view.program.is_none() {
-        actions.push(link_program(&dir, program));
+        actions.push(program.link(&dir));
     }
     if !request.config_only && view.identity.is_none() {
         actions.push(HostAction::InitialiseData { dir: dir.clone(), uuid });
@@ -266,10 +275,6 @@ pub(super) fn node_steps(
         actions.extend(service_step(inventory, place, &config));
     }
     actions.into_iter().for_each(|action| steps.node(Phase::InstallNodes, place, action));
-}
-
-fn link_program(dir: &str, program: &Program) -> HostAction {
-    HostAction::LinkProgram { dir: dir.to_owned(), digest: program.digest.clone() }
 }
 
 /// Returns the action that writes the configuration in the given vocabulary. Returns `None` if the file is up
@@ -293,7 +298,7 @@ pub(super) fn config_step(
 
 /// Refuses a configuration with settings that the node's program does not support.
 pub(super) fn unreadable(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Refusal> {
-    let (view, config) = (place.facts.node(&place.node), render::node_config(inventory, &place.node)?);
+    let (view, config) = (place.view(), render::node_config(inventory, &place.node)?);
     let what = render::config_text_for(&config, view.vocabulary(), view.config_text.as_deref()).err()?;
     Some(Refusal::program_too_old(&place.host, &place.node, &what))
 }
@@ -301,7 +306,7 @@ pub(super) fn unreadable(inventory: &Inventory, place: &ObservedNode<'_>) -> Opt
 /// Returns the difference between a running node's configuration and the wanted one. Returns `None` if the
 /// node is not running or does not report its configuration.
 fn change_of(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<ConfigChange> {
-    let view = place.facts.node(&place.node);
+    let view = place.view();
     change_in_use(&view, &render::installed_config(inventory, &place.node, &view)?)
 }
 
@@ -333,7 +338,7 @@ pub(super) fn service_step(
     place: &ObservedNode<'_>,
     config: &NodeConfig,
 ) -> Option<HostAction> {
-    let (view, dir) = (place.facts.node(&place.node), place.dir());
+    let (view, dir) = (place.view(), place.dir());
     let manager = place.facts.service;
     let user = runs_as(inventory, place).unwrap_or_else(|| place.facts.user.clone());
     // If the host was not probed for sandbox support, keep the setting of the existing unit.
@@ -342,13 +347,8 @@ pub(super) fn service_step(
         ServiceManager::SystemdUser => place.facts.user_sandbox.unwrap_or_else(has_sandbox),
         _ => manager == ServiceManager::SystemdSystem,
     };
-    let text = render::unit_text(
-        &place.node,
-        &dir,
-        &user,
-        render::UnitHost { manager, is_in_sandbox, has_selinux: place.facts.has_selinux },
-        config,
-    )?;
+    let host = render::UnitHost { manager, is_in_sandbox, has_selinux: place.facts.has_selinux };
+    let text = render::unit_text(&place.node, &dir, &user, host, config)?;
     (view.files.get(UNIT_FILE) != Some(&render::digest(&text))).then(|| HostAction::InstallService {
         dir,
         manager,
@@ -371,7 +371,7 @@ pub(super) fn impact(inventory: &Inventory, plan: &Plan, places: &[ObservedNode<
     let mut lines = reloads(inventory, plan, places);
     let started = places.iter().filter(|place| is_started(plan, &place.node));
     let (moved, mended): (Vec<_>, Vec<_>) =
-        started.partition(|place| listens_elsewhere(inventory, place, &place.facts.node(&place.node)));
+        started.partition(|place| listens_elsewhere(inventory, place, &place.view()));
     for (places, why) in [
         (mended, "started, because this fixes the cause of the failure"),
         (moved, "restarted at the inventory's address"),
@@ -381,16 +381,14 @@ pub(super) fn impact(inventory: &Inventory, plan: &Plan, places: &[ObservedNode<
             lines.push(format!("{why}: {}", names.join(", ")));
         }
     }
-    let running = places.iter().filter(|place| place.facts.node(&place.node).is_running());
+    let running = places.iter().filter(|place| place.view().is_running());
     let mut by_command: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for place in running.filter(|place| needs_restart(inventory, plan, place)) {
         by_command.entry(restart_command(&place.node)).or_default().push(place.node.to_string());
     }
     for (command, nodes) in by_command {
-        lines.push(format!(
-            "restart needed ({command}); until then the old version is used by {}",
-            nodes.join(", ")
-        ));
+        let nodes = nodes.join(", ");
+        lines.push(format!("restart needed ({command}); until then the old version is used by {nodes}"));
     }
     if lines.is_empty() && !plan.is_empty() {
         lines.push("running nodes are not touched".into());
@@ -400,36 +398,28 @@ pub(super) fn impact(inventory: &Inventory, plan: &Plan, places: &[ObservedNode<
 
 fn reloads(inventory: &Inventory, plan: &Plan, places: &[ObservedNode<'_>]) -> Vec<String> {
     let mut by_parameters: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let (mut writes_replicas, mut writes_zones) = (false, false);
     let reloaded = || places.iter().filter(|place| is_reloaded(plan, &place.node));
     for place in reloaded() {
-        if let Some(change) = change_of(inventory, place) {
-            by_parameters.entry(change.dynamic.join(", ")).or_default().push(place.node.to_string());
-        }
+        let Some(change) = change_of(inventory, place) else { continue };
+        by_parameters.entry(change.dynamic.join(", ")).or_default().push(place.node.to_string());
+        writes_replicas |= change.dynamic.contains(&"replicas");
+        writes_zones |= change.reloads_zones();
     }
-    let writes_replicas = |place: &ObservedNode<'_>| {
-        change_of(inventory, place).is_some_and(|change| change.dynamic.contains(&"replicas"))
-    };
-    let replicas = reloaded().any(writes_replicas).then(|| {
-        "the number of replicas is only written to the files; apply config adds or removes replicas"
-            .to_owned()
-    });
-    let writes_zones =
-        |place: &ObservedNode<'_>| change_of(inventory, place).is_some_and(|change| change.reloads_zones());
-    let zones = reloaded()
-        .any(writes_zones)
-        .then(|| "the zones are only written to the files; apply config moves replicas to match".to_owned());
-    let line = |(parameters, nodes): (String, Vec<String>)| {
-        format!("reload, no restart: {parameters} on {}", nodes.join(", "))
-    };
-    let closed =
-        |place: &ObservedNode<'_>| closed_by_reload(inventory, &place.node, &place.facts.node(&place.node));
-    by_parameters
-        .into_iter()
-        .map(line)
-        .chain(replicas)
-        .chain(zones)
-        .chain(reloaded().filter_map(closed))
-        .collect()
+    let mut lines = Vec::new();
+    for (parameters, nodes) in by_parameters {
+        lines.push(format!("reload, no restart: {parameters} on {}", nodes.join(", ")));
+    }
+    if writes_replicas {
+        let line =
+            "the number of replicas is only written to the files; apply config adds or removes replicas";
+        lines.push(line.into());
+    }
+    if writes_zones {
+        lines.push("the zones are only written to the files; apply config moves replicas to match".into());
+    }
+    lines.extend(reloaded().filter_map(|place| closed_by_reload(inventory, &place.node, &place.view())));
+    lines
 }
 
 fn actions_of<'a>(plan: &'a Plan, node: &NodeName) -> impl Iterator<Item = &'a HostAction> {
@@ -465,18 +455,15 @@ fn needs_restart(inventory: &Inventory, plan: &Plan, place: &ObservedNode<'_>) -
 }
 
 fn undo(inventory: &Inventory, places: &[ObservedNode<'_>]) -> String {
-    let is_new = |place: &&ObservedNode<'_>| !place.facts.node(&place.node).exists;
+    let is_new = |place: &&ObservedNode<'_>| !place.view().exists;
     let new: BTreeSet<&NodeName> = places.iter().filter(is_new).map(|place| &place.node).collect();
     // `destroy` cannot remove a single server, only its whole cluster.
     let was_there = |server: &NodeName| !new.contains(server) && inventory.deployed_of(server).is_some();
     let command = |place: &ObservedNode<'_>| match &place.node {
-        NodeName::Server(cluster, _) => {
-            if !inventory.servers_of(cluster).iter().any(was_there) {
-                format!("destroy cluster -n {cluster}")
-            } else {
-                format!("destroy cluster -n {cluster}, which also removes servers installed before")
-            }
+        NodeName::Server(cluster, _) if inventory.servers_of(cluster).iter().any(was_there) => {
+            format!("destroy cluster -n {cluster}, which also removes servers installed before")
         }
+        NodeName::Server(cluster, _) => format!("destroy cluster -n {cluster}"),
         NodeName::Slave(_, id) => format!("destroy slave --id {id}"),
     };
     let commands: BTreeSet<String> = places.iter().filter(is_new).map(command).collect();
@@ -486,15 +473,4 @@ fn undo(inventory: &Inventory, places: &[ObservedNode<'_>]) -> String {
     } else {
         "undo the inventory change, then deploy".into()
     }
-}
-
-fn refuse_parameters(cluster: &ClusterName, message: &str) -> Refusal {
-    Refusal::new(error_ids::PARAMETERS, format!("invalid parameters of {cluster}: {message}"))
-        .advise([format!("modify cluster -n {cluster} …")])
-}
-
-fn refuse_exposed(host: &HostAddress, dir: &str, why: &str, user: &str) -> Refusal {
-    Refusal::new(error_ids::EXPOSED, format!("{host}: {dir} is not safe: {why}"))
-        .because("anyone who can write there could replace the program")
-        .advise([format!("on {host}: chown {user} {dir} && chmod go-w {dir}")])
 }

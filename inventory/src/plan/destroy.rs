@@ -113,12 +113,11 @@ pub fn destroy(
     let mut refusals = Vec::new();
     let mut places = places(inventory, observed, &nodes, &mut refusals);
     places.extend(left_behind(inventory, observed, &request.target));
-    let is_ours =
-        |place: &&ObservedNode<'_>| place.facts.node(&place.node).marker == inventory.uuid_of(&place.node);
+    let is_ours = |place: &&ObservedNode<'_>| place.view().marker == inventory.uuid_of(&place.node);
     let present: Vec<&ObservedNode<'_>> = places.iter().filter(is_ours).collect();
     refusals.extend(places.iter().filter_map(|place| {
         let uuid = inventory.uuid_of(&place.node)?;
-        ownership_refusal(&place.host, &place.dir(), &place.facts.node(&place.node), uuid)
+        ownership_refusal(&place.host, &place.dir(), &place.view(), uuid)
     }));
     PlanRefusals::unless_empty(refusals)?;
 
@@ -130,7 +129,7 @@ pub fn destroy(
             (Phase::StopSlaves, Phase::RemoveSlaves)
         };
         let manager = place.facts.service;
-        if is_up(&place.facts.node(&place.node)) {
+        if is_up(&place.view()) {
             steps.node(stop, place, HostAction::StopNode { dir: place.dir(), manager });
         }
         let uuid = inventory.uuid_of(&place.node).expect("observed nodes are registered");

@@ -12,7 +12,7 @@ use super::change_members::Membership;
 use super::deploy::{host_refusals, node_refusal, node_steps, parameter_refusals, program_steps, user_steps};
 use super::start::{is_running, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, places};
-use super::{DeployRequest, HostAction, Refusal, Selection};
+use super::{DeployRequest, HostAction, Refusal};
 use crate::model::{NodeName, Server};
 
 impl<'a> Membership<'a> {
@@ -56,14 +56,7 @@ impl<'a> Membership<'a> {
     }
 
     fn deploy_request(&self) -> DeployRequest {
-        DeployRequest {
-            operation: self.request.operation.clone(),
-            selection: Selection::default(),
-            program: self.request.program.clone(),
-            authorities: self.request.authorities.clone(),
-            config_only: false,
-            past: Vec::new(),
-        }
+        DeployRequest::to_install(&self.request.operation, &self.request.program, &self.request.authorities)
     }
 
     /// Installs new members, registers them in the ring, starts them and waits until they have joined.

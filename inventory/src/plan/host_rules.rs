@@ -9,18 +9,14 @@ use crate::render::SOCKET_PATH_MAX_BYTES;
 
 impl Refusal {
     pub(crate) fn clock(host: &HostAddress, offset_ms: i64) -> Refusal {
-        Refusal::new(
-            error_ids::CLOCK,
-            format!(
-                "{host}: clock is {} s {}",
-                offset_ms.unsigned_abs().div_ceil(1000),
-                if offset_ms > 0 { "ahead" } else { "behind" }
-            ),
-        )
-        .because("certificates and expiry times would be wrong")
-        .advise([format!(
+        let offset_s = offset_ms.unsigned_abs().div_ceil(1000);
+        let way = if offset_ms > 0 { "ahead" } else { "behind" };
+        let advice = format!(
             "synchronise the clock of {host} (chrony or systemd-timesyncd), then run the command again"
-        )])
+        );
+        Refusal::new(error_ids::CLOCK, format!("{host}: clock is {offset_s} s {way}"))
+            .because("certificates and expiry times would be wrong")
+            .advise([advice])
     }
 
     pub(crate) fn foreign_root(host: &HostAddress, root: &str) -> Refusal {
@@ -37,19 +33,14 @@ impl Refusal {
     }
 
     pub(crate) fn socket_path(host: &HostAddress, path: &str) -> Refusal {
-        Refusal::new(
-            error_ids::SOCKET_PATH,
-            format!("{host}: control socket path {path} exceeds {SOCKET_PATH_MAX_BYTES} bytes"),
-        )
-        .advise([format!("modify host --data-dir /a/shorter/path {host}")])
+        let what = format!("{host}: control socket path {path} exceeds {SOCKET_PATH_MAX_BYTES} bytes");
+        Refusal::new(error_ids::SOCKET_PATH, what)
+            .advise([format!("modify host --data-dir /a/shorter/path {host}")])
     }
 
     pub(crate) fn port_taken(host: &HostAddress, port: u16, by: &str) -> Refusal {
-        Refusal::new(
-            error_ids::PORT_TAKEN,
-            format!("{host}: port {port} is in use by another program (listening on {by})"),
-        )
-        .advise([
+        let what = format!("{host}: port {port} is in use by another program (listening on {by})");
+        Refusal::new(error_ids::PORT_TAKEN, what).advise([
             format!("on {host}: ss -ltnp 'sport = :{port}' shows the program"),
             "stop it, or register another port".into(),
         ])
@@ -81,10 +72,7 @@ impl Refusal {
     }
 
     pub(crate) fn program_too_old(host: &HostAddress, node: &NodeName, what: &str) -> Refusal {
-        Refusal::new(
-            error_ids::PROGRAM_TOO_OLD,
-            format!("{host}: the program of {} does not support {what}", node.spoken()),
-        )
-        .advise([format!("upgrade -n {}", node.cluster())])
+        let what = format!("{host}: the program of {} does not support {what}", node.spoken());
+        Refusal::new(error_ids::PROGRAM_TOO_OLD, what).advise([format!("upgrade -n {}", node.cluster())])
     }
 }

@@ -10,7 +10,7 @@ use super::deploy::{config_step, host_refusals, node_refusal, program_steps, ser
 use super::forecast::Draft;
 use super::start::{is_kept, is_running, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, places};
-use super::{Danger, DeployRequest, HostAction, Operation, Plan, PlanRefusals, Program, Selection};
+use super::{Danger, DeployRequest, HostAction, Operation, Plan, PlanRefusals, Program};
 use crate::generation::Generation;
 use crate::model::{Cluster, Inventory, NodeName, Server, Slave};
 use crate::observed::ObservedState;
@@ -75,14 +75,7 @@ pub fn inventory_of(config: &NodeConfig) -> Option<(Inventory, NodeName)> {
 pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, PlanRefusals> {
     let (mut inventory, node) = inventory_of(&request.config).expect("a slave's configuration");
     inventory.generation = request.generation;
-    let deploy = DeployRequest {
-        operation: request.operation.clone(),
-        selection: Selection::default(),
-        program: request.program.clone(),
-        authorities: Default::default(),
-        config_only: false,
-        past: Vec::new(),
-    };
+    let deploy = DeployRequest::to_install(&request.operation, &request.program, &Default::default());
     let mut refusals = Vec::new();
     let places = places(&inventory, observed, &[node], &mut refusals);
     refusals.extend(host_refusals(&deploy.program, &places));
@@ -106,7 +99,7 @@ pub fn join(observed: &ObservedState, request: &JoinRequest) -> Result<Plan, Pla
 
 fn node_steps(steps: &mut Steps, inventory: &Inventory, request: &JoinRequest, place: &ObservedNode<'_>) {
     let JoinRequest { config, program, staged, .. } = request;
-    let (view, dir, uuid) = (place.facts.node(&place.node), place.dir(), config.node_uuid);
+    let (view, dir, uuid) = (place.view(), place.dir(), config.node_uuid);
     let owner = system_user::runs_as(inventory, place.facts, &place.node);
     let mut actions = Vec::new();
     if view.marker != Some(uuid) {
@@ -118,7 +111,7 @@ fn node_steps(steps: &mut Steps, inventory: &Inventory, request: &JoinRequest, p
     }
     actions.extend(config_step(&dir, config, &view, Vocabulary::NEWEST));
     if view.program.as_ref() != Some(&program.digest) {
-        actions.push(HostAction::LinkProgram { dir: dir.clone(), digest: program.digest.clone() });
+        actions.push(program.link(&dir));
     }
     if view.identity.is_none() {
         actions.push(HostAction::InitialiseData { dir: dir.clone(), uuid });

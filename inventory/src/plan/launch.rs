@@ -21,7 +21,7 @@ use super::start::{has_started, is_kept, is_running, port_refusals, start_action
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{
     ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, PastPlan, Plan, PlanRefusals,
-    Program, Restoration, Selection, Target,
+    Program, Restoration, Target,
 };
 use crate::generation::Generation;
 use crate::model::Inventory;
@@ -83,14 +83,7 @@ pub(super) fn draft_launch(
     refusals.extend(divergence_refusals(inventory, observed, &nodes));
     refusals.extend(replaced_authorities(inventory, observed, &request.authorities));
     let places = places(inventory, observed, &nodes, &mut refusals);
-    let deploy = DeployRequest {
-        operation: request.operation.clone(),
-        selection: Selection { clusters: vec![name.clone()], ..Selection::default() },
-        program: request.program.clone(),
-        authorities: request.authorities.clone(),
-        config_only: false,
-        past: Vec::new(),
-    };
+    let deploy = DeployRequest::to_install(&request.operation, &request.program, &request.authorities);
     refusals.extend(host_refusals(&request.program, &places));
     refusals.extend(places.iter().filter_map(|place| node_refusal(inventory, &deploy, place)));
     for place in places.iter().filter(|place| !is_running(place)) {
@@ -122,7 +115,7 @@ pub(super) fn draft_launch(
     plan.base = request.base;
     plan.ring_version = ring_version(observed, &nodes);
     plan.steps = steps.numbered();
-    plan.target = inventory.generation.next_if(plan.steps.iter().any(records));
+    plan.target = inventory.generation.next_if(plan.steps.iter().any(|step| step.records().is_some()));
     if let Some(Restoration { records, directory, .. }) = restored {
         plan.impact.push(format!("{name} begins with {records} records of {directory}"));
     }
@@ -132,11 +125,6 @@ pub(super) fn draft_launch(
         format!("destroy cluster -n {name} --with-slaves, then unregister its slaves and the cluster")
     };
     Ok(plan)
-}
-
-/// Returns whether the step's result is recorded in the inventory.
-fn records(step: &super::Step) -> bool {
-    step.records().is_some()
 }
 
 fn endpoint(place: &ObservedNode<'_>) -> Endpoint {

@@ -157,10 +157,7 @@ impl<'a> Planner<'a> {
         self.record(Phase::Join, &nodes, false);
         for cluster in clusters_of(&nodes) {
             let of_cluster = || places.iter().filter(|place| place.node.cluster() == cluster);
-            let numbers = of_cluster().filter_map(|place| match place.node {
-                NodeName::Server(_, number) => Some(number),
-                NodeName::Slave(..) => None,
-            });
+            let numbers = of_cluster().filter_map(ObservedNode::number);
             let started = Target::Servers { cluster: cluster.clone(), numbers: numbers.collect() };
             if let Some(server) = of_cluster().find(|place| place.node.is_server())
                 && let Some((gate, failures)) = gate_of(self.inventory, self.observed, &started)
@@ -222,7 +219,7 @@ impl<'a> Planner<'a> {
 
     fn running(&mut self, nodes: &[NodeName]) -> Vec<ObservedNode<'a>> {
         let mut places = places(self.inventory, self.observed, nodes, &mut self.refusals);
-        places.retain(|place| is_up(&place.facts.node(&place.node)));
+        places.retain(|place| is_up(&place.view()));
         places
     }
 
@@ -270,11 +267,8 @@ impl<'a> Planner<'a> {
             let about = format!("{verb} the maintenance of {}", joined(own()));
             let nodes = own().filter_map(|node| self.inventory.uuid_of(node)).collect();
             let change = MemberChange::SetMaintenance { nodes, is_on };
-            self.steps.ring(
-                phase,
-                endpoints,
-                ClusterAction::ChangeMembers { operation: None, change, about },
-            );
+            let action = ClusterAction::ChangeMembers { operation: None, change, about };
+            self.steps.ring(phase, endpoints, action);
         }
     }
 

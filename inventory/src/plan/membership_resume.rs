@@ -10,9 +10,10 @@ use dkc_base::ids::{ClusterId, ClusterName, MemberNo, NodeAddress, NodeId, NodeU
 use dkc_cluster::config::{NodeConfig, Role, layout};
 
 use super::membership_lock::MembershipChange;
+use crate::divergence::has_left;
 use crate::edit::{UuidSource, add_members, remove_members};
 use crate::model::{Inventory, NodeName, Server};
-use crate::observed::{NodeView, ObservedState};
+use crate::observed::ObservedState;
 use crate::ring_facts::RingFacts;
 
 /// The identifiers of a member.
@@ -38,7 +39,8 @@ pub fn as_begun(
     fresh: UuidSource<'_>,
 ) -> Option<Inventory> {
     let ring = RingFacts::of(planned, observed, name)?;
-    let is_gone = |server: &&Server| come.contains(&server.address) && is_gone(&ring, observed, name, server);
+    let is_gone =
+        |server: &&Server| come.contains(&server.address) && has_left(observed, name, Some(&ring), server);
     let gone: Vec<MemberNo> =
         planned.clusters.get(name)?.servers.iter().filter(is_gone).map(|server| server.number).collect();
     let mut after = planned.clone();
@@ -83,19 +85,8 @@ pub(super) fn gone(
     name: &ClusterName,
 ) -> Vec<NodeName> {
     let servers = inventory.clusters.get(name).map(|cluster| cluster.servers.as_slice()).unwrap_or_default();
-    let gone = servers.iter().filter(|server| is_gone(ring, observed, name, server));
+    let gone = servers.iter().filter(|server| has_left(observed, name, Some(ring), server));
     gone.map(|server| NodeName::Server(name.clone(), server.number)).collect()
-}
-
-fn is_gone(ring: &RingFacts<'_>, observed: &ObservedState, name: &ClusterName, server: &Server) -> bool {
-    let view = view_of(observed, name, server);
-    let is_marked = view.is_some_and(|view| view.is_removed && view.marker == Some(server.node_uuid));
-    is_marked || ring.view.removed.contains_key(&server.node_uuid)
-}
-
-fn view_of(observed: &ObservedState, name: &ClusterName, server: &Server) -> Option<NodeView> {
-    let facts = observed.facts(&server.address.host)?;
-    Some(facts.node(&NodeName::Server(name.clone(), server.number)))
 }
 
 /// Returns the identity of the ring member that is registered at `address`.

@@ -5,7 +5,7 @@
 //! *Invariant:* the claim covers only nodes whose hosts have answered with the evidence that the command
 //! needs. Every other node is named in the plan's text, or the command is refused.
 
-use super::ownership::{has_held_data, ownership_refusal};
+use super::ownership::{has_lost_data, ownership_refusal};
 use super::steps::{ObservedNode, places};
 use super::{Plan, PlanRefusals, Refusal};
 use crate::model::{Inventory, NodeName};
@@ -41,15 +41,13 @@ impl Plan {
         }
         let (mut refused, mut left_out) = (Vec::new(), Vec::new());
         for place in places(inventory, observed, nodes, &mut left_out) {
-            match evidence {
-                Evidence::Seen => {}
-                Evidence::Installed => match loss(inventory, &place) {
-                    Some(refusal) => refused.push(refusal),
-                    None if place.facts.node(&place.node).identity.is_none() => {
-                        left_out.push(Refusal::not_installed(&place.host, &place.node));
-                    }
-                    None => {}
-                },
+            if evidence == Evidence::Seen {
+                continue;
+            }
+            if let Some(refusal) = loss(inventory, &place) {
+                refused.push(refusal);
+            } else if place.view().identity.is_none() {
+                left_out.push(Refusal::not_installed(&place.host, &place.node));
             }
         }
         if is_strict {
@@ -75,8 +73,8 @@ impl Plan {
 }
 
 fn loss(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Refusal> {
-    let view = place.facts.node(&place.node);
-    let is_lost = view.identity.is_none() && has_held_data(inventory, &place.node);
+    let view = place.view();
+    let is_lost = has_lost_data(inventory, &place.node, &view);
     ownership_refusal(&place.host, &place.dir(), &view, inventory.uuid_of(&place.node)?)
         .or_else(|| is_lost.then(|| Refusal::lost_data(&place.host, &place.node)))
 }

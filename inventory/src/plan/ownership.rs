@@ -13,27 +13,27 @@ pub(crate) fn ownership_refusal(
     host: &HostAddress,
     dir: &str,
     view: &NodeView,
-    uuid: dkc_base::ids::NodeUuid,
+    uuid: NodeUuid,
 ) -> Option<Refusal> {
-    let (host, dir) = (host.clone(), dir.to_owned());
     match (view.exists, view.marker, view.identity) {
         // An empty directory without a marker is accepted. A deploy leaves one behind if it is killed right
         // after creating it.
-        (true, ..) if view.is_closed => {
-            Some(refuse_closed_node(&host, &dir, &view.owner.clone().unwrap_or_default()))
-        }
+        (true, ..) if view.is_closed => Some(refuse_closed_node(host, dir, view)),
         (true, None, _) if view.is_torn_directory_of(uuid) => None,
-        (true, None, _) if !view.looks_empty() => Some(refuse_unmarked_node(&host, &dir)),
-        (true, Some(marker), _) if marker != uuid => Some(refuse_foreign_node(&host, &dir, marker)),
-        (_, _, Some(identity)) if identity != uuid => Some(refuse_foreign_data(&host, &dir, identity)),
+        (true, None, _) if !view.looks_empty() => {
+            let what = format!("{host}: {dir} contains files but no dkc marker");
+            Some(Refusal::new(error_ids::UNMARKED_NODE, what).advise([move_away(host, dir)]))
+        }
+        (true, Some(marker), _) if marker != uuid => Some(refuse_foreign_node(host, dir, marker)),
+        (_, _, Some(identity)) if identity != uuid => Some(refuse_foreign_data(host, dir, identity)),
         _ => None,
     }
 }
 
-/// Returns whether this server may have voted. If it restarted without its data, it could undo acknowledged
-/// writes.
-pub(super) fn has_held_data(inventory: &Inventory, node: &NodeName) -> bool {
-    let NodeName::Server(cluster, number) = node else { return false };
+/// Returns whether a server that may have voted has no data. If it restarted empty, it could undo
+/// acknowledged writes.
+pub(super) fn has_lost_data(inventory: &Inventory, node: &NodeName, view: &NodeView) -> bool {
+    let (NodeName::Server(cluster, number), None) = (node, view.identity) else { return false };
     let is_founded = inventory.clusters.get(cluster).is_some_and(|c| c.founded);
     let server = inventory.server(cluster, *number);
     is_founded && server.is_some_and(|server| server.is_founder || server.deployed.is_some())
@@ -53,18 +53,12 @@ impl Refusal {
     /// Refuses a server whose daemon has detected that its data was restored from an old disk image.
     pub(crate) fn put_back(host: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Refusal> {
         let (NodeName::Server(cluster, number), Some(words)) = (node, &view.put_back) else { return None };
-        Some(
-            Refusal::new(error_ids::PUT_BACK, format!("{host}: {words}"))
-                .because(
-                    "it has lost writes that it acknowledged, so it must not vote or acknowledge new \
-                     ones",
-                )
-                .advise([
-                    format!("rescue -n {cluster} --no {number}"),
-                    format!("or, on another host: replace -n {cluster} --no {number} --address HOST:PORT"),
-                    "if every server was restored from an older copy: explain DKC-E0470".into(),
-                ]),
-        )
+        let reason = "it has lost writes that it acknowledged, so it must not vote or acknowledge new ones";
+        Some(Refusal::new(error_ids::PUT_BACK, format!("{host}: {words}")).because(reason).advise([
+            format!("rescue -n {cluster} --no {number}"),
+            format!("or, on another host: replace -n {cluster} --no {number} --address HOST:PORT"),
+            "if every server was restored from an older copy: explain DKC-E0470".into(),
+        ]))
     }
 
     /// Refuses a server whose daemon cannot read its data.
@@ -77,29 +71,23 @@ impl Refusal {
     }
 }
 
-fn refuse_closed_node(host: &HostAddress, dir: &str, owner: &str) -> Refusal {
-    Refusal::new(
-        error_ids::CLOSED_NODE,
-        format!("{host}: the login user cannot read {dir}, which belongs to {owner}"),
-    )
-    .advise([
+fn refuse_closed_node(host: &HostAddress, dir: &str, view: &NodeView) -> Refusal {
+    let owner = view.owner.as_deref().unwrap_or_default();
+    let what = format!("{host}: the login user cannot read {dir}, which belongs to {owner}");
+    Refusal::new(error_ids::CLOSED_NODE, what).advise([
         format!("modify host --user USER {host}, with the user who deployed it"),
         format!("or, on {host}: add the user to the group that {dir} belongs to"),
     ])
 }
 
-fn refuse_unmarked_node(host: &HostAddress, dir: &str) -> Refusal {
-    Refusal::new(error_ids::UNMARKED_NODE, format!("{host}: {dir} contains files but no dkc marker")).advise(
-        [format!("inspect {dir} on {host}; move it away if it is not needed, then run the command again")],
-    )
+fn move_away(host: &HostAddress, dir: &str) -> String {
+    format!("inspect {dir} on {host}; move it away if it is not needed, then run the command again")
 }
 
 pub(super) fn refuse_foreign_node(host: &HostAddress, dir: &str, marker: NodeUuid) -> Refusal {
     Refusal::new(error_ids::FOREIGN_NODE, format!("{host}: {dir} belongs to another node ({marker})"))
         .because("a data directory always belongs to the same node")
-        .advise([format!(
-            "inspect {dir} on {host}; move it away if it is not needed, then run the command again"
-        )])
+        .advise([move_away(host, dir)])
 }
 
 fn refuse_foreign_data(host: &HostAddress, dir: &str, identity: NodeUuid) -> Refusal {

@@ -47,26 +47,28 @@ impl Program {
         }
     }
 
+    /// Returns the action that makes the node in `dir` start with this build.
+    pub(super) fn link(&self, dir: &str) -> HostAction {
+        HostAction::LinkProgram { dir: dir.to_owned(), digest: self.digest.clone() }
+    }
+
     /// Refuses a host on which the program cannot run.
     pub(crate) fn refusal(&self, host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
-        let (build, host) = (self.for_host(facts), host.clone());
-        if build.architecture != facts.architecture {
-            return Some(refuse_architecture(&host, &facts.architecture, &build.architecture));
-        }
-        let (why, next) = if facts.root_is_noexec {
-            (
-                format!("{} is mounted with noexec", facts.root),
-                format!("modify host --data-dir /another/directory {host}"),
-            )
+        let (build, own) = (self.for_host(facts), &facts.architecture);
+        let (what, next) = if build.architecture != *own {
+            let what = format!("{host} is {own}, but this program was built for {}", build.architecture);
+            (what, format!("put the same release for {own} beside the program, as dkc-{own}"))
+        } else if facts.root_is_noexec {
+            let what = format!("{host} cannot run the program: {} is mounted with noexec", facts.root);
+            (what, format!("modify host --data-dir /another/directory {host}"))
         } else {
             let (major, minor) = build.glibc.filter(|needed| glibc_of(&facts.libc) < Some(*needed))?;
-            (
-                format!("it needs glibc {major}.{minor}, and the host has {}", facts.libc),
-                "use a package of dkc, or build it where the static C library (glibc-static) is installed"
-                    .into(),
-            )
+            let why = format!("it needs glibc {major}.{minor}, and the host has {}", facts.libc);
+            let next =
+                "use a package of dkc, or build it where the static C library (glibc-static) is installed";
+            (format!("{host} cannot run the program: {why}"), next.into())
         };
-        Some(refuse_cannot_run(&host, &why, &next))
+        Some(Refusal::new(error_ids::ARCHITECTURE, what).advise([next]))
     }
 }
 
@@ -88,14 +90,4 @@ pub(crate) fn missing_tools(host: &HostAddress, facts: &HostFacts) -> Option<Ref
 fn glibc_of(ldd: &str) -> Option<(u32, u32)> {
     let mut numbers = ldd.rsplit(' ').next()?.split('.').map(|number| number.parse().ok());
     Some((numbers.next()??, numbers.next()??))
-}
-
-fn refuse_architecture(host: &HostAddress, is: &str, wanted: &str) -> Refusal {
-    Refusal::new(error_ids::ARCHITECTURE, format!("{host} is {is}, but this program was built for {wanted}"))
-        .advise([format!("put the same release for {is} beside the program, as dkc-{is}")])
-}
-
-fn refuse_cannot_run(host: &HostAddress, why: &str, next: &str) -> Refusal {
-    Refusal::new(error_ids::ARCHITECTURE, format!("{host} cannot run the program: {why}"))
-        .advise([next.to_owned()])
 }

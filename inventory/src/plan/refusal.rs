@@ -113,7 +113,11 @@ impl From<Refusal> for PlanRefusals {
 
 impl PlanRefusals {
     pub(super) fn unless_empty(reasons: Vec<Refusal>) -> Result<(), PlanRefusals> {
-        if reasons.is_empty() { Ok(()) } else { Err(PlanRefusals::of(reasons, Vec::new())) }
+        if reasons.is_empty() {
+            Ok(())
+        } else {
+            Err(PlanRefusals { reasons: once(reasons), instead: Vec::new() })
+        }
     }
 
     /// Suggests `--allow-silent` if unreachable hosts are the only reason. Only commands with that flag call
@@ -123,17 +127,6 @@ impl PlanRefusals {
             self.instead.push(format!("or without these hosts: {} --allow-silent", operation.command));
         }
         self
-    }
-
-    /// Removes duplicate reasons, so that an unreachable host is reported once even if it has several nodes.
-    pub(super) fn of(reasons: Vec<Refusal>, instead: Vec<String>) -> PlanRefusals {
-        let mut once: Vec<Refusal> = Vec::new();
-        for reason in reasons {
-            if !once.contains(&reason) {
-                once.push(reason);
-            }
-        }
-        PlanRefusals { reasons: once, instead }
     }
 
     /// Returns the most informative reason: the first that is not an unreachable host, or else the first of
@@ -150,13 +143,12 @@ impl PlanRefusals {
 
     /// Combines all reasons into one problem. `command` is the verb and its target.
     pub fn problem(&self, command: &str) -> Problem {
-        let what = match self.reasons.as_slice() {
-            [one] => format!("{command}: {one}"),
-            several => format!("{command}: refused for {} reasons", several.len()),
-        };
-        let mut cause: Vec<String> = match self.reasons.as_slice() {
-            [_] => Vec::new(),
-            several => several.iter().map(|r| r.to_string()).collect(),
+        let (what, mut cause) = match self.reasons.as_slice() {
+            [one] => (format!("{command}: {one}"), Vec::new()),
+            several => {
+                let what = format!("{command}: refused for {} reasons", several.len());
+                (what, several.iter().map(Refusal::to_string).collect())
+            }
         };
         let mut advice: Vec<String> = Vec::new();
         for reason in &self.reasons {
@@ -174,8 +166,14 @@ impl PlanRefusals {
     }
 }
 
-/// Removes repeated lines and keeps the order, so that a problem shared by many hosts is printed once.
-fn once(lines: Vec<String>) -> Vec<String> {
-    let mut seen = std::collections::BTreeSet::new();
-    lines.into_iter().filter(|line| seen.insert(line.clone())).collect()
+/// Removes repeated items and keeps the order. An unreachable host is thus reported once even if it has
+/// several nodes, and so is a problem that many hosts share.
+fn once<T: PartialEq>(items: Vec<T>) -> Vec<T> {
+    let mut kept = Vec::new();
+    for item in items {
+        if !kept.contains(&item) {
+            kept.push(item);
+        }
+    }
+    kept
 }

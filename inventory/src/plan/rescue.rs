@@ -10,13 +10,13 @@
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 
 use super::membership_lock::MembershipChange;
-use super::ownership::has_held_data;
+use super::ownership::has_lost_data;
 use super::steps::{ObservedNode, places};
 use super::{PlanRefusals, Refusal, Target, take_over};
 use crate::error_ids;
 use crate::listeners::listeners;
 use crate::model::{Inventory, NodeName, Server};
-use crate::observed::{HostFacts, NodeView, ObservedState};
+use crate::observed::{NodeView, ObservedState};
 use crate::ring_facts::RingFacts;
 
 /// The number of ports after the damaged server's port that are searched for a free one.
@@ -78,12 +78,11 @@ pub fn rescue(
         // matches the description in the ring's lock.
         return Ok(Rescue { address: begun, why: "it has left the ring".into(), kept, free_bytes });
     }
-    let view = place.facts.node(&place.node);
+    let view = place.view();
     let why = damage(inventory, &place.node, &view)
         .or_else(|| request.allow_undamaged.then(|| "it reports no damage".to_owned()));
     let Some(why) = why else {
-        let (cluster, number, runs) = (cluster.clone(), *number, view.is_running());
-        return Err(refuse_not_damaged(&cluster, number, runs).into());
+        return Err(refuse_not_damaged(cluster, *number, view.is_running()).into());
     };
     if let Some(lacking) = missing_without(&ring, server.node_id) {
         return Err(unsafe_now(lacking).into());
@@ -98,8 +97,7 @@ pub fn rescue(
 /// Describes the server's damage, or returns `None` if there is none. A server that is marked as removed
 /// counts as damaged, because an unfinished rescue stopped it.
 fn damage(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<String> {
-    let is_gone = view.identity.is_none() && has_held_data(inventory, node);
-    let gone = is_gone.then(|| "its data is gone".to_owned());
+    let gone = has_lost_data(inventory, node, view).then(|| "its data is gone".to_owned());
     let removed = view.is_removed.then(|| "it was removed".to_owned());
     view.damaged.clone().or_else(|| view.put_back.clone()).or(gone).or(removed)
 }
@@ -165,7 +163,8 @@ fn free_address(
     let old = &damaged.address;
     let at = |port: u16| NodeAddress { port, ..old.clone() };
     let taken = ports_taken(inventory, place);
-    let is_free = |port: &u16| !taken.contains(port) && listener(place.facts, &at(*port)).is_none();
+    let is_free =
+        |port: &u16| !taken.contains(port) && place.facts.listener_on(old.host.as_str(), *port).is_none();
     if let Some(port) = wanted {
         if port == old.port {
             return Err(Refusal::own_address(old, damaged.number).into());
@@ -184,35 +183,20 @@ fn ports_taken(inventory: &Inventory, place: &ObservedNode<'_>) -> Vec<u16> {
     nodes.iter().flat_map(|node| listeners(inventory, node)).map(|(_, port)| port).collect()
 }
 
-fn listener<'a>(facts: &'a HostFacts, address: &NodeAddress) -> Option<&'a str> {
-    facts.listener_on(address.host.as_str(), address.port)
-}
-
 fn refuse_not_rescuable(cluster: &ClusterName, number: MemberNo, why: &str) -> Refusal {
-    Refusal::new(
-        error_ids::NOT_RESCUABLE,
-        format!("No.{number} of {cluster} cannot be rebuilt from the other servers: {why}"),
-    )
-    .advise([
+    let what = format!("No.{number} of {cluster} cannot be rebuilt from the other servers: {why}");
+    Refusal::new(error_ids::NOT_RESCUABLE, what).advise([
         format!("start cluster -n {cluster}   (if other servers are down)"),
         format!("recover -n {cluster} --dry-run   (if they are lost: shows what can be saved)"),
     ])
 }
 
 fn refuse_not_damaged(cluster: &ClusterName, number: MemberNo, runs: bool) -> Refusal {
-    Refusal::new(
-        error_ids::NOT_DAMAGED,
-        format!(
-            "No.{number} of {cluster} {}",
-            if runs { "is running and reports no damaged data" } else { "reports no damaged data" }
-        ),
-    )
-    .advise([
-        if runs {
-            format!("replace -n {cluster} --no {number} --address HOST:PORT   (moves it)")
-        } else {
-            format!("start cluster -n {cluster} --no {number}   (checks its data)")
-        },
-        "or add --allow-undamaged".into(),
-    ])
+    let (state, advice) = if runs {
+        ("is running and ", format!("replace -n {cluster} --no {number} --address HOST:PORT   (moves it)"))
+    } else {
+        ("", format!("start cluster -n {cluster} --no {number}   (checks its data)"))
+    };
+    Refusal::new(error_ids::NOT_DAMAGED, format!("No.{number} of {cluster} {state}reports no damaged data"))
+        .advise([advice, "or add --allow-undamaged".into()])
 }

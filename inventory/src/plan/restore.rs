@@ -136,16 +136,7 @@ pub fn restore_live_sized(
     request: &LiveRestoreRequest,
     growth: Growth,
 ) -> Result<Plan, PlanRefusals> {
-    let LiveRestoreRequest {
-        operation,
-        cluster,
-        records,
-        counts,
-        undo_name,
-        undo_directory,
-        encrypt_to,
-        past,
-    } = request;
+    let LiveRestoreRequest { operation, cluster, records, counts, undo_name, encrypt_to, past, .. } = request;
     writable(inventory, observed, cluster)?;
     let mut plan = Draft::new(inventory, operation, Danger::Disruptive);
     for (namespace, KeyCounts { added, replaced, deleted }) in counts {
@@ -162,7 +153,7 @@ pub fn restore_live_sized(
         records: records.clone(),
         cluster: cluster.clone(),
         name: undo_name.clone(),
-        directory: undo_directory.clone(),
+        directory: request.undo_directory.clone(),
         encrypt_to: encrypt_to.clone(),
     };
     let (mut steps, servers) = (Steps::default(), endpoints(inventory, observed, cluster));

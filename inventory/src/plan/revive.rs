@@ -30,7 +30,7 @@ pub(super) fn revive_steps(
     places: &[ObservedNode<'_>],
 ) {
     for place in places {
-        let view = place.facts.node(&place.node);
+        let view = place.view();
         if is_to_start(steps, place, &view) {
             // Do not wait until a server is ready, because it may lack a quorum. The start step itself waits
             // until the server answers.
@@ -64,8 +64,7 @@ pub(super) fn move_steps(
     plan: &mut Plan,
 ) {
     let moves = |place: &&ObservedNode<'_>| {
-        listens_elsewhere(inventory, place, &place.facts.node(&place.node))
-            && serves(inventory, observed, place)
+        listens_elsewhere(inventory, place, &place.view()) && serves(inventory, observed, place)
     };
     for (turn, place) in places.iter().filter(moves).enumerate() {
         let (name, phase) = (place.node.cluster(), Phase::Turn(turn + 2));
@@ -131,7 +130,7 @@ pub fn still_stopped(
     let places = places(inventory, observed, &nodes, &mut Vec::new());
     let written: BTreeSet<NodeName> = plan.nodes().into_iter().collect();
     let is_left = |place: &&ObservedNode<'_>| {
-        let view = place.facts.node(&place.node);
+        let view = place.view();
         written.contains(&place.node)
             && view.run == RunState::Stopped
             && !view.is_removed

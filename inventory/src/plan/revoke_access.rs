@@ -23,7 +23,7 @@ pub(super) fn take_back_steps(
     place: &ObservedNode<'_>,
 ) {
     let NodeName::Slave(cluster, id) = &place.node else { return };
-    let before = place.facts.node(&place.node).certificate;
+    let before = place.view().certificate;
     let Some((access, had)) = before.and_then(|before| before.access.zip(before.namespaces)) else { return };
     let lost: Vec<Namespace> = had.difference(&namespaces(inventory, place)).cloned().collect();
     let endpoints = endpoints(inventory, observed, cluster);
@@ -54,7 +54,7 @@ pub(super) fn owed_steps(
         let Some(place) = places.iter().find(is_meant) else { continue };
         let cluster = place.node.cluster();
         let Some(ring) = RingFacts::of(inventory, observed, cluster) else { continue };
-        let in_use = place.facts.node(&place.node).certificate.and_then(|certificate| certificate.access);
+        let in_use = place.view().certificate.and_then(|certificate| certificate.access);
         // If the slave still has the old certificate, this deploy replaces and revokes it anyway.
         if in_use == Some(*access) || ring.view.revoked.contains_key(access) || !taken.insert(*access) {
             continue;

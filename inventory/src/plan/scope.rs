@@ -60,18 +60,11 @@ impl Selection {
         let hosts = self.hosts.iter().filter(|name| inventory.host(name).is_none());
         let all_groups: BTreeSet<&String> = inventory.hosts.values().flat_map(|host| &host.group).collect();
         let groups = self.groups.iter().filter(|name| !all_groups.contains(name));
-        let refusals: Vec<Refusal> = clusters
-            .map(|name| unknown_cluster(inventory, name))
-            .chain(hosts.map(|name| unknown_host(inventory, name)))
-            .chain(groups.map(|name| {
-                Refusal::unknown_name(
-                    "group",
-                    name,
-                    &all_groups.iter().map(|group| group.to_string()).collect::<Vec<_>>(),
-                )
-            }))
-            .collect();
-        PlanRefusals::unless_empty(refusals)
+        let refusals = clusters
+            .map(|name| unknown("cluster", name, inventory.clusters.keys()))
+            .chain(hosts.map(|name| unknown("host", name, inventory.hosts.keys())))
+            .chain(groups.map(|name| unknown("group", name, all_groups.iter())));
+        PlanRefusals::unless_empty(refusals.collect())
     }
 
     /// Returns the hosts to observe before planning.
@@ -90,11 +83,9 @@ impl Target {
             }
             Target::Slaves { ids } => {
                 let ids: BTreeSet<&SlaveId> = ids.iter().collect();
-                let unknown = ids.iter().filter(|id| !inventory.slaves.contains_key(id));
-                let known = || inventory.slaves.keys().map(|id| id.to_string()).collect::<Vec<_>>();
-                let refusals =
-                    unknown.map(|id| Refusal::unknown_name("slave", &id.to_string(), &known())).collect();
-                PlanRefusals::unless_empty(refusals)?;
+                let missing = ids.iter().filter(|id| !inventory.slaves.contains_key(id));
+                let refusals = missing.map(|id| unknown("slave", id, inventory.slaves.keys()));
+                PlanRefusals::unless_empty(refusals.collect())?;
                 Ok(ids.into_iter().filter_map(|id| inventory.slave_node(*id)).collect())
             }
         }
@@ -117,18 +108,15 @@ fn servers(
     numbers: &[MemberNo],
 ) -> Result<Vec<NodeName>, PlanRefusals> {
     if !inventory.clusters.contains_key(cluster) {
-        return Err(unknown_cluster(inventory, cluster).into());
+        return Err(unknown("cluster", cluster, inventory.clusters.keys()).into());
     }
     let all = inventory.servers_of(cluster);
     if numbers.is_empty() {
         return Ok(all);
     }
     let numbers: BTreeSet<&MemberNo> = numbers.iter().collect();
-    let known = || all.iter().map(number_word).collect::<Vec<_>>();
-    let refusals = numbers
-        .iter()
-        .filter(|n| inventory.server(cluster, ***n).is_none())
-        .map(|n| Refusal::unknown_name("server No.", &n.to_string(), &known()));
+    let missing = numbers.iter().filter(|number| inventory.server(cluster, ***number).is_none());
+    let refusals = missing.map(|number| unknown("server No.", number, all.iter().map(number_word)));
     PlanRefusals::unless_empty(refusals.collect())?;
     Ok(numbers.into_iter().map(|n| NodeName::Server(cluster.clone(), *n)).collect())
 }
@@ -144,14 +132,8 @@ pub(super) fn hosts_of(inventory: &Inventory, nodes: &[NodeName]) -> BTreeSet<Ho
     nodes.iter().filter_map(|node| inventory.host_of(node)).collect()
 }
 
-fn unknown_cluster(inventory: &Inventory, name: &ClusterName) -> Refusal {
-    let known = inventory.clusters.keys().map(|c| c.to_string()).collect::<Vec<_>>();
-    Refusal::unknown_name("cluster", &name.to_string(), &known)
-}
-
-fn unknown_host(inventory: &Inventory, name: &HostAddress) -> Refusal {
-    let known = inventory.hosts.keys().map(|h| h.to_string()).collect::<Vec<_>>();
-    Refusal::unknown_name("host", &name.to_string(), &known)
+fn unknown(what: &'static str, name: &impl ToString, known: impl Iterator<Item: ToString>) -> Refusal {
+    Refusal::unknown_name(what, &name.to_string(), &Vec::from_iter(known.map(|it| it.to_string())))
 }
 
 impl Refusal {

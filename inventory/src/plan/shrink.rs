@@ -7,6 +7,7 @@ use dkc_cluster::ring::ServiceState;
 use super::HostAction;
 use super::change_members::Membership;
 use super::cluster_state::is_up;
+use super::restart::stop_action;
 use super::steps::{ObservedNode, Phase, Steps};
 use crate::model::Server;
 use crate::observed::HostView;
@@ -41,18 +42,11 @@ impl<'a> Membership<'a> {
             let view = facts.node(&node);
             let place = ObservedNode { node, host, facts, observed: self.observed };
             if is_up(&view) {
-                steps.node(
-                    Phase::Depart,
-                    &place,
-                    HostAction::StopNode { dir: place.dir(), manager: facts.service },
-                );
+                steps.node(Phase::Depart, &place, stop_action(&place));
             }
             if view.marker == Some(server.node_uuid) {
-                steps.node(
-                    Phase::Depart,
-                    &place,
-                    HostAction::MarkRemoved { dir: place.dir(), uuid: server.node_uuid },
-                );
+                let action = HostAction::MarkRemoved { dir: place.dir(), uuid: server.node_uuid };
+                steps.node(Phase::Depart, &place, action);
             }
         }
     }

@@ -98,10 +98,8 @@ fn pairing(
     }
     if let Some(other) = source.standby().filter(|status| !is_partner(inventory, status, standby)) {
         let what = format!("{primary} is already paired with {}", other.partner);
-        return Err(refuse(
-            what,
-            format!("a primary has one standby; to replace it: standby remove -n {primary}"),
-        ));
+        let advice = format!("a primary has one standby; to replace it: standby remove -n {primary}");
+        return Err(refuse(what, advice));
     }
     let target = RingFacts::of(inventory, observed, standby).and_then(|facts| facts.standby());
     if source.standby().is_none() && target.is_some_and(|it| is_partner(inventory, it, primary)) {
@@ -360,11 +358,8 @@ pub fn remove_standby(
             ClusterRole::Primary => format!("{name} has no standby afterwards"),
             _ => format!("{name} keeps its present data and accepts writes; every slave stays with the cluster that it uses now"),
         });
-        append(
-            &mut plan,
-            &endpoints(inventory, observed, name),
-            ClusterAction::Unpair { cluster: name.clone() },
-        );
+        let unpair = ClusterAction::Unpair { cluster: name.clone() };
+        append(&mut plan, &endpoints(inventory, observed, name), unpair);
     }
     plan.impact.push("the link tokens stay valid; token list shows them, and token revoke ends them".into());
     plan.undo = "standby create, with a new or an empty cluster".into();

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeSet;
 
-use dkc_base::ids::{ClusterName, HostAddress, RingVersion};
+use dkc_base::ids::{ClusterName, RingVersion};
 use dkc_cluster::config::layout;
 
 use super::cluster_state::{is_founded, members_up, tolerated};
 use super::forecast::Draft;
 use super::header::ring_version;
-use super::ownership::{has_held_data, ownership_refusal};
+use super::ownership::{has_lost_data, ownership_refusal};
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
 use crate::edit::record_founded;
@@ -92,10 +92,8 @@ pub fn start(
     plan.impact.extend(slave_words(inventory, &places));
     // The undo stops only the nodes that this plan starts.
     let stopped = places.iter().filter(|place| !is_running(place) && !is_kept(place));
-    plan.undo = match words_about(inventory, "stop", stopped.map(|place| &place.node)) {
-        Some(stop) => stop,
-        None => "not needed: these nodes were already running".into(),
-    };
+    let stop = words_about(inventory, "stop", stopped.map(|place| &place.node));
+    plan.undo = stop.unwrap_or_else(|| "not needed: these nodes were already running".into());
     plan.steps = steps.numbered();
     plan.check(inventory, observed)
 }
@@ -103,13 +101,8 @@ pub fn start(
 /// If unreachable hosts are the only reason to refuse, returns the command that starts the reachable members.
 fn those_that_answer(refused: &PlanRefusals, places: &[ObservedNode<'_>]) -> Option<String> {
     let is_silence = |reason: &Refusal| reason.silence.is_some();
-    let members: Vec<String> = places
-        .iter()
-        .filter_map(|place| match &place.node {
-            NodeName::Server(_, number) => Some(format!("--no {number}")),
-            NodeName::Slave(..) => None,
-        })
-        .collect();
+    let members = places.iter().filter_map(ObservedNode::number);
+    let members: Vec<String> = members.map(|number| format!("--no {number}")).collect();
     let cluster = places.first()?.node.cluster();
     let is_possible = refused.reasons.iter().all(is_silence) && !members.is_empty();
     is_possible
@@ -126,10 +119,7 @@ fn too_few_words(
     let Target::Servers { cluster: name, .. } = &request.target else { return None };
     let cluster = inventory.clusters.get(name)?;
     let mut up = members_up(inventory, observed, name);
-    up.extend(places.iter().filter_map(|place| match &place.node {
-        NodeName::Server(_, number) => Some(*number),
-        NodeName::Slave(..) => None,
-    }));
+    up.extend(places.iter().filter_map(ObservedNode::number));
     let servers = cluster.servers.len();
     let is_few = up.len() + tolerated(cluster.copies()) < servers;
     (is_few && is_founded(inventory, observed, name))
@@ -138,16 +128,16 @@ fn too_few_words(
 
 /// Returns whether the node runs under a supervisor or systemd, which would restart it.
 pub(super) fn is_kept(place: &ObservedNode<'_>) -> bool {
-    place.facts.node(&place.node).is_kept()
+    place.view().is_kept()
 }
 
 /// Returns whether the node runs under its service manager and has finished its `before_start_*` waits.
 pub(super) fn has_started(place: &ObservedNode<'_>) -> bool {
-    is_kept(place) && place.facts.node(&place.node).waits_for.is_none()
+    is_kept(place) && place.view().waits_for.is_none()
 }
 
 pub(super) fn is_running(place: &ObservedNode<'_>) -> bool {
-    place.facts.node(&place.node).is_running()
+    place.view().is_running()
 }
 
 pub(super) fn start_action(place: &ObservedNode<'_>) -> HostAction {
@@ -160,24 +150,20 @@ pub(super) fn start_refusals(
     observed: &ObservedState,
     place: &ObservedNode<'_>,
 ) -> Vec<Refusal> {
-    let (host, node) = (place.host.clone(), place.node.clone());
-    let view = place.facts.node(&node);
-    let uuid = inventory.uuid_of(&node).expect("observed nodes are registered");
-    if let Some(refusal) = ownership_refusal(&host, &place.dir(), &view, uuid) {
+    let (host, node, view) = (&place.host, &place.node, place.view());
+    let uuid = inventory.uuid_of(node).expect("observed nodes are registered");
+    let unusable = ownership_refusal(host, &place.dir(), &view, uuid)
+        .or_else(|| has_lost_data(inventory, node, &view).then(|| Refusal::lost_data(host, node)))
+        .or_else(|| Refusal::put_back(host, node, &view))
+        .or_else(|| (!is_installed(&view)).then(|| Refusal::not_installed(host, node)));
+    if let Some(refusal) = unusable {
         return vec![refusal];
-    }
-    if view.identity.is_none() && has_held_data(inventory, &node) {
-        return vec![Refusal::lost_data(&host, &node)];
-    }
-    if let Some(refusal) = Refusal::put_back(&host, &node, &view) {
-        return vec![refusal];
-    }
-    if !is_installed(&view) {
-        return vec![Refusal::not_installed(&host, &node)];
     }
     let mut refusals = port_refusals(inventory, place);
     if node.is_server() && differs(inventory, place) && !is_founded(inventory, observed, node.cluster()) {
-        refusals.push(refuse_drift(&host, &node));
+        let what = format!("{host}: the configuration of {} differs from the inventory", node.spoken());
+        let reason = "the first start creates the ring with the parameters in this file";
+        refusals.push(Refusal::new(error_ids::DRIFT, what).because(reason).advise(["deploy".into()]));
     }
     refusals
 }
@@ -190,7 +176,7 @@ fn is_installed(view: &NodeView) -> bool {
 }
 
 fn differs(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
-    let view = place.facts.node(&place.node);
+    let view = place.view();
     !render::installed_config(inventory, &place.node, &view)
         .is_some_and(|config| render::is_written(&config, &view))
 }
@@ -200,15 +186,15 @@ pub(super) fn port_refusals(inventory: &Inventory, place: &ObservedNode<'_>) -> 
     if let NodeName::Slave(_, id) = &place.node
         && inventory.slaves.get(id).is_some_and(|slave| slave.pairs.is_empty())
     {
-        return vec![refuse_no_pair(&id.to_string())];
+        let refusal = Refusal::new(error_ids::NO_PAIR, format!("slave {id} has no pair to listen on"));
+        return vec![refusal.advise([format!("register pair --id {id} --listen 127.0.0.1:11211")])];
     }
     // The ports are held by the node's own daemon, which has lost its supervisor.
     if is_running(place) {
         return Vec::new();
     }
     let refusal = |(address, port): (String, u16)| {
-        let by = place.facts.listener_on(&address, port)?.to_owned();
-        Some(Refusal::port_taken(&place.host, port, &by))
+        Some(Refusal::port_taken(&place.host, port, place.facts.listener_on(&address, port)?))
     };
     listeners(inventory, &place.node).into_iter().filter_map(refusal).collect()
 }
@@ -233,7 +219,9 @@ fn founders_refusal(
     let is_missing =
         |node: &NodeName| !nodes.contains(node) && !observed.node(node).is_some_and(NodeView::is_running);
     let missing: Vec<String> = names.filter(is_missing).map(|node| node.to_string()).collect();
-    (!missing.is_empty()).then(|| refuse_founders_missing(cluster, &missing))
+    let missing = (!missing.is_empty()).then(|| missing.join(", "))?;
+    let what = format!("the first start of {cluster} needs all its initial servers; not included: {missing}");
+    Some(Refusal::new(error_ids::FOUNDERS_MISSING, what).advise([format!("start cluster -n {cluster}")]))
 }
 
 fn drift_words(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<String> {
@@ -282,29 +270,4 @@ pub(super) fn words_about<'a>(
         NodeName::Slave(_, id) => format!(" --id {id}"),
     });
     Some(if nodes.len() == all { object } else { object + &named.collect::<String>() })
-}
-
-fn refuse_drift(host: &HostAddress, node: &NodeName) -> Refusal {
-    Refusal::new(
-        error_ids::DRIFT,
-        format!("{host}: the configuration of {} differs from the inventory", node.spoken()),
-    )
-    .because("the first start creates the ring with the parameters in this file")
-    .advise(["deploy".into()])
-}
-
-fn refuse_no_pair(id: &str) -> Refusal {
-    Refusal::new(error_ids::NO_PAIR, format!("slave {id} has no pair to listen on"))
-        .advise([format!("register pair --id {id} --listen 127.0.0.1:11211")])
-}
-
-fn refuse_founders_missing(cluster: &ClusterName, missing: &[String]) -> Refusal {
-    Refusal::new(
-        error_ids::FOUNDERS_MISSING,
-        format!(
-            "the first start of {cluster} needs all its initial servers; not included: {}",
-            missing.join(", ")
-        ),
-    )
-    .advise([format!("start cluster -n {cluster}")])
 }

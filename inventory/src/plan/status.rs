@@ -138,7 +138,7 @@ struct DriftChecker<'a> {
 
 impl DriftChecker<'_> {
     fn node(&self, place: &ObservedNode<'_>) -> Vec<FileDrift> {
-        let view = place.facts.node(&place.node);
+        let view = place.view();
         let config = render::installed_config(self.inventory, &place.node, &view);
         let (Some(uuid), Some(config)) = (self.inventory.uuid_of(&place.node), config) else {
             return Vec::new();
@@ -149,13 +149,8 @@ impl DriftChecker<'_> {
             return vec![of(place, "", DriftCause::Foreign, format!("{refusal}\n"), advice)];
         }
         if !view.exists || view.identity.is_none() {
-            return vec![of(
-                place,
-                "",
-                DriftCause::Missing,
-                format!("{} is not installed\n", place.node),
-                deploy,
-            )];
+            let diff = format!("{} is not installed\n", place.node);
+            return vec![of(place, "", DriftCause::Missing, diff, deploy)];
         }
         let config_only = format!("{deploy} --config-only");
         let mut found: Vec<FileDrift> =
@@ -262,15 +257,11 @@ impl DriftChecker<'_> {
 }
 
 fn certificate_words(view: &NodeView) -> String {
-    match view.certificate_days {
-        Some(days) => {
-            format!(
-                "expires in {}, or does not match the inventory; deploy issues a new one",
-                counted(days, "day")
-            )
-        }
-        None => "cannot be read; deploy issues a new one".into(),
-    }
+    let defect = match view.certificate_days {
+        Some(days) => format!("expires in {}, or does not match the inventory", counted(days, "day")),
+        None => "cannot be read".into(),
+    };
+    format!("{defect}; deploy issues a new one")
 }
 
 fn of(place: &ObservedNode<'_>, file: &str, cause: DriftCause, diff: String, advice: String) -> FileDrift {

@@ -1,12 +1,12 @@
 //! Collects the steps of a plan and numbers them. Steps are sorted by phase, then by host, and otherwise keep
 //! the order in which they were added.
 
-use dkc_base::ids::HostAddress;
+use dkc_base::ids::{HostAddress, MemberNo};
 
 use super::{Action, ClusterAction, Endpoint, HostAction, Refusal, Step};
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
-use crate::observed::{HostFacts, HostView, ObservedState};
+use crate::observed::{HostFacts, HostView, NodeView, ObservedState};
 use crate::problem::ProblemKind;
 
 /// The phases of a plan, in execution order. A phase starts when the previous one is complete on all hosts. A
@@ -121,6 +121,19 @@ pub(super) struct ObservedNode<'a> {
 }
 
 impl ObservedNode<'_> {
+    /// Returns what the host has reported about the node.
+    pub fn view(&self) -> NodeView {
+        self.facts.node(&self.node)
+    }
+
+    /// Returns the member number of a server, or `None` for a slave.
+    pub fn number(&self) -> Option<MemberNo> {
+        match self.node {
+            NodeName::Server(_, number) => Some(number),
+            NodeName::Slave(..) => None,
+        }
+    }
+
     pub fn dir(&self) -> String {
         crate::model::node_dir(&self.facts.root, &self.node)
     }
@@ -157,12 +170,8 @@ pub(super) fn facts<'a>(observed: &'a ObservedState, host: &HostAddress) -> Resu
     match observed.hosts.get(host) {
         Some(HostView::Facts(facts)) => Ok(facts),
         Some(HostView::Silent { kind, message }) => Err(Refusal::silent(host, *kind, message)),
-        None => Err(refuse_not_asked(host)),
+        None => Err(Refusal::new(error_ids::NOT_ASKED, format!("{host} was not queried"))
+            .of_kind(ProblemKind::Unreachable)
+            .advise([format!("check host {host}")])),
     }
-}
-
-fn refuse_not_asked(host: &HostAddress) -> Refusal {
-    Refusal::new(error_ids::NOT_ASKED, format!("{host} was not queried"))
-        .of_kind(ProblemKind::Unreachable)
-        .advise([format!("check host {host}")])
 }

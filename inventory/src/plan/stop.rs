@@ -6,6 +6,7 @@ use dkc_base::ids::ClusterName;
 
 use super::cluster_state::{is_founded, is_up, stops_all};
 use super::forecast::Draft;
+use super::restart::stop_action;
 use super::start::{ring_version_of, words_about};
 use super::steps::{ObservedNode, Phase, Steps, facts, places};
 use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Refusal, Target};
@@ -40,8 +41,7 @@ pub fn stop(
     }
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.accepted.no_quorum = Some(request.allow_no_quorum);
-    let running: Vec<&ObservedNode<'_>> =
-        places.iter().filter(|place| is_up(&place.facts.node(&place.node))).collect();
+    let running: Vec<&ObservedNode<'_>> = places.iter().filter(|place| is_up(&place.view())).collect();
     let is_whole = match &request.target {
         Target::Servers { cluster, .. } => stops_all(inventory, observed, cluster, &nodes),
         Target::Slaves { .. } => false,
@@ -58,11 +58,7 @@ pub fn stop(
         if place.node.is_server() && !is_whole && is_founded(inventory, observed, place.node.cluster()) {
             steps.node(Phase::HandOver, place, HostAction::PrepareStop { dir: place.dir() });
         }
-        steps.node(
-            Phase::Stop,
-            place,
-            HostAction::StopNode { dir: place.dir(), manager: place.facts.service },
-        );
+        steps.node(Phase::Stop, place, stop_action(place));
     }
     plan.ring_version = ring_version_of(inventory, observed, &request.target, &nodes);
     plan.steps = steps.numbered();
@@ -100,7 +96,9 @@ fn slave_refusals(
         }
     }
     if !ids.is_empty() {
-        refusals.push(refuse_slaves_use(cluster, &ids));
+        let what = format!("slave {} still uses {cluster}", ids.join(", "));
+        let advice = ids.iter().map(|id| format!("stop slave --id {id}"));
+        refusals.push(Refusal::new(error_ids::SLAVES_USE, what).advise(advice));
     }
     refusals
 }
@@ -113,9 +111,4 @@ fn joined_words(inventory: &Inventory, observed: &ObservedState, cluster: &Clust
     let ids: Vec<_> = connected.map(|(_, slave)| slave.id.to_string()).collect();
     (!ids.is_empty())
         .then(|| format!("applications get errors from slaves that joined with a token: {}", ids.join(", ")))
-}
-
-fn refuse_slaves_use(cluster: &ClusterName, ids: &[String]) -> Refusal {
-    Refusal::new(error_ids::SLAVES_USE, format!("slave {} still uses {cluster}", ids.join(", ")))
-        .advise(ids.iter().map(|id| format!("stop slave --id {id}")))
 }

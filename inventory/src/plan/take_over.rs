@@ -18,8 +18,28 @@ pub(super) fn refusal(
     cluster: &ClusterName,
     running: &MembershipOperation,
 ) -> Refusal {
-    let (holder, what) = (running.holder.clone(), running.what.clone());
-    refuse_operation_runs(cluster, &holder, &what, facts.holder_state())
+    let (MembershipOperation { holder, what, .. }, state) = (running, facts.holder_state());
+    let text = match state {
+        HolderState::Silent { for_ms } => format!("not finished: {}", left_words(what, holder, for_ms)),
+        HolderState::Lives | HolderState::Unknown => format!("{holder} is running '{what}' on {cluster}"),
+    };
+    let if_own = format!("or, if it was yours: resume, or ring abortmerge -n {cluster}");
+    Refusal::new(error_ids::OPERATION_RUNS, text).of_kind(ProblemKind::Stale).advise(match state {
+        HolderState::Silent { .. } => ways(what, cluster).into(),
+        HolderState::Lives => vec![
+            "wait for it".into(),
+            format!(
+                "or, if its shell has exited: run the command again in {} s to see how to continue",
+                HOLDER_SILENT_MS / 1000
+            ),
+            if_own,
+        ],
+        HolderState::Unknown => vec![
+            "wait for it".into(),
+            if_own,
+            format!("or, if its owner abandoned it: ring abortmerge -n {cluster} --take-over"),
+        ],
+    })
 }
 
 /// Returns the actions that transfer the lock of an abandoned operation to the operator who continues or
@@ -62,31 +82,4 @@ pub(super) enum Continuation {
         /// The milliseconds since the holder's last heartbeat.
         for_ms: u64,
     },
-}
-
-fn refuse_operation_runs(cluster: &ClusterName, holder: &str, what: &str, state: HolderState) -> Refusal {
-    Refusal::new(
-        error_ids::OPERATION_RUNS,
-        match state {
-            HolderState::Silent { for_ms } => format!("not finished: {}", left_words(what, holder, for_ms)),
-            HolderState::Lives | HolderState::Unknown => format!("{holder} is running '{what}' on {cluster}"),
-        },
-    )
-    .of_kind(ProblemKind::Stale)
-    .advise(match state {
-        HolderState::Silent { .. } => ways(what, cluster).into(),
-        HolderState::Lives => vec![
-            "wait for it".into(),
-            format!(
-                "or, if its shell has exited: run the command again in {} s to see how to continue",
-                HOLDER_SILENT_MS / 1000
-            ),
-            format!("or, if it was yours: resume, or ring abortmerge -n {cluster}"),
-        ],
-        HolderState::Unknown => vec![
-            "wait for it".into(),
-            format!("or, if it was yours: resume, or ring abortmerge -n {cluster}"),
-            format!("or, if its owner abandoned it: ring abortmerge -n {cluster} --take-over"),
-        ],
-    })
 }

@@ -24,14 +24,11 @@ pub fn remove_leftovers(
     let mut plan = Draft::new(inventory, operation, Danger::LosesData);
     let mut steps = Steps::default();
     for place in places(inventory, observed, &removed, &mut Vec::new()) {
-        let view = place.facts.node(&place.node);
+        let view = place.view();
         let Some(uuid) = inventory.uuid_of(&place.node) else { continue };
         if hosts.contains(&place.host) && view.marker == Some(uuid) && !view.is_running() {
-            steps.host(
-                Phase::Remove,
-                &place.host,
-                HostAction::RemoveNode { dir: place.dir(), uuid, manager: place.facts.service },
-            );
+            let action = HostAction::RemoveNode { dir: place.dir(), uuid, manager: place.facts.service };
+            steps.host(Phase::Remove, &place.host, action);
         }
     }
     plan.steps = steps.numbered();

@@ -10,6 +10,8 @@
 mod goal;
 mod refusals;
 
+use std::collections::BTreeMap;
+
 use dkc_base::ids::ClusterName;
 use dkc_cluster::config::Vocabulary;
 use dkc_cluster::versions::{DiskFormats, ProgramVersions, STATE_FORMAT_TREES};
@@ -20,13 +22,13 @@ use super::deploy::{config_step, host_refusals};
 use super::forecast::Draft;
 use super::gate::Gate;
 use super::header::ring_version;
-use super::restart::meta_leader_last;
+use super::restart::{meta_leader_last, stop_action};
 use super::staleness::divergence_refusals;
 use super::start::{is_running, start_action, start_refusals};
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
 use super::timeouts::{timeouts, timeouts_refusal};
-use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program, Refusal, Target};
-use crate::model::{Inventory, NodeName};
+use super::{Danger, HostAction, Operation, Plan, PlanRefusals, Program, Target};
+use crate::model::Inventory;
 use crate::observed::ObservedState;
 use crate::render;
 
@@ -101,7 +103,7 @@ pub fn upgrade(
     }
     refusals.extend(refusals::of(inventory, observed, request, &turns));
     order(inventory, observed, name, &mut turns);
-    for turn in turns.iter().filter(|turn| turn.is_started && !is_up(&turn.view())) {
+    for turn in turns.iter().filter(|turn| turn.is_started && !is_up(&turn.place.view())) {
         refusals.extend(start_refusals(inventory, observed, &turn.place));
     }
     let restarted = turns.iter().filter(|turn| turn.is_started && turn.place.node.is_server());
@@ -140,7 +142,7 @@ impl<'a> NodeUpgrade<'a> {
         is_serving: bool,
         request: &UpgradeRequest,
     ) -> Option<NodeUpgrade<'a>> {
-        let view = place.facts.node(&place.node);
+        let view = place.view();
         let is_linked = view.program.as_ref() != Some(&goal.digest);
         let runs = view.status.as_ref().and_then(|status| status.program.as_ref());
         let runs_goal = runs.and_then(|program| program.digest.as_ref()) == Some(&goal.digest);
@@ -150,13 +152,9 @@ impl<'a> NodeUpgrade<'a> {
         (is_linked || is_started).then_some(NodeUpgrade { place, goal, is_linked, is_started })
     }
 
-    fn view(&self) -> crate::observed::NodeView {
-        self.place.facts.node(&self.place.node)
-    }
-
     /// Returns whether this is a server that is not running, or that runs only between two crashes.
     fn is_server_down(&self) -> bool {
-        let view = self.view();
+        let view = self.place.view();
         let is_looping =
             view.restarts >= CRASH_LOOP_RESTARTS && view.ended_s.is_some_and(|ago_s| ago_s < CRASH_LOOP_S);
         self.place.node.is_server() && (!view.is_running() || is_looping)
@@ -197,7 +195,12 @@ fn steps(
     gate: Option<&Gate>,
 ) -> Vec<super::Step> {
     let mut steps = Steps::default();
-    upload_steps(&mut steps, request, turns);
+    let hosts: BTreeMap<_, _> = turns.iter().map(|turn| (&turn.place.host, turn.place.facts)).collect();
+    if let UpgradeTarget::Program { program, .. } = &request.to {
+        for (host, facts) in hosts.iter().filter(|(_, facts)| !program.is_on(facts)) {
+            steps.host(Phase::PrepareHosts, host, program.upload(facts));
+        }
+    }
     for NodeUpgrade { place, goal, .. } in turns {
         if let Some(write) = readable_config(inventory, place, goal) {
             steps.node(Phase::InstallNodes, place, write);
@@ -219,7 +222,8 @@ fn steps(
             at += 1;
         }
     }
-    for (host, root) in roots(turns) {
+    for (host, facts) in hosts {
+        let root = facts.root.clone();
         steps.host(Phase::Turn(at), host, HostAction::PrunePrograms { root, keep: PROGRAMS_KEPT });
     }
     steps.numbered()
@@ -229,26 +233,10 @@ fn steps(
 /// cannot read the current file. Newer programs can read the older vocabulary too.
 fn readable_config(inventory: &Inventory, place: &ObservedNode<'_>, goal: &Goal) -> Option<HostAction> {
     let vocabulary = goal.versions.as_ref()?.vocabulary;
-    let view = place.facts.node(&place.node);
+    let view = place.view();
     let is_read = view.config_text.as_ref().is_none_or(|text| vocabulary.reads(text));
     let config = render::node_config(inventory, &place.node).filter(|_| !is_read)?;
     config_step(&place.dir(), &config, &view, vocabulary)
-}
-
-fn upload_steps(steps: &mut Steps, request: &UpgradeRequest, turns: &[NodeUpgrade<'_>]) {
-    let UpgradeTarget::Program { program, .. } = &request.to else { return };
-    let hosts: std::collections::BTreeMap<_, _> =
-        turns.iter().map(|turn| (&turn.place.host, turn.place.facts)).collect();
-    for (host, facts) in hosts.into_iter().filter(|(_, facts)| !program.is_on(facts)) {
-        steps.host(Phase::PrepareHosts, host, program.upload(facts));
-    }
-}
-
-/// Returns the root directory of each affected host.
-fn roots<'t>(
-    turns: &'t [NodeUpgrade<'_>],
-) -> std::collections::BTreeMap<&'t dkc_base::ids::HostAddress, String> {
-    turns.iter().map(|turn| (&turn.place.host, turn.place.facts.root.clone())).collect()
 }
 
 /// Adds the steps for one node. The link changes while the node still serves, so the downtime is only one
@@ -269,9 +257,8 @@ fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, turn: &
     if place.node.is_server() && !turn.is_server_down() {
         steps.node(phase, place, HostAction::PrepareStop { dir: place.dir() });
     }
-    if is_up(&turn.view()) {
-        let manager = place.facts.service;
-        steps.node(phase, place, HostAction::StopNode { dir: place.dir(), manager });
+    if is_up(&turn.place.view()) {
+        steps.node(phase, place, stop_action(place));
     }
     steps.node(phase, place, start_action(place));
     steps.node(phase, place, HostAction::WaitReady { dir: place.dir() });
@@ -286,11 +273,8 @@ fn impact(name: &ClusterName, turns: &[NodeUpgrade<'_>]) -> Vec<String> {
             "{down} servers of {name} are down; they are started first, and the health check follows the last one"
         ));
     }
-    let slaves: Vec<String> = turns
-        .iter()
-        .filter(|turn| turn.is_started && !turn.place.node.is_server())
-        .map(|turn| turn.place.node.to_string())
-        .collect();
+    let slaves = turns.iter().filter(|turn| turn.is_started && !turn.place.node.is_server());
+    let slaves: Vec<String> = slaves.map(|turn| turn.place.node.to_string()).collect();
     if !slaves.is_empty() {
         lines.push(format!("applications lose their connections to {} for a moment", slaves.join(", ")));
     }
@@ -298,7 +282,7 @@ fn impact(name: &ClusterName, turns: &[NodeUpgrade<'_>]) -> Vec<String> {
 }
 
 fn from_to(turn: &NodeUpgrade<'_>) -> String {
-    let view = turn.view();
+    let view = turn.place.view();
     let told = view.status.as_ref().and_then(|status| status.program.as_ref());
     let release = view.status.as_ref().map(|status| status.release.clone());
     let digest = told.and_then(|program| program.digest.clone()).or(view.program.clone());
@@ -311,7 +295,7 @@ fn from_to(turn: &NodeUpgrade<'_>) -> String {
 }
 
 fn undo(name: &ClusterName, request: &UpgradeRequest, turns: &[NodeUpgrade<'_>]) -> String {
-    match (&request.to, turns.iter().find_map(|turn| turn.view().program)) {
+    match (&request.to, turns.iter().find_map(|turn| turn.place.view().program)) {
         (UpgradeTarget::Before, Some(digest)) => format!("upgrade -n {name} --to {digest}"),
         _ => {
             let back = format!("upgrade -n {name} --rollback");
@@ -337,7 +321,7 @@ enum RollbackLimit {
 /// Returns whether and when the upgrade prevents a rollback of this server. That happens if the new program
 /// writes a disk format that the old one cannot read.
 fn one_way(turn: &NodeUpgrade<'_>) -> Option<RollbackLimit> {
-    let (view, new) = (turn.view(), turn.goal.versions.as_ref()?);
+    let (view, new) = (turn.place.view(), turn.goal.versions.as_ref()?);
     if !turn.is_linked || !turn.place.node.is_server() {
         return None;
     }
@@ -358,12 +342,4 @@ fn one_way(turn: &NodeUpgrade<'_>) -> Option<RollbackLimit> {
         }
         None => None,
     }
-}
-
-/// Builds a refusal from the node's host and name.
-fn of_node(
-    turn: &NodeUpgrade<'_>,
-    make: impl Fn(dkc_base::ids::HostAddress, NodeName) -> Refusal,
-) -> Refusal {
-    make(turn.place.host.clone(), turn.place.node.clone())
 }

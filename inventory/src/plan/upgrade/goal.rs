@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use dkc_base::ids::{ClusterName, HostAddress};
+use dkc_base::ids::ClusterName;
 use dkc_cluster::versions::ProgramVersions;
 
 use super::UpgradeTarget;
@@ -43,10 +43,7 @@ pub(super) fn of(
             };
             Ok(places.iter().map(goal).collect())
         }
-        UpgradeTarget::Kept { digest } => {
-            let goals = places.iter().map(|place| kept(place, digest));
-            collect(goals)
-        }
+        UpgradeTarget::Kept { digest } => collect(places.iter().map(|place| kept(place, digest))),
         UpgradeTarget::Before => {
             collect(before(cluster, places)?.iter().zip(places).map(|(digest, place)| {
                 match digest {
@@ -54,7 +51,7 @@ pub(super) fn of(
                     // The node keeps its current program. A node without one is refused later as not
                     // installed.
                     None => {
-                        let digest = place.facts.node(&place.node).program.unwrap_or_default();
+                        let digest = place.view().program.unwrap_or_default();
                         Ok(Goal { versions: versions_of(place.facts, &digest), digest })
                     }
                 }
@@ -76,14 +73,13 @@ fn collect(goals: impl Iterator<Item = Result<Goal, Refusal>>) -> Result<Vec<Goa
 
 fn kept(place: &ObservedNode<'_>, digest: &str) -> Result<Goal, Refusal> {
     if place.facts.programs.contains_key(digest) {
-        Ok(Goal { digest: digest.to_owned(), versions: versions_of(place.facts, digest) })
-    } else {
-        Err(refuse_program_not_kept(
-            &place.host,
-            digest,
-            &place.facts.programs.keys().cloned().collect::<Vec<_>>(),
-        ))
+        return Ok(Goal { digest: digest.to_owned(), versions: versions_of(place.facts, digest) });
     }
+    let known = Vec::from_iter(place.facts.programs.keys().map(String::as_str));
+    let known = if known.is_empty() { "none: deploy".into() } else { known.join(", ") };
+    let what = format!("{} does not keep the program {digest}", place.host);
+    let advice = [format!("it keeps {known}"), "or name the file: upgrade --to FILE".into()];
+    Err(Refusal::new(error_ids::PROGRAM_NOT_KEPT, what).advise(advice))
 }
 
 fn versions_of(facts: &HostFacts, digest: &str) -> Option<ProgramVersions> {
@@ -99,7 +95,7 @@ fn before(cluster: &ClusterName, places: &[ObservedNode<'_>]) -> Result<Vec<Opti
     let changes: Vec<Option<(String, String)>> = places
         .iter()
         .map(|place| {
-            let view = place.facts.node(&place.node);
+            let view = place.view();
             view.program_before.zip(view.program).filter(|(before, now)| before != now)
         })
         .collect();
@@ -109,42 +105,16 @@ fn before(cluster: &ClusterName, places: &[ObservedNode<'_>]) -> Result<Vec<Opti
         .iter()
         .map(|change| change.as_ref().filter(is_newest).map(|(before, _)| before.clone()))
         .collect();
-    match (goals.iter().any(Option::is_some), all_before.is_empty()) {
-        (true, _) => Ok(goals),
-        (false, true) => Err(refuse_no_program_before(cluster).into()),
-        (false, false) => {
-            let programs = all_before.into_iter().cloned().collect::<Vec<_>>();
-            Err(refuse_program_before_unclear(cluster, &programs).into())
-        }
+    if goals.iter().any(Option::is_some) {
+        return Ok(goals);
     }
-}
-
-fn refuse_program_not_kept(host: &HostAddress, digest: &str, known: &[String]) -> Refusal {
-    Refusal::new(error_ids::PROGRAM_NOT_KEPT, format!("{host} does not keep the program {digest}")).advise([
-        if known.is_empty() {
-            "it keeps none: deploy".to_owned()
-        } else {
-            format!("it keeps {}", known.join(", "))
-        },
-        "or name the file: upgrade --to FILE".into(),
-    ])
-}
-
-fn refuse_no_program_before(cluster: &ClusterName) -> Refusal {
-    Refusal::new(error_ids::NO_PROGRAM_BEFORE, format!("no node of {cluster} had another program before"))
-        .advise([
-            "show instance -o json   (shows the programs)".into(),
-            format!("upgrade -n {cluster} --to DIGEST"),
-        ])
-}
-
-fn refuse_program_before_unclear(cluster: &ClusterName, programs: &[String]) -> Refusal {
-    Refusal::new(
-        error_ids::PROGRAM_BEFORE_UNCLEAR,
-        format!("it is not clear which program {cluster} had before: one of {}", programs.join(", ")),
-    )
-    .advise([
-        "show instance -o json   (shows the programs)".into(),
-        format!("upgrade -n {cluster} --to DIGEST"),
-    ])
+    let refusal = if all_before.is_empty() {
+        Refusal::new(error_ids::NO_PROGRAM_BEFORE, format!("no node of {cluster} had another program before"))
+    } else {
+        let programs = Vec::from_iter(all_before.into_iter().cloned()).join(", ");
+        let what = format!("it is not clear which program {cluster} had before: one of {programs}");
+        Refusal::new(error_ids::PROGRAM_BEFORE_UNCLEAR, what)
+    };
+    let show = "show instance -o json   (shows the programs)".into();
+    Err(refusal.advise([show, format!("upgrade -n {cluster} --to DIGEST")]).into())
 }

@@ -1,9 +1,8 @@
 //! Collects the reasons to refuse an upgrade: an unhealthy cluster, or a program whose versions are unknown.
 
-use dkc_base::ids::ClusterName;
 use dkc_cluster::versions::ProgramVersions;
 
-use super::{NodeUpgrade, UpgradeRequest, UpgradeTarget, of_node};
+use super::{NodeUpgrade, UpgradeRequest, UpgradeTarget};
 use crate::error_ids;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
@@ -17,9 +16,8 @@ pub(super) fn of(
     request: &UpgradeRequest,
     turns: &[NodeUpgrade<'_>],
 ) -> Vec<Refusal> {
-    let not_installed = |turn: &&NodeUpgrade<'_>| turn.view().identity.is_none();
-    let refusal = |turn| of_node(turn, |host, node| Refusal::not_installed(&host, &node));
-    let mut refusals: Vec<Refusal> = turns.iter().filter(not_installed).map(refusal).collect();
+    let missing = turns.iter().map(|turn| &turn.place).filter(|place| place.view().identity.is_none());
+    let mut refusals = Vec::from_iter(missing.map(|place| Refusal::not_installed(&place.host, &place.node)));
     refusals.extend(turns.iter().filter_map(untold));
     let server = turns.iter().find(|turn| turn.place.node.is_server());
     let switch = |turn: &NodeUpgrade<'_>| {
@@ -36,13 +34,15 @@ fn untold(turn: &NodeUpgrade<'_>) -> Option<Refusal> {
     if turn.goal.versions.is_some() {
         return None;
     }
-    let disk = turn.view().status.and_then(|status| status.program?.disk);
+    let disk = turn.place.view().status.and_then(|status| status.program?.disk);
     if let Some(why) = disk.and_then(|disk| ProgramVersions::first().cannot_read(&disk)) {
-        return Some(of_node(turn, |host, node| Refusal::disk_format(&host, &node, &why)));
+        return Some(Refusal::disk_format(&turn.place.host, &turn.place.node, &why));
     }
-    let digest = turn.goal.digest.clone();
-    let cluster = turn.place.node.cluster().clone();
-    Some(refuse_program_silent(&cluster, &digest))
+    let (digest, cluster) = (&turn.goal.digest, turn.place.node.cluster());
+    let what = format!("the program {digest} does not report its wire and disk versions");
+    let reason = "it could stop nodes that it cannot start again";
+    let advice = format!("keep the current program, or choose another: upgrade -n {cluster} --to FILE");
+    Some(Refusal::new(error_ids::PROGRAM_SILENT, what).because(reason).advise([advice]))
 }
 
 /// Refuses an upgrade while a merge is running or some data is not served. A rollback is exempt, because it
@@ -65,13 +65,4 @@ fn unhealthy(
     // program may be the cause.
     let all_run = facts.down().is_empty() && !turns.iter().any(NodeUpgrade::is_server_down);
     facts.trouble().filter(|_| all_run).map(|why| Refusal::not_serving(&cluster, &why))
-}
-
-fn refuse_program_silent(cluster: &ClusterName, digest: &str) -> Refusal {
-    Refusal::new(
-        error_ids::PROGRAM_SILENT,
-        format!("the program {digest} does not report its wire and disk versions"),
-    )
-    .because("it could stop nodes that it cannot start again")
-    .advise([format!("keep the current program, or choose another: upgrade -n {cluster} --to FILE")])
 }
