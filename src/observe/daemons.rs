@@ -37,8 +37,7 @@ impl Daemons {
 
     async fn ask_one(&self, host: &Host, dir: &str, view: &mut NodeView) {
         let Ok(mut control) = host.control(dir).await else { return };
-        let request = ControlRequest::Status { is_brief: self.may_be_brief };
-        let Ok(ControlReply::Status(status)) = control.ask(&request, self.limit).await else { return };
+        let Some(status) = control.status(self.may_be_brief, self.limit).await else { return };
         let status = view.status.insert(status);
         if !matches!(status.role, RoleStatus::Server(_)) {
             return;

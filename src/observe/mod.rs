@@ -52,6 +52,7 @@ const READ_OPTIONAL: &str = include_str!("scripts/read_optional.sh");
 const PROGRAMS: &str = include_str!("scripts/programs.sh");
 
 /// The hosts to observe, and the optional facts to collect.
+#[derive(Default)]
 pub struct Scope {
     pub hosts: BTreeSet<HostAddress>,
     /// Also test which members each host can reach.
@@ -86,20 +87,7 @@ pub type OnView = Arc<dyn Fn(&HostAddress, &HostView) + Send + Sync>;
 
 impl Scope {
     pub fn of(hosts: impl IntoIterator<Item = HostAddress>, limit: Duration) -> Self {
-        Scope {
-            hosts: hosts.into_iter().collect(),
-            wants_reaches: false,
-            is_supervised: false,
-            wants_manager: false,
-            wants_programs: false,
-            wants_exact_clock: false,
-            wants_unregistered: false,
-            wants_all_members: false,
-            may_call_roll: false,
-            limit,
-            down_limit: None,
-            on_view: None,
-        }
+        Scope { hosts: hosts.into_iter().collect(), limit, ..Scope::default() }
     }
 }
 
@@ -108,19 +96,16 @@ pub async fn observe(world: &World, inventory: &Inventory, scope: &Scope) -> Obs
     let known: Vec<_> = scope.hosts.iter().filter_map(|a| Some((a, inventory.hosts.get(a)?))).collect();
     world.expect(known.iter().copied());
     world.meet(known.into_iter()).await;
-    let reaches = if scope.wants_reaches { ports_to_reach(inventory) } else { BTreeMap::new() };
-    let reaches = Arc::new(reaches);
     let lost = &scope.down_limit.map(DownHostDetector::new);
     let daemons = &Daemons::new(scope.limit, !scope.wants_all_members);
     let roll = RollCaller { world, inventory, limit: scope.limit };
     let mut heard =
         roll.call(|server| scope.may_call_roll && scope.hosts.contains(&server.address.host)).await;
     let questions = scope.hosts.iter().map(|address| {
-        let reaches = reaches.clone();
         let on_host = inventory.nodes_on(address);
         let heard: RollCallViews = on_host.iter().filter_map(|node| heard.remove_entry(node)).collect();
         async move {
-            let asking = ask_host(world, inventory, scope, address, &reaches, daemons, heard);
+            let asking = ask_host(world, inventory, scope, address, daemons, heard);
             let view = match lost {
                 None => asking.await,
                 Some(lost) => {
@@ -146,21 +131,11 @@ pub async fn observe(world: &World, inventory: &Inventory, scope: &Scope) -> Obs
     ObservedState { hosts: hosts.into_iter().collect() }
 }
 
-/// Returns, for each host, the server addresses that it must be able to reach.
-fn ports_to_reach(inventory: &Inventory) -> BTreeMap<HostAddress, BTreeSet<String>> {
-    let hosts: BTreeSet<_> =
-        inventory.node_names().iter().filter_map(|node| inventory.host_of(node)).collect();
-    let ports =
-        |host: &HostAddress| wanted_reaches(inventory, host).iter().map(ToString::to_string).collect();
-    hosts.iter().map(|host| (host.clone(), ports(host))).collect()
-}
-
 async fn ask_host(
     world: &World,
     inventory: &Inventory,
     scope: &Scope,
     address: &HostAddress,
-    reaches: &BTreeMap<HostAddress, BTreeSet<String>>,
     daemons: &Daemons,
     heard: RollCallViews,
 ) -> HostView {
@@ -169,7 +144,7 @@ async fn ask_host(
     let facts = if nodes.is_empty() && !heard.is_empty() {
         Ok(facts::nothing_known())
     } else {
-        facts_of(world, inventory, scope, address, reaches, daemons, nodes).await
+        facts_of(world, inventory, scope, address, daemons, nodes).await
     };
     match facts {
         Ok(mut facts) => {
@@ -198,7 +173,6 @@ async fn facts_of(
     inventory: &Inventory,
     scope: &Scope,
     address: &HostAddress,
-    reaches: &BTreeMap<HostAddress, BTreeSet<String>>,
     daemons: &Daemons,
     mut nodes: Vec<NodeName>,
 ) -> Result<HostFacts, WorldError> {
@@ -211,8 +185,8 @@ async fn facts_of(
         (false, true) => "any",
         (false, false) => "kept",
     };
-    let nothing = BTreeSet::new();
-    let reaches = reaches.get(address).unwrap_or(&nothing);
+    let reaches = if scope.wants_reaches { wanted_reaches(inventory, address) } else { BTreeSet::new() };
+    let reaches = &reaches.iter().map(ToString::to_string).collect();
     let question = Question { data_dir: data_dir.as_deref().unwrap_or("-"), service, reaches };
     if let Host::Ssh(host) = &host
         && service == "any"

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dkc_base::ids::{ClusterName, HostAddress, RingVersion};
-use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus};
+use dkc_cluster::control::NodeStatus;
 use dkc_inventory::edit::{self, EditOutcome};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::{HostView, ObservedState, Silence};
@@ -165,11 +165,7 @@ pub(super) async fn status_of(
 ) -> Option<Box<NodeStatus>> {
     let asking = async {
         let host = observe::open(&session.world, inventory, &endpoint.host).await.ok()?;
-        let mut control = host.control(&endpoint.dir).await.ok()?;
-        match control.ask(&ControlRequest::STATUS, limit).await.ok()? {
-            ControlReply::Status(status) => Some(status),
-            _ => None,
-        }
+        host.control(&endpoint.dir).await.ok()?.status(false, limit).await
     };
     tokio::time::timeout(limit, asking).await.ok().flatten()
 }

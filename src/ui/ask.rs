@@ -72,10 +72,7 @@ impl Ui {
         if !self.is_terminal() {
             return self.ask_remote(question, None);
         }
-        match self.ask_line(&format!("{question} [y/N] ")) {
-            Some(line) if matches!(line.trim().to_ascii_lowercase().as_str(), "y" | "yes") => Answer::Yes,
-            _ => Answer::No,
-        }
+        self.ask_one_of(&format!("{question} [y/N] "), &["y", "yes"])
     }
 
     /// Asks a question whose default answer, on Return, is yes.
@@ -83,10 +80,12 @@ impl Ui {
         if !self.is_terminal() {
             return Answer::NoTerminal;
         }
-        match self.ask_line(&format!("{question} [Y/n] ")) {
-            Some(line) if matches!(line.trim().to_ascii_lowercase().as_str(), "" | "y" | "yes") => {
-                Answer::Yes
-            }
+        self.ask_one_of(&format!("{question} [Y/n] "), &["", "y", "yes"])
+    }
+
+    fn ask_one_of(&self, prompt: &str, yes: &[&str]) -> Answer {
+        match self.ask_line(prompt) {
+            Some(line) if yes.contains(&line.trim().to_ascii_lowercase().as_str()) => Answer::Yes,
             _ => Answer::No,
         }
     }
@@ -135,21 +134,13 @@ impl Ui {
     fn read_line(&self, prompt: &str) -> Option<String> {
         self.talk(prompt);
         let _ = std::io::stderr().flush();
-        if !self.wait_for_input() {
+        let mut line = String::new();
+        if !self.wait_for_input() || !matches!(std::io::stdin().lock().read_line(&mut line), Ok(1..)) {
             self.talk("\n");
             return None;
         }
-        let mut line = String::new();
-        match std::io::stdin().lock().read_line(&mut line) {
-            Ok(read) if read > 0 => {
-                line.truncate(line.trim_end_matches(['\n', '\r']).len());
-                Some(line)
-            }
-            _ => {
-                self.talk("\n");
-                None
-            }
-        }
+        line.truncate(line.trim_end_matches(['\n', '\r']).len());
+        Some(line)
     }
 
     /// Reads typed lines until Ctrl-D, or until the text exceeds `bytes_max`. Returns `None` on Ctrl-C or if

@@ -71,11 +71,7 @@ impl Ui {
                 is_stderr_terminal,
                 is_stdin_terminal: std::io::stdin().is_terminal(),
                 has_color: is_stderr_terminal && !no_color && !env_says_no,
-                stdout_failure: Mutex::default(),
-                is_paging: AtomicBool::new(false),
-                change: Mutex::default(),
-                questions: ask::Questions::default(),
-                remote: None,
+                ..Inner::default()
             }),
         }
     }

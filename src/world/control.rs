@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_base::ids::HostAddress;
-use dkc_cluster::control::{ControlReply, ControlRequest};
+use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus};
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
 
@@ -75,6 +75,14 @@ impl ControlClient {
             changes::retract(Change::Write);
         }
         Ok(reply)
+    }
+
+    /// Returns the daemon's status, or `None` if it gives none within `limit`.
+    pub(crate) async fn status(&mut self, is_brief: bool, limit: Duration) -> Option<Box<NodeStatus>> {
+        match self.ask(&ControlRequest::Status { is_brief }, limit).await.ok()? {
+            ControlReply::Status(status) => Some(status),
+            _ => None,
+        }
     }
 
     fn failed(&self, reason: &str) -> WorldError {

@@ -47,18 +47,10 @@ impl Host {
             ExpectedContent::Nothing => "-",
             ExpectedContent::Digest(digest) => digest,
         };
-        let output = self
-            .run_as_owner(
-                file.dir,
-                Script {
-                    what: "write file",
-                    text: WRITE,
-                    arguments: &[file.path, file.operation, &mode, &digest, replaces],
-                    input: Input::Bytes(file.bytes),
-                    limit: STEP_LIMIT,
-                },
-            )
-            .await?;
+        let arguments = [file.path, file.operation, &mode, &digest, replaces];
+        let input = Input::Bytes(file.bytes);
+        let script = Script { input, ..Script::new("write file", WRITE, &arguments, STEP_LIMIT) };
+        let output = self.run_as_owner(file.dir, script).await?;
         match output.status {
             0 => Ok(()),
             STATUS_CHANGED => {

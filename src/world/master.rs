@@ -72,12 +72,8 @@ pub async fn look_at_key(
 /// - The host refused a password.
 /// - A busy sshd dropped the connection (`MaxStartups`).
 pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), WorldError> {
-    let own = SshConfig::of(
-        login.alias.as_ref().unwrap_or(&login.address).as_str(),
-        Some(&login.user),
-        other_port(port),
-    )
-    .await;
+    let name = login.alias.as_ref().unwrap_or(&login.address);
+    let own = SshConfig::of(name.as_str(), Some(&login.user), other_port(port)).await;
     login.set_way(jump::way_to(&own).await, own.revoked.clone());
     let _turn = if own.has_jump_host() { JUMPING.acquire().await.ok() } else { None };
     let mut passwords = 1..PASSWORDS_MAX;

@@ -170,6 +170,13 @@ impl Host {
         }
     }
 
+    async fn is_alive(&self) -> bool {
+        match self {
+            Host::Ssh(host) => host.is_alive().await,
+            Host::Local(_) => true,
+        }
+    }
+
     pub fn is_local(&self) -> bool {
         matches!(self, Host::Local(_))
     }
@@ -279,10 +286,7 @@ impl World {
         if host.local {
             return Ok(Host::Local(Arc::new(local::LocalHost::new(address.clone()))));
         }
-        let place = master::ConnectionFiles {
-            dir: self.private_dir()?,
-            serial: self.next_serial.fetch_add(1, Ordering::Relaxed),
-        };
+        let place = self.new_connection_files()?;
         let login = login::Login::new(address.clone(), host, self.prompts.clone());
         Ok(Host::Ssh(Arc::new(ssh::connect(place, login, host.port).await?)))
     }
@@ -293,10 +297,7 @@ impl World {
         address: &HostAddress,
         host: &model::Host,
     ) -> Result<login::KeyVerdict, WorldError> {
-        let place = master::ConnectionFiles {
-            dir: self.private_dir()?,
-            serial: self.next_serial.fetch_add(1, Ordering::Relaxed),
-        };
+        let place = self.new_connection_files()?;
         let login = login::Login::host_key_only(address.clone(), host, self.prompts.clone());
         master::look_at_key(place, login, host.port).await
     }
@@ -352,6 +353,11 @@ impl World {
         }
     }
 
+    fn new_connection_files(&self) -> Result<master::ConnectionFiles, WorldError> {
+        let (dir, serial) = (self.private_dir()?, self.next_serial.fetch_add(1, Ordering::Relaxed));
+        Ok(master::ConnectionFiles { dir, serial })
+    }
+
     /// Returns the directory for the masters' sockets, creating it on first use. Only this user can enter it,
     /// because access to a master's socket gives access to the host.
     fn private_dir(&self) -> Result<PathBuf, WorldError> {
@@ -377,15 +383,6 @@ fn is_private(dir: &Path) -> bool {
     std::fs::metadata(dir).is_ok_and(|found| {
         found.is_dir() && found.uid() == nix::unistd::geteuid().as_raw() && found.mode() & 0o022 == 0
     })
-}
-
-impl Host {
-    async fn is_alive(&self) -> bool {
-        match self {
-            Host::Ssh(host) => host.is_alive().await,
-            Host::Local(_) => true,
-        }
-    }
 }
 
 impl Drop for World {

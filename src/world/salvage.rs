@@ -6,7 +6,7 @@ use std::time::Duration;
 use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::salvage::SalvagedServer;
 
-use super::{ControlClient, Host, Script, WorldError};
+use super::{ControlClient, Host, Script, WorldError, no_daemon};
 
 /// Timeout for starting the process. Before it answers, it replays the log as a server would on startup.
 const BEGIN_LIMIT: Duration = Duration::from_secs(120);
@@ -41,13 +41,9 @@ impl Host {
         let mut client = self.control(dir).await?;
         match client.ask(&ControlRequest::Salvage, ANSWER_LIMIT).await? {
             ControlReply::Salvaged(found) => Ok(Salvager { client, found: *found }),
-            ControlReply::Error { message, .. } => Err(self.no_salvager(dir, message)),
-            _ => Err(self.no_salvager(dir, "unexpected reply".into())),
+            ControlReply::Error { message, .. } => Err(no_daemon(self.address(), dir, &message)),
+            _ => Err(no_daemon(self.address(), dir, "unexpected reply")),
         }
-    }
-
-    fn no_salvager(&self, dir: &str, reason: String) -> WorldError {
-        WorldError::NoDaemon { host: self.address().clone(), dir: dir.into(), reason }
     }
 }
 

@@ -17,7 +17,6 @@ use dkc_inventory::ring_facts::RingFacts;
 
 use super::StepError;
 use super::backup::BackupStep;
-use super::salvage::SalvageStep;
 use super::servers::{ANSWER_LIMIT, Servers};
 
 /// The timeout for one change, including all retries. It allows for several elections and a host that times
@@ -56,13 +55,10 @@ impl Servers<'_> {
                 let (operation, change) = (*operation, change.clone());
                 self.change(&ControlRequest::Change { operation, change }).await
             }
-            ClusterAction::RevokeSlave { uuid, id, by } => {
-                let (uuid, id, by) = (*uuid, *id, by.clone());
-                self.revoke(&ControlRequest::RevokeSlave { uuid, id, by }, uuid).await
-            }
             // Servers keep revoked access ids and revoked identities in one list, so the request is the same.
-            ClusterAction::TakeBack { access, slave, by, .. } => {
-                let (uuid, id, by) = (*access, *slave, by.clone());
+            ClusterAction::RevokeSlave { uuid, id, by }
+            | ClusterAction::TakeBack { access: uuid, slave: id, by, .. } => {
+                let (uuid, id, by) = (*uuid, *id, by.clone());
                 self.revoke(&ControlRequest::RevokeSlave { uuid, id, by }, uuid).await
             }
             ClusterAction::IssueToken { token } => {
@@ -75,8 +71,9 @@ impl Servers<'_> {
             ClusterAction::WaitSplit { tablets } => self.wait_split(tablets).await,
             ClusterAction::BackUp { .. } => self.back_up(BackupStep::of(action)).await,
             ClusterAction::Restore(records) => self.restore(records).await,
-            ClusterAction::Salvage { .. } | ClusterAction::SalvageEncrypted { .. } => {
-                self.salvage(SalvageStep::of(action)).await
+            ClusterAction::Salvage { .. } => self.salvage(action, &[], false).await,
+            ClusterAction::SalvageEncrypted { salvage, encrypt_to, is_restored } => {
+                self.salvage(salvage, encrypt_to, *is_restored).await
             }
             ClusterAction::RestoreSalvaged { directory, operation } => {
                 self.restore_salvaged(directory, operation).await
@@ -150,22 +147,15 @@ impl Servers<'_> {
     /// Queries all endpoints concurrently, and omits the ones that do not answer.
     pub(super) async fn look(&self) -> EndpointViews {
         let each = self.endpoints.iter().map(|endpoint| async move {
-            let status =
-                match self.ask(endpoint, &ControlRequest::Status { is_brief: true }, ANSWER_LIMIT).await {
-                    Ok(ControlReply::Status(status)) => status,
-                    _ => return None,
-                };
-            match self.ask(endpoint, &ControlRequest::Meta, ANSWER_LIMIT).await {
-                Ok(ControlReply::Meta(Some(view))) => Some((view, status)),
-                _ => None,
-            }
+            let status = self.client(endpoint).await.ok()?.status(true, ANSWER_LIMIT).await?;
+            Some((self.view_of(endpoint).await?, status))
         });
         EndpointViews(futures::future::join_all(each).await.into_iter().flatten().collect())
     }
 
     /// Waits until the new tablets are in the ring map. The cluster completes splits automatically.
     async fn wait_split(&self, tablets: &[TabletId]) -> Result<(), StepError> {
-        let mut still = StallDetector::new(MERGE_STILL_LIMIT);
+        let mut still = StallDetector::new();
         loop {
             let answers = self.look().await;
             let waits_for = match answers.facts() {
@@ -205,7 +195,7 @@ impl Servers<'_> {
         is_done: &(dyn Fn(&MetaView) -> bool + Sync),
     ) -> Result<(), StepError> {
         let mut has_merged = false;
-        let mut still = StallDetector::new(MERGE_STILL_LIMIT);
+        let mut still = StallDetector::new();
         loop {
             let answers = self.look().await;
             let Some(facts) = answers.facts() else {
@@ -233,10 +223,7 @@ impl Servers<'_> {
                     Err(error) => return Err(error),
                 }
             }
-            let words = match facts.progress() {
-                Some(progress) => progress.words(),
-                None => "waiting for MERGE".into(),
-            };
+            let words = facts.progress().map_or("waiting for MERGE".into(), |progress| progress.words());
             still.saw(&format!("{words} {}", view.ring.version));
             let down: Vec<String> = facts.down().iter().map(|node| format!("No.{}", node.number)).collect();
             let waits_for =
@@ -251,13 +238,7 @@ impl Servers<'_> {
         let deadline = tokio::time::Instant::now() + HEALTHY_LIMIT;
         loop {
             let answers = self.look().await;
-            let lacks = match answers.facts() {
-                None => "none of its servers answers".to_owned(),
-                Some(facts) => match lacks(&facts, failures) {
-                    None => return Ok(()),
-                    Some(lacks) => lacks,
-                },
-            };
+            let Some(lacks) = lacks(answers.facts(), failures) else { return Ok(()) };
             if tokio::time::Instant::now() > deadline {
                 return Err(StepError::Refused(format!(
                     "the ring is still incomplete after {} s: {lacks}",
@@ -302,7 +283,8 @@ fn next_word(view: &MetaView) -> Option<MemberChange> {
 }
 
 /// Returns the reason why the cluster is not healthy yet, or `None` if it is.
-fn lacks(facts: &RingFacts<'_>, failures: u32) -> Option<String> {
+fn lacks(facts: Option<RingFacts<'_>>, failures: u32) -> Option<String> {
+    let Some(facts) = facts else { return Some("none of its servers answers".into()) };
     if facts.view.merge.is_some() {
         return Some("a merge is running".into());
     }
@@ -323,14 +305,13 @@ fn lacks(facts: &RingFacts<'_>, failures: u32) -> Option<String> {
 
 /// Detects a merge without progress.
 struct StallDetector {
-    limit: Duration,
     last: String,
     since: tokio::time::Instant,
 }
 
 impl StallDetector {
-    fn new(limit: Duration) -> StallDetector {
-        StallDetector { limit, last: String::new(), since: tokio::time::Instant::now() }
+    fn new() -> StallDetector {
+        StallDetector { last: String::new(), since: tokio::time::Instant::now() }
     }
 
     fn saw(&mut self, state: &str) {
@@ -341,13 +322,10 @@ impl StallDetector {
     }
 
     fn check(&self, waits_for: &str) -> Result<(), StepError> {
-        if self.since.elapsed() > self.limit {
-            Err(StepError::Refused(format!(
-                "no progress for {} s ({waits_for}); fix the cause, then resume",
-                self.limit.as_secs()
-            )))
-        } else {
-            Ok(())
+        if self.since.elapsed() <= MERGE_STILL_LIMIT {
+            return Ok(());
         }
+        let what = format!("no progress for {} s ({waits_for})", MERGE_STILL_LIMIT.as_secs());
+        Err(StepError::Refused(format!("{what}; fix the cause, then resume")))
     }
 }

@@ -211,8 +211,7 @@ impl HostStep<'_> {
     }
 
     async fn must(&self, what: &'static str, text: &str, arguments: &[&str]) -> Result<(), StepError> {
-        let script = Script::new(what, text, arguments, STEP_LIMIT);
-        self.host.must(script).await?;
+        self.host.must(Script::new(what, text, arguments, STEP_LIMIT)).await?;
         Ok(())
     }
 
@@ -380,11 +379,7 @@ impl HostStep<'_> {
     }
 
     pub(super) async fn status(&self, dir: &str) -> Option<Box<NodeStatus>> {
-        let mut control = self.host.control(dir).await.ok()?;
-        match control.ask(&ControlRequest::STATUS, ANSWER_LIMIT).await.ok()? {
-            ControlReply::Status(status) => Some(status),
-            _ => None,
-        }
+        self.host.control(dir).await.ok()?.status(false, ANSWER_LIMIT).await
     }
 
     async fn found(&self, dir: &str) -> Result<(), StepError> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dkc_cluster::control::ControlRequest;
 use dkc_cluster::meta::{HOLDER_SPEAKS_MS, OperationId};
-use dkc_inventory::plan::{ClusterAction, HolderState};
+use dkc_inventory::plan::{Action, ClusterAction, HolderState};
 
 use super::joined_servers::with_joined;
 use super::servers::{ANSWER_LIMIT, Servers};
@@ -46,26 +46,16 @@ impl Execution<'_> {
     pub(super) async fn hold_lock(&self) {
         // Joining servers get heartbeats too, because they may soon be the only servers.
         let begins = self.plan.steps.iter().filter_map(|step| match &step.action {
-            dkc_inventory::plan::Action::Cluster {
-                endpoints,
-                action: ClusterAction::BeginOperation { id, .. },
-            } => Some((with_joined(self.plan, u32::MAX, endpoints), *id)),
+            Action::Cluster { endpoints, action: ClusterAction::BeginOperation { id, .. } } => {
+                Some((with_joined(self.plan, u32::MAX, endpoints), *id))
+            }
             _ => None,
         });
         let begins: Vec<_> = begins.collect();
-        let servers = |endpoints| Servers {
-            operation: &self.plan.operation,
-            endpoints,
-            inventory: self.inventory,
-            authority_dir: self.authority_dir,
-            world: self.world,
-            interrupt: self.interrupt,
-            on_words: &|_| {},
-        };
         loop {
             tokio::time::sleep(Duration::from_millis(HOLDER_SPEAKS_MS)).await;
             let beats =
-                begins.iter().map(|(endpoints, id)| async { servers(endpoints.as_slice()).hold(*id).await });
+                begins.iter().map(|(endpoints, id)| async { self.servers(endpoints).hold(*id).await });
             futures::future::join_all(beats).await;
         }
     }

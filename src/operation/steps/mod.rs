@@ -34,11 +34,12 @@ pub(crate) use backup::{SNAPSHOT_LIMIT, new_snapshot_id};
 pub use certificates::{STAGED_ANCHORS, STAGED_NODE};
 use dkc_base::ids::HostAddress;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{Action, Plan, Step};
+use dkc_inventory::plan::{Action, Endpoint, Plan, Step};
 use futures::StreamExt;
 pub use host::StepError;
 use parking_lot::Mutex;
 pub(super) use server_names::check_server_names;
+use servers::Servers;
 pub use service::{log_anywhere as log, stop as stop_service};
 
 use super::journal::Journal;
@@ -143,19 +144,8 @@ impl Execution<'_> {
         let action = match &step.action {
             Action::Host(action) => action,
             Action::Cluster { endpoints, action } => {
-                let Execution { inventory, world, interrupt, authority_dir, .. } = self;
-                let operation = self.plan.operation.as_str();
-                let endpoints = &joined_servers::with_joined(self.plan, step.number, endpoints);
-                let cluster = servers::Servers {
-                    operation,
-                    endpoints,
-                    inventory,
-                    world,
-                    interrupt,
-                    authority_dir,
-                    on_words: &on_words,
-                };
-                return cluster.run(action).await;
+                let endpoints = joined_servers::with_joined(self.plan, step.number, endpoints);
+                return Servers { on_words: &on_words, ..self.servers(&endpoints) }.run(action).await;
             }
         };
         let entry = self.inventory.host(&step.host).ok_or(StepError::UnknownHost)?;
@@ -173,6 +163,13 @@ impl Execution<'_> {
         };
         doing.run().await?;
         doing.leave_receipt(plan_digest, self.world.inventory_id()).await
+    }
+
+    /// Returns the context for requests to these servers. It reports no progress.
+    fn servers<'s>(&'s self, endpoints: &'s [Endpoint]) -> Servers<'s> {
+        let Execution { plan, inventory, world, interrupt, authority_dir, .. } = *self;
+        let operation = &plan.operation;
+        Servers { operation, endpoints, inventory, world, interrupt, authority_dir, on_words: &|_| {} }
     }
 
     fn steps_on<'a>(&'a self, host: &'a HostAddress) -> impl Iterator<Item = &'a Step> {

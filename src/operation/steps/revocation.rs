@@ -96,15 +96,7 @@ impl Execution<'_> {
     pub async fn revocation_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for (cluster, revoked) in revocations(self.plan) {
-            let servers = Servers {
-                operation: &self.plan.operation,
-                endpoints: &[],
-                inventory: self.inventory,
-                authority_dir: self.authority_dir,
-                world: self.world,
-                interrupt: self.interrupt,
-                on_words: &|_| {},
-            };
+            let servers = self.servers(&[]);
             let views =
                 futures::future::join_all(revoked.endpoints.iter().map(|at| servers.view_of(at))).await;
             let numbers = revoked.endpoints.iter().map(|endpoint| Some(server_of(endpoint)?.1));
@@ -151,7 +143,7 @@ impl Servers<'_> {
     }
 
     /// Returns `None` if the server does not answer or does not know the ring.
-    async fn view_of(&self, endpoint: &Endpoint) -> Option<Box<MetaView>> {
+    pub(super) async fn view_of(&self, endpoint: &Endpoint) -> Option<Box<MetaView>> {
         match self.ask(endpoint, &ControlRequest::Meta, ANSWER_LIMIT).await {
             Ok(ControlReply::Meta(view)) => view,
             _ => None,

@@ -8,7 +8,7 @@
 
 use std::path::{Path, PathBuf};
 
-use dkc_base::ids::{ClusterId, ClusterName, RingVersion};
+use dkc_base::ids::RingVersion;
 use dkc_cluster::control::{ControlReply, ControlRequest, SnapshotPart};
 use dkc_cluster::salvage::SalvagePart;
 use dkc_inventory::model::Inventory;
@@ -22,70 +22,6 @@ use crate::archive::{
     Backup, BackupProgress, ChunkOptions, Manifest, Selection, TabletWriter, UnfinishedBackup,
 };
 use crate::world::salvage::Salvager;
-
-/// The parameters of a salvage step.
-pub struct SalvageStep<'a> {
-    pub cluster: &'a ClusterName,
-    pub cluster_id: ClusterId,
-    pub name: &'a str,
-    pub description: &'a str,
-    pub directory: &'a str,
-    pub operation: &'a str,
-    pub sources: &'a [SalvageSource],
-    pub missing: &'a [String],
-    /// The public keys of the recipients. If the list is empty, the backup is not encrypted.
-    pub encrypt_to: &'a [String],
-    pub needs_temporary_key: bool,
-}
-
-impl<'a> SalvageStep<'a> {
-    /// Borrows the parameters of a [`ClusterAction::Salvage`] or [`ClusterAction::SalvageEncrypted`]. Panics
-    /// for any other action.
-    pub fn of(action: &'a ClusterAction) -> SalvageStep<'a> {
-        if let ClusterAction::SalvageEncrypted { salvage, encrypt_to, is_restored } = action {
-            return SalvageStep { encrypt_to, needs_temporary_key: *is_restored, ..SalvageStep::of(salvage) };
-        }
-        let ClusterAction::Salvage {
-            cluster,
-            cluster_id,
-            name,
-            description,
-            directory,
-            operation,
-            sources,
-            missing,
-        } = action
-        else {
-            unreachable!("the caller has matched a salvage action");
-        };
-        let cluster_id = *cluster_id;
-        SalvageStep {
-            cluster,
-            cluster_id,
-            name,
-            description,
-            directory,
-            operation,
-            sources,
-            missing,
-            encrypt_to: &[],
-            needs_temporary_key: false,
-        }
-    }
-
-    /// Returns all recipients of the backup. Creates the temporary key if it is needed and missing.
-    fn recipients(&self, authority_dir: &Path) -> Result<Vec<String>, StepError> {
-        let mut recipients = self.encrypt_to.to_vec();
-        if self.needs_temporary_key {
-            let file = temporary_key(authority_dir, self.operation);
-            if !file.exists() {
-                seal::make_identity(&file)?;
-            }
-            recipients.extend(Identities::read(&file)?.recipients());
-        }
-        Ok(recipients)
-    }
-}
 
 /// Returns the file of an operation's temporary key. It is beside the authorities, which are kept private and
 /// out of Git.
@@ -105,37 +41,52 @@ impl Execution<'_> {
 impl Servers<'_> {
     /// Writes the data of the stopped servers into a backup. After an interruption, it continues with the
     /// remaining tablets.
-    pub async fn salvage(&self, salvage: SalvageStep<'_>) -> Result<(), StepError> {
-        if let Some(unfinished) = UnfinishedBackup::open(&place(salvage.directory)?, salvage.operation)? {
-            let mut progress = match unfinished.progress()? {
-                Some(begun) => begun,
-                None => {
-                    let recipients = salvage.recipients(self.authority_dir)?;
-                    let progress = begin(&salvage, recipients, self.endpoints.len(), self.inventory);
-                    unfinished.save(&progress)?;
-                    progress
+    ///
+    /// `action` is a [`ClusterAction::Salvage`]. `encrypt_to` lists the public keys of the recipients, and is
+    /// empty for a backup that is not encrypted.
+    pub async fn salvage(
+        &self,
+        action: &ClusterAction,
+        encrypt_to: &[String],
+        needs_temporary_key: bool,
+    ) -> Result<(), StepError> {
+        let ClusterAction::Salvage { directory, operation, sources, .. } = action else {
+            unreachable!("the caller has matched a salvage action");
+        };
+        let Some(unfinished) = UnfinishedBackup::open(&place(directory)?, operation)? else { return Ok(()) };
+        let mut progress = match unfinished.progress()? {
+            Some(begun) => begun,
+            None => {
+                let mut recipients = encrypt_to.to_vec();
+                if needs_temporary_key {
+                    let file = temporary_key(self.authority_dir, operation);
+                    if !file.exists() {
+                        seal::make_identity(&file)?;
+                    }
+                    recipients.extend(Identities::read(&file)?.recipients());
                 }
-            };
-            for endpoint in self.endpoints {
-                self.salvage_from(endpoint, &salvage, &unfinished, &mut progress).await?;
+                let progress = begin(action, recipients, self.endpoints.len(), self.inventory);
+                unfinished.save(&progress)?;
+                progress
             }
-            unfinished.finish(&progress.manifest)?;
+        };
+        for endpoint in self.endpoints {
+            self.salvage_from(endpoint, sources, &unfinished, &mut progress).await?;
         }
-        Ok(())
+        Ok(unfinished.finish(&progress.manifest)?)
     }
 
     async fn salvage_from(
         &self,
         endpoint: &Endpoint,
-        salvage: &SalvageStep<'_>,
+        sources: &[SalvageSource],
         unfinished: &UnfinishedBackup,
         progress: &mut BackupProgress,
     ) -> Result<(), StepError> {
         let is_left = |source: &&SalvageSource| {
             source.endpoint == *endpoint && !progress.done.contains(&source.part.tablet)
         };
-        let parts: Vec<&SalvagePart> =
-            salvage.sources.iter().filter(is_left).map(|source| &source.part).collect();
+        let parts: Vec<&SalvagePart> = sources.iter().filter(is_left).map(|source| &source.part).collect();
         if parts.is_empty() {
             return Ok(());
         }
@@ -217,27 +168,33 @@ impl Servers<'_> {
 /// Returns the initial progress of a salvage. The tablets were last written at different times, and the
 /// manifest records the latest.
 fn begin(
-    salvage: &SalvageStep<'_>,
+    action: &ClusterAction,
     recipients: Vec<String>,
     servers: usize,
     inventory: &Inventory,
 ) -> BackupProgress {
-    let parts = salvage.sources.iter().map(|source| &source.part);
+    let ClusterAction::Salvage {
+        cluster, cluster_id, name, description, operation, sources, missing, ..
+    } = action
+    else {
+        unreachable!("the caller has matched a salvage action");
+    };
+    let parts = sources.iter().map(|source| &source.part);
     let manifest = Manifest {
         format: Manifest::format_of(&recipients, None),
-        name: salvage.name.into(),
-        description: salvage.description.into(),
-        cluster: salvage.cluster.clone(),
-        cluster_id: salvage.cluster_id,
+        name: name.clone(),
+        description: description.clone(),
+        cluster: cluster.clone(),
+        cluster_id: *cluster_id,
         release: env!("CARGO_PKG_VERSION").into(),
-        operation: salvage.operation.into(),
+        operation: operation.clone(),
         servers: servers as u32,
         ring_version: RingVersion(0),
         taken_at_ms: parts.clone().map(|part| part.clock_ms).max().unwrap_or(0),
-        recovered: salvage.missing.to_vec(),
+        recovered: missing.to_vec(),
         encrypted_to: recipients,
         parent: None,
-        parameters: Manifest::parameters_of(inventory, salvage.cluster),
+        parameters: Manifest::parameters_of(inventory, cluster),
         position: None,
         is_undo: false,
         bootstrap: None,

@@ -8,7 +8,7 @@ use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Endpoint;
 
 use crate::interrupt::Interrupt;
-use crate::world::{ControlClient, World, WorldError};
+use crate::world::{ControlClient, World, WorldError, no_daemon};
 
 /// The timeout for a request that a node answers at once.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
@@ -38,12 +38,8 @@ impl Servers<'_> {
     }
 
     pub async fn client(&self, endpoint: &Endpoint) -> Result<ControlClient, WorldError> {
-        let entry = self.inventory.host(&endpoint.host).ok_or_else(|| gone(endpoint))?;
+        let gone = || no_daemon(&endpoint.host, &endpoint.dir, "the host is no longer in the inventory");
+        let entry = self.inventory.host(&endpoint.host).ok_or_else(gone)?;
         self.world.host(&endpoint.host, &entry).await?.control(&endpoint.dir).await
     }
-}
-
-fn gone(endpoint: &Endpoint) -> WorldError {
-    let reason = "the host is no longer in the inventory".to_owned();
-    WorldError::NoDaemon { host: endpoint.host.clone(), dir: endpoint.dir.clone(), reason }
 }

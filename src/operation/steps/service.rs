@@ -67,29 +67,24 @@ pub async fn install(
 ) -> Result<(), WorldError> {
     let arguments = [word(manager), unit, operation, &digest_of(text.as_bytes())];
     let input = Input::Bytes(text.as_bytes());
-    host.must(Script {
-        what: "install service",
-        text: INSTALL,
-        arguments: &arguments,
-        input,
-        limit: STEP_LIMIT,
-    })
-    .await?;
-    Ok(())
+    let script = Script { input, ..Script::new("install service", INSTALL, &arguments, STEP_LIMIT) };
+    host.must(script).await.map(drop)
 }
 
 pub async fn start(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
-    run(host, "start", START, &[word(manager), dir, &unit_of(dir)], STEP_LIMIT).await
+    host.must(Script::new("start", START, &[word(manager), dir, &unit_of(dir)], STEP_LIMIT)).await.map(drop)
 }
 
 pub async fn stop(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
-    run(host, "stop", STOP, &[word(manager), dir, &unit_of(dir)], STOP_LIMIT).await
+    host.must(Script::new("stop", STOP, &[word(manager), dir, &unit_of(dir)], STOP_LIMIT)).await.map(drop)
 }
 
 /// Stops the node and removes its service. Its directory stays.
 pub async fn remove(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
     stop(host, manager, dir).await?;
-    run(host, "remove service", REMOVE, &[word(manager), dir, &unit_of(dir)], STEP_LIMIT).await
+    host.must(Script::new("remove service", REMOVE, &[word(manager), dir, &unit_of(dir)], STEP_LIMIT))
+        .await
+        .map(drop)
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -132,17 +127,6 @@ pub async fn log_anywhere(host: &Host, dir: &str, lines: u32) -> (Vec<String>, S
     let mut lines = text.lines().map(str::to_owned);
     let place = lines.next().unwrap_or_else(|| format!("{dir}/{}", layout::LOG_FILE));
     (lines.collect(), place)
-}
-
-async fn run(
-    host: &Host,
-    what: &'static str,
-    text: &str,
-    arguments: &[&str],
-    limit: Duration,
-) -> Result<(), WorldError> {
-    host.must(Script::new(what, text, arguments, limit)).await?;
-    Ok(())
 }
 
 #[cfg(test)]
