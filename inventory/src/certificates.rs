@@ -11,7 +11,7 @@ use crate::observed::{CertificateView, HostView, NodeView, ObservedState};
 use crate::status::{JoinedSlave, joined_slaves};
 
 /// One certificate in the list. Optional fields are `None` if the certificate could not be read.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct CertificateRow {
     /// The owner: a node name such as `c0-0`, the UUID of an unknown slave, or `authority`.
     pub holder: String,
@@ -165,20 +165,5 @@ fn fill(row: &mut CertificateRow, found: &CertificateView, now_s: i64) {
 }
 
 fn empty(holder: String, role: &'static str) -> CertificateRow {
-    CertificateRow {
-        holder,
-        role,
-        host: None,
-        from_s: None,
-        until_s: None,
-        days_left: None,
-        issuer: None,
-        fingerprint: None,
-        serial: None,
-        issuer_days_left: None,
-        namespaces: Vec::new(),
-        addresses: Vec::new(),
-        notice: None,
-        is_silent: false,
-    }
+    CertificateRow { holder, role, ..CertificateRow::default() }
 }

@@ -136,14 +136,8 @@ pub fn rows(inventory: &Inventory, observed: &ObservedState, nodes: &[NodeName])
 
 fn rows_of(inventory: &Inventory, observed: &ObservedState, node: &NodeName) -> Vec<DiffRow> {
     let whole = |now: String, takes, is_silent| {
-        vec![DiffRow {
-            node: node.to_string(),
-            parameter: String::new(),
-            now,
-            wanted: String::new(),
-            takes,
-            is_silent,
-        }]
+        let (node, parameter, wanted) = (node.to_string(), String::new(), String::new());
+        vec![DiffRow { node, parameter, now, wanted, takes, is_silent }]
     };
     let host = inventory.host_of(node).and_then(|host| observed.hosts.get(&host));
     let facts = match host {

@@ -7,7 +7,6 @@
 use std::fmt::Write as _;
 
 use dkc_cluster::config::Setting;
-use serde::ser::{SerializeMap, SerializeSeq};
 use serde::{Serialize, Serializer};
 
 /// A YAML or JSON value that remembers the order of its fields.
@@ -116,27 +115,9 @@ impl Serialize for Document {
             Document::Bool(value) => serializer.serialize_bool(*value),
             Document::Number(number) => number.serialize(serializer),
             Document::Text(text) | Document::Quoted(text) => serializer.serialize_str(text),
-            Document::Flow(items) | Document::List(items) => {
-                let mut sequence = serializer.serialize_seq(Some(items.len()))?;
-                for item in items {
-                    sequence.serialize_element(item)?;
-                }
-                sequence.end()
-            }
-            Document::Map(fields) => {
-                let mut map = serializer.serialize_map(Some(fields.len()))?;
-                for (name, value) in fields {
-                    map.serialize_entry(name, value)?;
-                }
-                map.end()
-            }
-            Document::ById(fields) => {
-                let mut map = serializer.serialize_map(Some(fields.len()))?;
-                for (id, value) in fields {
-                    map.serialize_entry(id, value)?;
-                }
-                map.end()
-            }
+            Document::Flow(items) | Document::List(items) => serializer.collect_seq(items),
+            Document::Map(fields) => serializer.collect_map(fields.iter().map(|(name, value)| (name, value))),
+            Document::ById(fields) => serializer.collect_map(fields.iter().map(|(id, value)| (id, value))),
         }
     }
 }
@@ -271,10 +252,9 @@ pub fn quoted(text: &str) -> String {
             '\r' => out.push_str("\\r"),
             // YAML treats these as line breaks or non-printable characters. A parser would fold or reject
             // them if they were not escaped.
-            c if c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}') => {
-                let _ = write!(out, "\\u{:04X}", c as u32);
-            }
-            c if (0xfffe..=0xffff).contains(&(c as u32)) => {
+            c if c.is_control()
+                || matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}') =>
+            {
                 let _ = write!(out, "\\u{:04X}", c as u32);
             }
             c => out.push(c),

@@ -61,33 +61,27 @@ pub(super) fn clock(address: &HostAddress, facts: &HostFacts) -> Finding {
 }
 
 pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
-    let (host, root) = (address.clone(), facts.root.clone());
+    let (root, failure) = (&facts.root, |refusal: Refusal| Finding::of(address, "directory", &refusal));
     if facts.root_is_foreign {
-        return vec![Finding::of(address, "directory", &Refusal::foreign_root(&host, &root))];
+        return vec![failure(Refusal::foreign_root(address, root))];
     }
     if !facts.root_is_writable {
-        let user = facts.user.clone();
-        return vec![Finding::of(address, "directory", &Refusal::root_not_writable(&host, &root, &user))];
+        return vec![failure(Refusal::root_not_writable(address, root, &facts.user))];
     }
-    let exposures = exposures(address, facts);
-    let mut findings: Vec<Finding> =
-        exposures.iter().map(|exposed| Finding::of(address, "directory", exposed)).collect();
+    let mut findings: Vec<Finding> = exposures(address, facts).into_iter().map(failure).collect();
     if findings.is_empty() {
         findings.push(finding(address, Grade::Ok, "directory", root));
     }
     for node in inventory.nodes_on(address) {
-        let dir = node_dir(&facts.root, &node);
+        let (dir, view) = (node_dir(root, &node), facts.node(&node));
         let path = format!("{dir}/{}", dkc_cluster::config::layout::CONTROL_SOCKET);
         if path.len() > render::SOCKET_PATH_MAX_BYTES {
-            let host = address.clone();
-            findings.push(Finding::of(address, "directory", &Refusal::socket_path(&host, &path)));
+            findings.push(failure(Refusal::socket_path(address, &path)));
         }
         let uuid = inventory.uuid_of(&node).expect("a node of this inventory");
-        let refusal = crate::plan::ownership_refusal(address, &dir, &facts.node(&node), uuid);
-        findings.extend(refusal.map(|refusal| Finding::of(address, "directory", &refusal)));
-        let put_back = Refusal::put_back(address, &node, &facts.node(&node));
-        let damaged = Refusal::damaged(address, &node, &facts.node(&node));
-        findings.extend(put_back.or(damaged).map(|refusal| Finding::of(address, "directory", &refusal)));
+        findings.extend(crate::plan::ownership_refusal(address, &dir, &view, uuid).map(failure));
+        let damaged = Refusal::damaged(address, &node, &view);
+        findings.extend(Refusal::put_back(address, &node, &view).or(damaged).map(failure));
     }
     findings
 }
@@ -173,6 +167,7 @@ pub(super) fn disk(address: &HostAddress, facts: &HostFacts) -> Finding {
 
 pub(super) fn service(address: &HostAddress, facts: &HostFacts) -> Finding {
     let ok = |what: &str| finding(address, Grade::Ok, "service", what);
+    let warn = |why: &str| finding(address, Grade::Warn, "service", format!("no usable systemd: {why}"));
     let cron = facts.obstacles.iter().find_map(|obstacle| match obstacle {
         Obstacle::Cron(lack) => Some(way_to_cron(*lack, &facts.user)),
         _ => None,
@@ -189,16 +184,13 @@ pub(super) fn service(address: &HostAddress, facts: &HostFacts) -> Finding {
         ServiceManager::Cron if cron.is_none() => {
             ok("no usable systemd: dkcd runs its own supervisor, which cron starts after a reboot")
         }
-        ServiceManager::Supervise if facts.lacks_linger => finding(
-            address,
-            Grade::Warn,
-            "service",
-            "no usable systemd: linger is off for this user, so nodes stay down after a reboot",
-        )
-        .advise(format!("once, before the deploy: sudo loginctl enable-linger {}", facts.user)),
+        ServiceManager::Supervise if facts.lacks_linger => {
+            warn("linger is off for this user, so nodes stay down after a reboot")
+                .advise(format!("once, before the deploy: sudo loginctl enable-linger {}", facts.user))
+        }
         ServiceManager::Cron | ServiceManager::Supervise => {
             let cron = cron.map(|way| format!(", or {way}")).unwrap_or_default();
-            finding(address, Grade::Warn, "service", "no usable systemd: dkcd runs its own supervisor")
+            warn("dkcd runs its own supervisor")
                 .advise(format!("nodes do not restart after a reboot; run start cluster{cron}"))
         }
     }

@@ -20,34 +20,24 @@ pub(super) fn ports(inventory: &Inventory, address: &HostAddress, facts: &HostFa
     for node in inventory.nodes_on(address) {
         for (place, port) in listeners(inventory, &node) {
             let runs = facts.node(&node).is_running();
+            let found = |grade, what: String| finding(address, grade, "port", format!("{port}: {what}"));
             findings.push(match facts.listener_on(&place, port) {
-                Some(_) if runs => {
-                    finding(address, Grade::Ok, "port", format!("{port}: {node} is listening"))
-                }
+                Some(_) if runs => found(Grade::Ok, format!("{node} is listening")),
                 // If the host lists no ports at all, not even sshd's, it cannot report them.
-                None if runs && facts.listening.is_empty() => finding(
-                    address,
-                    Grade::Ok,
-                    "port",
-                    format!("{port}: assigned to {node}, which is running"),
-                ),
+                None if runs && facts.listening.is_empty() => {
+                    found(Grade::Ok, format!("assigned to {node}, which is running"))
+                }
                 None if runs => {
-                    let what = format!("{port}: {node} is running but not listening on this port");
-                    finding(address, Grade::Fail, "port", what)
+                    found(Grade::Fail, format!("{node} is running but not listening on this port"))
                         .advise(format!("status cluster -n {}", node.cluster()))
                 }
-                None if is_privileged(facts, port) => finding(
-                    address,
-                    Grade::Fail,
-                    "port",
-                    format!("{port}: privileged, {node} may not listen there"),
-                )
-                .advise(format!("use a higher port, or: sysctl net.ipv4.ip_unprivileged_port_start={port}")),
-                None => finding(address, Grade::Ok, "port", format!("{port}: free for {node}")),
-                Some(by) => {
-                    let (host, by) = (address.clone(), by.to_owned());
-                    Finding::of(address, "port", &Refusal::port_taken(&host, port, &by))
+                None if is_privileged(facts, port) => {
+                    let sysctl = format!("sysctl net.ipv4.ip_unprivileged_port_start={port}");
+                    found(Grade::Fail, format!("privileged, {node} may not listen there"))
+                        .advise(format!("use a higher port, or: {sysctl}"))
                 }
+                None => found(Grade::Ok, format!("free for {node}")),
+                Some(by) => Finding::of(address, "port", &Refusal::port_taken(address, port, by)),
             });
         }
     }

@@ -69,14 +69,8 @@ pub fn table(findings: &[Finding]) -> (Vec<&'static str>, Vec<Vec<String>>) {
         Grade::Fail => "fail",
     };
     let row = |found: &Finding| {
-        let advice = found.advice.clone().unwrap_or_default();
-        vec![
-            found.host.to_string(),
-            grade(found.grade).into(),
-            found.topic.into(),
-            found.what.clone(),
-            advice,
-        ]
+        let Finding { host, topic, what, advice, .. } = found.clone();
+        vec![host.to_string(), grade(found.grade).into(), topic.into(), what, advice.unwrap_or_default()]
     };
     (vec!["HOST", "GRADE", "TOPIC", "WHAT", "ADVICE"], findings.iter().map(row).collect())
 }

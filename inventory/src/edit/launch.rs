@@ -115,12 +115,8 @@ pub fn spare_hosts(
     let zone = |host: &HostAddress| inventory.host(host).and_then(|entry| entry.zone.clone());
     let servers = inventory.clusters.get(name).map(|cluster| cluster.servers.as_slice()).unwrap_or_default();
     let beside = |host: &HostAddress| {
-        let zone = zone(host);
-        let same = |server: &&crate::model::Server| {
-            zone.is_some()
-                && inventory.host(&server.address.host).and_then(|entry| entry.zone.clone()) == zone
-        };
-        servers.iter().filter(same).count()
+        let own = zone(host);
+        servers.iter().filter(|server| own.is_some() && zone(&server.address.host) == own).count()
     };
     let mut free: Vec<HostAddress> =
         of.iter().filter(|host| inventory.nodes_on(host).is_empty()).cloned().collect();

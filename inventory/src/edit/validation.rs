@@ -16,24 +16,23 @@ fn bad(what: &str, word: &str, rule: &str) -> EditError {
     EditError::BadValue { what: format!("{what} '{word}'"), rule: rule.into() }
 }
 
+/// Refuses `word` unless it is valid. `rule` describes the valid values.
+fn require(is_valid: bool, what: &str, word: &str, rule: &str) -> Result<(), EditError> {
+    if is_valid { Ok(()) } else { Err(bad(what, word, rule)) }
+}
+
 pub fn check_user(user: &str) -> Result<(), EditError> {
     let begins_well = user.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
     let is_made_well = user.chars().all(|c| c.is_ascii_alphanumeric() || "_.-$@".contains(c));
-    if begins_well && is_made_well && user.len() <= WORD_MAX_BYTES {
-        Ok(())
-    } else {
-        Err(bad("user", user, "letters, digits and _ . - @ $, starting with a letter, digit or _"))
-    }
+    let rule = "letters, digits and _ . - @ $, starting with a letter, digit or _";
+    require(begins_well && is_made_well && user.len() <= WORD_MAX_BYTES, "user", user, rule)
 }
 
 /// Validates the name of a host group or a zone.
 pub fn check_group(group: &str) -> Result<(), EditError> {
     let is_made_well = group.chars().all(|c| c.is_ascii_alphanumeric() || "_.:-".contains(c));
-    if is_made_well && !group.is_empty() && group.len() <= WORD_MAX_BYTES {
-        Ok(())
-    } else {
-        Err(bad("group or zone", group, "letters, digits and _ . : -, at most 64"))
-    }
+    let rule = "letters, digits and _ . : -, at most 64";
+    require(is_made_well && !group.is_empty() && group.len() <= WORD_MAX_BYTES, "group or zone", group, rule)
 }
 
 /// Validates a directory path. Paths appear in systemd units, argument lists and links, so characters with a
@@ -42,22 +41,16 @@ pub fn check_data_dir(dir: &str) -> Result<(), EditError> {
     let is_made_well = dir.chars().all(|c| c.is_ascii_alphanumeric() || "/_.+-=@,~".contains(c));
     let climbs = dir.split('/').any(|part| part == ".." || part == ".");
     let is_deep = dir.trim_matches('/').contains(|c: char| c != '/');
-    if dir.starts_with('/') && is_deep && is_made_well && !climbs {
-        Ok(())
-    } else {
-        Err(bad("data directory", dir, "an absolute path without spaces or '..', not '/' itself"))
-    }
+    let rule = "an absolute path without spaces or '..', not '/' itself";
+    require(dir.starts_with('/') && is_deep && is_made_well && !climbs, "data directory", dir, rule)
 }
 
 /// Validates a host key fingerprint, in the form that `ssh-keygen -l` prints.
 pub fn check_pin(pin: &str) -> Result<(), EditError> {
     let digest = pin.strip_prefix("SHA256:").unwrap_or_default();
     let is_base64 = digest.chars().all(|c| c.is_ascii_alphanumeric() || c == '+' || c == '/');
-    if digest.len() == 43 && is_base64 {
-        Ok(())
-    } else {
-        Err(bad("host key", pin, "SHA256: and 43 letters, as ssh-keygen -l prints it"))
-    }
+    let rule = "SHA256: and 43 letters, as ssh-keygen -l prints it";
+    require(digest.len() == 43 && is_base64, "host key", pin, rule)
 }
 
 /// Validates a pair's listen address. It must be a loopback address or a Unix socket, unless the pair
@@ -66,18 +59,13 @@ pub fn check_listen(pair: &Pair) -> Result<(), EditError> {
     let listen = pair.listen.as_str();
     if listen.starts_with('/') {
         check_data_dir(listen)?;
-        return if listen.len() <= SOCKET_PATH_MAX_BYTES {
-            Ok(())
-        } else {
-            Err(bad("socket", listen, "a path of at most 107 bytes"))
-        };
+        let rule = "a path of at most 107 bytes";
+        return require(listen.len() <= SOCKET_PATH_MAX_BYTES, "socket", listen, rule);
     }
     let address: SocketAddr = listen.parse().map_err(|_| {
         bad("listener", listen, "an IP address and port such as 127.0.0.1:11211, or an absolute path")
     })?;
-    if address.port() == 0 {
-        return Err(bad("listener", listen, "the port is a number from 1 to 65535"));
-    }
+    require(address.port() != 0, "listener", listen, "the port is a number from 1 to 65535")?;
     if address.ip().is_loopback() || pair.password_sha256.is_some() {
         Ok(())
     } else {

@@ -165,34 +165,34 @@ pub(super) fn idle(look: &DiagnosisContext<'_>, node: &NodeName, facts: &HostFac
             Some(what) => NodeProblem { what: format!("waits for {what}"), since_s: None, advice: None },
             None => NodeProblem::new(format!("process {pid} runs and does not answer"), restart(node)),
         },
-        RunState::Stopped if lacks_configuration(&view) => {
-            NodeProblem::new(format!("does not run: its {} is gone", layout::CONFIG), write_files(node))
+        RunState::Stopped => {
+            let what = if view.is_wanted { "is down unexpectedly" } else { "is stopped" };
+            unusable_files(node, &view).unwrap_or_else(|| NodeProblem::new(what, start(node)))
         }
-        RunState::Stopped if certificate(&view).is_some() => {
-            let words = certificate(&view).unwrap_or_default();
-            NodeProblem::new(format!("does not run: {words}"), renew_command(node, &view))
-        }
-        RunState::Stopped if view.is_wanted => NodeProblem::new("is down unexpectedly", start(node)),
-        RunState::Stopped => NodeProblem::new("is stopped", start(node)),
         RunState::Failing { message } => failing(look, node, &view, message),
     };
     Some(NodeProblem { since_s: ill.since_s.or(view.ended_s), ..ill })
 }
 
+/// Diagnoses a node that cannot start because its configuration or its certificate is unusable.
+fn unusable_files(node: &NodeName, view: &NodeView) -> Option<NodeProblem> {
+    if lacks_configuration(view) {
+        let what = format!("does not run: its {} is gone", layout::CONFIG);
+        return Some(NodeProblem::new(what, write_files(node)));
+    }
+    Some(NodeProblem::new(format!("does not run: {}", certificate(view)?), renew_command(node, view)))
+}
+
 /// Diagnoses a daemon that has exited unexpectedly or keeps crashing.
 fn failing(look: &DiagnosisContext<'_>, node: &NodeName, view: &NodeView, message: &str) -> NodeProblem {
-    let certificate = certificate(view);
-    let is_written = is_written(look, node, view) && certificate.is_none();
+    let is_written = is_written(look, node, view) && certificate(view).is_none();
     if is_written && view.is_changed_since {
         return NodeProblem::new("is repaired, but not started yet", start(node));
     }
-    if lacks_configuration(view) {
-        return NodeProblem::new(format!("does not run: its {} is gone", layout::CONFIG), write_files(node));
+    if let Some(problem) = unusable_files(node, view) {
+        return problem;
     }
-    let what = match certificate {
-        Some(words) => return NodeProblem::new(format!("does not run: {words}"), renew_command(node, view)),
-        None => format!("does not run: {}", cause(message, node)),
-    };
+    let what = format!("does not run: {}", cause(message, node));
     match (is_written, message.starts_with(KEEPS_CRASHING)) {
         (false, _) => NodeProblem::new(what, write_files(node)),
         (true, true) => NodeProblem::new(what, logs(node)),

@@ -50,6 +50,10 @@ impl ServerMeasurements {
         format!("No.{}", self.number)
     }
 
+    fn problem(&self, severity: Severity, what: impl Into<String>) -> HealthProblem {
+        HealthProblem::new(severity, self.name(), what)
+    }
+
     fn peer(&self, other: &ServerMeasurements) -> Option<&PeerHealth> {
         self.health.as_ref()?.peers.iter().find(|peer| peer.node == other.node)
     }
@@ -114,17 +118,14 @@ fn hang(
         silent_ms = silent_ms.min(other.silence_ms(server)?);
         is_hanging |= other.peer(server)?.hangs;
     }
-    is_hanging.then(|| HealthProblem {
-        severity: Severity::Weak,
-        subject: server.name(),
-        what: format!("hangs: it has not answered for {} s", silent_ms / 1000),
-        since_s: Some(silent_ms / 1000),
-        advice: Some(if server.is_host_there {
-            format!("restart cluster -n {cluster} --no {}", server.number)
-        } else {
-            format!("restart the host {}", server.address.host)
-        }),
-    })
+    let advice = if server.is_host_there {
+        format!("restart cluster -n {cluster} --no {}", server.number)
+    } else {
+        format!("restart the host {}", server.address.host)
+    };
+    let silent_s = silent_ms / 1000;
+    let what = format!("hangs: it has not answered for {silent_s} s");
+    is_hanging.then(|| server.problem(Severity::Weak, what).since(Some(silent_s)).advise(advice))
 }
 
 fn disk(
@@ -133,20 +134,13 @@ fn disk(
     server: &ServerMeasurements,
 ) -> Option<HealthProblem> {
     let health = server.health.as_ref()?;
-    let trouble = |severity, what, since_s| HealthProblem {
-        severity,
-        subject: server.name(),
-        what,
-        since_s,
-        advice: Some(format!(
-            "find out what else uses its disk, or: replace -n {cluster} --no {} --address HOST",
-            server.number
-        )),
-    };
+    let number = server.number;
+    let advice =
+        format!("find out what else uses its disk, or: replace -n {cluster} --no {number} --address HOST");
     if let Some(waits_ms) = health.disk_waits_ms.filter(|waits_ms| *waits_ms >= SYNC_STUCK_MS) {
         let waits_s = waits_ms / 1000;
         let what = format!("its disk has not completed a sync for {waits_s} s");
-        return Some(trouble(Severity::Weak, what, Some(waits_s)));
+        return Some(server.problem(Severity::Weak, what).since(Some(waits_s)).advise(advice));
     }
     health.disk_sync_us.filter(|took_us| *took_us >= SYNC_SLOW_US)?;
     let others = servers.iter().filter(|other| other.node != server.node);
@@ -154,7 +148,7 @@ fn disk(
     let is_slow = |took_us: &u64| *took_us >= usual_us.saturating_mul(SYNC_SLOW_TIMES);
     let took_us = health.disk_sync_us.filter(is_slow)?;
     let what = format!("a disk sync takes {} (others {})", in_ms(took_us), in_ms(usual_us));
-    Some(trouble(Severity::Slow, what, None))
+    Some(server.problem(Severity::Slow, what).advise(advice))
 }
 
 fn in_ms(took_us: u64) -> String {
@@ -169,16 +163,10 @@ fn median(mut values: Vec<u64>) -> Option<u64> {
 fn clock(server: &ServerMeasurements) -> Option<HealthProblem> {
     let ahead_ms = server.health.as_ref()?.clock_ahead_ms;
     let way = if ahead_ms < 0 { "behind" } else { "ahead" };
-    (ahead_ms.abs() >= CLOCK_OFF_MS).then(|| HealthProblem {
-        severity: Severity::Notice,
-        subject: server.name(),
-        what: format!("clock {} s {way}", (ahead_ms.abs() + 500) / 1000),
-        since_s: None,
-        advice: Some(format!(
-            "set the clock of {}, and let chrony or systemd-timesyncd keep it right",
-            server.address.host
-        )),
-    })
+    let what = format!("clock {} s {way}", (ahead_ms.abs() + 500) / 1000);
+    let host = &server.address.host;
+    let advice = format!("set the clock of {host}, and let chrony or systemd-timesyncd keep it right");
+    (ahead_ms.abs() >= CLOCK_OFF_MS).then(|| server.problem(Severity::Notice, what).advise(advice))
 }
 
 /// Returns the problems of the links between servers that answered the shell.
@@ -193,14 +181,9 @@ fn links(servers: &[ServerMeasurements]) -> Vec<HealthProblem> {
     // If every server is isolated, report each link instead.
     let alone = if alone.len() == alive.len() { Vec::new() } else { alone };
     for server in &alone {
-        let silent_ms = alive.iter().filter_map(|other| other.silence_ms(server)).min();
-        found.push(HealthProblem {
-            severity: Severity::Weak,
-            subject: server.name(),
-            what: "reaches no other server".into(),
-            since_s: silent_ms.map(|silent_ms| silent_ms / 1000),
-            advice: Some(format!("check the network of {}", server.address.host)),
-        });
+        let silent_s = alive.iter().filter_map(|other| other.silence_ms(server)).min().map(|ms| ms / 1000);
+        let problem = server.problem(Severity::Weak, "reaches no other server").since(silent_s);
+        found.push(problem.advise(format!("check the network of {}", server.address.host)));
     }
     for (at, one) in alive.iter().enumerate() {
         let peers: BTreeSet<NodeId> =
@@ -220,12 +203,9 @@ fn is_cut(one: &ServerMeasurements, other: &ServerMeasurements) -> bool {
 }
 
 fn link(one: &ServerMeasurements, other: &ServerMeasurements) -> Vec<HealthProblem> {
-    let trouble = |severity, what, since_ms: Option<u64>, advice| HealthProblem {
-        severity,
-        subject: format!("{} and {}", one.name(), other.name()),
-        what,
-        since_s: since_ms.map(|since_ms| since_ms / 1000),
-        advice: Some(advice),
+    let trouble = |severity, what: String, since_ms: Option<u64>, advice: String| {
+        let subject = format!("{} and {}", one.name(), other.name());
+        HealthProblem::new(severity, subject, what).since(since_ms.map(|ms| ms / 1000)).advise(advice)
     };
     let (from, to) = (&one.address.host, &other.address.host);
     let network = format!("check the network between {from} and {to}");

@@ -8,12 +8,6 @@ use crate::model::NodeName;
 use crate::observed::Silence;
 use crate::plan::Refusal;
 
-/// A description of an unresponsive host, with advice.
-struct Diagnosis {
-    what: String,
-    advice: String,
-}
-
 /// Returns advice for a host that does not answer.
 pub(crate) fn silent_advice(host: &HostAddress, kind: Silence, message: &str) -> String {
     match kind {
@@ -30,16 +24,6 @@ pub(crate) fn silent_advice(host: &HostAddress, kind: Silence, message: &str) ->
     }
 }
 
-fn told(host: &HostAddress, kind: Silence, message: &str) -> Diagnosis {
-    let what = match kind {
-        Silence::Hangs => format!("{host} hangs: its ssh port opens, but sshd is silent"),
-        Silence::Timeout => format!("{host} does not answer: it is off or disconnected"),
-        Silence::Unreachable => format!("{host} is unreachable: {message}"),
-        _ => format!("{host}: {message}"),
-    };
-    Diagnosis { what, advice: silent_advice(host, kind, message) }
-}
-
 /// Returns the problem of a node whose host does not answer. `is_heard` says whether the cluster's servers
 /// are still connected to the node.
 pub(super) fn silent(
@@ -50,7 +34,13 @@ pub(super) fn silent(
     is_heard: bool,
 ) -> HealthProblem {
     let host = look.host_of(node);
-    let Diagnosis { what, advice } = told(&host, kind, message);
+    let what = match kind {
+        Silence::Hangs => format!("{host} hangs: its ssh port opens, but sshd is silent"),
+        Silence::Timeout => format!("{host} does not answer: it is off or disconnected"),
+        Silence::Unreachable => format!("{host} is unreachable: {message}"),
+        _ => format!("{host}: {message}"),
+    };
+    let advice = silent_advice(&host, kind, message);
     let is_way_lost = matches!(kind, Silence::Unreachable | Silence::Timeout);
     if is_heard {
         let what = if is_way_lost { format!("works, but {host} does not answer this machine") } else { what };
