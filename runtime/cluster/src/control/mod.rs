@@ -563,6 +563,19 @@ pub struct CertificateStatus {
     pub trouble: Option<String>,
 }
 
+#[doc(hidden)]
+impl NodeStatus {
+    /// Returns the server's part of the status, or `None` for a slave.
+    pub fn server(&self) -> Option<&ServerStatus> {
+        if let RoleStatus::Server(server) = &self.role { Some(server) } else { None }
+    }
+
+    /// Returns the slave's part of the status, or `None` for a server.
+    pub fn slave(&self) -> Option<&SlaveStatus> {
+        if let RoleStatus::Slave(slave) = &self.role { Some(slave) } else { None }
+    }
+}
+
 /// The part of a status that depends on the role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
