@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dkc_cluster::control::{NodeStatus, RoleStatus};
+use dkc_cluster::control::NodeStatus;
 use serde::Serialize;
 
 use crate::certificate_expiry::certificate_words;
@@ -155,10 +155,7 @@ fn certificate_end(view: &NodeView) -> (Option<String>, Option<String>) {
 }
 
 fn trouble(status: &NodeStatus) -> Option<String> {
-    match &status.role {
-        RoleStatus::Server(server) => server.trouble.clone(),
-        RoleStatus::Slave(_) => None,
-    }
+    status.server()?.trouble.clone()
 }
 
 /// Returns a node's state, judged from the facts that its host reported.

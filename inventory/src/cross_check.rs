@@ -2,7 +2,7 @@
 //! and all servers that answer agree that it is up.
 
 use dkc_base::ids::{ClusterName, RingVersion};
-use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus};
+use dkc_cluster::control::{NodeStatus, ServerStatus};
 use dkc_cluster::member::MemberState;
 use serde::Serialize;
 
@@ -52,12 +52,8 @@ pub fn sides(inventory: &Inventory, observed: &ObservedState, name: &ClusterName
 }
 
 fn answer(number: u32, status: &NodeStatus) -> Option<Answer<'_>> {
-    match &status.role {
-        RoleStatus::Server(server) if server.is_founded => {
-            Some(Answer { number, ring_version: status.ring_version, server })
-        }
-        _ => None,
-    }
+    let server = status.server().filter(|server| server.is_founded)?;
+    Some(Answer { number, ring_version: status.ring_version, server })
 }
 
 fn side(server: &Server, answers: &[Answer<'_>], newest: RingVersion) -> ServerCrossCheck {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{HostAddress, Namespace, NodeUuid};
 use dkc_cluster::config::{Vocabulary, layout};
-use dkc_cluster::control::{MetaView, NodeStatus, TokensView};
+use dkc_cluster::control::{MetaView, NodeStatus, ServerStatus, TokensView};
 use dkc_cluster::versions::ProgramVersions;
 use serde::{Deserialize, Serialize};
 
@@ -397,10 +397,7 @@ impl HostView {
 impl ObservedState {
     /// Returns a running slave's report on the partner of its cluster.
     pub fn partner_link(&self, slave: &NodeName) -> Option<dkc_cluster::feed::PartnerLink> {
-        match &self.node(slave)?.status.as_ref()?.role {
-            dkc_cluster::control::RoleStatus::Slave(said) => said.partner,
-            dkc_cluster::control::RoleStatus::Server(_) => None,
-        }
+        self.node(slave)?.status.as_ref()?.slave()?.partner
     }
 
     /// Returns whether a running slave sends its commands to another cluster than its own.
@@ -449,6 +446,11 @@ impl HostFacts {
 }
 
 impl NodeView {
+    /// Returns the status that the node reported, if it is a server and answered.
+    pub(crate) fn server_status(&self) -> Option<&ServerStatus> {
+        self.status.as_ref()?.server()
+    }
+
     /// Returns whether this is a server of a large ring that sent a brief status. A brief status omits the
     /// data that the voters of the meta group report.
     pub fn is_brief(&self) -> bool {

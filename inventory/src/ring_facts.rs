@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeId, TabletId};
-use dkc_cluster::control::{MetaView, NodeStatus, RoleStatus, ServerStatus};
+use dkc_cluster::control::{MetaView, NodeStatus, ServerStatus};
 use dkc_cluster::feed::{ConsumerStatus, StandbyStatus};
 use dkc_cluster::meta::MoveState;
 use dkc_cluster::ring::{
@@ -122,9 +122,8 @@ impl<'a> RingFacts<'a> {
     pub fn from_answers(
         answers: impl IntoIterator<Item = (Option<&'a MetaView>, &'a NodeStatus)>,
     ) -> Option<RingFacts<'a>> {
-        let server = |(view, status): (Option<&'a MetaView>, &'a NodeStatus)| match &status.role {
-            RoleStatus::Server(server) if view.is_some() || server.is_brief => Some((view, server)),
-            _ => None,
+        let server = |(view, status): (Option<&'a MetaView>, &'a NodeStatus)| {
+            Some((view, status.server().filter(|server| view.is_some() || server.is_brief)?))
         };
         let answers: Vec<(Option<&MetaView>, &ServerStatus)> =
             answers.into_iter().filter_map(server).collect();

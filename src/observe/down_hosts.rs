@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dkc_base::ids::HostAddress;
-use dkc_cluster::control::RoleStatus;
 use dkc_inventory::model;
 use dkc_inventory::observed::{HostFacts, HostView, Silence};
 use tokio::sync::watch;
@@ -41,7 +40,7 @@ impl DownHostDetector {
         let statuses = facts.nodes.values().filter_map(|view| view.status.as_ref());
         self.said.send_modify(|said| {
             for status in statuses {
-                let RoleStatus::Server(server) = &status.role else { continue };
+                let Some(server) = status.server() else { continue };
                 for member in &server.members {
                     let of_host = said.entry(member.node.address.host.clone()).or_default();
                     if member.is_up { of_host.up += 1 } else { of_host.down += 1 }

@@ -102,7 +102,7 @@ fn view_of(
     server: &Server,
     RollCallAnswer { status, tokens, config_digest }: RollCallAnswer,
 ) -> Option<NodeView> {
-    let RoleStatus::Server(said) = &status.role else { return None };
+    let said = status.server()?;
     let is_as_deployed = server.deployed.as_ref().is_none_or(|deployed| *deployed == config_digest);
     let is_usual = said.is_brief && said.trouble.is_none() && said.address == server.address;
     let certificate_days = authority::days_until(status.certificate.as_ref()?.until_s)?;

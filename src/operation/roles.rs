@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use dkc_cluster::control::RoleStatus;
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan, Step};
 
@@ -36,10 +35,8 @@ pub fn changes_roles(plan: &Plan, done: &BTreeSet<u32>) -> bool {
 pub async fn pair_generation(session: &Session, inventory: &Inventory, plan: &Plan) -> u64 {
     let servers: BTreeSet<&Endpoint> = plan.steps.iter().flat_map(servers_of).collect();
     let asked = servers.into_iter().map(|endpoint| async move {
-        match status_of(session, inventory, endpoint, session.timeout()).await?.role {
-            RoleStatus::Server(server) => Some(server.feed.standby?.generation),
-            RoleStatus::Slave(_) => None,
-        }
+        let status = status_of(session, inventory, endpoint, session.timeout()).await?;
+        Some(status.server()?.feed.standby.as_ref()?.generation)
     });
     futures::future::join_all(asked).await.into_iter().flatten().max().unwrap_or(0)
 }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dkc_base::ids::{ClusterName, HostAddress};
-use dkc_cluster::control::{RoleStatus, ServerStatus};
 use dkc_inventory::live::{ClusterMonitor, ClusterSample, ServerLine, SlaveLine, TabletLine};
 use dkc_inventory::model::{Host, Inventory, NodeName};
 use dkc_inventory::observed::{HostView, ObservedState, Silence};
@@ -119,10 +118,7 @@ impl Watch {
 }
 
 fn server(line: &ServerLine, trouble: Option<&HealthProblem>) -> Value {
-    let said: Option<&ServerStatus> = line.said.as_ref().and_then(|said| match &said.role {
-        RoleStatus::Server(said) => Some(said),
-        RoleStatus::Slave(_) => None,
-    });
+    let said = line.said.as_ref().and_then(|said| said.server());
     let peers = said.and_then(|said| said.health.as_ref()).into_iter().flat_map(|health| &health.peers);
     let round_trips: BTreeMap<_, _> = peers.map(|peer| (peer.node.0, peer.round_trip_us)).collect();
     let rates = line.rates.as_ref();
@@ -140,10 +136,7 @@ fn server(line: &ServerLine, trouble: Option<&HealthProblem>) -> Value {
 }
 
 fn slave(line: &SlaveLine) -> Value {
-    let pairs = match line.said.as_ref().map(|said| &said.role) {
-        Some(RoleStatus::Slave(said)) => &said.listeners[..],
-        _ => &[],
-    };
+    let pairs = line.said.as_ref().and_then(|said| said.slave()).map_or(&[][..], |said| &said.listeners);
     json!({
         "id": line.id, "address": line.address, "state": line.state, "pairs": pairs,
         "clients": line.connections, "operations_per_s": line.operations_per_s,

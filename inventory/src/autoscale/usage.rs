@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, MemberNo};
-use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus};
+use dkc_cluster::control::{NodeStatus, ServerStatus};
 
 use super::Rules;
 use super::rules::LOW_PERCENT_OF_HIGH;
@@ -107,7 +107,7 @@ pub fn look(
     let server = |server: &crate::model::Server| {
         let node = NodeName::Server(name.clone(), server.number);
         let status = observed.node(&node).and_then(|view| view.status.as_deref());
-        let own = status.and_then(of_server);
+        let own = status.and_then(NodeStatus::server);
         let rate = counted.as_ref().and_then(|(counted, before_ms)| {
             let passed_ms = at_ms.checked_sub(*before_ms).filter(|passed| *passed > 0)?;
             let done = count(own?).checked_sub(*counted.get(&server.number)?)?;
@@ -146,13 +146,6 @@ fn busy(facts: &RingFacts<'_>) -> Option<String> {
     facts.lacks_leader().then(|| "tablets have no leader".into())
 }
 
-fn of_server(status: &NodeStatus) -> Option<&ServerStatus> {
-    match &status.role {
-        RoleStatus::Server(server) => Some(server),
-        RoleStatus::Slave(_) => None,
-    }
-}
-
 fn count(server: &ServerStatus) -> u64 {
     server.served.reads.saturating_add(server.served.writes)
 }
@@ -165,7 +158,7 @@ fn operations(
     let nodes = inventory.servers_of(name).into_iter();
     let counted = nodes.filter_map(|node| {
         let NodeName::Server(_, number) = &node else { return None };
-        Some((*number, count(of_server(observed.node(&node)?.status.as_deref()?)?)))
+        Some((*number, count(observed.node(&node)?.server_status()?)))
     });
     counted.collect()
 }

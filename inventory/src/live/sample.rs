@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeId};
-use dkc_cluster::control::{RoleStatus, SlaveStatus};
+use dkc_cluster::control::SlaveStatus;
 use dkc_cluster::ring::RingMap;
 
 use crate::model::Inventory;
@@ -76,8 +76,5 @@ impl ClusterSample {
 
 /// Returns the status that a slave's daemon reported.
 pub(super) fn slave_said(slave: &SlaveReport) -> Option<&SlaveStatus> {
-    match &slave.long.as_ref()?.role {
-        RoleStatus::Slave(said) => Some(said),
-        RoleStatus::Server(_) => None,
-    }
+    slave.long.as_ref()?.slave()
 }

@@ -63,8 +63,7 @@ fn is_heard(
     number: MemberNo,
 ) -> bool {
     inventory.servers_of(cluster).iter().any(|node| {
-        let status = observed.node(node).and_then(|view| view.status.as_ref());
-        let Some(RoleStatus::Server(server)) = status.map(|status| &status.role) else { return false };
+        let Some(server) = observed.node(node).and_then(NodeView::server_status) else { return false };
         server.members.iter().any(|member| member.node.number == number && member.is_up)
     })
 }

@@ -4,7 +4,6 @@
 //! follow each.
 
 use dkc_base::ids::{ClusterName, NodeId};
-use dkc_cluster::control::RoleStatus;
 use dkc_cluster::ring::Node;
 
 use super::cluster_state::{is_founded, is_up, stops_all, tolerated};
@@ -199,12 +198,10 @@ pub(super) fn meta_leader_last<T>(
     places: &mut [T],
     node_of: impl Fn(&T) -> &NodeName,
 ) {
-    let leader = inventory.servers_of(cluster).iter().find_map(|node| {
-        match &observed.node(node)?.status.as_ref()?.role {
-            RoleStatus::Server(server) => server.meta_leader,
-            RoleStatus::Slave(_) => None,
-        }
-    });
+    let leader = inventory
+        .servers_of(cluster)
+        .iter()
+        .find_map(|node| observed.node(node)?.server_status()?.meta_leader);
     let node_id = |node: &NodeName| -> Option<NodeId> {
         match node {
             NodeName::Server(cluster, number) => Some(inventory.server(cluster, *number)?.node_id),

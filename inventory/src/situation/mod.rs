@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use assessment::{Assessment, Domain};
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, NodeId};
 use dkc_cluster::config::Vocabulary;
-use dkc_cluster::control::{RoleStatus, ServerStatus, StateSize};
+use dkc_cluster::control::StateSize;
 use dkc_cluster::feed::{ClusterRole, ConsumerKind, LAG_WARNING_MS};
 use dkc_cluster::versions::{DiskFormats, ProgramVersions};
 pub use quotas::{Cause, Excess, Growth};
@@ -146,7 +146,7 @@ impl Situation {
         facts: &HostFacts,
         view: &NodeView,
     ) -> NodeState {
-        let said = server_status(view);
+        let said = view.server_status();
         let reported = view.status.as_ref().and_then(|status| status.program.as_ref()?.disk);
         let linked = view.program.as_ref().and_then(|digest| self.programs.get(digest));
         let formats = match (reported, linked) {
@@ -182,11 +182,4 @@ impl Situation {
 fn running_digest(view: &NodeView) -> Option<&String> {
     let reported = view.status.as_ref().and_then(|status| status.program.as_ref()?.digest.as_ref());
     reported.or(view.program.as_ref()).filter(|_| view.is_running())
-}
-
-fn server_status(view: &NodeView) -> Option<&ServerStatus> {
-    match &view.status.as_ref()?.role {
-        RoleStatus::Server(said) => Some(said),
-        RoleStatus::Slave(_) => None,
-    }
 }

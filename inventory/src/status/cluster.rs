@@ -1,7 +1,7 @@
 //! Builds the status reports of a cluster and its servers.
 
 use dkc_base::ids::{ClusterName, MemberNo};
-use dkc_cluster::control::{NodeStatus, QuotaStatus, RoleStatus, ServerStatus};
+use dkc_cluster::control::{NodeStatus, QuotaStatus, ServerStatus};
 use dkc_cluster::ring::Node;
 use serde::Serialize;
 
@@ -274,10 +274,7 @@ impl ServerReport {
 
     /// Returns the server-specific part of the status that the daemon reported.
     pub fn said(&self) -> Option<&ServerStatus> {
-        match &self.long.as_ref()?.role {
-            RoleStatus::Server(server) => Some(server),
-            RoleStatus::Slave(_) => None,
-        }
+        self.long.as_ref()?.server()
     }
 
     /// Returns the server's ring version and status, if it knows a bootstrapped ring.

@@ -94,19 +94,11 @@ impl SlaveReport {
             (state, _) => (state, why),
         };
         let address = inventory.host_of(&node).map(|host| host.to_string());
-        let upstreams = said.as_ref().and_then(|status| match &status.role {
-            RoleStatus::Slave(slave) => upstream_words(&slave.upstreams),
-            RoleStatus::Server(_) => None,
+        let upstreams = said.as_ref().and_then(|status| upstream_words(&status.slave()?.upstreams));
+        let refusing = said.iter().filter_map(|status| status.slave()).flat_map(|slave| &slave.cross_slot);
+        let cross_slot = refusing.map(|listen| {
+            format!("{listen} has refused CROSSSLOT: its application needs register pair --one-slot")
         });
-        let cross_slot = said
-            .iter()
-            .flat_map(|status| match &status.role {
-                RoleStatus::Slave(slave) => &slave.cross_slot[..],
-                RoleStatus::Server(_) => &[],
-            })
-            .map(|listen| {
-                format!("{listen} has refused CROSSSLOT: its application needs register pair --one-slot")
-            });
         let notices: Vec<String> = notice.into_iter().chain(upstreams).chain(cross_slot).collect();
         let notice = (!notices.is_empty()).then(|| notices.join("; "));
         Some(SlaveReport {

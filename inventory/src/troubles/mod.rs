@@ -23,7 +23,7 @@ mod unreachable;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
-use dkc_cluster::control::{Health, RoleStatus};
+use dkc_cluster::control::Health;
 pub use node::RESTARTED_LATELY_S;
 pub(crate) use node::renew_command;
 pub use screen::screen;
@@ -143,11 +143,7 @@ impl<'a> DiagnosisContext<'a> {
 
     /// Returns a server's measurements of its disk, clock and links.
     fn health(&self, number: MemberNo) -> Option<&Health> {
-        let status = self.observed.node(&NodeName::Server(self.cluster.clone(), number))?.status.as_ref()?;
-        match &status.role {
-            RoleStatus::Server(said) => said.health.as_ref(),
-            RoleStatus::Slave(_) => None,
-        }
+        self.observed.node(&NodeName::Server(self.cluster.clone(), number))?.server_status()?.health.as_ref()
     }
 
     fn host_of(&self, node: &NodeName) -> HostAddress {

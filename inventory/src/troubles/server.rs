@@ -1,6 +1,6 @@
 //! Detects servers that cannot accept writes, or that are running out of disk space or memory.
 
-use dkc_cluster::control::{NodeStatus, RoleStatus, ServerStatus, StateSize};
+use dkc_cluster::control::{NodeStatus, ServerStatus, StateSize};
 
 use super::node::{self, NodeProblem};
 use super::{DiagnosisContext, HealthProblem, Severity, unreachable};
@@ -49,9 +49,7 @@ pub(super) fn server(look: &DiagnosisContext<'_>, node: &NodeName) -> Vec<Health
         return vec![ill.of(subject(), Severity::Weak)];
     }
     let view = facts.node(node);
-    let Some(RoleStatus::Server(said)) = view.status.as_ref().map(|status| &status.role) else {
-        return Vec::new();
-    };
+    let Some(said) = view.server_status() else { return Vec::new() };
     let mut found: Vec<HealthProblem> = node::working(look, node, &view)
         .into_iter()
         .map(|(severity, ill)| ill.of(subject(), severity))

@@ -2,7 +2,7 @@
 //! slaves that are not registered.
 
 use dkc_base::ids::{ClusterName, SlaveId};
-use dkc_cluster::control::{RoleStatus, ServerLink, SlaveStatus};
+use dkc_cluster::control::{ServerLink, SlaveStatus};
 
 use super::{DiagnosisContext, HealthProblem, Severity, node, unreachable};
 use crate::condition::{NodeCondition, State};
@@ -36,9 +36,7 @@ pub(super) fn slave(look: &DiagnosisContext<'_>, id: SlaveId) -> Vec<HealthProbl
         let is_missed = view.is_wanted || view.run != RunState::Stopped;
         return vec![ill.of(subject(), if is_missed { Severity::Outage } else { Severity::Notice })];
     }
-    let Some(RoleStatus::Slave(said)) = view.status.as_ref().map(|status| &status.role) else {
-        return Vec::new();
-    };
+    let Some(said) = view.status.as_ref().and_then(|status| status.slave()) else { return Vec::new() };
     let mut found: Vec<HealthProblem> = node::working(look, &node, &view)
         .into_iter()
         .map(|(severity, ill)| ill.of(subject(), severity))

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use dkc_base::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeUuid, SlaveId};
 use dkc_cluster::config::{Pair, Protocol, layout};
-use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_inventory::model::{Inventory, NodeName, Slave};
 use dkc_inventory::render;
 use nix::sys::signal::{Signal, kill};
@@ -121,10 +121,9 @@ impl OwnSlave {
         let dir = self.dir.0.to_string_lossy().into_owned();
         let Ok(mut control) = host.control(&dir).await else { return Vec::new() };
         match control.ask(&ControlRequest::STATUS, ASK_MAX).await {
-            Ok(ControlReply::Status(status)) => match status.role {
-                RoleStatus::Slave(slave) => slave.servers,
-                RoleStatus::Server(_) => Vec::new(),
-            },
+            Ok(ControlReply::Status(status)) => {
+                status.slave().map(|slave| slave.servers.clone()).unwrap_or_default()
+            }
             _ => Vec::new(),
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_base::ids::{ClusterName, Namespace};
-use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, RoleStatus, VERSION_WORD};
+use dkc_cluster::control::{ControlReply, ControlRequest, DataRequest, VERSION_WORD};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_kv::{Command, Fault, Key, Read, Record, Reply, Value};
 
@@ -200,7 +200,7 @@ pub async fn evicted(session: &Session, cluster: &ClusterName, namespace: &Names
         else {
             return None;
         };
-        let RoleStatus::Server(server) = status.role else { return None };
+        let server = status.server()?;
         Some(server.quotas.iter().filter(|it| it.namespace == *namespace).map(|it| it.evicted).sum::<u64>())
     });
     futures::future::join_all(each).await.into_iter().sum()

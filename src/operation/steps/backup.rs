@@ -378,10 +378,7 @@ impl Servers<'_> {
     async fn keepers(&self) -> BTreeMap<NodeId, &Endpoint> {
         let each = self.endpoints.iter().map(|endpoint| async move {
             match self.ask(endpoint, &ControlRequest::STATUS, STATUS_LIMIT).await {
-                Ok(ControlReply::Status(status)) => match status.role {
-                    RoleStatus::Server(server) => Some((server.node_id, endpoint)),
-                    RoleStatus::Slave(_) => None,
-                },
+                Ok(ControlReply::Status(status)) => Some((status.server()?.node_id, endpoint)),
                 _ => None,
             }
         });

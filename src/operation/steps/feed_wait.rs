@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::FeedStatus;
 use tokio::time::Instant;
 
@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) async fn wait_for_consumers(control: &mut ControlClient) {
     let (began, mut wait) = (Instant::now(), FeedWait::default());
     while let Ok(ControlReply::Status(status)) = control.ask(&ControlRequest::STATUS, ANSWER_LIMIT).await
-        && let RoleStatus::Server(server) = &status.role
+        && let Some(server) = status.server()
         && !wait.is_over(&server.feed, began.elapsed())
     {
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dkc_base::ids::ClusterName;
-use dkc_cluster::control::{ControlReply, ControlRequest, RoleStatus};
+use dkc_cluster::control::{ControlReply, ControlRequest};
 use dkc_cluster::feed::{ClusterRole, FeedReply, FeedRequest, Order, Pairing, StandbyStatus, link_token_id};
 use dkc_cluster::meta::{NewToken, REUSABLE_TOKEN_TTL_MAX_MS, TOKEN_USES_UNLIMITED};
 use dkc_cluster::promotion::HEARTBEAT_INTERVAL;
@@ -161,10 +161,7 @@ impl Servers<'_> {
                 .iter()
                 .map(|endpoint| self.ask(endpoint, &ControlRequest::STATUS, ANSWER_LIMIT));
             let status = futures::future::join_all(asking).await.into_iter().find_map(|reply| match reply {
-                Ok(ControlReply::Status(status)) => match status.role {
-                    RoleStatus::Server(server) => server.feed.standby,
-                    RoleStatus::Slave(_) => None,
-                },
+                Ok(ControlReply::Status(status)) => status.server()?.feed.standby.clone(),
                 _ => None,
             });
             match status.map_or(Err(Waiting::Stuck("no server reports the cluster's role".into())), &judge) {

@@ -1,6 +1,6 @@
 //! Draws the full-screen details of one server, tablet or slave.
 
-use dkc_cluster::control::{Latency, NodeStatus, RoleStatus, ServerStatus, SlaveStatus};
+use dkc_cluster::control::{Latency, NodeStatus, ServerStatus, SlaveStatus};
 use dkc_inventory::live::{Dashboard, ServerLine, SlaveLine, TabletLine};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout};
@@ -57,7 +57,7 @@ fn server_fields(fields: &mut Fields, server: &ServerLine, picture: &Dashboard) 
     if let Some(said) = &server.said {
         process(fields, said);
         fields.say("connections", said.connections.to_string());
-        if let RoleStatus::Server(said) = &said.role {
+        if let Some(said) = said.server() {
             held(fields, said, picture);
         }
     }
@@ -121,7 +121,7 @@ fn tablet_fields(fields: &mut Fields, tablet: &TabletLine, picture: &Dashboard) 
     fields.say("lag", numbers::count(tablet.lag, "entry"));
     fields.head(format!("{:<10}{:<10}{:<12}{}", "server", "term", "records", "applied of"));
     for server in &picture.servers {
-        let Some(RoleStatus::Server(said)) = server.said.as_ref().map(|said| &said.role) else { continue };
+        let Some(said) = server.said.as_ref().and_then(|said| said.server()) else { continue };
         let Some(held) = said.tablets.iter().find(|held| held.tablet == tablet.tablet) else { continue };
         fields.0.push(Line::raw(format!(
             "{:<10}{:<10}{:<12}{} of {}",
@@ -146,7 +146,7 @@ fn slave_fields(fields: &mut Fields, slave: &SlaveLine) -> String {
     if let Some(said) = &slave.said {
         process(fields, said);
         fields.say("clients", slave.connections.to_string());
-        if let RoleStatus::Slave(said) = &said.role {
+        if let Some(said) = said.slave() {
             links(fields, said);
         }
     }
