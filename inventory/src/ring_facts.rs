@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_base::ids::{ClusterName, MemberNo, NodeId, TabletId};
+use dkc_base::text::count;
 use dkc_cluster::control::{MetaView, NodeStatus, ServerStatus};
 use dkc_cluster::feed::{ConsumerStatus, StandbyStatus};
 use dkc_cluster::meta::MoveState;
@@ -16,7 +17,6 @@ use serde::Serialize;
 use crate::liveness::ClusterLiveness;
 use crate::model::{DEPLOYED_UNSEEN, Inventory, NodeName};
 use crate::observed::ObservedState;
-use crate::plural::plural;
 use crate::tolerance::{Quorums, spare_voters};
 
 /// The start of the text that the ring's lock stores for a change of the number of replicas.
@@ -368,10 +368,9 @@ impl MergeProgress {
     pub fn words(&self) -> String {
         let verb = if self.is_completing { "completing" } else { "merging" };
         let mut words = format!(
-            "{verb}: {} of {} {} done, {} of {}",
+            "{verb}: {} of {} done, {} of {}",
             self.tablets_done,
-            self.tablets,
-            plural(self.tablets, "tablet"),
+            count(self.tablets, "tablet"),
             amount(self.bytes_done),
             amount(self.bytes)
         );
@@ -396,7 +395,7 @@ pub fn amount(bytes: u64) -> String {
 /// Returns a message such as `1 tablet has no leader` or `2 tablets have no leader`.
 pub fn leaderless(tablets: usize) -> String {
     let have = if tablets == 1 { "has" } else { "have" };
-    format!("{tablets} {} {have} no leader", plural(tablets, "tablet"))
+    format!("{} {have} no leader", count(tablets, "tablet"))
 }
 
 // Names that releases up to 0.2.0 made public.

@@ -17,7 +17,7 @@ use dkc_base::ids::MemberNo;
 pub use rules::{BadRules, PERCENT_MAX, Rules};
 pub use usage::{ServerUsage, UsageSample, look};
 
-use crate::edit::plural;
+use crate::edit::counted;
 
 /// The action that `autoscale` should take now.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -155,7 +155,7 @@ impl Scaler {
 
 /// Formats a count, such as `1 server` or `2 servers`.
 fn servers(count: usize) -> String {
-    format!("{count} {}", plural(count, "server"))
+    counted(count, "server")
 }
 
 fn grow(why: String, spares: usize) -> Decision {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterId, ClusterName, ConfigName, MemberNo, NodeAddress, NodeId, NodeUuid};
 use dkc_cluster::ring::{SERVERS_MAX, tablets_wanted};
 
-use super::error::plural;
+use super::counted;
 use super::parameters::{apply_words, change, check_cluster, check_new};
 use super::unknown::{unknown_cluster, unknown_config};
 use super::{Change, EditError, EditOutcome, UuidSource};
@@ -247,7 +247,7 @@ fn warn_of_weakness(replicas: u32, addresses: &[NodeAddress], lines: &mut Vec<St
         lines.push("every address is a server: leave out those that are meant for UDP".into());
     }
     if hosts.len() < addresses.len() {
-        let few = format!("{} {}", hosts.len(), plural(hosts.len(), "host"));
+        let few = counted(hosts.len(), "host");
         lines.push(format!("{} servers on {few}: losing one host loses several servers", addresses.len()));
     }
 }
@@ -266,11 +266,7 @@ fn check_same(
         differences.push(format!("current servers: {}", words.join(" ")));
     }
     if request.replicas.is_some_and(|r| r != present.replicas) {
-        differences.push(format!(
-            "it has {} {}",
-            present.replicas,
-            plural(present.replicas as usize, "replica")
-        ));
+        differences.push(format!("it has {}", counted(present.replicas, "replica")));
     }
     if request.tablets.is_some_and(|t| t != present.tablets) {
         differences.push(format!("current tablets: {}", present.tablets));

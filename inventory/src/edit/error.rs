@@ -4,7 +4,6 @@ use dkc_base::ids::{ClusterName, ConfigName, HostAddress, MemberNo, NodeAddress,
 
 use crate::error_ids;
 use crate::names::suggestion;
-pub(crate) use crate::plural::plural;
 use crate::problem::{Problem, ProblemKind};
 
 fn unknown_pair(id: SlaveId, listen: Option<&str>, known: &[String]) -> String {
@@ -157,12 +156,6 @@ pub enum EditError {
     /// DKC-E0213: a local host was given login settings.
     #[error("--local excludes an SSH port, user or key")]
     LocalWithLogin,
-}
-
-/// Returns the count followed by the noun, such as `1 record` or `2 records`.
-pub(crate) fn counted<N: std::fmt::Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
-    let number = count.to_string();
-    format!("{number} {}", plural(count, noun))
 }
 
 impl EditError {

@@ -11,7 +11,7 @@ use dkc_cluster::config::{NodeConfig, PARAMETERS, Parameters, Role, ServerEntry,
 use dkc_cluster::control::{MetaView, RoleStatus};
 
 use super::catch_up::{catch_up, joining};
-use super::{EditError, EditOutcome, plural};
+use super::{EditError, EditOutcome, counted};
 use crate::model::{
     CONTACTS_MAX, Cluster, DEPLOYED_UNSEEN, Host, Inventory, NodeName, Overrides, Server, Slave,
 };
@@ -296,9 +296,8 @@ fn merge_cluster(
     match after.clusters.get_mut(name) {
         None => {
             lines.push(format!(
-                "cluster {name}: {} {}, {} removed; non-default parameters: {}",
-                fetched.servers.len(),
-                plural(fetched.servers.len(), "server"),
+                "cluster {name}: {}, {} removed; non-default parameters: {}",
+                counted(fetched.servers.len(), "server"),
                 fetched.removed.len(),
                 fetched.parameters.len()
             ));

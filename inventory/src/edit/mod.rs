@@ -30,8 +30,8 @@ pub use cluster::{
     unregister_cluster,
 };
 pub use config::{ModifyConfig, RegisterConfig, modify_config, register_config, unregister_config};
+pub(crate) use dkc_base::text::count as counted;
 pub use error::EditError;
-pub(crate) use error::{counted, plural};
 pub use fetch::{Fetch, fetch};
 pub use host::{
     ModifyHost, RegisterHosts, modify_host, register_hosts, set_jump_pins, set_pins, unregister_hosts,

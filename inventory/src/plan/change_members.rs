@@ -25,7 +25,7 @@ use super::{
     ClusterAction, Danger, Endpoint, HostAction, Operation, Plan, PlanRefusals, Program, Refusal, Target,
 };
 use crate::divergence::{Divergence, divergences};
-use crate::edit::{plural, remove_members};
+use crate::edit::{counted, remove_members};
 use crate::generation::Generation;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::ObservedState;
@@ -408,10 +408,7 @@ impl<'a> Membership<'a> {
         (after > before).then(|| {
             let count = self.splitting.count();
             let tablets_become = if before == 1 { "tablet becomes" } else { "tablets become" };
-            format!(
-                "{count} {} first: {before} {tablets_become} {after}, nothing to copy",
-                plural(count, "split")
-            )
+            format!("{} first: {before} {tablets_become} {after}, nothing to copy", counted(count, "split"))
         })
     }
 
@@ -419,13 +416,13 @@ impl<'a> Membership<'a> {
         let RebalanceEstimate { tablets, replicas, bytes, .. } = self.reshape;
         let all = self.splitting.ring.tablets.len();
         if replicas == 0 {
-            return format!("{tablets} of {all} {} change, nothing to copy", plural(all, "tablet"));
+            return format!("{tablets} of {} change, nothing to copy", counted(all, "tablet"));
         }
         let rate = self.merge_bytes_per_s();
         format!(
-            "{tablets} of {all} {} change, {replicas} {} to copy: {}, about {} s at {}/s (merge_bytes_per_s)",
-            plural(all, "tablet"),
-            plural(replicas, "replica"),
+            "{tablets} of {} change, {} to copy: {}, about {} s at {}/s (merge_bytes_per_s)",
+            counted(all, "tablet"),
+            counted(replicas, "replica"),
             amount(bytes),
             bytes.div_ceil(rate),
             amount(rate),

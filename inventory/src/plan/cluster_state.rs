@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, MemberNo};
 use dkc_cluster::control::RoleStatus;
 
-use crate::edit::plural;
+use crate::edit::counted;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{NodeView, ObservedState, RunState};
 
@@ -75,5 +75,5 @@ pub(crate) fn tolerated(replicas: u32) -> usize {
 
 /// Formats a count as `1 failure` or `2 failures`.
 pub(crate) fn failures(count: usize) -> String {
-    format!("{count} {}", plural(count, "failure"))
+    counted(count, "failure")
 }

@@ -26,11 +26,12 @@ use super::{
     Action, ClusterAction, Danger, DeployRequest, Endpoint, HostAction, Operation, Plan, PlanRefusals,
     Program, Refusal, SalvageSource, Selection,
 };
-use crate::edit::{counted, plural};
+use crate::edit::counted;
 use crate::error_ids;
 use crate::generation::Generation;
 use crate::model::{Cluster, Inventory, NodeName, node_dir};
 use crate::observed::ObservedState;
+use crate::plural::plural;
 
 const NOT_ENCRYPTED: &str = "the backup is not encrypted: anyone who can read its files can read the records";
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::text::words_of_any;
 use super::{Detail, Plan};
-use crate::edit::plural;
+use crate::edit::counted;
 
 /// The rows reserved for the command above the plan and the prompt below it.
 const ROWS_AROUND: usize = 2;
@@ -70,7 +70,7 @@ impl Plan {
         let hosts = self.steps.iter().map(|step| &step.host).collect::<BTreeSet<_>>().len();
         let [steps, phases, hosts] =
             [(self.steps.len(), "step"), (self.phases() as usize, "phase"), (hosts, "host")]
-                .map(|(count, noun)| format!("{count} {}", plural(count, noun)));
+                .map(|(count, noun)| counted(count, noun));
         let head = format!("{}  {steps} in {phases} on {hosts}{hint}\n", self.head());
         let foot = self.foot();
         let room = screen.rows.saturating_sub(screen.rows_of(&head) + screen.rows_of(&foot) + ROWS_AROUND);

@@ -13,7 +13,7 @@ use super::recover::not_recoverable;
 use super::start::words_about;
 use super::steps::{ObservedNode, Phase, Steps, facts};
 use super::{Danger, Endpoint, HostAction, Operation, Plan, PlanRefusals};
-use crate::edit::{counted, plural};
+use crate::edit::counted;
 use crate::model::{Cluster, Inventory, NodeName, Server, node_dir};
 use crate::observed::{NodeView, ObservedState};
 use crate::ring_facts::RingFacts;
@@ -246,9 +246,9 @@ pub fn stop_survivors(
             let (count, all) = (status.tablets.len(), ring.view.ring.tablets.len());
             let records: u64 = status.tablets.iter().map(|tablet| tablet.records).sum();
             format!(
-                "No.{} has {count} of {all} {}, about {}",
+                "No.{} has {count} of {}, about {}",
                 status.number,
-                plural(all, "tablet"),
+                counted(all, "tablet"),
                 counted(records, "record")
             )
         }));
@@ -283,6 +283,6 @@ pub fn left_to_do(
     let again = old.servers.iter().map(|server| &server.address).filter(is_free).map(ToString::to_string);
     let anywhere = std::iter::repeat_n("HOST:PORT".to_owned(), missing);
     let addresses: Vec<String> = again.chain(anywhere).take(missing).collect();
-    let servers = format!("{servers} {}", plural(servers, "server"));
+    let servers = counted(servers, "server");
     Some(format!("{servers} for {replicas} replicas → grow -n {name} {}", addresses.join(" ")))
 }

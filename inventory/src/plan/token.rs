@@ -11,10 +11,11 @@ use dkc_cluster::token::TokenId;
 use super::backup::{one_step, serving};
 use super::forecast::Draft;
 use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal};
-use crate::edit::plural;
+use crate::edit::counted;
 use crate::enrolled::tokens;
 use crate::model::Inventory;
 use crate::observed::ObservedState;
+use crate::plural::plural;
 
 /// The arguments of `token issue`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,11 +55,8 @@ pub fn issue_token(
     plan.ring_version = Some(facts.view.ring.version);
     let namespaces: Vec<String> = token.namespaces.iter().map(ToString::to_string).collect();
     let names = abbreviated(namespaces.iter().map(String::as_str)).join(", ");
-    let slaves = if token.is_reusable() {
-        "any number of slaves".to_owned()
-    } else {
-        format!("{} {}", token.uses, plural(token.uses as usize, "slave"))
-    };
+    let slaves =
+        if token.is_reusable() { "any number of slaves".to_owned() } else { counted(token.uses, "slave") };
     plan.impact = vec![
         format!(
             "anyone who has the token can add {slaves} with access to {} {names}, within {}",
@@ -114,8 +112,8 @@ pub fn revoke_token(
         }
     } else if joined > 0 {
         plan.impact.push(format!(
-            "{joined} {} that joined with it {} connected: tls revoke -n {cluster} --slave ID disconnects one",
-            plural(joined, "slave"),
+            "{} that joined with it {} connected: tls revoke -n {cluster} --slave ID disconnects one",
+            counted(joined, "slave"),
             if joined == 1 { "stays" } else { "stay" },
         ));
     }

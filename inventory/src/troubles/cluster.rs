@@ -3,7 +3,7 @@
 use dkc_cluster::control::RoleStatus;
 
 use super::{DiagnosisContext, HealthProblem, Severity};
-use crate::edit::plural;
+use crate::edit::counted;
 use crate::model::NodeName;
 use crate::observed::{HostFacts, RunState};
 use crate::plan::operation_words;
@@ -73,7 +73,7 @@ fn quorum(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
             .then(|| HealthProblem::new(Severity::Outage, "", what));
     };
     let (able, all) = ring.able();
-    let count = format!("only {able} of {all} {} can accept writes", plural(all, "server"));
+    let count = format!("only {able} of {} can accept writes", counted(all, "server"));
     let what = match (ring.trouble(), ring.tablets_without_writers()) {
         (None, 0) => return None,
         (Some(words), _) => format!("is NOT fully serving: {words}, because {count}"),
@@ -105,7 +105,7 @@ fn replicas(look: &DiagnosisContext<'_>) -> Option<HealthProblem> {
         1 => "losing it loses the data",
         _ => "losing one stops the cluster",
     };
-    let what = format!("has {servers} {} for {replicas} replicas: {risk}", plural(servers, "server"));
+    let what = format!("has {} for {replicas} replicas: {risk}", counted(servers, "server"));
     let advice = format!("grow -n {} HOST:PORT", look.cluster);
     (servers < replicas.min(3)).then(|| HealthProblem::new(Severity::Notice, "", what).advise(advice))
 }

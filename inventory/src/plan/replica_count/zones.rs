@@ -11,7 +11,7 @@ use dkc_cluster::meta::{MemberChange, MemberZones, OperationId};
 use dkc_cluster::ring::ActionProgress;
 
 use super::{ReplicaChange, merge_steps, wait_healthy};
-use crate::edit::plural;
+use crate::edit::counted;
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, ObservedState};
@@ -180,9 +180,8 @@ impl ReplicaChange<'_> {
         match facts.reshape(&ring, &sizes, &[], &[]) {
             estimate if estimate.replicas == 0 => "the replicas already match the new zones".into(),
             estimate => format!(
-                "to match the new zones, {} {} to copy: {}",
-                estimate.replicas,
-                plural(estimate.replicas, "replica"),
+                "to match the new zones, {} to copy: {}",
+                counted(estimate.replicas, "replica"),
                 amount(estimate.bytes)
             ),
         }
