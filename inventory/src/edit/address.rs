@@ -6,8 +6,7 @@ use std::net::SocketAddr;
 
 use dkc_base::ids::HostAddress;
 
-use super::unknown::unknown_host;
-use super::{EditError, EditOutcome};
+use super::{EditError, EditOutcome, check_hosts_known};
 use crate::model::{Inventory, Slave};
 
 /// Gives each of `hosts` the address at the same index in `addresses`. All changes apply at once, so two
@@ -24,9 +23,7 @@ pub fn change_addresses(
             rule: "give one for each host, in the same order".into(),
         });
     }
-    if let Some(unknown) = hosts.iter().find(|host| !inventory.hosts.contains_key(host)) {
-        return Err(unknown_host(inventory, unknown));
-    }
+    check_hosts_known(inventory, hosts)?;
     changes.retain(|old, new| old != new);
     let mut after = inventory.clone();
     after.hosts.retain(|host, _| !changes.contains_key(host));

@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterId, ClusterName, ConfigName, MemberNo, NodeAddress, NodeId, NodeUuid};
 use dkc_cluster::ring::{SERVERS_MAX, tablets_wanted};
 
-use super::counted;
 use super::parameters::{apply_words, change, check_cluster, check_new};
 use super::unknown::{unknown_cluster, unknown_config};
-use super::{Change, EditError, EditOutcome, UuidSource};
+use super::{Change, EditError, EditOutcome, UuidSource, counted, known_cluster};
 use crate::model::{Cluster, Host, Inventory, Overrides, Server};
 
 /// The default number of replicas, which tolerates the failure of one server.
@@ -298,9 +297,8 @@ fn check_same(
 /// the latter changes the number of replicas.
 pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<EditOutcome, EditError> {
     let mut after = inventory.clone();
-    let Some(cluster) = after.clusters.get_mut(&request.name) else {
-        return Err(unknown_cluster(inventory, &request.name));
-    };
+    let cluster =
+        after.clusters.get_mut(&request.name).ok_or_else(|| unknown_cluster(inventory, &request.name))?;
     if cluster.founded && request.tablets.is_some_and(|tablets| tablets != cluster.tablets) {
         let why = "it was set when the cluster first started; ring split and grow add tablets";
         return Err(EditError::Fixed { what: "the number of tablets", cluster: request.name.clone(), why });
@@ -327,9 +325,7 @@ pub fn unregister_cluster(
     inventory: &Inventory,
     request: &UnregisterCluster,
 ) -> Result<EditOutcome, EditError> {
-    let Some(cluster) = inventory.clusters.get(&request.name) else {
-        return Err(unknown_cluster(inventory, &request.name));
-    };
+    let cluster = known_cluster(inventory, &request.name)?;
     let slaves = inventory.slaves_of(&request.name);
     if !slaves.is_empty() {
         return Err(EditError::InUse {

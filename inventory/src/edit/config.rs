@@ -70,9 +70,8 @@ fn check_same(name: &ConfigName, present: &Overrides, set: &Overrides) -> Result
 /// Changes a group's parameters, and validates the result for every attached cluster.
 pub fn modify_config(inventory: &Inventory, request: &ModifyConfig) -> Result<EditOutcome, EditError> {
     let mut after = inventory.clone();
-    let Some(config) = after.configs.get_mut(&request.name) else {
-        return Err(unknown_config(inventory, &request.name));
-    };
+    let config =
+        after.configs.get_mut(&request.name).ok_or_else(|| unknown_config(inventory, &request.name))?;
     change(config, &request.set, &request.unset)?;
     check_parameters(config)?;
     let attached = inventory.attached_to(&request.name);

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use dkc_base::ids::HostAddress;
 
 use super::unknown::unknown_host;
-use super::{Change, EditError, EditOutcome, check_data_dir, check_group, check_pin, check_user};
+use super::{
+    Change, EditError, EditOutcome, check_data_dir, check_group, check_hosts_known, check_pin, check_user,
+};
 use crate::model::{DEFAULT_SSH_PORT, DEFAULT_USER, Host, Inventory, NodeName};
 
 /// `register host [-u USER] [-p PORT] [-g GROUP]… HOST…`. `None` means the default.
@@ -165,9 +167,7 @@ pub fn modify_host(inventory: &Inventory, request: &ModifyHost) -> Result<EditOu
     let (mut lines, mut rezoned) = (Vec::new(), BTreeSet::new());
     for address in &request.hosts {
         let in_use = !after.nodes_on(address).is_empty();
-        let Some(host) = after.hosts.get_mut(address) else {
-            return Err(unknown_host(inventory, address));
-        };
+        let host = after.hosts.get_mut(address).ok_or_else(|| unknown_host(inventory, address))?;
         let before = host.clone();
         apply(host, request);
         check_host(host)?;
@@ -213,9 +213,7 @@ pub fn unregister_hosts(inventory: &Inventory, hosts: &[HostAddress]) -> Result<
     }
     let mut after = inventory.clone();
     for address in hosts {
-        if !inventory.hosts.contains_key(address) {
-            return Err(unknown_host(inventory, address));
-        }
+        check_hosts_known(inventory, [address])?;
         let nodes = inventory.nodes_on(address);
         if !nodes.is_empty() {
             return Err(EditError::InUse {

@@ -53,7 +53,7 @@ pub use server::{add_members, remove_members};
 pub use slave::{
     ModifySlave, RegisterSlave, UnregisterSlave, modify_slave, register_slave, unregister_slave,
 };
-pub(crate) use unknown::{unknown_cluster, unknown_config, unknown_host, unknown_slave};
+pub(crate) use unknown::{check_hosts_known, known_cluster, known_slave, unknown_config, unknown_host};
 use uuid::Uuid;
 pub(crate) use validation::{check_data_dir, check_group, check_listen, check_pin, check_user};
 

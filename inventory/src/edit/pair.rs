@@ -8,8 +8,7 @@ use dkc_cluster::config::{
     Emulation, Pair, PairCache, PasswordHash, Protocol, Upstream, UpstreamAccess, UpstreamWrites,
 };
 
-use super::unknown::unknown_slave;
-use super::{Change, EditError, EditOutcome, check_listen};
+use super::{Change, EditError, EditOutcome, check_listen, known_slave};
 use crate::model::{Inventory, Slave};
 use crate::siblings::{adopt_password, share_password, siblings};
 
@@ -87,7 +86,7 @@ pub fn register_pair_with(
     request: &RegisterPair,
     emulate: Option<Emulation>,
 ) -> Result<EditOutcome, EditError> {
-    let slave = slave(inventory, request.id)?;
+    let slave = known_slave(inventory, request.id)?;
     let protocol = request.protocol.unwrap_or(Protocol::Memcache);
     let listen = request.listen.clone().unwrap_or_else(|| protocol.default_listen().into());
     let mut pair = Pair::new(listen, protocol, request.namespace.clone().unwrap_or_default());
@@ -262,7 +261,7 @@ pub fn modify_pair_with(
     old: OldPassword,
     emulate: &Change<Emulation>,
 ) -> Result<EditOutcome, EditError> {
-    let present = slave(inventory, request.id)?;
+    let present = known_slave(inventory, request.id)?;
     let index = find(present, request.id, request.listen.as_deref())?;
     let mut after = inventory.clone();
     let mut pair = present.pairs[index].clone();
@@ -329,15 +328,11 @@ fn sibling_notes(
 
 /// Removes a pair. The slave keeps listening on it until the next deploy.
 pub fn unregister_pair(inventory: &Inventory, request: &UnregisterPair) -> Result<EditOutcome, EditError> {
-    let present = slave(inventory, request.id)?;
+    let present = known_slave(inventory, request.id)?;
     let index = find(present, request.id, request.listen.as_deref())?;
     let mut after = inventory.clone();
     after.slaves.get_mut(&request.id).expect("looked up above").pairs.remove(index);
     Ok(EditOutcome::from(inventory, after, deploy_note(present, request.id)))
-}
-
-fn slave(inventory: &Inventory, id: SlaveId) -> Result<&Slave, EditError> {
-    inventory.slaves.get(&id).ok_or_else(|| unknown_slave(inventory, id))
 }
 
 fn find(slave: &Slave, id: SlaveId, listen: Option<&str>) -> Result<usize, EditError> {

@@ -9,8 +9,7 @@ use std::collections::BTreeSet;
 use dkc_base::ids::{ClusterName, MemberNo, NodeAddress, NodeId, NodeUuid};
 
 use super::cluster::{check_addresses_free, once_each, register_unknown_hosts};
-use super::unknown::unknown_cluster;
-use super::{EditError, EditOutcome, UuidSource};
+use super::{EditError, EditOutcome, UuidSource, known_cluster};
 use crate::model::{CONTACTS_MAX, Cluster, Inventory, Server};
 
 /// Adds a server for each new address, and registers unknown hosts with default settings. Existing members
@@ -23,7 +22,7 @@ pub fn add_members(
 ) -> Result<EditOutcome, EditError> {
     let mut lines = Vec::new();
     let addresses = once_each(typed, &mut lines)?;
-    let Some(present) = inventory.clusters.get(name) else { return Err(unknown_cluster(inventory, name)) };
+    let present = known_cluster(inventory, name)?;
     let is_member = |address: &&NodeAddress| present.servers.iter().any(|s| s.address == **address);
     let new: Vec<NodeAddress> = addresses.iter().filter(|address| !is_member(address)).cloned().collect();
     super::cluster::check_size(present.servers.len() + new.len())?;

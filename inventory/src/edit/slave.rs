@@ -2,8 +2,8 @@
 
 use dkc_base::ids::{ClusterName, HostAddress, NodeUuid, SlaveId};
 
-use super::unknown::{unknown_cluster, unknown_host, unknown_slave};
-use super::{Change, EditError, EditOutcome, UuidSource};
+use super::unknown::unknown_host;
+use super::{Change, EditError, EditOutcome, UuidSource, known_cluster, known_slave};
 use crate::model::{Inventory, Slave};
 
 /// `register slave --cluster NAME [--id N] [--host HOST]`.
@@ -68,9 +68,7 @@ pub(super) fn check_cluster_and_host(
     cluster: &ClusterName,
     host: Option<&HostAddress>,
 ) -> Result<(), EditError> {
-    if !inventory.clusters.contains_key(cluster) {
-        return Err(unknown_cluster(inventory, cluster));
-    }
+    known_cluster(inventory, cluster)?;
     match host {
         Some(host) if inventory.host(host).is_none() => Err(unknown_host(inventory, host)),
         _ => Ok(()),
@@ -104,9 +102,7 @@ pub(super) fn check_same(id: SlaveId, present: &Slave, request: &RegisterSlave) 
 
 /// Moves a slave that is not installed to another cluster or host.
 pub fn modify_slave(inventory: &Inventory, request: &ModifySlave) -> Result<EditOutcome, EditError> {
-    let Some(present) = inventory.slaves.get(&request.id) else {
-        return Err(unknown_slave(inventory, request.id));
-    };
+    let present = known_slave(inventory, request.id)?;
     let mut slave = present.clone();
     request.host.apply_optional(&mut slave.host);
     if let Some(cluster) = &request.cluster {
@@ -131,9 +127,7 @@ pub fn modify_slave(inventory: &Inventory, request: &ModifySlave) -> Result<Edit
 
 /// Removes a slave and its pairs. Refused while it is installed.
 pub fn unregister_slave(inventory: &Inventory, request: &UnregisterSlave) -> Result<EditOutcome, EditError> {
-    let Some(slave) = inventory.slaves.get(&request.id) else {
-        return Err(unknown_slave(inventory, request.id));
-    };
+    let slave = known_slave(inventory, request.id)?;
     if slave.deployed.is_some() && !request.forget {
         return Err(EditError::Deployed {
             what: format!("slave {}", request.id),

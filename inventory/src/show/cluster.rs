@@ -4,7 +4,7 @@ use dkc_base::ids::{ClusterName, HostAddress};
 
 use super::{ShowOutput, field};
 use crate::document::Document;
-use crate::edit::{EditError, unknown_cluster};
+use crate::edit::{EditError, known_cluster};
 use crate::model::{Cluster, Inventory, Server};
 
 /// Selects the clusters that match all fields that are set.
@@ -35,8 +35,8 @@ fn select<'a>(
     inventory: &'a Inventory,
     filter: &ClusterFilter,
 ) -> Result<Vec<(&'a ClusterName, &'a Cluster)>, EditError> {
-    if let Some(unknown) = filter.name.as_ref().filter(|name| !inventory.clusters.contains_key(name)) {
-        return Err(unknown_cluster(inventory, unknown));
+    if let Some(name) = &filter.name {
+        known_cluster(inventory, name)?;
     }
     let matches = |(name, cluster): &(&ClusterName, &Cluster)| {
         filter.name.as_ref().is_none_or(|wanted| wanted == *name)

@@ -4,7 +4,7 @@ use dkc_base::ids::HostAddress;
 
 use super::{ShowOutput, field, flow};
 use crate::document::Document;
-use crate::edit::{EditError, unknown_host};
+use crate::edit::{EditError, check_hosts_known};
 use crate::model::{DEFAULT_SSH_PORT, Host, Inventory};
 
 /// Selects the hosts that match all fields that are set.
@@ -38,9 +38,7 @@ fn select<'a>(
     inventory: &'a Inventory,
     filter: &HostFilter,
 ) -> Result<Vec<(&'a HostAddress, &'a Host)>, EditError> {
-    if let Some(unknown) = filter.hosts.iter().find(|host| !inventory.hosts.contains_key(host)) {
-        return Err(unknown_host(inventory, unknown));
-    }
+    check_hosts_known(inventory, &filter.hosts)?;
     let matches = |(address, host): &(&HostAddress, &Host)| {
         (filter.hosts.is_empty() || filter.hosts.contains(address))
             && filter.user.as_ref().is_none_or(|user| *user == host.user)

@@ -7,9 +7,7 @@ use dkc_cluster::config::Pair;
 
 use super::{ShowOutput, field};
 use crate::document::Document;
-use crate::edit::{
-    EditError, PROTECTED, ROTATING, near_words, unknown_cluster, unknown_slave, upstream_word,
-};
+use crate::edit::{EditError, PROTECTED, ROTATING, known_cluster, known_slave, near_words, upstream_word};
 use crate::model::{Inventory, Slave, this_machine};
 
 /// Selects the slaves that match all fields that are set.
@@ -117,11 +115,11 @@ fn select<'a>(
     inventory: &'a Inventory,
     filter: &SlaveFilter,
 ) -> Result<Vec<(SlaveId, &'a Slave)>, EditError> {
-    if let Some(id) = filter.id.filter(|id| !inventory.slaves.contains_key(id)) {
-        return Err(unknown_slave(inventory, id));
+    if let Some(id) = filter.id {
+        known_slave(inventory, id)?;
     }
-    if let Some(unknown) = filter.cluster.as_ref().filter(|name| !inventory.clusters.contains_key(name)) {
-        return Err(unknown_cluster(inventory, unknown));
+    if let Some(name) = &filter.cluster {
+        known_cluster(inventory, name)?;
     }
     let matches = |(id, slave): &(SlaveId, &Slave)| {
         filter.id.is_none_or(|wanted| wanted == *id)

@@ -10,14 +10,14 @@ use serde::Serialize;
 
 use super::QUOTAS;
 use crate::document::Document;
-use crate::edit::{EditError, unknown_cluster};
+use crate::edit::{EditError, known_cluster};
 use crate::model::{Cluster, Host, Inventory, this_machine};
 
 type Fields = Vec<(String, Document)>;
 
 /// Returns the description from which `apply` would make this cluster.
 pub fn describe(inventory: &Inventory, name: &ClusterName) -> Result<Document, EditError> {
-    let cluster = inventory.clusters.get(name).ok_or_else(|| unknown_cluster(inventory, name))?;
+    let cluster = known_cluster(inventory, name)?;
     let slaves = inventory.slaves.range(..ENROLLED_ID_FIRST).map(|(_, slave)| slave);
     let slaves: Vec<(HostAddress, &[Pair])> = slaves
         .filter(|slave| slave.cluster == *name && !slave.pairs.is_empty())
