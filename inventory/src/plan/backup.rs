@@ -5,6 +5,7 @@ use dkc_cluster::feed::ClusterRole;
 
 use super::forecast::Draft;
 use super::header::endpoints;
+use super::ring_rules::require_ring;
 use super::steps::{Phase, Steps};
 use super::{ClusterAction, Danger, Operation, Plan, PlanRefusals, Refusal, Target};
 use crate::error_ids;
@@ -77,9 +78,7 @@ pub(super) fn serving<'a>(
     cluster: &ClusterName,
 ) -> Result<RingFacts<'a>, PlanRefusals> {
     Target::Servers { cluster: cluster.clone(), numbers: Vec::new() }.nodes(inventory)?;
-    let Some(facts) = RingFacts::of(inventory, observed, cluster) else {
-        return Err(Refusal::no_ring(inventory, observed, cluster).into());
-    };
+    let facts = require_ring(inventory, observed, cluster)?;
     if facts.lacks_leader() {
         let why = "a tablet has no leader".to_owned();
         Err(Refusal::not_serving(cluster, &why).into())

@@ -17,6 +17,7 @@ use super::deploy::config_step;
 use super::forecast::Draft;
 use super::header::endpoints_among;
 use super::membership_lock::{MembershipChange, left_words};
+use super::ring_rules::require_ring;
 use super::splitting::SplitPlan;
 use super::steps::{ObservedNode, Phase, Steps};
 use super::take_over::{self, Continuation};
@@ -148,9 +149,7 @@ impl<'a> Membership<'a> {
         let server = |number: &MemberNo| inventory.server(name, *number);
         let coming: Vec<&Server> = request.come.iter().filter_map(server).collect();
         let leaving: Vec<&Server> = request.leave.iter().filter_map(server).collect();
-        let Some(facts) = RingFacts::of(inventory, observed, name) else {
-            return Err(Refusal::no_ring(inventory, observed, name).into());
-        };
+        let facts = require_ring(inventory, observed, name)?;
         let places: Vec<PlaceNode> = coming.iter().map(|server| place_node(inventory, server)).collect();
         let leave: Vec<NodeId> = leaving.iter().map(|server| server.node_id).collect();
         let servers_after = members_after(&facts.view.ring, &places, &leave).len();

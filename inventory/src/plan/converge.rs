@@ -29,6 +29,7 @@ use super::deploy::{host_refusals, node_refusal, node_steps, ownership_refusal, 
 use super::forecast::Draft;
 use super::header::endpoints;
 use super::replica_count::ReplicaChange;
+use super::ring_rules::require_ring;
 use super::start::{is_kept, port_refusals, start_action};
 use super::steps::{ObservedNode, Phase, Steps, leave_out_silent, places};
 use super::{
@@ -77,9 +78,7 @@ pub fn converge(
     request: &ConvergeRequest,
 ) -> Result<Plan, PlanRefusals> {
     let name = &request.cluster;
-    let Some(ring) = RingFacts::of(inventory, observed, name) else {
-        return Err(Refusal::no_ring(inventory, observed, name).into());
-    };
+    let ring = require_ring(inventory, observed, name)?;
     let (come, leave) = member_changes(inventory, &ring, request);
     let mut stages = Stages {
         request,

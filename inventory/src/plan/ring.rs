@@ -15,6 +15,7 @@ use super::membership_abort::AbortedJoins;
 use super::membership_lock::command_for;
 use super::membership_resume::gone;
 use super::ring_changes::RingChangeBuilder;
+use super::ring_rules::require_ring;
 use super::steps::{Phase, Steps};
 use super::take_over::{self, Continuation};
 use super::{ClusterAction, Danger, Lock, Operation, Plan, PlanRefusals, Refusal, Target, splitting};
@@ -72,9 +73,7 @@ pub fn ring(
 ) -> Result<Plan, PlanRefusals> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: request.numbers.clone() }.nodes(inventory)?;
-    let Some(facts) = RingFacts::of(inventory, observed, name) else {
-        return Err(Refusal::no_ring(inventory, observed, name).into());
-    };
+    let facts = require_ring(inventory, observed, name)?;
     let mut numbers = Vec::new();
     for number in &request.numbers {
         numbers.push(facts.node(*number).ok_or_else(|| not_in_ring(name, *number))?);

@@ -6,19 +6,26 @@ use super::Refusal;
 use crate::error_ids;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, ObservedState};
+use crate::ring_facts::RingFacts;
 
-impl Refusal {
-    /// Refuses because no server reported the ring. The message names the first unreachable host, since the
-    /// servers may well be running.
-    pub(crate) fn no_ring(inventory: &Inventory, observed: &ObservedState, cluster: &ClusterName) -> Refusal {
+/// Returns the facts of a cluster's ring, or refuses because no server reported it. The message names the
+/// first unreachable host, since the servers may well be running.
+pub(super) fn require_ring<'a>(
+    inventory: &Inventory,
+    observed: &'a ObservedState,
+    cluster: &ClusterName,
+) -> Result<RingFacts<'a>, Refusal> {
+    RingFacts::of(inventory, observed, cluster).ok_or_else(|| {
         let silence = |node: &NodeName| match observed.hosts.get_key_value(&inventory.host_of(node)?)? {
             (host, HostView::Silent { message, .. }) => Some(format!(" ({host}: {message})")),
             (_, HostView::Facts(_)) => None,
         };
         let silence = inventory.servers_of(cluster).iter().find_map(silence).unwrap_or_default();
         Refusal::ring_silent(cluster, &format!("no server that knows the ring answers{silence}"))
-    }
+    })
+}
 
+impl Refusal {
     pub(crate) fn ring_silent(cluster: &ClusterName, why: &str) -> Refusal {
         Refusal::new(error_ids::RING_SILENT, format!("the ring of {cluster} is unreachable: {why}")).advise([
             format!(

@@ -104,34 +104,29 @@ impl Refusal {
     }
 
     pub(crate) fn stale_generation(planned: Generation, now: Generation) -> Refusal {
-        Refusal::new(
-            error_ids::STALE_GENERATION,
-            format!("the inventory is at generation {now}, the plan was made at {planned}"),
-        )
-        .of_kind(ProblemKind::Stale)
-        .advise(["run the command again to make a new plan".into()])
+        let what = format!("the inventory is at generation {now}, the plan was made at {planned}");
+        refuse_stale(error_ids::STALE_GENERATION, what)
     }
 }
 
+fn refuse_stale(code: &'static str, what: String) -> Refusal {
+    Refusal::new(code, what)
+        .of_kind(ProblemKind::Stale)
+        .advise(["run the command again to make a new plan".into()])
+}
+
 fn refuse_stale_content(now: Generation) -> Refusal {
-    Refusal::new(
-        error_ids::STALE_GENERATION,
-        format!(
-            "the inventory is still at generation {now}, but its content has changed since the plan was \
-             made"
-        ),
-    )
-    .of_kind(ProblemKind::Stale)
-    .advise(["run the command again to make a new plan".into()])
+    let what = format!(
+        "the inventory is still at generation {now}, but its content has changed since the plan was made"
+    );
+    refuse_stale(error_ids::STALE_GENERATION, what)
 }
 
 fn refuse_stale_ring(planned: u64, now: u64) -> Refusal {
-    Refusal::new(
+    refuse_stale(
         error_ids::STALE_RING,
         format!("the ring is at version {now}, the plan was made at {planned}"),
     )
-    .of_kind(ProblemKind::Stale)
-    .advise(["run the command again to make a new plan".into()])
 }
 
 #[cfg(test)]

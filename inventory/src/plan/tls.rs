@@ -18,6 +18,7 @@ use super::authority::{AuthorityView, issue_certificate, replaced_authorities};
 use super::forecast::Draft;
 use super::header::{endpoints, ring_version};
 use super::revoke_access::take_back_steps;
+use super::ring_rules::require_ring;
 use super::start::is_running;
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::{
@@ -268,9 +269,7 @@ pub fn revoke(
         let known = of_cluster.map(|(id, _)| id.to_string()).collect::<Vec<_>>();
         return Err(Refusal::unknown_name("slave", &request.slave.to_string(), &known).into());
     };
-    let Some(facts) = RingFacts::of(inventory, observed, name) else {
-        return Err(Refusal::no_ring(inventory, observed, name).into());
-    };
+    let facts = require_ring(inventory, observed, name)?;
     let mut plan = Draft::new(inventory, &request.operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);
     let token = living_token(inventory, observed, name, uuid);
