@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use dkc_base::ids::Namespace;
-use dkc_kv::{Command, Reply};
+use dkc_kv::{Command, Reply, Write};
 /// The outcome of one command.
 pub(crate) use dkc_router::Outcome;
 use dkc_router::{RouteError, Router};
@@ -301,5 +301,30 @@ impl<P: Protocol> Service<P> {
     /// this for every write that does not go through `Connection::execute`, which records its writes itself.
     pub fn note_write(&self, command: &Command) {
         self.near().into_iter().for_each(|near| near.own.note(command));
+    }
+
+    /// Empties a namespace in the upstream, if there is one, and then on every tablet. The delay applies only
+    /// to the tablets.
+    pub async fn flush(&self, namespace: &Namespace, after_ms: u64) -> Result<(), RouteError> {
+        if let Some(upstream) = &self.upstream {
+            upstream.flush(namespace).await?;
+        }
+        let flush = Command::Write(Write::Flush { namespace: namespace.clone(), after_ms });
+        let outcomes = self.router.execute_everywhere(flush.clone()).await.map_err(partly_done);
+        self.note_write(&flush);
+        outcomes?.into_iter().try_for_each(|outcome| outcome.map(drop)).map_err(partly_done)
+    }
+}
+
+/// Turns a definite error into an unknown outcome, because other keys or tablets may have been written.
+pub(crate) fn partly_done(error: RouteError) -> RouteError {
+    match error {
+        RouteError::Unreachable { after_ms, why } => RouteError::Unknown { after_ms, why },
+        // The read-only error of a standby cluster stays definite. All its tablets refuse writes, so nothing
+        // else can have been written.
+        RouteError::Refused(why) if why != dkc_kv::standby::READ_ONLY => {
+            RouteError::Unknown { after_ms: 0, why }
+        }
+        other => other,
     }
 }

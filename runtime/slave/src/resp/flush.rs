@@ -3,28 +3,20 @@
 //! *Invariant:* `FLUSHALL` empties exactly the databases that the client may select.
 
 use dkc_base::ids::Namespace;
-use dkc_kv::{Command, Value, Write};
+use dkc_kv::Value;
 use dkc_router::RouteError;
 use futures::future::join_all;
 
 use super::Resp;
-use super::answer::partly_done;
 use super::connection::permission_probe;
 use crate::databases::{DATABASES, namespace_of};
+use crate::protocol::partly_done;
 
 pub(super) const FLUSH_ALL: &str = "flushall";
 
 impl Resp {
     pub(super) async fn flush(&self, namespace: &Namespace) -> Result<Value, RouteError> {
-        if let Some(upstream) = &self.service.upstream {
-            upstream.flush(namespace).await?;
-        }
-        let flush = Command::Write(Write::Flush { namespace: namespace.clone(), after_ms: 0 });
-        let outcomes = self.service.router.execute_everywhere(flush.clone()).await.map_err(partly_done);
-        self.service.note_write(&flush);
-        let outcomes = outcomes?;
-        outcomes.into_iter().try_for_each(|outcome| outcome.map(drop)).map_err(partly_done)?;
-        Ok(Value::OKAY)
+        self.service.flush(namespace, 0).await.map(|()| Value::OKAY)
     }
 
     /// Empties the selected database first. If a standby or an upstream refuses that, nothing has changed.

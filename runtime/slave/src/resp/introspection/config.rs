@@ -18,7 +18,8 @@ use dkc_router::RouteError;
 
 use crate::activity::SLOW_LOG_MAX;
 use crate::databases::DATABASES;
-use crate::resp::answer::{partly_done, words_of};
+use crate::protocol::partly_done;
+use crate::resp::answer::words_of;
 use crate::resp::{CommandResult, Resp, SYNTAX, as_command, text};
 
 const EVENTS: &str = "notify-keyspace-events";

@@ -25,13 +25,13 @@ use dkc_kv::{
 };
 use dkc_tablet::ANSWER_MAX_BYTES;
 
-use super::answer::{partly_done, words_of};
+use super::answer::words_of;
 use super::barriers::Form;
 use super::flush::FLUSH_ALL;
 use super::{Alone, Resp, as_command, known};
 use crate::memory::MemoryShare;
 use crate::output::Output;
-use crate::protocol::ParseOutcome;
+use crate::protocol::{ParseOutcome, partly_done};
 
 pub(super) const QUEUED: Value = Value::Word(Bytes::from_static(b"QUEUED"));
 
