@@ -10,7 +10,7 @@ use dkc_router::RouteError;
 
 use super::{Answer, NO_ROOM, Resp};
 use crate::output::Output;
-use crate::protocol::{Flow, Outcome, Part};
+use crate::protocol::{Flow, Outcome, Part, partly_done};
 
 /// Values of at least this size are passed to [`Output::put_value`], which avoids copying large ones.
 const SHARED_MIN_BYTES: usize = 1024;
@@ -146,19 +146,6 @@ impl Resp {
 /// Moves the outcome out and leaves a placeholder.
 fn take(outcome: &mut Outcome) -> Outcome {
     std::mem::replace(outcome, Ok(Reply::NotFound))
-}
-
-/// Turns a definite error into an unknown outcome, because other keys of the command may have been written.
-pub(super) fn partly_done(error: RouteError) -> RouteError {
-    match error {
-        RouteError::Unreachable { after_ms, why } => RouteError::Unknown { after_ms, why },
-        // The read-only error of a standby cluster stays definite. All its tablets refuse writes, so no other
-        // key can have been written.
-        RouteError::Refused(why) if why != dkc_kv::standby::READ_ONLY => {
-            RouteError::Unknown { after_ms: 0, why }
-        }
-        other => other,
-    }
 }
 
 pub(super) fn value_of(outcome: Outcome) -> Result<Value, RouteError> {
