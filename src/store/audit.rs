@@ -12,6 +12,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
+use dkc_platform::durable_file::if_exists;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -194,10 +195,8 @@ fn entry_of(line: &[u8]) -> Option<AuditEntry> {
 /// Repairs the end of the log. A partial entry is removed, and a complete entry gets its missing newline.
 /// Returns the last complete line, and whether a partial entry was removed.
 fn mend_end(path: &Path) -> io::Result<(Option<String>, bool)> {
-    let mut file = match OpenOptions::new().read(true).write(true).open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((None, false)),
-        opened => opened?,
-    };
+    let opened = if_exists(OpenOptions::new().read(true).write(true).open(path))?;
+    let Some(mut file) = opened else { return Ok((None, false)) };
     let (whole, last, rest) = end_of(&mut file)?;
     if rest.is_empty() {
         return Ok((last, false));

@@ -7,7 +7,6 @@
 //! final name, but no manifest yet.
 
 use std::fs::{self, DirBuilder};
-use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
@@ -203,12 +202,7 @@ impl UnfinishedBackup {
         if self.progress()?.is_some() {
             return Ok(());
         }
-        match fs::remove_dir(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(ArchiveError::file("replace", path)(error));
-            }
-            _ => {}
-        }
+        durable_file::if_exists(fs::remove_dir(path)).map_err(ArchiveError::file("replace", path))?;
         let make = |recursive: bool, path: &Path| {
             let made = DirBuilder::new().recursive(recursive).mode(DIRECTORY_MODE).create(path);
             made.map_err(ArchiveError::file("create", path))

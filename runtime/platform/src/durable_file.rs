@@ -76,10 +76,7 @@ fn beside(path: &Path) -> PathBuf {
 /// Any existing file of that name is removed first. It may be an earlier writer's unfinished file, or a link
 /// that another user has placed in a shared directory.
 pub fn create_new(path: &Path, mode: u32) -> io::Result<File> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    if_exists(fs::remove_file(path))?;
     OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
 }
 
@@ -87,6 +84,14 @@ fn write_new(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let mut file = create_new(path, mode)?;
     file.write_all(content)?;
     file.sync_all()
+}
+
+/// Turns the error for a missing file or directory into `None`.
+pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 /// Returns whether the error means that the disk is full or the user has reached a disk quota.
@@ -114,6 +119,16 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), b"two");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn only_a_missing_file_becomes_none() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("file");
+        assert_eq!(if_exists(fs::read(&path)).unwrap(), None);
+        fs::write(&path, "content").unwrap();
+        assert_eq!(if_exists(fs::read(&path)).unwrap(), Some(b"content".to_vec()));
+        assert_eq!(if_exists(fs::read(path.join("below"))).unwrap_err().kind(), io::ErrorKind::NotADirectory);
     }
 
     /// Like some network shares, procfs answers `EINVAL` to the sync of a directory.

@@ -57,10 +57,7 @@ impl Units {
     /// Reads a unit file. Returns `None` if it does not exist.
     pub fn read(&self, name: &str) -> Result<Option<String>, CommandError> {
         let path = self.path(name);
-        match fs::read_to_string(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            read => read.map(Some).map_err(|error| failed("read", &path, &error)),
-        }
+        durable_file::if_exists(fs::read_to_string(&path)).map_err(|error| failed("read", &path, &error))
     }
 
     /// Writes the unit files in this order.
@@ -85,12 +82,8 @@ impl Units {
     pub fn remove(&self, names: &[&str]) -> Result<(), CommandError> {
         let disabled = if self.is_enabled { self.systemctl(&["disable", "--now", names[0]]) } else { Ok(()) };
         for path in names.iter().map(|name| self.path(name)) {
-            match fs::remove_file(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(failed("remove", &path, &error));
-                }
-                _ => {}
-            }
+            durable_file::if_exists(fs::remove_file(&path))
+                .map_err(|error| failed("remove", &path, &error))?;
         }
         let reload = || if self.is_enabled { self.systemctl(&["daemon-reload"]) } else { Ok(()) };
         disabled.and_then(|()| reload()).map_err(|error| error.now("the units are removed"))

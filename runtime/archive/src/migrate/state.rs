@@ -100,11 +100,8 @@ impl StateFile {
             )));
         }
         let source = format!("{} {}", options.url, options.sentinel.as_deref().unwrap_or_default());
-        let saved: Option<State> = match fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).ok(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(failed(error)),
-        };
+        let bytes = durable_file::if_exists(fs::read(&path)).map_err(failed)?;
+        let saved: Option<State> = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let other = saved.as_ref().filter(|saved| saved.is_copy_kept && saved.source != source);
         let other_kept_source = other.map(|saved| saved.source.trim_end().to_owned());
         let state = saved

@@ -82,13 +82,10 @@ impl Store for DirectoryStore {
 
     fn names(&self) -> Result<Vec<String>, ArchiveError> {
         let failed = || ArchiveError::file("read", &self.path);
-        let entries = match fs::read_dir(&self.path) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(failed()(error)),
-        };
         let mut names = Vec::new();
-        for entry in entries {
+        for entry in
+            durable_file::if_exists(fs::read_dir(&self.path)).map_err(failed())?.into_iter().flatten()
+        {
             let entry = entry.map_err(failed())?;
             let name = entry.file_name().to_string_lossy().into_owned();
             // Follow symlinks, because an operator may link to another disk.

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use dkc_cluster::certificate;
 use dkc_cluster::certificate::CertificateRole;
 use dkc_cluster::config::layout;
+use dkc_platform::durable_file::if_exists;
 use rcgen::{Issuer, KeyPair, PublicKeyData};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -61,13 +62,9 @@ impl LeafIssuer {
     /// Reads `tls/issuer.pem` and checks that it belongs to `server`.
     pub fn open(directory: &Path, server: Identity) -> Result<LeafIssuer, CertificateError> {
         let path = directory.join(layout::TLS_ISSUER);
-        let text = match std::fs::read_to_string(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                return Err(CertificateError::NoIssuer(path));
-            }
-            Err(source) => return Err(CertificateError::File { path, source }),
-        };
+        let text = if_exists(std::fs::read_to_string(&path))
+            .map_err(|source| CertificateError::File { path: path.clone(), source })?;
+        let Some(text) = text else { return Err(CertificateError::NoIssuer(path)) };
         LeafIssuer::read(&text, server).map_err(|why| CertificateError::BadIssuer { path, why })
     }
 

@@ -11,12 +11,9 @@ const MODE: u32 = 0o644;
 
 /// Returns the contents of the file, or `None` if it does not exist.
 pub fn read(directory: &Path) -> io::Result<Option<String>> {
-    match std::fs::read(directory.join(layout::LINEAGE)) {
-        // Invalid UTF-8 is not an error here, because the checksum detects corruption.
-        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
+    let bytes = durable_file::if_exists(std::fs::read(directory.join(layout::LINEAGE)))?;
+    // Invalid UTF-8 is not an error here, because the checksum detects corruption.
+    Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 /// Replaces the file atomically. It is durable when this function returns.

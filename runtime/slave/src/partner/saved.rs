@@ -34,11 +34,8 @@ pub struct SavedPartner {
 
 impl SavedPartner {
     pub fn read(directory: &Path) -> io::Result<Option<SavedPartner>> {
-        match std::fs::read(directory.join(STATE_FILE)) {
-            Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        let bytes = durable_file::if_exists(std::fs::read(directory.join(STATE_FILE)))?;
+        Ok(bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose()?)
     }
 
     pub fn write(&self, directory: &Path) -> io::Result<()> {

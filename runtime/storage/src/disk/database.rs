@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
+use dkc_platform::durable_file::if_exists;
 use fjall::compaction::Leveled;
 use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions};
@@ -118,11 +119,8 @@ pub fn empties_files(rows: &Keyspace) -> bool {
 
 pub fn read_catalog(directory: &Path) -> Result<Option<String>, StorageError> {
     let path = directory.join(CATALOG_FILE);
-    match fs::read(&path) {
-        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(StorageError::io("read", path)(error)),
-    }
+    let bytes = if_exists(fs::read(&path)).map_err(StorageError::io("read", path))?;
+    Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 /// Replaces the catalog file atomically and durably.
