@@ -199,6 +199,16 @@ impl Value {
         Value::Error(words.into().into())
     }
 
+    /// Returns the message of an error, or `None` for any other value.
+    #[doc(hidden)]
+    pub fn error_text(&self) -> Option<String> {
+        match self {
+            Value::Fault(fault) => Some(fault.to_string()),
+            Value::Error(text) => Some(String::from_utf8_lossy(text).into_owned()),
+            _ => None,
+        }
+    }
+
     /// Returns a map with fixed field names.
     pub fn fields(all: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
         Value::Map(all.into_iter().flat_map(|(name, value)| [Value::Text(name.into()), value]).collect())

@@ -82,7 +82,7 @@ impl ServerControl {
         let why = match reply {
             Reply::Stored { .. } => return Ok(RecordImportOutcome::Stored),
             Reply::NotStored | Reply::Value(Value::NilArray) => return Ok(RecordImportOutcome::Kept),
-            Reply::Value(Value::Array(answers)) => match answers.into_iter().find_map(fault) {
+            Reply::Value(Value::Array(answers)) => match answers.iter().find_map(Value::error_text) {
                 None => return Ok(RecordImportOutcome::Stored),
                 Some(why) => why,
             },
@@ -91,14 +91,6 @@ impl ServerControl {
             other => format!("unexpected reply to a write: {other:?}"),
         };
         Err(DataRequestError::Bad(format!("{}: {why}", shown(&key))))
-    }
-}
-
-fn fault(answer: Value) -> Option<String> {
-    match answer {
-        Value::Fault(fault) => Some(fault.to_string()),
-        Value::Error(words) => Some(String::from_utf8_lossy(&words).into_owned()),
-        _ => None,
     }
 }
 

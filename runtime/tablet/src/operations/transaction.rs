@@ -70,17 +70,9 @@ impl Savepoint {
     }
 }
 
-fn error_text(value: &Value) -> Option<String> {
-    match value {
-        Value::Fault(fault) => Some(fault.to_string()),
-        Value::Error(text) => Some(String::from_utf8_lossy(text).into_owned()),
-        _ => None,
-    }
-}
-
 /// Returns the text of the error with which a command or transaction was rolled back.
 pub fn abort_text(operations: &Operations, error: &Value) -> String {
-    let text = error_text(error).unwrap_or_default();
+    let text = error.error_text().unwrap_or_default();
     match operations.watched {
         Some(_) => format!("EXECABORT Transaction discarded because of: {text}"),
         None => text,
