@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_base::ids::{ClusterId, ClusterName, ConfigName, MemberNo, NodeAddress, NodeId, NodeUuid};
-use dkc_cluster::ring::{SERVERS_MAX, tablets_wanted};
+use dkc_cluster::ring::{REPLICAS_MAX, SERVERS_MAX, tablets_wanted};
 
 use super::parameters::{apply_words, change, check_cluster, check_new};
 use super::unknown::{unknown_cluster, unknown_config};
@@ -21,8 +21,6 @@ pub const fn default_tablets(servers: usize) -> u16 {
 /// The maximum initial number of tablets. More would cost each server more Raft rounds and memory than they
 /// gain.
 pub const TABLETS_MAX: u16 = 1024;
-/// The maximum number of replicas. More would only make writes slower.
-pub const REPLICAS_MAX: u32 = 7;
 
 /// `register cluster -n NAME [--replicas R] [--tablets T] HOST:PORT…`.
 #[derive(Debug, Clone, PartialEq)]

@@ -38,8 +38,6 @@ const REWRITE_BYTES_PER_ROUND: usize = 1 << 20;
 /// The idle time after a round before the writer appends a `Mark` record, which proves to recovery that the
 /// round was durable. Under load, the next round's records serve the same purpose.
 const MARK_AFTER: Duration = Duration::from_millis(5);
-/// The exit status for a disk that cannot be trusted.
-const EXIT_DISK: i32 = 74;
 
 enum Work {
     Round(Vec<Request>, CommitPositions),
@@ -471,5 +469,5 @@ fn stop_process(step: &str, path: &Path, error: &io::Error) -> ! {
     tracing::error!("{message}");
     // Ignore errors, because standard error may be a file on the failed disk.
     let _ = writeln!(io::stderr(), "{message}");
-    std::process::exit(EXIT_DISK)
+    std::process::exit(dkc_platform::fatal::EXIT_DISK)
 }
