@@ -10,10 +10,10 @@ use bytes::Bytes;
 use dkc_kv::{Fault, Record, Value};
 
 use super::sealed::{DecryptArgs, cipher_of};
-use super::server::{Server, fault};
+use super::server::{Server, fault, refused};
 use super::values::{Style, document, shown};
 use super::{answer, companion, quoted, texts, words};
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, Exit};
 use crate::session::Session;
 use crate::ui::{Format, Listing, in_one_line};
 
@@ -133,7 +133,7 @@ pub async fn set_with_history(
         });
     }
     let what = format!("{} was changed by others {ATTEMPTS_MAX} times meanwhile", quoted(key.as_bytes()));
-    Err(CommandError::new(&codes::DATA_REFUSED, what).now("nothing changed"))
+    Err(refused(what))
 }
 
 /// Runs `data history`.

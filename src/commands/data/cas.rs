@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_kv::Value;
 
-use super::server::{Server, fault};
+use super::server::{Server, fault, refused};
 use super::{print_number, quoted, words};
 use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
 use crate::error::{CommandError, Exit, codes};
@@ -116,10 +116,6 @@ impl CasCommand {
             | CasCommand::Decr { .. } => Remote(NoDryRun),
         }
     }
-}
-
-fn refused(what: String) -> CommandError {
-    CommandError::new(&codes::DATA_REFUSED, what).now("nothing changed")
 }
 
 pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(), CommandError> {

@@ -8,7 +8,7 @@ use dkc_cluster::control::DataRequest;
 use dkc_kv::{Fault, Reply, Value};
 
 use super::outcome::print_done;
-use super::server::{Server, fault};
+use super::server::{Server, fault, refused};
 use super::values::document;
 use super::{KEYS_PAGE, answer, companion, quoted, sub, words};
 use crate::error::{CommandError, codes};
@@ -60,17 +60,17 @@ pub async fn rename(
     let taken = [words(&["EXISTS"]), companion::whole(new)].concat();
     if keeps_existing && answer(new, server.run(taken).await?)? > 0 {
         let what = format!("{} exists", quoted(new.as_bytes()));
-        return Err(CommandError::new(&codes::DATA_REFUSED, what).now("nothing changed"));
+        return Err(refused(what));
     }
     let Some(answers) = server.run_together(line, record_version).await? else {
         let what = format!("{} was changed meanwhile", quoted(old.as_bytes()));
-        return Err(CommandError::new(&codes::DATA_REFUSED, what).now("nothing changed"));
+        return Err(refused(what));
     };
     match answers.first() {
         Some(Value::Fault(why)) => return Err(fault(old, *why)),
         Some(Value::Integer(0)) => {
             let what = format!("{} exists", quoted(new.as_bytes()));
-            return Err(CommandError::new(&codes::DATA_REFUSED, what).now("nothing changed"));
+            return Err(refused(what));
         }
         _ => {}
     }

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::quoted;
 use super::sealed::Opener;
-use super::server::fault;
+use super::server::{fault, refused};
 use super::values::{Style, document, shown as shown_value};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
@@ -14,7 +14,6 @@ use crate::ui::{Format, Listing, in_one_line};
 
 /// Reports the outcome of a change.
 pub fn print_outcome(session: &Session, key: &str, reply: Reply) -> Result<(), CommandError> {
-    let refused = |what: String| Err(CommandError::new(&codes::DATA_REFUSED, what).now("nothing changed"));
     let shown = quoted(key.as_bytes());
     match reply {
         Reply::Stored { version } => print_done(session, key, "stored", Some(version)),
@@ -33,13 +32,13 @@ pub fn print_outcome(session: &Session, key: &str, reply: Reply) -> Result<(), C
         }
         Reply::NotFound => Err(CommandError::new(&codes::NO_KEY, format!("{shown} => value is not found"))
             .now("nothing changed")),
-        Reply::NotStored => {
-            refused(format!("{shown}: not stored: --add requires a missing key, --replace an existing one"))
-        }
-        Reply::Exists => refused(format!("the version of {shown} has changed")),
-        Reply::NotANumber => refused(format!("the value of {shown} is not a number")),
+        Reply::NotStored => Err(refused(format!(
+            "{shown}: not stored: --add requires a missing key, --replace an existing one"
+        ))),
+        Reply::Exists => Err(refused(format!("the version of {shown} has changed"))),
+        Reply::NotANumber => Err(refused(format!("the value of {shown} is not a number"))),
         Reply::WrongType => Err(fault(key, Fault::WrongType)),
-        Reply::TooLarge => refused(format!("{shown}: key or value exceeds the cluster's size limit")),
+        Reply::TooLarge => Err(refused(format!("{shown}: key or value exceeds the cluster's size limit"))),
         other => Err(CommandError::bug(format!("unexpected reply to a change: {other:?}"))),
     }
 }

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use dkc_kv::Value;
 
 use super::sealed::{DecryptArgs, EncryptArgs};
-use super::server::{Server, fault};
+use super::server::{Server, fault, refused};
 use super::values::{Style, of_word, print_elements};
 use super::{answer, quoted, texts, words};
 use crate::arguments::Secret;
 use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
-use crate::error::{CommandError, Exit, codes};
+use crate::error::{CommandError, Exit};
 use crate::session::Session;
 use crate::ui::numbers;
 
@@ -244,9 +244,7 @@ async fn elements_of(server: &mut Server, name: &str, width: Width) -> Result<u6
             quoted(name.as_bytes()),
             numbers::count(length, "element")
         );
-        return Err(CommandError::new(&codes::DATA_REFUSED, what)
-            .now("nothing changed")
-            .next(format!("data queue dump {}", super::server::word(name))));
+        return Err(refused(what).next(format!("data queue dump {}", super::server::word(name))));
     }
     Ok(length / width as u64)
 }

@@ -148,12 +148,8 @@ impl Server {
         match self.ask(DataRequest::Run { namespace, commands, watched: Some(watched) }).await? {
             Reply::Value(Value::Array(answers)) => Ok(Some(answers)),
             Reply::Value(Value::NilArray) => Ok(None),
-            Reply::Value(Value::Fault(why)) => {
-                Err(CommandError::new(&codes::DATA_REFUSED, words_of(why)).now("nothing changed"))
-            }
-            Reply::TooLarge => {
-                Err(CommandError::new(&codes::DATA_REFUSED, "a key is too long").now("nothing changed"))
-            }
+            Reply::Value(Value::Fault(why)) => Err(refused(words_of(why))),
+            Reply::TooLarge => Err(refused("a key is too long")),
             other => Err(CommandError::bug(format!("unexpected reply to a transaction: {other:?}"))),
         }
     }
@@ -215,18 +211,14 @@ pub fn checked(cluster: &ClusterName, reply: ControlReply) -> Result<ControlRepl
                 .now("unknown: the change may have been applied")
                 .next(status))
         }
-        ControlReply::Error { message, is_unreachable: true, .. } => {
-            Err(CommandError::new(&codes::DATA_REFUSED, message).now("nothing changed").next(status))
-        }
+        ControlReply::Error { message, is_unreachable: true, .. } => Err(refused(message).next(status)),
         ControlReply::Error { message, .. } if message.contains(UNKNOWN_REQUEST) => {
             let what = format!("the servers of {cluster} run an earlier release, which cannot do this");
             Err(CommandError::new(&codes::PROGRAM_TOO_OLD, what)
                 .now("nothing changed")
                 .next(format!("upgrade -n {cluster}")))
         }
-        ControlReply::Error { message, .. } => {
-            Err(CommandError::new(&codes::DATA_REFUSED, message).now("nothing changed"))
-        }
+        ControlReply::Error { message, .. } => Err(refused(message)),
         reply => Ok(reply),
     }
 }
@@ -268,10 +260,14 @@ fn words_of(why: Fault) -> String {
     text.split_once(' ').map_or(text.clone(), |(_, words)| words.to_owned())
 }
 
+/// Returns the error for a refused operation that has changed nothing.
+pub(super) fn refused(what: impl Into<String>) -> CommandError {
+    CommandError::new(&codes::DATA_REFUSED, what).now("nothing changed")
+}
+
 /// Converts the fault of an operation on `key` into an error with advice.
 pub fn fault(key: &str, why: Fault) -> CommandError {
     let shown = quoted(key.as_bytes());
-    let refused = |what: String| CommandError::new(&codes::DATA_REFUSED, what).now("nothing changed");
     match why {
         Fault::WrongType => {
             refused(format!("{shown} holds another type of value")).next(format!("data attr {}", word(key)))

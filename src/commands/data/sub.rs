@@ -13,7 +13,7 @@ use dkc_kv::{Fault, Value};
 
 use super::companion::{remove_key, sub_keys};
 use super::sealed::{EncryptArgs, Opener};
-use super::server::{Server, fault};
+use super::server::{Server, fault, refused};
 use super::values::{Style, ValueArgs, document, shown};
 use super::{answer, quoted, texts, words};
 use crate::behaviour::{Behaviour, DryRun, NoDryRun, Read, Remote};
@@ -213,9 +213,7 @@ impl Tree {
             }
             if self.seen.len() > TREE_KEYS_MAX {
                 let what = format!("more than {TREE_KEYS_MAX} keys lie below {}", quoted(root.as_bytes()));
-                return Err(CommandError::new(&codes::DATA_REFUSED, what)
-                    .now("nothing changed")
-                    .next(format!("begin further below: data sub list {root}")));
+                return Err(refused(what).next(format!("begin further below: data sub list {root}")));
             }
             let mut asked = vec![words(&["GET", &key])];
             // Some key names cannot have a set of sub-keys. Such keys are leaves.

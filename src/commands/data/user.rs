@@ -7,11 +7,11 @@ use dkc_resp::acl::{User, user_name};
 use dkc_resp::settings::USERS;
 use serde::Serialize;
 
-use super::server::Server;
+use super::server::{Server, refused};
 use super::{answer, texts, words};
 use crate::arguments::Secret;
 use crate::commands::register::{NewPassword, print_password};
-use crate::error::{CommandError, codes};
+use crate::error::CommandError;
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
@@ -51,10 +51,6 @@ struct UserRow {
     rights: String,
 }
 
-fn refused(why: String) -> CommandError {
-    CommandError::new(&codes::DATA_REFUSED, why).now("nothing changed")
-}
-
 pub async fn run(session: &Session, server: &mut Server, command: UserCommand) -> Result<(), CommandError> {
     server.namespace = server.namespace.settings();
     match command {
@@ -90,9 +86,9 @@ async fn set(
         Some([Value::Integer(_)]) => {
             session.ui.say(&format!("user {name}: {} {}", user.flags().join(" "), user.rights()))
         }
-        Some(_) => return Err(refused("the rules are longer than value_max_bytes".into())),
+        Some(_) => return Err(refused("the rules are longer than value_max_bytes")),
         None => {
-            return Err(refused("the users were changed at the same time".into()).next("repeat the command"));
+            return Err(refused("the users were changed at the same time").next("repeat the command"));
         }
     }
     password.into_iter().for_each(|password| print_password(session, &password.0));
