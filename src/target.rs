@@ -336,10 +336,8 @@ impl<'a> Resolver<'a> {
         let is_open = what == "host" && kind.is_none();
         let nouns = Kind::ALL.into_iter().filter(|_| is_open).map(|kind| kind.noun().to_owned());
         if let [noun] = &nearest(word, nouns)[..] {
-            let error = CommandError::new(
-                &codes::UNKNOWN_NAME,
-                format!("'{word}' is no noun and no registered name"),
-            );
+            let error =
+                CommandError::new(&codes::UNKNOWN_NAME, format!("'{word}' is not a noun or registered name"));
             return error.now("nothing changed").next(format!("did you mean {noun}?"));
         }
         let (what, more) = if is_open { ("host or cluster", "\nlist cluster") } else { (what, "") };

@@ -150,7 +150,7 @@ impl AuthorityCopy {
         }
         Ok(AuthorityCopy {
             cluster,
-            id: id.ok_or(missing("its certificate is of something else"))?,
+            id: id.ok_or(missing("its certificate has another subject"))?,
             certificate_pem: certificate_pem.to_owned(),
             key_pem: Zeroizing::new(key_pem.to_owned()),
         })
@@ -199,7 +199,7 @@ impl AuthorityCopy {
 fn unreadable(error: &DecryptError) -> CopyError {
     match error {
         DecryptError::InvalidHeader | DecryptError::UnknownFormat => {
-            CopyError::NoCopy("it is not a whole age file")
+            CopyError::NoCopy("it is not a valid age file")
         }
         error => CopyError::Damaged(error.to_string()),
     }

@@ -236,9 +236,11 @@ async fn asked(
     let installed: Vec<_> = said.iter().filter(|(_, anchors)| !anchors.is_empty()).collect();
     let is_founded = inventory.clusters.get(name).is_some_and(|cluster| cluster.founded);
     if installed.is_empty() && (is_founded || !silent.is_empty()) {
-        let error =
-            CommandError::unchanged(&codes::NO_SERVER, format!("no server of {name} says whom it trusts"))
-                .next("run the command again when one of its hosts answers");
+        let error = CommandError::unchanged(
+            &codes::NO_SERVER,
+            format!("no server of {name} reports its trusted CAs"),
+        )
+        .next("run the command again when one of its hosts answers");
         return Err(error.causes(silent).exit(Exit::Unreachable));
     }
     let judged = installed.iter().map(|(node, anchors)| (node, copy.others_trusted(anchors)));

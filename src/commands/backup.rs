@@ -327,7 +327,7 @@ fn verify(session: &Session, args: &VerifyArgs) -> Result<(), CommandError> {
     if largest > VALUE_MAX_BYTES_DEFAULT {
         session.ui.say(&format!("a restore needs a cluster whose value_max_bytes is at least {largest}"));
     }
-    let unread = if backup.is_readable() { "" } else { "; its records were not read: that takes --identity" };
+    let unread = if backup.is_readable() { "" } else { "; its records were not read: that needs --identity" };
     session.ui.data_line(&format!("{}: whole, {}{unread}", manifest.name, words(manifest)));
     Ok(())
 }

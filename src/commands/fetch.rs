@@ -138,7 +138,7 @@ fn check_answers(
     let what = format!("fetch: {} did not answer", numbers::count(silent.len(), "host"));
     Err(CommandError::unchanged(&codes::UNREACHABLE, what)
         .causes(silent)
-        .next("name only hosts that answer; the others are named by them"))
+        .next("name only hosts that answer; they list the other hosts"))
 }
 
 #[derive(serde::Serialize)]

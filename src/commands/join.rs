@@ -84,7 +84,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
                 return operation::carry_out(session, checked, InventoryChanges::default()).await;
             }
             session.confirm(&format!(
-                "This machine becomes a slave of cluster {}, which takes a use of the token. Go on?",
+                "This machine becomes a slave of cluster {}, which uses the token once. Go on?",
                 token.cluster
             ))?;
             enrol(&token, &wanted, &staged).await?

@@ -91,8 +91,7 @@ pub async fn stop(session: &Session, node: &NodeName, slave: &JoinedSlave) -> Re
             .next(format!("{next}\nor cut it off: tls revoke -n {cluster} --slave {id}"))
     };
     let Some(address) = slave.address.as_ref().and_then(|address| address.parse::<HostAddress>().ok()) else {
-        return session
-            .nothing_to_do(&format!("slave {id}: nothing to do; no server has a connection of it"));
+        return session.nothing_to_do(&format!("slave {id}: nothing to do; no server is connected to it"));
     };
     if inventory.host(&address).is_none() {
         return Err(refused(
@@ -104,7 +103,7 @@ pub async fn stop(session: &Session, node: &NodeName, slave: &JoinedSlave) -> Re
     operation::pin_learned(session)?;
     let Some(Process { pid, manager, dir }) = process(&host, node, slave.node_uuid).await? else {
         return Err(refused(
-            format!("is not found on {address} by this login"),
+            format!("is not visible to this user on {address}"),
             format!("modify host --user USER {address}"),
         ));
     };

@@ -98,7 +98,7 @@ fn of_file(path: &Path) -> Result<UpgradeTarget, CommandError> {
 fn told(bytes: &[u8], what: &str) -> Result<ProgramVersions, CommandError> {
     ProgramVersions::told_by(bytes).ok_or_else(|| {
         no_program(format!(
-            "{what} does not say which versions it speaks and reads: it is not a dkc, or an earlier release"
+            "{what} does not report its wire and disk versions: it is not dkc, or is an earlier release"
         ))
     })
 }

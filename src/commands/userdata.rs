@@ -109,7 +109,7 @@ fn check_token(
         return Err(refused(format!("{cluster} does not know the token {}", token.id)).next(issue));
     };
     if let Some(end) = end_of(known) {
-        return Err(refused(format!("the token {} is dead: {end}", token.id)).next(issue));
+        return Err(refused(format!("the token {} is invalid: {end}", token.id)).next(issue));
     }
     match &pair.namespace {
         Some(wanted) if !known.namespaces.contains(wanted) => {
@@ -155,7 +155,7 @@ async fn program_of(
     by_digest.retain(|_, (program, _)| architecture.is_none_or(|wanted| wanted == program.architecture));
     by_digest.into_values().max_by_key(|(_, servers)| servers.len()).ok_or_else(|| {
         let on = architecture.map(|wanted| format!(" on {wanted}")).unwrap_or_default();
-        let what = format!("no server of {cluster}{on} says which program it runs");
+        let what = format!("no server of {cluster}{on} reports its program");
         CommandError::new(&codes::NO_SERVER, what).next(format!("status cluster -n {cluster}"))
     })
 }

@@ -22,7 +22,7 @@ impl From<ArchiveError> for CommandError {
             ArchiveError::NoAccess { .. } => "help backup create lists the settings for buckets",
             ArchiveError::Locked { .. } => "--identity FILE, with the key of one of them",
             ArchiveError::WrongKey { .. } => {
-                "backup show says whom it is encrypted to; --identity FILE with one of their keys"
+                "backup show lists its recipients; --identity FILE with one of their keys"
             }
             ArchiveError::Newer { .. } => "use the release that wrote it, or a later one",
             _ => "",

@@ -269,7 +269,7 @@ pub fn of_menu_label(line: &[String], context: &Context) -> Option<CommandError>
         return None;
     }
     let advice = legacy_words::advice_for(line, Some(context.inventory.clone()))?;
-    Some(CommandError::new(&codes::UNKNOWN_COMMAND, format!("'{}' is no command here", line[0])).next(advice))
+    Some(CommandError::new(&codes::UNKNOWN_COMMAND, format!("'{}' is not a command", line[0])).next(advice))
 }
 
 /// Replaces the advice for a line that is a command of one of dkc's predecessors.
@@ -282,7 +282,7 @@ pub fn with_legacy_advice(error: CommandError, line: &[String], context: &Contex
     match legacy_words::advice_for(line, Some(context.inventory.clone())) {
         Some(advice) if !is_own && !is_known => {
             let word = line.iter().find(|word| !tree::is_any_verb(word)).unwrap_or(&line[0]);
-            CommandError::new(&codes::UNKNOWN_COMMAND, format!("'{word}' is no command here")).next(advice)
+            CommandError::new(&codes::UNKNOWN_COMMAND, format!("'{word}' is not a command")).next(advice)
         }
         _ => error,
     }

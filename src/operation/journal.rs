@@ -319,7 +319,7 @@ pub(super) mod tests {
         assert_eq!(
             JournalContent::last_open(dir.path(), Generation::new(3)),
             None,
-            "the inventory has gone on"
+            "the inventory has changed"
         );
         Journal::create(dir.path(), &plan("op-00000002")).unwrap().end(false);
         assert_eq!(

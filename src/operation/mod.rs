@@ -136,7 +136,7 @@ where
 pub fn world_error(error: WorldError) -> CommandError {
     match crate::observe::silence(error) {
         dkc_inventory::observed::HostView::Silent { kind, message } => unreachable_error(kind, message),
-        dkc_inventory::observed::HostView::Facts(_) => CommandError::bug("an error became facts"),
+        dkc_inventory::observed::HostView::Facts(_) => CommandError::bug("an error yields facts"),
     }
 }
 

@@ -127,7 +127,7 @@ impl<'s> Site<'s> {
         }
         if (method, path) == ("POST", "enter") {
             let entered = self.access.enter(&request.json::<String>()?)?;
-            self.session.ui.say("web: a browser has come in; for another one:");
+            self.session.ui.say("web: a browser has logged in; for another:");
             self.session.ui.data_line(&self.address());
             return Ok(entered);
         }

@@ -421,7 +421,7 @@ impl Login {
         refusal: impl Fn(Secret) -> F,
     ) -> Result<Secret, String> {
         if !self.is_interactive() {
-            return Err("sudo needs its password, and there is no terminal to ask at".into());
+            return Err("sudo needs its password, and there is no terminal for that".into());
         }
         let mut turn = self.prompts.asking.lock().await;
         let known = self.prompts.known().of_sudo.get(&self.user).cloned();

@@ -108,7 +108,11 @@ impl SshHost {
         Err(if said.contains("Password change required") {
             silent(&self.login, Silence::Login, "the password has expired: log in once by hand".into())
         } else {
-            silent(&self.login, Silence::Other, format!("the login runs no commands{}", super::tail(&said)))
+            silent(
+                &self.login,
+                Silence::Other,
+                format!("the login cannot run commands{}", super::tail(&said)),
+            )
         })
     }
 

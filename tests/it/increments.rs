@@ -93,7 +93,7 @@ fn an_increment_has_what_changed_and_restores_all_and_what_it_needs_stays() {
     here.ok(&format!("backup key {key}"));
     let sealed = format!("--encrypt-to {}", two.recipients(&key));
     let other = here.exits(&format!("backup create -n c0 --to {} --parent four {sealed}", at.display()), 4);
-    assert!(other.contains("encrypted to others"), "{other}");
+    assert!(other.contains("other recipients"), "{other}");
     assert!(create(&format!("five --incremental {sealed}")).contains("it becomes a full one"));
     set(here, 0..30, "third");
     create(&format!("six --incremental {sealed}"));

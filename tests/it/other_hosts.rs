@@ -69,7 +69,7 @@ fn what_is_in_the_way_on_a_host_is_named() {
         ("h1", "rm /usr/bin/pkcheck", "sudo loginctl enable-linger dkc"),
         ("h1", "mount -t tmpfs -o nr_inodes=9,uid=2000,mode=755 few /var/lib/dkc", "8 inodes free"),
         ("h1", "mount -o remount,noexec /var/lib/dkc", "/var/lib/dkc is mounted with noexec"),
-        ("h1", "chsh -s /usr/sbin/nologin dkc", "the login runs no commands"),
+        ("h1", "chsh -s /usr/sbin/nologin dkc", "the login cannot run commands"),
         ("h1", "chage -d 0 dkc", "the password has expired"),
         ("admin", many_keys, "IdentitiesOnly yes"),
     ] {

@@ -9,7 +9,7 @@ use crate::here::Here;
 use crate::support::shared::free_port;
 use crate::support::writer::Writer;
 
-const TOLD: &str = "was put back from an older copy";
+const TOLD: &str = "was restored from an older copy";
 
 #[test]
 fn an_older_copy_of_a_servers_data_is_refused_shown_and_replaced() {

@@ -127,7 +127,7 @@ fn what_cannot_be_right_is_refused_before_anything_changes() {
     check(&script, &["DKC-E0496", "is not a program for Linux hosts"]);
     check(&script.with_extension("missing"), &["DKC-E0496", "cannot read"]);
     // Another program for this machine.
-    check(std::path::Path::new("/bin/sh"), &["DKC-E0496", "does not say which versions"]);
+    check(std::path::Path::new("/bin/sh"), &["DKC-E0496", "does not report its wire"]);
     let state = format!(r#""state":[1,{STATE_FORMAT_NEWEST}]"#);
     let wire = format!(r#""wire":[1,{WIRE_VERSION}]"#);
     let said = |name, change| variant(&here, name, change);

@@ -56,7 +56,7 @@ impl BlocksKey {
         let bytes = match fs::read(path) {
             Ok(bytes) if bytes.len() == KEY_BYTES => bytes,
             Ok(_) => {
-                let why = format!("it has not {KEY_BYTES} bytes; without it the next backup is a full one");
+                let why = format!("it is not {KEY_BYTES} bytes; without it the next backup is a full one");
                 return Err(ArchiveError::BadKeys { path: path.into(), why });
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

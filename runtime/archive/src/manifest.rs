@@ -152,7 +152,7 @@ impl Manifest {
         let seal: Seal =
             serde_json::from_str(seal).map_err(|_| damaged("its second line is not a checksum".into()))?;
         if seal.sha256 != digest(line) {
-            return Err(damaged("its checksum is another one".into()));
+            return Err(damaged("its checksum is wrong".into()));
         }
         let manifest: Manifest = serde_json::from_str(line).map_err(|error| damaged(error.to_string()))?;
         match manifest.chunks.iter().find(|chunk| !chunk.is_name_sound()) {
@@ -264,7 +264,7 @@ mod tests {
             let error = Manifest::read(&*store).unwrap_err().to_string();
             assert!(error.contains(want), "{error}");
         };
-        check(text.replace("\"records\":5", "\"records\":4"), "its checksum is another one");
+        check(text.replace("\"records\":5", "\"records\":4"), "its checksum is wrong");
         check(text.replace("\"format\":1", "\"format\":4"), "newer release");
         check(text.lines().next().unwrap().into(), "cut short");
         check(format!("{}\n", text.lines().next().unwrap()), "not a checksum");

@@ -29,7 +29,7 @@ pub fn parse_recipient(word: &str) -> Result<String, String> {
     match word.parse::<Recipient>() {
         Ok(recipient) => Ok(recipient.to_string()),
         Err(_) if word.starts_with("AGE-SECRET-KEY-") => {
-            Err("that is a secret key, now known to whoever saw it; a recipient begins with age1".into())
+            Err("that is a secret key, which may now be exposed; a recipient begins with age1".into())
         }
         Err(why) => {
             Err(format!("not an age X25519 recipient ({why}): it begins with age1 and has 62 characters"))
@@ -49,7 +49,7 @@ pub fn read_recipients(path: &Path) -> Result<Vec<String>, ArchiveError> {
     match recipients.len() {
         0 => Err(bad("it names no recipient".into())),
         1..=RECIPIENTS_MAX => Ok(recipients),
-        many => Err(bad(format!("it names {many} recipients; the most are {RECIPIENTS_MAX}"))),
+        many => Err(bad(format!("it names {many} recipients; the limit is {RECIPIENTS_MAX}"))),
     }
 }
 
@@ -62,7 +62,7 @@ fn read_key_file(path: &Path, shown: &Path) -> Result<Zeroizing<String>, Archive
         return Err(bad("it is too large"));
     }
     if bytes.starts_with(AGE_MAGIC) {
-        return Err(bad("it is encrypted itself: decrypt it with age -d first, where only you can read"));
+        return Err(bad("it is encrypted itself: decrypt it with age -d into a private directory"));
     }
     let text = std::str::from_utf8(&bytes).map_err(|_| bad("it is not text"))?;
     Ok(Zeroizing::new(text.to_owned()))

@@ -453,7 +453,7 @@ impl Reader<'_> {
             tag::STANDBY_STATE => Command::Read(Read::Standby),
             tag::EVICTED => Command::Read(Read::Evicted { namespace: self.namespace()? }),
             tag::CHANNELS => Command::Read(Read::Channels(unpack(&self.bytes()?, "inquiry")?)),
-            tag::EFFECTS => return Err(self.bad("effects are made by leaders")),
+            tag::EFFECTS => return Err(self.bad("only leaders create effects")),
             tag::READ_OPERATIONS => {
                 let operations = Operations::decode(self)?;
                 if operations.is_write() {
@@ -743,7 +743,7 @@ mod tests {
         };
         check(b"", "bad bytes in reply at byte 0: ends too early");
         check(b"\xff", "bad bytes in reply at byte 1: no such reply");
-        check(b"\x0c\xff\xff\xff\xff\0", "bad bytes in reply at byte 5: says more entries than can follow");
+        check(b"\x0c\xff\xff\xff\xff\0", "bad bytes in reply at byte 5: the count exceeds the input");
         let name = decode_command(&Bytes::from_static(b"\x03\x02./")).unwrap_err();
         assert_eq!(name.to_string(), "bad bytes in command at byte 4: not a namespace");
     }

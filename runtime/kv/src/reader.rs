@@ -86,7 +86,7 @@ impl<'a> Reader<'a> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(self.bad("a truth value is 0 or 1")),
+            _ => Err(self.bad("a boolean is 0 or 1")),
         }
     }
 
@@ -118,7 +118,7 @@ impl<'a> Reader<'a> {
     pub fn count(&mut self, each_min_bytes: usize) -> Result<usize, BadBytes> {
         let count = self.u32()? as usize;
         if count > self.remaining() / each_min_bytes {
-            return Err(self.bad("says more entries than can follow"));
+            return Err(self.bad("the count exceeds the input"));
         }
         Ok(count)
     }

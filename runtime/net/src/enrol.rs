@@ -32,10 +32,10 @@ const ENROL_MAX: Duration = Duration::from_secs(8);
 pub enum EnrolError {
     #[error("{address}: {why}")]
     Connection { address: NodeAddress, why: String },
-    #[error("{address}: not the cluster of this token ({why}); the token was not shown")]
+    #[error("{address}: not the cluster of this token ({why}); the token was not sent")]
     OtherCluster { address: NodeAddress, why: String },
     #[error(
-        "{address}: its certificate is not valid by this machine's clock, which may be wrong ({why}); the token was not shown"
+        "{address}: its certificate is not valid by this machine's clock, which may be wrong ({why}); the token was not sent"
     )]
     Clock { address: NodeAddress, why: String },
     #[error("{address}: refused: {why}")]

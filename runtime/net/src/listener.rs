@@ -39,7 +39,7 @@ pub trait Admit: Send + Sync + 'static {
 
     /// Answers the enrolment request of a peer that has no certificate yet. The default refuses it.
     fn enrol(&self, _: EnrolRequest) -> BoxFuture<'_, EnrolAnswer> {
-        Box::pin(async { EnrolAnswer::Refused("this node enrols nobody".into()) })
+        Box::pin(async { EnrolAnswer::Refused("this node cannot enrol".into()) })
     }
 
     /// Returns the dkc executable for a machine that wants to download it, or `None` if nothing is served

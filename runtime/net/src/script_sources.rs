@@ -58,7 +58,7 @@ impl ScriptSources {
         let restore = |(sequence, write): (u64, Write)| {
             let mut command = Command::Write(write);
             self.restore(&mut command)?;
-            let Command::Write(write) = command else { unreachable!("it was made of a write") };
+            let Command::Write(write) = command else { unreachable!("it came from a write") };
             Ok((sequence, write))
         };
         run.writes = run.writes.into_iter().map(restore).collect::<Result<_, UnknownSource>>()?;

@@ -435,7 +435,7 @@ fn load(
     // Verify the chain as of the start of its validity period, so that a node can start with an expired
     // certificate. A server then renews it with its own issuer.
     let leads = verify(&loaded.roots, &chain, validity.from_s.max(0));
-    leads.map_err(|error| content(format!("no CA in {} vouches for it ({error})", layout::TLS_CA)))?;
+    leads.map_err(|error| content(format!("no CA in {} has signed it ({error})", layout::TLS_CA)))?;
     Ok(loaded)
 }
 
@@ -535,7 +535,7 @@ pub fn fingerprints(pem: &[u8]) -> Result<Vec<[u8; 32]>, String> {
 pub fn new_secret() -> Result<Secret, String> {
     let mut bytes = [0; 32];
     let filled = provider().secure_random.fill(&mut bytes);
-    filled.map_err(|_| "the system gives no random numbers".to_owned())?;
+    filled.map_err(|_| "the system's random source failed".to_owned())?;
     Ok(Secret(bytes))
 }
 

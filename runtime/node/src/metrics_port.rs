@@ -117,7 +117,7 @@ async fn bind(address: SocketAddr) -> TcpListener {
             Err(error) => error,
         };
         if !std::mem::replace(&mut is_told, true) {
-            tracing::warn!(%address, %error, "no metrics over HTTP: cannot listen; trying again");
+            tracing::warn!(%address, %error, "cannot listen on the metrics port; trying again");
         }
         worker::record_error(format_args!("cannot listen on {address}: {error}"));
         worker::sleep(PAUSE).await;

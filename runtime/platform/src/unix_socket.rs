@@ -11,7 +11,7 @@ use std::path::Path;
 
 use tokio::net::UnixListener;
 
-const NOT_A_SOCKET: &str = "what lies there is not a socket; move it, or choose another path";
+const NOT_A_SOCKET: &str = "that file is not a socket; move it, or choose another path";
 
 /// Listens at `path` with this mode. An existing socket file is removed only if no process accepts
 /// connections on it. Otherwise the error is `AddrInUse`. Any other kind of file causes an error and is left

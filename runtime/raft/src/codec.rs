@@ -31,7 +31,7 @@ const CONFIGURATIONS_MAX: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    #[error("{what}: the bytes end too early")]
+    #[error("{what}: the data is truncated")]
     Short { what: &'static str },
     #[error("{what}: version {found} is not supported, this program supports {VERSION}")]
     Version { what: &'static str, found: u8 },

@@ -114,7 +114,7 @@ pub enum RouteError {
     #[error("{0}")]
     Refused(String),
     /// The command was not executed, because no server accepted it before the deadline.
-    #[error("no server carried it out within {after_ms} ms: {why}")]
+    #[error("no server executed it within {after_ms} ms: {why}")]
     Unreachable { after_ms: u64, why: String },
     /// The command may or may not have been executed.
     #[error("outcome unknown after {after_ms} ms: {why}")]

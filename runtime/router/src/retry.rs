@@ -38,7 +38,7 @@ impl Retries {
         }
     }
 
-    #[expect(clippy::vec_box, reason = "the boxes travel on; their content is large and need not be moved")]
+    #[expect(clippy::vec_box, reason = "the boxes are passed on, which avoids moving their large content")]
     fn take_due(&self, now: Instant) -> Vec<Box<InFlightCommand>> {
         let mut waiting = self.waiting.lock();
         let later = waiting.by_due.split_off(&(now, u64::MAX));

@@ -57,7 +57,7 @@ pub fn to_lua(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
         Answer::Nil | Answer::NilArray => Ok(if is_resp3 { Value::Nil } else { Value::Boolean(false) }),
         Answer::Boolean(is) => Ok(Value::Boolean(is)),
         Answer::Integer(number) => Ok(Value::Number(number as f64)),
-        Answer::Remaining { .. } => fail("the host tells times to live as numbers"),
+        Answer::Remaining { .. } => fail("the host returns TTLs as numbers"),
         Answer::Text(bytes) => text(&bytes),
         Answer::Word(word) => marked("ok", text(&word)?),
         Answer::Error(words) => marked("err", text(&words)?),

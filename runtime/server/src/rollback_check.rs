@@ -87,7 +87,7 @@ impl RollbackCheck {
 
     /// Returns the reason why this server does not participate in Raft yet, for the status report.
     pub fn trouble(&self) -> Option<String> {
-        let words = "it has just started and asks the other servers what they remember of it";
+        let words = "it has just started and is checking its data with the other servers";
         (!self.takes_part()).then(|| words.into())
     }
 
@@ -125,7 +125,7 @@ impl RollbackCheck {
         let silent = futures::future::join_all(peer_set.near().map(|node| self.ask_until(node, until))).await;
         let silent: Vec<u64> = silent.into_iter().flatten().map(|node| node.0).collect();
         if !silent.is_empty() {
-            tracing::info!(nodes = ?silent, "taking part without having heard what these servers remember of this one");
+            tracing::info!(nodes = ?silent, "joining without having checked this server's lineage with these servers");
         }
     }
 
@@ -175,7 +175,7 @@ impl RollbackCheck {
         match remembered {
             Some(Ok(Some(mark))) => self.compare(node, &mark),
             Some(Err(error)) => {
-                tracing::warn!(%node, %error, "what a server remembers of this one is invalid")
+                tracing::warn!(%node, %error, "a peer's record of this server is invalid")
             }
             Some(Ok(None)) | None => {}
         }
@@ -190,8 +190,8 @@ impl RollbackCheck {
             let address = self.transport.target(node).map(|target| target.address.to_string());
             let by = address.unwrap_or_else(|| format!("node {node}"));
             dkc_platform::fatal::put_back(&format_args!(
-                "the data of server No.{number} was put back from an older copy: {by} remembers {what}. It may lack what it \
-                 acknowledged, so it takes no part any more; replace it: dkc replace -n {cluster} --no {number} --address HOST:PORT"
+                "the data of server No.{number} was restored from an older copy: {by} remembers {what}. It may lack writes it \
+                 acknowledged, so it can no longer serve; replace it: dkc replace -n {cluster} --no {number} --address HOST:PORT"
             ));
         }
     }

@@ -159,7 +159,7 @@ pub(crate) fn write_metrics(text: &mut Text, counters: Vec<(&'static str, u64)>)
             "total_items" => "dkc_slave_items_stored_total".to_owned(),
             name => format!("dkc_slave_{name}_total"),
         };
-        text.counter(&full, &format!("Counted as {name} since the start, as stats says it."), sum);
+        text.counter(&full, &format!("Counted as {name} since the start, as in stats."), sum);
     }
 }
 

@@ -39,12 +39,12 @@ pub enum JoinError {
     File { what: &'static str, path: PathBuf, source: std::io::Error },
     #[error("{}: not empty, and not the directory of a node; nothing was changed", path.display())]
     Occupied { path: PathBuf },
-    #[error("the key in {}: {why}; remove the file to join with another one, which takes a use of the token", path.display())]
+    #[error("the key in {}: {why}; remove the file to join with another one, which uses the token once", path.display())]
     Key { path: PathBuf, why: String },
     /// The first final refusal. No other server enrolled the machine either.
     #[error("{0}")]
     Refused(EnrolError),
-    #[error("no server of the token enrols: {}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
+    #[error("enrolment failed on all servers: {}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
     NotNow(Vec<EnrolError>),
     #[error("the token is for namespace {}, not {wanted}", words(allowed))]
     Namespace { wanted: Namespace, allowed: Vec<Namespace> },

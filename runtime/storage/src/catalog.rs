@@ -138,7 +138,7 @@ impl Catalog {
         let (body, checksum) =
             text.rsplit_once("checksum ").ok_or_else(|| damaged("the catalog has no end"))?;
         if format!("{:08x}", crc32fast::hash(body.as_bytes())) != checksum.trim_end() {
-            return Err(damaged("the checksum of the catalog does not agree"));
+            return Err(damaged("the checksum of the catalog does not match"));
         }
         parse_lines(body)
             .ok_or_else(|| damaged("the catalog has a line that this program does not understand"))
@@ -155,7 +155,7 @@ pub(super) fn version_of<'t>(text: &'t str, path: &Path) -> Result<&'t str, Stor
     let first_line = text.lines().next().unwrap_or_default();
     first_line.strip_prefix(FIRST_WORDS).map(str::trim).ok_or_else(|| StorageError::Damaged {
         path: path.into(),
-        why: "the catalog does not begin as one of ours does".into(),
+        why: "the catalog has an invalid header".into(),
     })
 }
 
@@ -274,14 +274,14 @@ mod tests {
             assert!(message.contains(want), "{message}");
         };
         let good = catalog().render();
-        check("", "does not begin as one of ours does");
-        check("garbage\n", "does not begin as one of ours does");
+        check("", "has an invalid header");
+        check("garbage\n", "has an invalid header");
         for format in [STATE_FORMAT_NEWEST + 1, 1] {
             let want = format!("has state format {format}, this program knows {STATE_FORMAT_NEWEST}");
             check(&good.replace("state 2", &format!("state {format}")), &want);
         }
-        check(&good.replace("commits 9", "commits 8"), "checksum of the catalog does not agree");
-        check(&good[..good.len() - 3], "checksum of the catalog does not agree");
+        check(&good.replace("commits 9", "commits 8"), "checksum of the catalog does not match");
+        check(&good[..good.len() - 3], "checksum of the catalog does not match");
         check(&good[..good.len() - 20], "has no end");
         check("dkcd state 2\nincarnations 3\n", "has no end");
     }

@@ -22,7 +22,7 @@ pub enum StorageError {
     Version { path: PathBuf, found: String, known: u32 },
     #[error(
         "the state in {} is damaged: {why}. Nothing was changed and this node does not start. `dkc rescue` \
-         replaces it (its data comes back from the other replicas); or put the directory back from an image taken after the last stop",
+         replaces it (its data comes back from the other replicas); or restore the directory from an image taken after the last stop",
         path.display()
     )]
     Damaged { path: PathBuf, why: String },
@@ -34,7 +34,7 @@ pub enum StorageError {
     BadRow(&'static str),
     #[error("a row of the state store cannot be read: {0}")]
     BadBytes(#[from] BadBytes),
-    #[error("taking over a snapshot was given up: {0}")]
+    #[error("installing a snapshot was abandoned: {0}")]
     InstallFailed(String),
     /// The group has lost rows. Every read of its state fails until a snapshot replaces that state.
     #[error("{UNREADABLE}: {0}")]

@@ -82,7 +82,7 @@ impl Drop for Install {
         // Finish the partial ingestion, so that the engine owns its files and can delete them. Its rows are
         // never read and an error is harmless, because the catalog does not name the incarnation.
         if let Some(Err(error)) = self.ingestion.take().map(|ingestion| ingestion.finish()) {
-            tracing::warn!(%error, "a snapshot that was given up leaves files until the next start");
+            tracing::warn!(%error, "an abandoned snapshot leaves files until the next start");
         }
         self.home.forget();
     }

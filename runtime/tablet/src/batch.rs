@@ -181,12 +181,12 @@ fn encode_item(item: &Item, out: &mut BytesMut) {
 fn decode_item(reader: &mut Reader<'_>) -> Result<Item, BadBytes> {
     let marks = reader.u8()?;
     if marks & !(MARK_RETRY | MARK_SESSION) != 0 {
-        return Err(reader.bad("unknown marks of an item"));
+        return Err(reader.bad("unknown flags of an item"));
     }
     let (session, sequence, answered_below) =
         if marks & MARK_SESSION != 0 { (reader.u64()?, reader.u64()?, reader.u64()?) } else { (0, 0, 0) };
     if marks & MARK_SESSION != 0 && session == 0 {
-        return Err(reader.bad("session 0 is no session"));
+        return Err(reader.bad("session id 0 is invalid"));
     }
     let is_retry = marks & MARK_RETRY != 0;
     Ok(Item { session, sequence, answered_below, is_retry, write: reader.write()? })
@@ -286,15 +286,15 @@ mod tests {
         let head = b"\x02\0\0\0\0\0\0\0\x01\0\0\0\0";
         check(
             &[&head[..], b"\xff\xff\xff\xff"].concat(),
-            "bad bytes in batch at byte 17: says more entries than can follow",
+            "bad bytes in batch at byte 17: the count exceeds the input",
         );
         check(
             &[&head[..], b"\0\0\0\x01\x04\0\0\0"].concat(),
-            "bad bytes in batch at byte 18: unknown marks of an item",
+            "bad bytes in batch at byte 18: unknown flags of an item",
         );
         check(
             &[&head[..], b"\0\0\0\x01\x02", &[0; 24], b"\x11"].concat(),
-            "bad bytes in batch at byte 42: session 0 is no session",
+            "bad bytes in batch at byte 42: session id 0 is invalid",
         );
         check(&[&head[..], b"\0\0\0\0x"].concat(), "bad bytes in batch at byte 17: nothing may follow");
     }

@@ -158,7 +158,7 @@ pub fn expiry_row(expires_at_ms: u64, data_row: &[u8]) -> Vec<u8> {
 
 /// Returns the time in an expiry row, and the data row to which it refers.
 pub fn split_expiry_row(row: &[u8]) -> Result<(u64, Vec<u8>), BadBytes> {
-    let bad = BadBytes { what: "expiry row", at: 0, rule: "kind, time, and what a data row has" };
+    let bad = BadBytes { what: "expiry row", at: 0, rule: "kind, time and a data row's fields" };
     let (at, place) = row.get(1..).and_then(<[u8]>::split_first_chunk::<8>).ok_or(bad)?;
     Ok((u64::from_be_bytes(*at), [&[KIND_DATA], place].concat()))
 }

@@ -206,12 +206,12 @@ fn a_bad_token_enrols_nobody_and_a_foreign_cluster_is_not_shown_the_secret() {
     let good = issue(&lab, |_| {});
     check(&JoinToken { secret: Secret([8; 32]), ..good.clone() }, "no such token");
     check(&JoinToken { id: TokenId(Uuid::new_v4()), ..good.clone() }, "no such token");
-    check(&JoinToken { authorities: vec![[1; 32]], ..good.clone() }, "the token was not shown");
+    check(&JoinToken { authorities: vec![[1; 32]], ..good.clone() }, "the token was not sent");
     let foreign = Lab::founded(1, 1, |_| {});
     foreign.wait_for_leaders();
     let elsewhere = issue(&foreign, |_| {});
-    check(&JoinToken { servers: good.servers.clone(), ..elsewhere.clone() }, "the token was not shown");
-    check(&JoinToken { cluster: elsewhere.cluster, ..good.clone() }, "the token was not shown");
+    check(&JoinToken { servers: good.servers.clone(), ..elsewhere.clone() }, "the token was not sent");
+    check(&JoinToken { cluster: elsewhere.cluster, ..good.clone() }, "the token was not sent");
     check(&issue(&lab, |token| token.ttl_ms = 1), "has expired");
     let revoked = issue(&lab, |_| {});
     let revoke = ControlRequest::RevokeToken { id: revoked.id, by: "ann@admin1".into() };
@@ -352,7 +352,7 @@ fn a_machine_whose_token_is_bad_says_why_and_leaves_no_slave() {
     assert_eq!(lab.servers[0].ask(&revoke), ControlReply::Ok);
     check(&revoked.encode(), &[], "was revoked by ann@admin1");
     let foreign = JoinToken { authorities: vec![[1; 32]], ..good.clone() };
-    check(&foreign.encode(), &[], "the token was not shown");
+    check(&foreign.encode(), &[], "the token was not sent");
     check(&text, &["--namespace", "other"], "the token is for namespace sessions, not other");
     check(&text, &[], "is used up");
 }
@@ -495,14 +495,14 @@ fn no_token_is_redeemed_or_refused_by_one_clock() {
     // The token is valid by the server's own clock, but that clock could be behind.
     start_alone(&mut lab, 0);
     assert!(fetch(&lab, true, &download).is_empty());
-    assert!(refusal(&token, 0).contains("has not heard the clock"));
+    assert!(refusal(&token, 0).contains("has not compared clocks"));
     lab.kill_all();
 
     // By the server's own clock the token has expired. That answer would be final for the joining machine.
     start_alone(&mut lab, 2 * HOUR_MS);
     let key = KeyPair::generate().expect("a key");
     let alone = try_enrol(&token, 0, &key).expect_err("no other clock was heard");
-    assert!(!alone.is_final() && alone.to_string().contains("has not heard the clock"), "{alone}");
+    assert!(!alone.is_final() && alone.to_string().contains("has not compared clocks"), "{alone}");
     lab.servers[1..].iter_mut().for_each(|server| server.start());
     wait_for("the server with the wrong clock enrols the slave", || match try_enrol(&token, 0, &key) {
         Err(error) if error.is_final() => panic!("{error}"),

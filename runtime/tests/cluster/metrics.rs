@@ -39,7 +39,7 @@ fn one_server_of_a_host_tells_its_metrics_over_http_and_the_other_serves_without
     assert!(text.contains("\r\nContent-Type: text/plain; version=0.0.4"), "{text}");
     assert!(value(&text, "dkc_memory_bytes ") > 0);
     assert!(fetch(port, "/").is_some_and(|said| said.starts_with("HTTP/1.1 404 ")));
-    let has_no_port = |log: &str| log.contains("no metrics over HTTP: cannot listen");
+    let has_no_port = |log: &str| log.contains("cannot listen on the metrics port");
     wait_for("the other says why it does not", || {
         lab.servers.iter().any(|server| has_no_port(&server.log()))
     });

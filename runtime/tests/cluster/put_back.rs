@@ -11,7 +11,7 @@ use dkc_kv::Reply;
 use crate::lab::{Lab, Server, wait_for};
 use crate::membership::{service_in, service_out};
 
-const TOLD: &str = "was put back from an older copy";
+const TOLD: &str = "was restored from an older copy";
 const WAY_OUT: &str = "replace it: dkc replace -n c0 --no";
 
 fn copy(from: &Path, to: &Path) {
@@ -172,5 +172,5 @@ fn a_damaged_lineage_is_not_guessed_at() {
     let text = fs::read_to_string(&path).expect("readable");
     fs::write(&path, text.replacen("begins 4", "begins 5", 1)).expect("written");
     let (status, said) = server.dkcd(&["run"]);
-    assert!(status == 74 && said.contains("its checksum does not agree"), "{status}: {said}");
+    assert!(status == 74 && said.contains("its checksum does not match"), "{status}: {said}");
 }

@@ -134,7 +134,7 @@ impl EncryptTo {
             Ok(recipients)
         } else {
             Err(CommandError::usage(format!(
-                "{} recipients; the most are {}",
+                "{} recipients; the limit is {}",
                 recipients.len(),
                 seal::RECIPIENTS_MAX
             )))

@@ -28,7 +28,7 @@ pub fn choose(
         }
         _ if owners.of(manifest).later_histories > 0 => Some("the cluster was created again since"),
         _ if manifest.is_recovery() => Some("it was written by recover"),
-        _ if manifest.encrypted_to != encrypt_to => Some("it is encrypted to others"),
+        _ if manifest.encrypted_to != encrypt_to => Some("it has other recipients"),
         _ => None,
     };
     if let Some(name) = named {

@@ -317,7 +317,7 @@ impl Judge<'_> {
             });
             let is_given_up =
                 (is_replaced && !manifest.is_recovery()) || self.is_given_up_on_request(manifest);
-            let row = PruneDecision::of(name, manifest, is_given_up, "it was begun and did not end".into());
+            let row = PruneDecision::of(name, manifest, is_given_up, "it was never completed".into());
             PruneDecision { is_unfinished: true, ..row }
         };
         begun.iter().filter(|(_, manifest)| self.scope.shows(manifest)).map(judge).collect()

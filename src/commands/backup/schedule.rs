@@ -88,7 +88,7 @@ fn parse_every(word: &str) -> Result<String, String> {
     if !word.trim().is_empty() && word.chars().all(is_sound) {
         Ok(word.trim().to_owned())
     } else {
-        Err("hourly, daily, weekly or a time as systemd.time(7) has it, such as 'Mon..Fri 02:30'".into())
+        Err("hourly, daily, weekly or a time in systemd.time(7) format, such as 'Mon..Fri 02:30'".into())
     }
 }
 

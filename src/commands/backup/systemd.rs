@@ -42,7 +42,7 @@ impl Units {
                 (None, None) => {
                     return Err(CommandError::new(
                         &codes::SCHEDULE,
-                        "there is no $HOME for the units of a user",
+                        "$HOME is not set, but user units need it",
                     ));
                 }
             },

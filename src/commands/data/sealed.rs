@@ -123,7 +123,7 @@ impl Sealer {
 fn random<const N: usize>() -> Result<[u8; N], CommandError> {
     let mut bytes = [0; N];
     let filled = SystemRandom::new().fill(&mut bytes);
-    filled.map_err(|_| CommandError::bug("the system gives no random numbers"))?;
+    filled.map_err(|_| CommandError::bug("the system's random source failed"))?;
     Ok(bytes)
 }
 

@@ -212,7 +212,7 @@ impl Tree {
                 continue;
             }
             if self.seen.len() > TREE_KEYS_MAX {
-                let what = format!("more than {TREE_KEYS_MAX} keys lie below {}", quoted(root.as_bytes()));
+                let what = format!("more than {TREE_KEYS_MAX} keys are below {}", quoted(root.as_bytes()));
                 return Err(refused(what).next(format!("begin further below: data sub list {root}")));
             }
             let mut asked = vec![words(&["GET", &key])];

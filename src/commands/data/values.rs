@@ -36,7 +36,7 @@ impl ValueArgs {
                 let opened = std::fs::File::open(file).map_err(|error| cannot(error.to_string()))?;
                 whole(opened)
             }
-            (None, None) => Err(CommandError::bug("the parser lets no value pass")),
+            (None, None) => Err(CommandError::bug("the parser requires a value")),
         }
     }
 }

@@ -66,7 +66,7 @@ fn check(session: &Session, nodes: &[NodeName]) -> Result<(), CommandError> {
     }
     match session.settings.output {
         None | Some(Format::Jsonl) => Ok(()),
-        Some(_) => Err(CommandError::usage("logs --follow prints lines without end")
+        Some(_) => Err(CommandError::usage("logs --follow prints an endless stream")
             .next("use -o jsonl, or no --output")),
     }
 }

@@ -110,7 +110,7 @@ fn parse_parameter(word: &str) -> Result<(String, Setting), CommandError> {
     if let (None, Some(instead)) =
         (Parameter::named(key), crate::legacy_words::advice_for(&[small], crate::complete::inventory()))
     {
-        return Err(CommandError::usage(format!("'{key}' is no parameter here")).next(instead));
+        return Err(CommandError::usage(format!("'{key}' is not a parameter")).next(instead));
     }
     let Ok(value) = value.parse();
     Ok((key.to_owned(), value))

@@ -390,7 +390,9 @@ impl Servers<'_> {
 pub(super) fn planned_backup(from: &Restoration) -> Result<Backup, StepError> {
     let mut backup = Backup::open(&place(&from.directory)?)?;
     if backup.manifest.digest() != from.digest {
-        return Err(StepError::Illegal("another backup is in this place than when the plan was made".into()));
+        return Err(StepError::Illegal(
+            "the backup in this place has changed since the plan was made".into(),
+        ));
     }
     if let Some(identity) = &from.identity {
         backup.unlock(Path::new(identity))?;

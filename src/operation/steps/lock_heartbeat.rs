@@ -34,7 +34,7 @@ impl Servers<'_> {
         match facts.holder_state() {
             HolderState::Silent { .. } => self.change(&ControlRequest::EndOperation { id }).await,
             HolderState::Lives | HolderState::Unknown => {
-                Err(StepError::Held(format!("{holder} was heard again and keeps the ring's lock")))
+                Err(StepError::Held(format!("{holder} is active again and keeps the ring's lock")))
             }
         }
     }

@@ -154,9 +154,7 @@ impl Servers<'_> {
     pub async fn restore_salvaged(&self, directory: &str, operation: &str) -> Result<(), StepError> {
         let mut backup = Backup::open(&place(directory)?)?;
         if backup.manifest.operation != operation {
-            return Err(StepError::Illegal(
-                "another backup is in the place of the one of this recovery".into(),
-            ));
+            return Err(StepError::Illegal("another backup has replaced the backup of this recovery".into()));
         }
         if backup.is_encrypted() {
             backup.unlock(&temporary_key(self.authority_dir, operation))?;

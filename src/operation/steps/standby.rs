@@ -144,7 +144,7 @@ impl Servers<'_> {
                 Err(Waiting::Working(format!("{percent} % copied")))
             }
             (ClusterRole::Standby, Some(why), _) => Err(Waiting::Stuck(why.clone())),
-            _ => Err(Waiting::Stuck("the cluster is no standby".into())),
+            _ => Err(Waiting::Stuck("the cluster is not a standby".into())),
         })
         .await
     }

@@ -31,7 +31,7 @@ const HELP: [&str; 13] = [
     "a             slow commands, hot and big keys, busy clients",
     "d             the last day; arrows scroll",
     "p, Space      pause, go on",
-    "+, -          look less often, more often",
+    "+, -          refresh slower, faster",
     "q, Ctrl-C     end",
     "",
     "000, 0>3      in the ring: No.0 leads; it sends a replica to No.3",

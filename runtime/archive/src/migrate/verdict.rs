@@ -79,7 +79,7 @@ fn await_primaries(migration: &mut Migration<'_>) -> Result<(), MigrateError> {
     while let Some(shard) = (0..now.len()).find(|shard| now[*shard].is_silent_since(&before[*shard])) {
         if !retry.pause_blocking() {
             return Err(MigrateError::Refused(format!(
-                "{} is a replica that hears nothing from its primary; migrate from the primary",
+                "{} is a replica with no link to its primary; migrate from the primary",
                 migration.source.addresses()[shard]
             )));
         }

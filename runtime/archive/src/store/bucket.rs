@@ -83,7 +83,7 @@ impl Store for BucketStore {
                 return Ok(names);
             }
         }
-        Err(failed()(unexpected("a list without an end")))
+        Err(failed()(unexpected("the listing never ends")))
     }
 
     fn remove(&self, file: &str) -> Result<(), ArchiveError> {

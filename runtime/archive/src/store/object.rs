@@ -109,7 +109,7 @@ impl ObjectReader {
     fn reconnect(&mut self) -> io::Result<()> {
         let response = self.remote.get(&self.key, self.read)?;
         if self.read > 0 && response.status().as_u16() != 206 {
-            return Err(unexpected("the server does not continue in the middle of an object"));
+            return Err(unexpected("the server cannot resume a partial download"));
         }
         if header(&response, "etag").zip(self.etag.as_deref()).is_some_and(|(now, before)| now != before) {
             return Err(io::Error::other("the object was replaced while it was read"));

@@ -141,14 +141,14 @@ impl Pair {
         if self.namespace.is_settings() {
             return Some((
                 format!("namespace {}", self.namespace),
-                "it holds the users and functions of another one".into(),
+                "it holds another namespace's users and functions".into(),
             ));
         }
         if let Some(rule) = self.upstream_access.as_ref().and_then(|access| access.fault(self)) {
             return Some(("option of an upstream".into(), rule.into()));
         }
         if self.password_sha256.is_some() && self.listen.starts_with('/') {
-            let rule = "a Unix socket has none; the mode of its directory says who may connect";
+            let rule = "a Unix socket has none; its directory's permissions control access";
             return Some(("password".into(), rule.into()));
         }
         if let Some(emulation) = &self.emulate
@@ -163,7 +163,7 @@ impl Pair {
             && !(STALENESS_MIN_MS..=STALENESS_LIMIT_MS).contains(&ms)
         {
             let rule = format!("from {STALENESS_MIN_MS} ms to an hour");
-            return Some((format!("bound of staleness {ms} ms"), rule));
+            return Some((format!("staleness limit {ms} ms"), rule));
         }
         if let Some(PairCache { bytes, ttl_ms }) = &self.cache {
             if !(CACHE_MIN_BYTES..=CACHE_LIMIT_BYTES).contains(bytes) {
@@ -175,7 +175,7 @@ impl Pair {
                 return Some((format!("cache of {bytes} bytes"), rule));
             }
             if !(1..=STALENESS_LIMIT_MS).contains(ttl_ms) {
-                return Some((format!("life of {ttl_ms} ms in the cache"), "from 1 ms to an hour".into()));
+                return Some((format!("cache lifetime {ttl_ms} ms"), "from 1 ms to an hour".into()));
             }
         }
         let is_near = self.staleness_max_ms.is_some() || self.cache.is_some();
@@ -248,7 +248,7 @@ impl UpstreamAccess {
             (self.user.is_some() && self.password_file.is_none(), "a user needs --upstream-password-file"),
             (
                 files.into_iter().flatten().any(|path| !path.starts_with('/')),
-                "a file is named by its whole path on the slave's host",
+                "give the file's absolute path on the slave's host",
             ),
             (
                 self.cluster && (self.sentinel.is_some() || self.database > Some(0)),
@@ -333,7 +333,7 @@ mod tests {
             ("seeds: ['10.0.0.8:26379']", "--upstream-seed needs"),
             ("{cluster: true, sentinel_password_file: /p}", "--upstream-sentinel-password-file needs"),
             ("{sentinel: m, sentinel_user: u}", "--upstream-sentinel-user needs"),
-            ("{sentinel: m, sentinel_password_file: p}", "whole path"),
+            ("{sentinel: m, sentinel_password_file: p}", "absolute path"),
         ] {
             assert!(fault_of(access).is_some_and(|rule| rule.contains(want)), "{access}");
         }

@@ -672,8 +672,8 @@ fn is_unit(name: &str) -> bool {
 
 fn unknown(name: &str) -> String {
     if let Some(retired) = RetiredParameter::named(name) {
-        return format!("'{name}' is not a parameter any more; {} has its place", retired.instead);
+        return format!("'{name}' is not a parameter any more; {} replaces it", retired.instead);
     }
     let names: Vec<&str> = PARAMETERS.iter().map(|parameter| parameter.name).collect();
-    format!("'{name}' is not a parameter; there are: {}", names.join(", "))
+    format!("'{name}' is not a parameter; use one of {}", names.join(", "))
 }

@@ -71,15 +71,14 @@ impl NodeConfig {
                     format!("are only {servers} servers")
                 };
                 warnings.push(format!(
-                    "replicas is {}, but there {there_are}: every server holds everything",
+                    "replicas is {}, but there {there_are}: every server holds all data",
                     server.replicas
                 ));
             }
         }
         if self.parameters.retired_cache_bytes.is_some() {
             warnings.push(
-                "cache_bytes is read and has no effect: memory_bytes has its place; the next deploy writes the file anew"
-                    .into(),
+                "cache_bytes is ignored: memory_bytes replaces it; the next deploy rewrites the file".into(),
             );
         }
         warnings
@@ -119,7 +118,7 @@ impl NodeConfig {
             ];
             for (key, value) in facts {
                 if let Some(first) = seen.insert((key, value.clone()), n + 1) {
-                    let what = format!("{key} {value} is that of server {first} in this list already");
+                    let what = format!("{key} {value} is used by server {first} earlier in this list");
                     return Err(complaint(&[Key("servers"), Entry(n), Key(key)], what));
                 }
             }
@@ -145,7 +144,7 @@ impl NodeConfig {
         let myself = self.servers.iter().find(|entry| entry.node_uuid == self.node_uuid);
         match myself {
             None if server.is_founder => {
-                at("is_founder", "a founder stands in servers, but node_uuid is not there".into())
+                at("is_founder", "an initial server's node_uuid must be listed in servers".into())
             }
             Some(entry) if entry.node_id != server.node_id => {
                 at("node_id", format!("node_id is {}, but servers says {}", server.node_id, entry.node_id))
@@ -164,7 +163,7 @@ fn check_slave(slave: &SlaveRole) -> Result<(), Complaint> {
         let path = [Key("role"), Key("slave"), Key("pairs"), Entry(n), Key("listen")];
         check_listen(&pair.listen, pair.password_sha256.is_some()).map_err(|what| complaint(&path, what))?;
         if let Some(first) = seen.insert(&pair.listen, n + 1) {
-            let what = format!("{} is where pair {first} of this list listens already", pair.listen);
+            let what = format!("{} is used by pair {first} earlier in this list", pair.listen);
             return Err(complaint(&path, what));
         }
         if let Some((value, rule)) = pair.fault() {
@@ -191,10 +190,10 @@ fn check_listen(listen: &str, has_password: bool) -> Result<(), String> {
     match listen.parse::<SocketAddr>() {
         Err(_) => Err(format!("{listen} is not {expected}")),
         Ok(address) if address.port() == 0 => {
-            Err(format!("{listen} has port 0, which no application can know"))
+            Err(format!("{listen} has port 0; applications need a fixed port"))
         }
         Ok(address) if !address.ip().is_loopback() && !has_password => {
-            Err(format!("{listen} can be reached from other hosts; without a password allowed is {expected}"))
+            Err(format!("{listen} can be reached from other hosts; without a password, use {expected}"))
         }
         Ok(_) => Ok(()),
     }

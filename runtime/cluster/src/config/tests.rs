@@ -179,13 +179,13 @@ fn a_file_without_sense_is_refused_with_its_place() {
         SERVER,
         "node_id: 2",
         "node_id: 1",
-        "node.yaml:21:3: node_id 1 is that of server 1 in this list already",
+        "node.yaml:21:3: node_id 1 is used by server 1 earlier in this list",
     );
     refused(
         SERVER,
         "address: 10.77.0.13:8020",
         "address: 10.77.0.12:8020",
-        "node.yaml:27:3: address 10.77.0.12:8020 is that of server 2 in this list already",
+        "node.yaml:27:3: address 10.77.0.12:8020 is used by server 2 earlier in this list",
     );
     refused(SERVER, "    number: 1", "    number: 2", "node.yaml:7:5: number is 2, but servers says 1");
     refused(SERVER, "tablets: 12", "tablets: 0", "node.yaml:11:5: tablets is 0: 1 to 16384 are possible");
@@ -194,7 +194,7 @@ fn a_file_without_sense_is_refused_with_its_place() {
         SERVER,
         "222222222221\nrole",
         "222222222229\nrole",
-        "node.yaml:13:5: a founder stands in servers, but node_uuid is not there",
+        "node.yaml:13:5: an initial server's node_uuid must be listed in servers",
     );
     refused(
         SERVER,
@@ -225,17 +225,17 @@ fn a_slave_listens_where_only_its_own_host_reaches_it() {
     };
     let allowed = "ADDRESS:PORT on loopback (as in 127.0.0.1:11211), or the absolute path of a Unix socket";
     for listen in ["0.0.0.0:11211", "10.77.0.21:11211"] {
-        let reached = "can be reached from other hosts; without a password allowed is";
+        let reached = "can be reached from other hosts; without a password, use";
         at(listen, &format!("{listen} {reached} {allowed}"));
     }
     at("localhost", &format!("localhost is not {allowed}"));
     at("app.sock", &format!("app.sock is not {allowed}"));
-    at("127.0.0.1:0", "127.0.0.1:0 has port 0, which no application can know");
+    at("127.0.0.1:0", "127.0.0.1:0 has port 0; applications need a fixed port");
     refused(
         SLAVE,
         "listen: /run/dkc/app.sock",
         "listen: 127.0.0.1:11211",
-        "node.yaml:12:7: 127.0.0.1:11211 is where pair 1 of this list listens already",
+        "node.yaml:12:7: 127.0.0.1:11211 is used by pair 1 earlier in this list",
     );
     for good in ["127.0.0.2:1", "'[::1]:11211'", "/x"] {
         parse(&SLAVE.replacen("127.0.0.1:11211", good, 1)).expect(good);
@@ -260,7 +260,7 @@ fn a_pair_with_a_password_listens_anywhere_but_on_a_unix_socket() {
         &protected("namespace: app"),
         "id: 0",
         "id: 1",
-        "node.yaml:12:7: password: a Unix socket has none; the mode of its directory says who may connect",
+        "node.yaml:12:7: password: a Unix socket has none; its directory's permissions control access",
     );
     let short = tcp.replacen("password_sha256: ", "password_sha256: x", 1);
     assert!(parse(&short).unwrap_err().contains("not a SHA-256: 64 hex digits"));
@@ -269,7 +269,7 @@ fn a_pair_with_a_password_listens_anywhere_but_on_a_unix_socket() {
 #[test]
 fn more_replicas_than_servers_is_only_a_warning() {
     let config = parse(&SERVER.replacen("replicas: 3", "replicas: 5", 1)).unwrap();
-    let want = "replicas is 5, but there are only 3 servers: every server holds everything";
+    let want = "replicas is 5, but there are only 3 servers: every server holds all data";
     assert_eq!(config.warnings(), [want]);
 }
 
@@ -355,7 +355,7 @@ fn overrides_are_checked_by_name_and_value() {
     check(
         "heartbeat",
         "5",
-        "'heartbeat' is not a parameter; there are: heartbeat_ms, election_timeout_min_ms, \
+        "'heartbeat' is not a parameter; use one of heartbeat_ms, election_timeout_min_ms, \
          election_timeout_max_ms, round_trip_ms, leader_zone, read, request_deadline_ms, value_max_bytes, connections_max, slave_memory_bytes, client_idle_timeout_ms, client_stall_timeout_ms, script_timeout_ms, quotas, tablet_queue_max, \
          log_segment_bytes, memory_bytes, feed_buffer_bytes, persist_interval_ms, automerge, serviceout_after_ms, merge_bytes_per_s, merge_incoming_max, split_operations_per_s, split_after_ms, metrics_port, slave_metrics_port, metrics_address, metrics_protection, metrics_token_sha256, before_start_units, before_start_pid_file, before_start_pid_file_pause_s, before_start_pause_s, before_start_command, restart_pause_s, stop_max_s, log_level, log_format",
     );

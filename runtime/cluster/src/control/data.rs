@@ -112,7 +112,7 @@ enum ReplyJson {
 }
 
 fn unspeakable<E: ser::Error>(what: impl std::fmt::Debug) -> E {
-    E::custom(format!("the control socket has no word for {what:?}"))
+    E::custom(format!("the control socket does not support {what:?}"))
 }
 
 fn text_of<E: ser::Error>(cursor: &Bytes) -> Result<String, E> {

@@ -88,7 +88,7 @@ fn the_json_of_requests_never_changes() {
         data(Command::Write(Write::Flush { namespace: Namespace::default(), after_ms: 0 })),
     ] {
         let error = serde_json::to_string(&silent).unwrap_err().to_string();
-        assert!(error.starts_with("the control socket has no word for"), "{error}");
+        assert!(error.starts_with("the control socket does not support"), "{error}");
     }
     let bad = r#"{"do":"data","namespace":"default","operation":{"get":{"key":{"base64":"/"}}}}"#;
     assert!(serde_json::from_str::<ControlRequest>(bad).unwrap_err().to_string().contains("base64"));

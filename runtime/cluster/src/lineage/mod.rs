@@ -85,11 +85,11 @@ pub struct LineageReport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RollbackEvidence {
     /// Another server remembers the run with this number, but the directory does not have it.
-    #[error("start {0} of this server, which this directory knows nothing of")]
+    #[error("start {0} of this server, which is missing from this directory")]
     Unknown(u64),
     /// The directory has the run, but with a shorter log than another server remembers.
     #[error(
-        "log that this server wrote in its start {number} (up to {end}), of which this directory has less (up to {here})"
+        "a log up to {end} from this server's start {number}, but this directory has it only up to {here}"
     )]
     Shorter {
         /// The number of the run.
@@ -207,6 +207,6 @@ impl RunMark {
 
     /// Decodes the reply to a [`LineageReport`]. Other format versions and trailing bytes are errors.
     pub fn decode_answer(bytes: &[u8]) -> Result<Option<RunMark>, BadBytes> {
-        decode_versioned("what is remembered of a server", bytes)
+        decode_versioned("recorded lineage of a server", bytes)
     }
 }

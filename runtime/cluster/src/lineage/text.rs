@@ -42,15 +42,14 @@ impl Lineage {
     /// Parses the content of a lineage file and verifies its checksum.
     pub fn parse(text: &str) -> Result<Lineage, BadLineage> {
         let first = text.lines().next().unwrap_or_default();
-        let version = first
-            .strip_prefix(FIRST_WORDS)
-            .ok_or(BadLineage::Damaged("it does not begin as one of ours does"))?;
+        let version =
+            first.strip_prefix(FIRST_WORDS).ok_or(BadLineage::Damaged("it has an invalid header"))?;
         if version.trim() != FORMAT_VERSION.to_string() {
             return Err(BadLineage::Version { found: version.trim().chars().take(20).collect() });
         }
         let (body, checksum) = text.rsplit_once("checksum ").ok_or(BadLineage::Damaged("it has no end"))?;
         if format!("{:016x}\n", xxh3_64(body.as_bytes())) != checksum {
-            return Err(BadLineage::Damaged("its checksum does not agree"));
+            return Err(BadLineage::Damaged("its checksum does not match"));
         }
         parse_lines(body).ok_or(BadLineage::Damaged("it has a line that this program does not understand"))
     }

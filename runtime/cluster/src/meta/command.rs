@@ -389,7 +389,7 @@ pub enum MetaRefusal {
     #[error("the cluster is not founded yet; `dkc start cluster` founds it")]
     NotFounded,
     /// The cluster was already bootstrapped with different members or settings.
-    #[error("the cluster was already founded as {cluster} with other members or another shape")]
+    #[error("the cluster was already founded as {cluster} with other members or settings")]
     FoundedOtherwise {
         /// The id of the existing cluster.
         cluster: ClusterId,
@@ -411,7 +411,7 @@ pub enum MetaRefusal {
         what: String,
     },
     /// The change names a membership operation that has ended or never began.
-    #[error("operation {} does not run (any more); begin one first", .0.0)]
+    #[error("operation {} is not running; begin one first", .0.0)]
     NoSuchOperation(OperationId),
     /// No current member has this id. The node may have been removed.
     #[error("no member has node id {0}")]
@@ -439,7 +439,7 @@ pub enum MetaRefusal {
     },
     /// The node id is not higher than all earlier ones. Ids are never reused, because Raft votes refer to
     /// them.
-    #[error("node id {node_id} was given out before; the next one is {next}")]
+    #[error("node id {node_id} was already used; the next one is {next}")]
     NodeIdUsed {
         /// The requested id.
         node_id: NodeId,
@@ -457,10 +457,10 @@ pub enum MetaRefusal {
         next: String,
     },
     /// The token is unknown or its secret is wrong. The refusal does not say which, so ids cannot be probed.
-    #[error("no such token; it is of another cluster, or it is not complete")]
+    #[error("no such token; it is incomplete or belongs to another cluster")]
     NoSuchToken,
     /// The token exists but cannot enrol this slave, for example because it has expired.
-    #[error("token {id} {why}; `dkc token issue` makes another")]
+    #[error("token {id} {why}; run `dkc token issue` again")]
     TokenEnded {
         /// The token's id.
         id: TokenId,

@@ -455,5 +455,5 @@ fn merge_towards(ring: &RingMap, target: Assignment) -> Merge {
 
 /// Refuses a driver's late command for a merge that has ended or was aborted.
 fn no_merge(word: &str) -> Outcome {
-    illegal(word, "that merge does not run (any more)".into(), "MERGE")
+    illegal(word, "that merge is not running".into(), "MERGE")
 }

@@ -29,8 +29,8 @@ impl MetaState {
         if self.revoked.len() >= REVOKED_MAX {
             return illegal(
                 "revoking",
-                format!("{REVOKED_MAX} identities are revoked, as many as are remembered"),
-                "tls rotate --ca, which ends all certificates there are",
+                format!("{REVOKED_MAX} identities are revoked, which is the limit"),
+                "tls rotate --ca, which invalidates all certificates",
             );
         }
         self.revoked.insert(uuid, RevokedSlave { id, by: by.to_owned() });

@@ -42,7 +42,7 @@ impl MetaState {
         if ring.nodes.len() >= SERVERS_MAX {
             return illegal(
                 "registering a node",
-                format!("the ring has {SERVERS_MAX} members, as many as it can have"),
+                format!("the ring has {SERVERS_MAX} members, which is the limit"),
                 "removing a node",
             );
         }

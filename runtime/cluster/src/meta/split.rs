@@ -83,10 +83,7 @@ impl MetaState {
         let refused = |state: String, next: &str| illegal(word, state, next);
         let next = ring.next_tablet(self.splits.pending.len());
         if child != next {
-            return refused(
-                format!("tablet id {child} is not the next one, {next}"),
-                "the same with that id",
-            );
+            return refused(format!("tablet id {child} is not the next one, {next}"), "retry with that id");
         }
         if let Some(merge) = self.merge().filter(|_| !mutant::is_active(Mutant::SplitDuringMove)) {
             return refused(merge.describe(), "wait until the merge has ended, or ABORTMERGE");
@@ -141,7 +138,7 @@ impl MetaState {
         match self.splits.pending.first() {
             None => Ok(()),
             Some(one) => {
-                illegal(word, format!("tablet {} is being split", one.tablet), "wait until that has ended")
+                illegal(word, format!("tablet {} is being split", one.tablet), "wait until the split ends")
             }
         }
     }

@@ -127,7 +127,7 @@ fn another_founding_is_refused() {
     let mut state = founded(3);
     assert_eq!(
         words(&state.apply(&found(4))),
-        "the cluster was already founded as 11111111-1111-4111-8111-111111111111 with other members or another shape"
+        "the cluster was already founded as 11111111-1111-4111-8111-111111111111 with other members or settings"
     );
     let nothing = MetaCommand::Found { cluster: cluster(), nodes: vec![], tablets: 12, replicas: 3 };
     assert_eq!(words(&state.apply(&nothing)), "the cluster cannot be founded: it has no members");
@@ -257,7 +257,7 @@ fn a_replica_that_was_given_up_comes_back_only_after_it_was_dropped() {
     assert_eq!(state.leaving(), [left]);
     assert_eq!(
         words(&state.apply(&confirm)),
-        "moving a tablet is not possible: that merge does not run (any more); next: MERGE"
+        "moving a tablet is not possible: that merge is not running; next: MERGE"
     );
 
     change(&mut state, MemberChange::Merge);
@@ -313,7 +313,7 @@ fn a_late_word_about_an_aborted_merge_does_not_count_for_the_next() {
     change(&mut state, MemberChange::Merge);
     assert_eq!(
         words(&state.apply(&MetaCommand::CaughtUp { merge: old, tablet })),
-        "catching up is not possible: that merge does not run (any more); next: MERGE"
+        "catching up is not possible: that merge is not running; next: MERGE"
     );
     assert_eq!(state.merge().unwrap().moves[0].state, MoveState::Waiting);
 }
@@ -422,7 +422,7 @@ fn a_removed_node_never_comes_back() {
     };
     assert_eq!(
         change(&mut state, another(2, uuid(22), 2, address(2))),
-        "node id 2 was given out before; the next one is 5"
+        "node id 2 was already used; the next one is 5"
     );
     assert_eq!(change(&mut state, another(5, uuid(22), 2, address(2))), "node 5");
     let taken = another(6, uuid(23), 7, address(1));
@@ -454,7 +454,7 @@ fn a_second_operation_is_refused_with_the_name_of_the_first() {
     let late = MetaCommand::Change { operation: Some(id(1)), change: node_out(4) };
     assert_eq!(
         words(&state.apply(&late)),
-        "operation 00000000-0000-0000-0000-000000000001 does not run (any more); begin one first"
+        "operation 00000000-0000-0000-0000-000000000001 is not running; begin one first"
     );
 }
 
@@ -494,7 +494,7 @@ fn a_revoked_identity_is_never_given_back_and_every_server_looks_at_its_connecti
         assert_eq!(state.apply(&command), MetaReply::Done);
     }
     let MetaReply::Refused(why) = state.apply(&revoke(10)) else { panic!("one too many") };
-    assert!(why.to_string().contains("as many as are remembered"), "{why}");
+    assert!(why.to_string().contains("which is the limit"), "{why}");
 }
 
 #[test]
@@ -681,7 +681,7 @@ fn a_ring_takes_no_more_members_than_its_log_can_name() {
     let mut state = founded(full - 1);
     assert_eq!(change(&mut state, register(full)), "node 1024");
     let refusal = change(&mut state, register(full + 1));
-    assert!(refusal.contains("the ring has 1024 members, as many as it can have"), "{refusal}");
+    assert!(refusal.contains("the ring has 1024 members, which is the limit"), "{refusal}");
     assert_eq!(change(&mut state, register(full)), "node 1024", "a retry is answered as before");
     let refusal = words(&MetaState::default().apply(&found(full + 1)));
     assert!(refusal.contains("1025 members: 1024 are possible"), "{refusal}");

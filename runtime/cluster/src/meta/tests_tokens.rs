@@ -93,7 +93,7 @@ fn an_expired_token_stays_expired_whatever_the_next_clock_says() {
 #[test]
 fn a_server_whose_clock_is_a_day_late_enrols_nobody_and_one_a_day_early_spoils_no_later_token() {
     let mut state = issued(token(1));
-    assert!(redeem(&mut state, 1, 5, ISSUED_MS - DAY_MS).contains("clock is late"));
+    assert!(redeem(&mut state, 1, 5, ISSUED_MS - DAY_MS).contains("clock is behind"));
     assert_eq!(redeem(&mut state, 1, 5, ISSUED_MS - HOUR_MS), "slave 1000000", "as far as is tolerated");
     state = issued(token(1));
     assert!(redeem(&mut state, 1, 5, ISSUED_MS + DAY_MS).contains("has expired"));

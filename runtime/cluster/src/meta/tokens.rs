@@ -281,7 +281,7 @@ impl MetaState {
         }
         if !self.tokens.make_room() {
             return Err(MetaRefusal::BadToken {
-                why: format!("{TOKENS_MAX} tokens are alive, as many as are remembered; revoke some"),
+                why: format!("{TOKENS_MAX} tokens are valid, which is the limit; revoke some"),
             });
         }
         let token = Token { new: new.clone(), issued_at_ms: now_ms, uses_left: new.uses, end: None };
@@ -353,7 +353,7 @@ impl MetaState {
             (None, None) => {}
         }
         if now_ms.saturating_add(CLOCK_TOLERANCE_MS) < token.issued_at_ms {
-            return end("is from the future for the server that was asked, whose clock is late");
+            return end("is not valid yet on the server that answered, whose clock is behind");
         }
         if token.new.is_reusable() {
             return Ok(MetaReply::Enrolled {
@@ -386,7 +386,7 @@ impl MetaState {
         let is_server = ring.nodes.iter().any(|node| node.uuid == slave);
         if is_server || self.removed.contains_key(&slave) || self.revoked.contains_key(&slave) {
             return Err(MetaRefusal::BadToken {
-                why: "the identity of this key belongs to a server or was taken back; make a new key".into(),
+                why: "the identity of this key belongs to a server or was revoked; make a new key".into(),
             });
         }
         Ok(())

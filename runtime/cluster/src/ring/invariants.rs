@@ -23,7 +23,7 @@ impl RingMap {
                 return Some("a voter is a learner as well");
             }
             if place.replicas().any(|node| self.node(node).is_none()) {
-                return Some("a replica lies on a node that the ring does not have");
+                return Some("a replica is on a node that is not in the ring");
             }
         }
         (next != SLOTS).then_some("the tablets do not cover all slots")
@@ -87,7 +87,7 @@ mod tests {
         check(|map| map.tablets[0].learners.push(NodeId(2)), Some("a voter is a learner as well"));
         check(
             |map| map.tablets[0].voters.push(NodeId(9)),
-            Some("a replica lies on a node that the ring does not have"),
+            Some("a replica is on a node that is not in the ring"),
         );
     }
 }

@@ -237,7 +237,7 @@ impl Placement {
         for tablet in 0..self.holders.len() {
             while self.holders[tablet].len() > self.replicas {
                 let most = self.holders[tablet].iter().copied().max_by_key(|node| self.load(*node));
-                self.take(tablet, most.expect("a tablet with too many holders has one"));
+                self.take(tablet, most.expect("an over-replicated tablet has a holder"));
             }
         }
     }
@@ -487,7 +487,7 @@ fn chain(came_by: &[Option<(usize, usize)>], start: usize, end: usize) -> Vec<(u
     let mut moves = Vec::new();
     let mut to = end;
     while to != start {
-        let (tablet, from) = came_by[to].expect("every node on the way was come to");
+        let (tablet, from) = came_by[to].expect("every node on the path is visited");
         moves.push((tablet, from, to));
         to = from;
     }

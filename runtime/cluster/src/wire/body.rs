@@ -198,7 +198,7 @@ impl Reads {
         let are_tracked = match body.get_u8() {
             0 => false,
             1 => true,
-            _ => return Err(BadBody::Layout { what, rule: "they are tracked or not" }),
+            _ => return Err(BadBody::Layout { what, rule: "the tracked flag is 0/1" }),
         };
         let mut commands = Vec::with_capacity(READS_MAX);
         while !body.is_empty() {

@@ -316,7 +316,7 @@ impl Operations {
     pub fn decode(reader: &mut Reader<'_>) -> Result<Operations, BadBytes> {
         let bytes = reader.bytes()?;
         let operations: Operations =
-            postcard::from_bytes(&bytes).map_err(|_| reader.bad("not operations of this release"))?;
+            postcard::from_bytes(&bytes).map_err(|_| reader.bad("operations are unknown here"))?;
         if operations.all.len() > OPERATIONS_MAX {
             return Err(reader.bad("too many operations"));
         }

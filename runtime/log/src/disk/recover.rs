@@ -196,7 +196,7 @@ fn read_segment(
         }
         Ending::Open { at, has_leftovers } => {
             if has_leftovers {
-                tracing::warn!(path = %file.path.display(), offset = at, "torn last round discarded; it was not acknowledged");
+                tracing::warn!(path = %file.path.display(), offset = at, "torn last write discarded; it was not acknowledged");
                 file.clear_from(at).map_err(LogError::io("clear the torn end of", &file.path))?;
             }
             sync(file)?;

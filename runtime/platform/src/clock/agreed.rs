@@ -156,7 +156,7 @@ impl AgreedClock {
         if self.is_off.swap(is_off, Ordering::Relaxed) != is_off {
             let ahead_s = (own_ms - agreed_ms) / 1_000;
             if is_off {
-                tracing::warn!(ahead_s, "the clock of this host is off; going by the other servers' clocks")
+                tracing::warn!(ahead_s, "the clock of this host is wrong; using the other servers' clocks")
             } else {
                 tracing::info!("the clock of this host is right again")
             }

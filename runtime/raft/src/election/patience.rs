@@ -161,7 +161,7 @@ mod tests {
         advance(Duration::from_secs(5)).await;
         assert!(!patience.has_run_out() && !patience.may_campaign().await);
         patience.clock.tick(Duration::from_secs(1));
-        assert!(patience.may_campaign().await, "the rest of the silence is waited for");
+        assert!(patience.may_campaign().await, "the remaining timeout must elapse");
     }
 
     #[tokio::test(start_paused = true)]

@@ -82,7 +82,7 @@ async fn take_step(
             Ok(None)
         }
         Ok(step::END) => {
-            install(unfinished.remove(&id).ok_or("an end without a head")?, body).await.map(Some)
+            install(unfinished.remove(&id).ok_or("an end without header")?, body).await.map(Some)
         }
         _ => Err("unknown step".into()),
     }

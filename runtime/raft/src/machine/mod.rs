@@ -101,7 +101,7 @@ impl RowsBefore<'_> {
     ) -> Result<T, StorageError> {
         let state = self.machine.state.read_recursive();
         if state.next_index() != self.index {
-            return Err(StorageError::Dropped("the state of a rehearsal".into()));
+            return Err(StorageError::Dropped("the evaluation state".into()));
         }
         look(&self.rows)
     }

@@ -261,7 +261,7 @@ mod tests {
         assert_eq!(parent.tablet.slots, SlotRange { first: SlotId(0), last });
         assert_eq!(parent.tablet.replica.end.index, 4);
         assert_eq!(keys(parent), [low]);
-        assert!(!store.has_tablet(CHILD), "nothing begins on this disk");
+        assert!(!store.has_tablet(CHILD), "no group starts on this disk");
     }
 
     #[test]

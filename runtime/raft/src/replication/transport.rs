@@ -404,7 +404,7 @@ impl RaftNetworkV2<Types> for Network {
             };
             let client = self.transport.client(self.target).await.map_err(rpc_error)?;
             if self.is_spared(&first) {
-                return Err(rpc_error(NetError::NotSent("a learner was just told the same".into())));
+                return Err(rpc_error(NetError::NotSent("a learner just got this message".into())));
             }
             client.ready().await;
             let follower = ConnectedFollower {

@@ -68,7 +68,7 @@ const FUNCTION: &[Subcommand] = &[
 const SCRIPT: &[Subcommand] = &[
     subcommand(
         row("script|exists", -3, NoData, PerItem, Basic, NO_KEYS, SCRIPTING | SLOW, for_slave),
-        &["EXISTS <sha1> [<sha1> ...]", "    Tell which of these scripts this slave knows."],
+        &["EXISTS <sha1> [<sha1> ...]", "    Check which of these scripts this slave has."],
     ),
     subcommand(
         row("script|flush", -2, NoData, ServerState, Basic, NO_KEYS, SCRIPTING | SLOW,

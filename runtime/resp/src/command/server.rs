@@ -46,7 +46,7 @@ const ACL: &[Subcommand] = &[
     ),
     subcommand(
         row("acl|dryrun", -4, NoData, Constant, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
-        &["DRYRUN <username> <command> [<arg> ...]", "    Tell whether a user may do this."],
+        &["DRYRUN <username> <command> [<arg> ...]", "    Check whether a user may do this."],
     ),
     subcommand(
         row("acl|genpass", -2, NoData, Constant, Basic, NO_KEYS, SLOW, for_slave),
@@ -78,7 +78,7 @@ const ACL: &[Subcommand] = &[
     ),
     subcommand(
         row("acl|whoami", 2, NoData, Constant, Basic, NO_KEYS, SLOW, for_slave),
-        &["WHOAMI", "    Tell the user of this connection."],
+        &["WHOAMI", "    Return this connection's user."],
     ),
     help("acl|help", SLOW),
 ];
@@ -168,7 +168,7 @@ const LATENCY: &[Subcommand] = &[
 const MEMORY: &[Subcommand] = &[
     subcommand(
         row("memory|usage", -3, Reads, PerItem, Settings, second(INSPECT), SLOW, memory_usage),
-        &["USAGE <key> [SAMPLES <count>]", "    Tell the bytes of a key, as a quota counts them."],
+        &["USAGE <key> [SAMPLES <count>]", "    Return a key's size, as a quota counts it."],
     ),
     help("memory|help", SLOW),
 ];

@@ -57,7 +57,7 @@ impl InFlightCommand {
                 Command::Read(read) => {
                     let is_get = matches!(read, Read::Get { .. });
                     let kind = if is_get { LoggedRead::Record } else { LoggedRead::Operations };
-                    (Some(kind), Command::Write(read.logged().expect("the reads of a run are about keys")))
+                    (Some(kind), Command::Write(read.logged().expect("batched reads all have keys")))
                 }
                 write => (None, write),
             };
@@ -127,7 +127,7 @@ impl InFlightCommand {
             Ok(Ok(answers)) if (1..=1 + sent).contains(&answers.len()) => return self.take_answers(answers),
             Ok(_) => {
                 self.is_ambiguous = true;
-                self.last_error = LastError::BadAnswer(self.node, "not the answers to a run".into());
+                self.last_error = LastError::BadAnswer(self.node, "invalid reply to a batch".into());
                 NextStep::Later
             }
             Err(error) => self.judge(Err(error)),

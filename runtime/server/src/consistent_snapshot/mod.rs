@@ -81,12 +81,12 @@ enum Step {
 pub enum ConsistentSnapshotError {
     #[error("this server knows no ring map yet")]
     NoRing,
-    #[error("no state of the whole cluster at one moment after {ATTEMPTS_MAX} attempts: {0}")]
+    #[error("no consistent snapshot of the cluster after {ATTEMPTS_MAX} attempts: {0}")]
     Failed(String),
-    #[error("another backup of this cluster runs, or ran until a moment ago")]
+    #[error("another backup of this cluster runs, or has just ended")]
     InUse,
     #[error(
-        "this server does not keep that moment any more: it has restarted, or nobody read it for {} minutes",
+        "this server no longer has that snapshot: it has restarted, or the snapshot was idle for {} minutes",
         IDLE_MAX.as_secs() / 60
     )]
     Gone,

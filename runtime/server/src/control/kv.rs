@@ -265,7 +265,7 @@ impl Cursor {
 }
 
 pub(super) fn not_given_out(cursor: &str) -> DataRequestError {
-    DataRequestError::Bad(format!("'{}' is not a cursor that was given out", shown(cursor.as_bytes())))
+    DataRequestError::Bad(format!("'{}' is not a valid cursor", shown(cursor.as_bytes())))
 }
 
 /// Shortens a key or other input for use in an error message.

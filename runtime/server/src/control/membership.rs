@@ -59,7 +59,7 @@ impl MetaGroup {
                 None => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
-        ControlReply::refusal("this server has not heard the clock of another one; are enough members up?")
+        ControlReply::refusal("this server has not compared clocks with another; are enough members up?")
     }
 
     pub async fn revoke_token(&self, id: TokenId, by: String) -> ControlReply {

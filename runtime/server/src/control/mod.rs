@@ -69,7 +69,7 @@ impl Handler for ServerControl {
                 }
                 ControlRequest::EndCut { id } => self.end_cut(id).await,
                 ControlRequest::Salvage | ControlRequest::SalvagePage { .. } | ControlRequest::EndSalvage => {
-                    ControlReply::refusal("this server runs: only a stopped one is read for a recovery")
+                    ControlReply::refusal("this server is running; a recovery reads only stopped ones")
                 }
                 ControlRequest::History { .. } => {
                     ControlReply::refusal("only the control socket has the history")

@@ -24,7 +24,7 @@ use super::lineage_file;
 
 #[derive(Debug, thiserror::Error)]
 pub enum LineageError {
-    #[error("the lineage in {} cannot be used: {why}. Without it this node cannot know whether it was put back from an old copy; \
+    #[error("the lineage in {} cannot be used: {why}. Without it this node cannot know whether it was restored from an old copy; \
              `dkc rescue` replaces it", directory.display())]
     Bad { directory: PathBuf, why: BadLineage },
     #[error("the lineage in {}: {source}", directory.display())]
@@ -58,7 +58,7 @@ impl LineageStore {
         match lineage_file::write(directory, &begun.render()) {
             Ok(()) => lineage = begun,
             Err(error) if is_disk_full(&error) => {
-                tracing::warn!(%error, "run not recorded; the last one goes on")
+                tracing::warn!(%error, "run not recorded; keeping the last one")
             }
             Err(error) => return Err(failed(error)),
         }
@@ -127,7 +127,7 @@ impl LineageStore {
                 Ok(()) => {}
                 Err(error) if is_disk_full(&error) => {
                     is_behind.store(true, Ordering::Relaxed);
-                    tracing::warn!(%error, "what other servers told is not recorded; will retry");
+                    tracing::warn!(%error, "lineage of other servers not recorded; will retry");
                 }
                 Err(error) => {
                     dkc_platform::fatal::disk(&format_args!("the lineage cannot be written: {error}"))

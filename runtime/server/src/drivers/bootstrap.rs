@@ -29,9 +29,9 @@ pub const BEGIN_META: &[u8] = b"\x01begin-meta";
 
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
-    #[error("this node is not a founder of the cluster; start one of the members it was registered with")]
+    #[error("this node is not an initial server; start one that the cluster was registered with")]
     NotAFounder,
-    #[error("invalid founders in this node's configuration: {0}")]
+    #[error("invalid initial servers in node.yaml: {0}")]
     BadFounders(String),
     #[error("the cluster was not founded: {0}")]
     Refused(String),

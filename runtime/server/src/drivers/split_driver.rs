@@ -157,7 +157,7 @@ impl SplitDriver {
         let change = MemberChange::SplitTablet { tablet, child: ring.next_tablet(0) };
         match self.meta.propose(&MetaCommand::Change { operation: None, change }, STEP_MAX).await {
             Ok(reply) => tracing::info!(%tablet, ?reply, "split asked for"),
-            Err(error) => worker::failed!(debug, ?error, "split not asked for; will retry", %tablet),
+            Err(error) => worker::failed!(debug, ?error, "split not requested; will retry", %tablet),
         }
     }
 

@@ -40,7 +40,7 @@ impl Admission {
     async fn try_enrol(&self, request: EnrolRequest) -> Result<Enrolment, EnrolAnswer> {
         let state = self.meta.state();
         if state.cluster() != Some(request.cluster) {
-            return Err(EnrolAnswer::Refused("the token is of another cluster".into()));
+            return Err(EnrolAnswer::Refused("the token is for another cluster".into()));
         }
         if !state.node(self.meta.node()).is_some_and(Node::stays) {
             return Err(EnrolAnswer::NotNow("this server is not in service".into()));
@@ -51,7 +51,7 @@ impl Admission {
         }
         let newcomer = self.certificates.newcomer(&request.request);
         let newcomer = newcomer.map_err(|error| EnrolAnswer::NotNow(error.to_string()))?;
-        let no_time = || EnrolAnswer::NotNow("this server has not heard the clock of another one yet".into());
+        let no_time = || EnrolAnswer::NotNow("this server has not compared clocks with another yet".into());
         let (id, slave, now_ms) =
             (request.token, newcomer.node, self.meta.agreed_now_ms().ok_or_else(no_time)?);
         let command = if state.wants_pages() && self.meta.all_speak(WIRE_VERSION_PAGES) {

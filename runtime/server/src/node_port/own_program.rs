@@ -60,7 +60,7 @@ impl OwnProgram {
             return None;
         }
         let view =
-            self.view().await.inspect_err(|error| tracing::warn!(%error, "own program not read")).ok()?;
+            self.view().await.inspect_err(|error| tracing::warn!(%error, "cannot read own file")).ok()?;
         let file = if view.digest == digest { File::open(OWN_PROGRAM).ok()? } else { self.earlier(digest)? };
         tracing::info!(%token, "program fetched");
         Some(Download { bytes: file.metadata().ok()?.len(), file })

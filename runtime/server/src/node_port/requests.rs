@@ -224,7 +224,7 @@ impl Requests {
         let command = Command::Write(write);
         check_namespace(peer, &self.replicas, &command).map_err(Answer::Refused)?;
         let group = self.check(id, epoch, std::slice::from_ref(&command))?;
-        let Command::Write(write) = command else { unreachable!("it was made of a write") };
+        let Command::Write(write) = command else { unreachable!("it came from a write") };
         self.lacks_space(&group, &write).map_or(Ok((group, write)), Err)
     }
 

@@ -162,7 +162,7 @@ async fn read_from<P: Protocol>(
         return ControlFlow::Break(());
     }
     let Some(_turn) = share.take_in_turn(bytes, TURN_TIMEOUT).await else { return ControlFlow::Break(()) };
-    let call = |place: &usize| Call::from(batch.fetch(*place).expect("only such are grouped"));
+    let call = |place: &usize| Call::from(batch.fetch(*place).expect("only these can batch"));
     let calls = places.iter().map(call).collect();
     let taken = ValueReservation::new(share.clone(), bytes);
     let read = connection.service.router.execute_admitted(calls, Some(taken)).await;

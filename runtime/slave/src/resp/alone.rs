@@ -56,7 +56,7 @@ impl Resp {
             Request::Connection(command) => {
                 Ok(Box::pin(self.connection(command, share)).await.unwrap_or_else(Value::error))
             }
-            other => unreachable!("{other:?} was taken for a command of the server"),
+            other => unreachable!("{other:?} was mistaken for a server command"),
         }
     }
 
@@ -75,7 +75,7 @@ impl Resp {
         if !self.renew_user().await {
             return write_error(
                 output.buffer(),
-                "NOAUTH this user is gone, has lost a right that is in use, or cannot be read",
+                "NOAUTH this user was deleted, lost a permission in use, or cannot be read",
             );
         }
         self.held = Some(Box::new((words, request)));

@@ -103,7 +103,7 @@ impl Dialect for RedisDialect {
         }
         check(&all)?;
         let Some(ServerReply::All(parts)) = all.pop() else {
-            return Err("it has not carried out a transaction".into());
+            return Err("it did not execute a transaction".into());
         };
         let found = match &parts[..] {
             [_, ServerReply::Text(None)] | [ServerReply::Integer(-2 | 0), _] => Lookup::Nothing,
@@ -113,7 +113,7 @@ impl Dialect for RedisDialect {
                 left_ms: u64::try_from(*left_ms).ok(),
             },
             [_, ServerReply::Error(why)] if why.starts_with("WRONGTYPE") => Lookup::Collection,
-            _ => return Err("it answered a transaction with something else".into()),
+            _ => return Err("its reply to a transaction is invalid".into()),
         };
         Ok(Some(found))
     }
@@ -130,7 +130,7 @@ impl Dialect for RedisDialect {
     }
 
     fn unpack(&self, payload: &Bytes) -> Result<Content, String> {
-        rdb::decode_any(payload).map_err(|_| "it is of a type that is not known here".into())
+        rdb::decode_any(payload).map_err(|_| "its type is unknown to dkc".into())
     }
 
     fn tell(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut) {

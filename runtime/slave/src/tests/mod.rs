@@ -648,7 +648,7 @@ async fn failures_are_told_apart() {
         let count = stream.read(&mut said).await.unwrap();
         let said = String::from_utf8_lossy(&said[..count]);
         assert!(
-            said.starts_with("SERVER_ERROR no server carried it out within") && said.ends_with("is busy\r\n"),
+            said.starts_with("SERVER_ERROR no server executed it within") && said.ends_with("is busy\r\n"),
             "{said}"
         );
     }

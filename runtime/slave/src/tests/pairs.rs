@@ -119,7 +119,7 @@ async fn a_file_that_lies_where_a_socket_should_be_is_named_and_stays() {
         pairs.push(Pair::new(&listen, Protocol::Memcache, Default::default()));
     });
     let ControlReply::Error { message, .. } = answer.await else { panic!("it is opened") };
-    let want = format!("cannot listen on {listen} for applications: what lies there is not a socket");
+    let want = format!("cannot listen on {listen} for applications: that file is not a socket");
     assert!(message.contains(&want), "{message}");
     assert_eq!(std::fs::read_to_string(&precious).unwrap(), "data");
 }

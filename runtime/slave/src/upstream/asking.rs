@@ -103,9 +103,9 @@ impl Upstream {
 
     pub(super) fn not_taken(&self, why: &str) -> String {
         let address = &self.configured.address;
-        tracing::warn!(upstream = %address, why, "value of the upstream not taken over");
+        tracing::warn!(upstream = %address, why, "value of the upstream not copied");
         format!(
-            "the upstream {address} has this key, and it cannot be taken over: {why}; overwrite it, or delete it there"
+            "the upstream {address} has this key, and it cannot be copied: {why}; overwrite it, or delete it there"
         )
     }
 }

@@ -121,7 +121,7 @@ impl Link {
         // A timeout here means that the slave's other requests occupy all connections to this server. The
         // circuit breaker does not count it as a failure of the upstream.
         let turn = tokio::time::timeout(ANSWER_MAX, self.turns.acquire()).await;
-        let _turn = turn.map_err(|_| format!("{EXCHANGES_MAX} other questions are on their way"))?;
+        let _turn = turn.map_err(|_| format!("{EXCHANGES_MAX} other requests are in flight"))?;
         // A new connection needs extra round trips for the TLS handshake and the login.
         let rounds = if self.idle.lock().is_empty() {
             1 + self.access.ca_file.iter().chain(&self.access.password_file).count() as u32
@@ -199,7 +199,7 @@ async fn exchange_on<T>(
         send(&mut to, Buf::chain(sent, role)).await
     };
     tokio::try_join!(writing, reading)?;
-    if input.is_empty() { Ok(answers) } else { Err("it answered more than it was asked".into()) }
+    if input.is_empty() { Ok(answers) } else { Err("it sent more replies than expected".into()) }
 }
 
 #[cfg(test)]

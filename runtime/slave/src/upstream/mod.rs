@@ -275,14 +275,14 @@ impl Upstream {
         let address = &self.configured.address;
         if self.configured.writes == UpstreamWrites::Cluster {
             return Err(RouteError::Refused(format!(
-                "everything would come back from the upstream {address}, which is not written to; \
+                "all keys would reappear from the upstream {address}, which is not written to; \
                  set --upstream-writes both, or end the upstream first"
             )));
         }
         let told = self.flush_database(self.database_of(namespace)).await;
         self.settled.lock().clear();
         told.map_err(|why| {
-            RouteError::Refused(format!("everything would come back from the upstream {address}: {why}"))
+            RouteError::Refused(format!("all keys would reappear from the upstream {address}: {why}"))
         })
     }
 
@@ -576,7 +576,7 @@ fn versions<const N: usize>(outcome: Result<Reply, RouteError>) -> Result<[u64; 
 }
 
 fn unexpected(reply: &Reply) -> RouteError {
-    RouteError::Refused(format!("unexpected reply to a look at a key: {reply:?}"))
+    RouteError::Refused(format!("unexpected reply to a key lookup: {reply:?}"))
 }
 
 /// Turns the unknown outcome of one of the slave's own migration commands into a definite error. That is

@@ -167,7 +167,7 @@ fn step_back() {
     if !HAS_STEPPED_BACK.replace(true)
         && let Err(error) = rustix::process::nice(COMPACTION_NICENESS)
     {
-        tracing::debug!(%error, "compaction runs at the priority of everything else");
+        tracing::debug!(%error, "cannot lower the priority of compaction");
     }
 }
 

@@ -22,7 +22,7 @@ pub fn take_over(directory: &Path, text: String, options: &StorageOptions) -> Re
         return Ok(text);
     }
     let catalog = Catalog::parse_any(&text, directory)?;
-    tracing::info!(groups = catalog.groups.len(), "taking over the state of the release before");
+    tracing::info!(groups = catalog.groups.len(), "migrating the state of the previous release");
     let database = open_database(directory, options, None)?;
     // Remove the rows that an interrupted conversion left.
     remove_keyspaces(&database, |name| name == ROWS_KEYSPACE)?;

@@ -65,7 +65,7 @@ pub fn prepare(directory: &Path, options: &StorageOptions) -> Result<String, Sto
         return Ok(catalog.render());
     }
     if directory.join(ENGINE_DIRECTORY).exists() {
-        let why = "there are rows but no catalog that says whose they are".to_owned();
+        let why = "there are rows but no catalog that lists their groups".to_owned();
         return Err(StorageError::Damaged { path: directory.into(), why });
     }
     // Write the catalog before the engine's directory exists. After a crash, a directory of the engine
@@ -218,7 +218,7 @@ impl Engine for Fjall {
 
     fn free_bytes(&self) -> Result<u64, StorageError> {
         let disk = nix::sys::statvfs::statvfs(&self.directory)
-            .map_err(|errno| StorageError::io("look at the disk of", &self.directory)(errno.into()))?;
+            .map_err(|errno| StorageError::io("inspect the disk of", &self.directory)(errno.into()))?;
         Ok(disk.blocks_available() as u64 * disk.fragment_size() as u64)
     }
 
@@ -383,7 +383,7 @@ impl Ingestion for TableLoader {
 impl Drop for TableLoader {
     fn drop(&mut self) {
         if let Err(error) = self.join() {
-            tracing::warn!(%error, "an ingestion that was given up");
+            tracing::warn!(%error, "an abandoned ingestion");
         }
     }
 }

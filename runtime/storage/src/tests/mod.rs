@@ -332,7 +332,7 @@ fn a_directory_of_the_release_before_is_taken_over() {
     let text = fs::read_to_string(kept.join("catalog")).unwrap().replace("commits 1", "commits 8");
     fs::write(damaged.join("catalog"), text).unwrap();
     let message = Storage::open(&damaged, StorageOptions::default()).err().unwrap().to_string();
-    assert!(message.contains("checksum of the catalog does not agree"), "{message}");
+    assert!(message.contains("checksum of the catalog does not match"), "{message}");
 }
 
 #[test]
@@ -351,7 +351,7 @@ fn a_directory_that_is_not_whole_or_of_another_version_is_refused() {
     let next = STATE_FORMAT_NEWEST + 1;
     let want = format!("has state format {next}, this program knows {STATE_FORMAT_NEWEST}");
     check(Some(&format!("dkcd state {next}\n")), &want);
-    check(Some("\u{1}\u{2}"), "does not begin as one of ours does");
+    check(Some("\u{1}\u{2}"), "has an invalid header");
     check(None, "there are rows but no catalog");
 }
 

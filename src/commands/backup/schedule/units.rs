@@ -45,7 +45,7 @@ impl Schedule<'_> {
              \n\
              [Timer]\n\
              {EVERY}{1}\n\
-             # One that was missed while the machine was off is made up for.\n\
+             # A backup that was missed while the machine was off runs later.\n\
              Persistent=yes\n\
              \n\
              [Install]\n\

@@ -66,7 +66,7 @@ impl Statistics {
     /// Counts a `CROSSSLOT` error. The first one is logged with advice.
     pub fn count_cross_slot(&self, namespace: &Namespace) {
         if self.commands.errors_cross_slot.fetch_add(1, Ordering::Relaxed) == 0 {
-            let helps = "register pair --one-slot: a namespace whose keys all lie in one slot";
+            let helps = "register pair --one-slot: a namespace whose keys are all in one slot";
             tracing::warn!(%namespace, helps, "a client's command or transaction has keys in different slots: refused");
         }
     }

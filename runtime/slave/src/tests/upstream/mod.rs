@@ -74,7 +74,7 @@ async fn items_of_memcached_move_with_flags_and_time_and_do_not_come_back() {
     check("set b 0 -1 1\r\nx\r\nget b\r\n", "STORED\r\nEND\r\n").await;
     old(&mut there, "get a d\r\n", "VALUE a 7 2\r\n10\r\nVALUE d 0 2\r\n10\r\nEND\r\n").await;
     let refused = format!(
-        "SERVER_ERROR everything would come back from the upstream {}, which is not written to; \
+        "SERVER_ERROR all keys would reappear from the upstream {}, which is not written to; \
          set --upstream-writes both, or end the upstream first\r\n",
         memcached.listen
     );
@@ -274,8 +274,7 @@ async fn what_cannot_be_taken_over_stays_where_it_is() {
     let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     for line in ["EXPIRE stream 100", "APPEND large x", "DEL stream", "DEL large"] {
         let told = redis(&mut here, line).await;
-        let refused =
-            format!("-ERR the upstream {} has this key, and it cannot be taken over: ", server.listen);
+        let refused = format!("-ERR the upstream {} has this key, and it cannot be copied: ", server.listen);
         assert!(told.starts_with(&refused), "{line}: {told}");
     }
     assert_eq!(redis(&mut there, "EXISTS stream large").await, ":2");
